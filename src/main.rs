@@ -1,4 +1,4 @@
-//! The `outboxd` command. It is part of the library, so that nothing has to be public for its sake.
+//! The `outboxd` program. Its code is in the library's `cli` module, so that it can use the library's private items.
 
 #[cfg(all(feature = "static", target_env = "musl"))]
 #[global_allocator]

@@ -1,4 +1,5 @@
-//! `outboxd adopt`: a configuration on standard output, and what to know about it on standard error.
+//! `outboxd adopt`: proposes a configuration for relaying from the user's own outbox table. The configuration goes to
+//! standard output, and the explanations go to standard error.
 
 use super::exit::Exit;
 use super::print::{self, error as note, one_line};
@@ -6,7 +7,7 @@ use crate::config::{Database, TableName};
 use crate::source::adopt::{Line, Proposal, propose};
 use crate::{shell, text};
 
-/// The required keys, and what to write where one is not guessed.
+/// The required keys of a `[[source]]`, each with the hint that is printed if its value could not be guessed.
 const HINTS: [(&str, &str); 4] = [
     ("pending", "the WHERE of your poller's query, or true if it sends every row"),
     ("done", "the SET of your poller's UPDATE, or delete if it deletes what it has sent"),
@@ -14,15 +15,17 @@ const HINTS: [(&str, &str); 4] = [
     ("payload", "the column or expression with the message's body"),
 ];
 
-/// This command shows the messages that the relay would send, and sends none.
+/// The arguments of the command that shows the messages that the relay would send, without sending them.
 const DRY_RUN: &str = "once --dry-run --payload";
 
-/// TOML has no way back to the top level after a table, so the comment says where the line belongs in a longer file.
+/// The commented-out `retention` setting that the proposal offers. Its text says where the line belongs, because TOML
+/// assigns every key that follows a table header to that table.
 const RETENTION: &str = r#"# If your table keeps its sent rows, the relay is faster if it does not also keep them in its own outbox.
 # But audit and replay then do not work. The setting applies to the whole outbox, so keep it above every source and route.
 # retention = "0s""#;
 
-/// The table does not show where the poller sends its rows, so the route is only offered.
+/// The commented-out route that the proposal offers. It cannot be filled in, because the table does not show where the
+/// user's existing poller sends its rows.
 const ROUTE: &str = r#"
 # Without a route, an event goes to the queue that is named after its type.
 # [[route]]
@@ -93,7 +96,8 @@ fn remarks(line: &Line) -> impl Iterator<Item = String> {
     line.remarks.iter().map(move |remark| format!("{}{state}: {remark}", line.key))
 }
 
-/// One line of TOML, whatever the text holds. A literal string spares SQL's double quotes their backslashes.
+/// Returns `key = "text"` as one line of TOML, escaped as needed. SQL with double quotes is written as a literal string
+/// if possible, so that it needs no backslashes.
 fn entry(key: &str, text: &str) -> String {
     if text.contains('"') && !text.contains(|c| c == '\'' || text::is_hidden(c)) {
         return format!("{key} = '{text}'");

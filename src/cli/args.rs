@@ -1,4 +1,4 @@
-//! The command line: which commands there are and what each takes. Reads no environment and opens no file.
+//! Defines the commands and their flags. This file reads no environment variable and opens no file.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -13,11 +13,11 @@ use crate::config::TableName;
 use crate::config::url::may_be_secret;
 use crate::config::{Group, SETTINGS};
 
-/// The command's name and its arguments, from a line that begins with the program's name.
+/// Parses a command line whose first word is the program's name. Returns the command's name and its arguments.
 ///
 /// # Errors
-/// A usage error, or a request for help or the version: `use_stderr()` of the error tells them apart, and the
-/// exit codes are 64 and 0. Never clap's own `exit()`, whose code is 2.
+/// Fails on a usage error, and also on a request for help or the version. The error's `use_stderr()` is true only for a
+/// usage error, which exits with 64; the others exit with 0. Do not call clap's `exit()`, which exits with 2.
 pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<(String, ArgMatches), clap::Error> {
     let line = Vec::from_iter(line);
     let mut matches = command().try_get_matches_from(&line).map_err(|mut error| {
@@ -29,14 +29,15 @@ pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<(String,
         .ok_or_else(|| command().error(ErrorKind::MissingSubcommand, "a command is required"))
 }
 
-/// A usage error in one line, without the tips and the usage that follow it.
+/// Returns a usage error as one line, without the tips and the usage text that clap appends.
 pub(super) fn reason(error: &clap::Error) -> String {
     let text = error.render().to_string();
     let lines = text.trim_start_matches("error: ").lines().take_while(|line| !line.is_empty());
     Vec::from_iter(lines.map(str::trim)).join(" ")
 }
 
-/// clap quotes the arguments that it does not understand. An address among the arguments may hold a password.
+/// Hides every argument in the error that may be a secret. clap quotes the arguments that it does not understand, and a
+/// URL among them may contain a password.
 fn without_addresses(mut error: clap::Error) -> clap::Error {
     let holds_address =
         |value: &ContextValue| matches!(value, ContextValue::String(text) if may_be_secret(text));
@@ -48,7 +49,7 @@ fn without_addresses(mut error: clap::Error) -> clap::Error {
     error
 }
 
-/// The whole command line.
+/// Returns the definition of the whole command line.
 pub(crate) fn command() -> Command {
     let verbose = Arg::new("verbose").short('v').long("verbose").action(ArgAction::Count).global(true);
     Command::new("outboxd")

@@ -1,4 +1,4 @@
-//! `outboxd check`: prints the library's findings as text or JSON.
+//! `outboxd check`: prints the findings of the `diagnosis` module as text or JSON.
 
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
@@ -12,7 +12,7 @@ use crate::config::origins;
 use crate::diagnosis::{self, Report, Routed, Seen, Subject};
 use crate::error::finding::{Finding, State};
 
-/// Its command line.
+/// Returns the definition of the `check` command and its flags.
 pub(super) fn command() -> Command {
     settings(Command::new("check"), &all())
         .about("Check settings, servers, privileges and routes, and suggest fixes; publish only a probe")
@@ -20,7 +20,7 @@ pub(super) fn command() -> Command {
         .after_help(examples("outboxd check", "outboxd check --json --config /etc/outboxd.toml"))
 }
 
-/// Checks and prints. The worst error decides the exit code.
+/// Runs all checks and prints the findings. The most serious error decides the exit code.
 pub(crate) fn check(matches: &ArgMatches, environment: &Environment) -> Exit {
     let gathered = gather(matches, environment);
     let mut report = diagnosis::check(&Subject::of(&gathered.input, gathered.is_half_read));
@@ -69,7 +69,7 @@ fn print(report: &Report) {
     print::line(format_args!("\n{}, {}", count("error"), count("warning")));
 }
 
-/// `  order.paid, 12 unfinished: exchange "orders", routing key "order.paid" (route 1, order.*)`
+/// Returns a line such as `  order.paid, 12 unfinished: exchange "orders", routing key "paid" (route 1, order.*)`.
 fn sentence(routed: &Routed) -> String {
     let seen = match routed.seen {
         Seen::Table(count) => format!(", {count} unfinished"),
@@ -112,7 +112,8 @@ fn document(report: &Report) -> Value {
     })
 }
 
-/// What a person has to fix comes before what may pass by itself.
+/// Returns the exit code of the most serious error. An error that an operator must fix ranks above an outage, which may
+/// end by itself.
 fn worst(findings: &[Finding]) -> Exit {
     let order = [Exit::Internal, Exit::Configuration, Exit::Denied, Exit::Unavailable];
     let codes: Vec<_> = findings.iter().filter_map(|it| Some(Exit::from(it.to_error()?.kind()))).collect();

@@ -1,4 +1,5 @@
-//! `outboxd config`: prints the settings in effect and where each comes from. Asks no server and runs no command.
+//! `outboxd config`: prints the settings in effect and where each comes from. It contacts no server and runs no
+//! password command.
 
 use clap::{ArgMatches, Command};
 use serde_json::{Map, Value, json};
@@ -10,7 +11,7 @@ use super::{print, settings};
 use crate::config::read::Input;
 use crate::config::{InEffect, Problems};
 
-/// Its command line.
+/// Returns the definition of the `config` command and its flags.
 pub(super) fn command() -> Command {
     flags::settings(Command::new("config"), &all())
         .about("Print the settings in effect and where each comes from, without secrets")
@@ -18,7 +19,7 @@ pub(super) fn command() -> Command {
         .after_help(examples("outboxd config", "outboxd config --json --config outboxd.toml"))
 }
 
-/// Prints the settings even if some are wrong: that is when their origins are needed.
+/// Prints the settings even if some are invalid, because the user then needs to see where they come from.
 pub(super) fn show(matches: &ArgMatches, environment: &Environment, as_json: bool) -> Result<Exit, Problems> {
     let mut gathered = settings::gather(matches, environment);
     gathered.ignored_file.take().inspect(|it| it.log());

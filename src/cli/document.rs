@@ -1,7 +1,8 @@
 //! Makes a failed `audit --json` or `list --json` print its error as JSON.
 //!
-//! Their output is piped into `replay`. Without `--ids`, a replay takes an empty pipe for no input, as cron gives it one,
-//! and sends every event. So these commands must never fail without output.
+//! The output of these commands is often piped into `replay`. Without `--ids`, `replay` treats an empty pipe as no
+//! input at all, because cron gives every command an empty pipe, and it then sends every event. So `audit` and `list`
+//! must never fail without output.
 
 use std::ffi::OsString;
 use std::fmt::Display;
@@ -20,19 +21,19 @@ use super::print;
 /// The commands whose JSON `replay` reads.
 const COMMANDS: [&str; 2] = ["audit", "list"];
 
-/// A document that was asked for, and is not complete yet.
+/// A JSON document that the command line asked for, and that has not been printed completely yet.
 struct OpenDocument {
-    /// `None` if the command's name is mistyped.
+    /// The command that prints the document. This is `None` if the command's name is mistyped.
     command: Option<&'static str>,
     printed: Printed,
 }
 
-/// How much of a document is on standard output.
+/// Says how much of the JSON document has been written to standard output.
 #[derive(Clone, Copy, PartialEq)]
 enum Printed {
     Nothing,
     Brace,
-    /// The list of events is open.
+    /// The `events` array has been opened and not yet closed.
     Events,
 }
 
@@ -41,8 +42,9 @@ fn unfinished() -> MutexGuard<'static, Option<OpenDocument>> {
     UNFINISHED.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Notes whether the command line asks for such a document. It reads the bare words, because the line may be invalid:
-/// with an empty variable in `--consumer $NAME --json`, the parser takes `--json` for the name.
+/// Records whether the command line asks for the JSON output of `audit` or `list`. It searches the raw arguments,
+/// because parsing may fail or mislead: if `$NAME` is empty in `--consumer $NAME --json`, clap takes `--json` for the
+/// name.
 pub(super) fn expect(line: &[OsString], parsed: Result<&str, &clap::Error>) {
     let words = || line.iter().skip(1).filter_map(|word| word.to_str());
     let suggested = parsed.err().and_then(|error| error.get(ContextKind::SuggestedArg));
@@ -61,13 +63,15 @@ pub(super) fn expect(line: &[OsString], parsed: Result<&str, &clap::Error>) {
     }
 }
 
-/// Prints the opening brace before a long search, so that a command that is killed leaves output too.
+/// Prints the document's opening brace before a long search, so that the output is not empty even if the command is
+/// killed.
 pub(super) fn open() {
     let file = |stream: BorrowedFd<'_>| {
         let about = File::from(stream.try_clone_to_owned().ok()?).metadata().ok()?;
         Some((about.dev(), about.ino()))
     };
-    // On a terminal or with `2>&1`, a warning would continue the brace's line.
+    // If standard output and standard error are the same file, as on a terminal or with `2>&1`, the brace is not
+    // printed early, because a warning would land on the same line.
     if file(stdout().as_fd()) == file(stderr().as_fd()) {
         return;
     }
@@ -77,7 +81,7 @@ pub(super) fn open() {
     }
 }
 
-/// The text that begins the list of events, for the caller to print.
+/// Returns the text that opens the document's `events` array. The caller must print it.
 pub(super) fn begin_events() -> String {
     let mut unfinished = unfinished();
     let Some(document) = unfinished.as_mut() else { return String::new() };
@@ -86,19 +90,20 @@ pub(super) fn begin_events() -> String {
     format!(r#"{brace}"command":{},"events":["#, json!(document.command))
 }
 
-/// Notes that the document is printed in full.
+/// Records that the JSON document has been printed completely.
 pub(super) fn finished() {
     *unfinished() = None;
 }
 
-/// Ends an unfinished document with the command's error.
+/// Closes an incomplete JSON document with the command's error. Does nothing if no document is open.
 pub(super) fn fail(error: impl Display, exit: Exit) {
     let Some(OpenDocument { command, printed }) = unfinished().take() else { return };
     let fields = format!(r#""error":{},"exit_code":{}"#, Value::from(error.to_string()), exit.code());
     print::line(match printed {
         Printed::Nothing => format!(r#"{{"command":{},{fields}}}"#, json!(command)),
         Printed::Brace => format!(r#""command":{},{fields}}}"#, json!(command)),
-        // The second `events` replaces the first, so that a reader that ignores `error` takes no part for the whole.
+        // The second `events` key overrides the first with null, so that a reader that ignores `error` cannot mistake
+        // the partial list for a complete one.
         Printed::Events => format!(r#"],{fields},"events":null}}"#),
     });
 }

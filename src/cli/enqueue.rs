@@ -22,7 +22,8 @@ use payload::PayloadInput;
 /// The settings that `enqueue` uses.
 pub(crate) struct EnqueueSettings {
     database: Database,
-    /// Tells the content type. None if it is invalid, which does not keep an event from being written.
+    /// The routes, which give the event's content type. This is `None` if they are invalid; the event is then written
+    /// anyway.
     routing: Option<RouteTable>,
     payload_max: usize,
 }
@@ -36,7 +37,7 @@ impl EnqueueSettings {
     }
 }
 
-/// Longest time that an event can be given on the command line: ten years.
+/// The maximum of `--delay` and `--expires-in`, which is ten years.
 const EVENT_TIME_MAX: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
 
 fn event_time(text: &str) -> Result<Duration, &'static str> {
@@ -45,7 +46,7 @@ fn event_time(text: &str) -> Result<Duration, &'static str> {
         .ok_or("expected a duration up to 3650d, such as 30s, 5m or 1h 30m")
 }
 
-/// Its command line.
+/// Returns the definition of the `enqueue` command and its flags.
 pub(super) fn command() -> Command {
     let time = |id, flag| valued(id, flag, "TIME").value_parser(event_time);
     settings(Command::new("enqueue"), &["database_url", "table", "time_zone", "open_timeout", "payload_max"])
@@ -61,7 +62,7 @@ pub(super) fn command() -> Command {
                 .value_name("PAYLOAD")
                 .default_value("{}")
                 .hide_default_value(true)
-                // A number is JSON too.
+                // A negative number is a valid JSON payload, and must not be taken for a flag.
                 .allow_negative_numbers(true)
                 .help("the message's body, or - to read it from standard input [default: {}]"),
         )
@@ -138,7 +139,7 @@ pub(crate) fn enqueue(target: &EnqueueSettings, asked: &ArgMatches) -> Exit {
     }
 }
 
-/// The event and a warning about it, or why it is refused.
+/// Builds the event from the command line. Returns the event with an optional warning, or the reason why it is invalid.
 fn event(asked: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Option<String>), String> {
     let text = |id: &str| asked.get_one::<String>(id).cloned();
     let texts =

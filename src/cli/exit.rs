@@ -1,27 +1,28 @@
-//! The exit codes: sysexits' numbers, so that cron and systemd can act on them.
+//! The program's exit codes. They follow `sysexits.h`, so that cron and systemd can act on them.
 
 use crate::error::Kind;
 
-/// How a command ended.
+/// The result of a command. Each variant's value is the process's exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Exit {
-    /// Done, also when nothing was due.
+    /// The command succeeded. A run that finds no due event also succeeds.
     Done = 0,
     /// The command line was not understood.
     Usage = 64,
-    /// What was asked for is not there.
+    /// An event that the user asked for does not exist.
     Missing = 66,
-    /// A server cannot be reached, or the broker blocks; or a run was not done within `grace`.
+    /// A server is unreachable, the broker blocks publishers, or `once` did not finish within `grace`.
     Unavailable = 69,
-    /// A bug.
+    /// The command failed because of a bug in outboxd.
     Internal = 70,
-    /// Done, but what it printed was not written in full.
+    /// The command did its work, but could not write all of its output.
     Lost = 74,
-    /// Ran, but events were refused, remain due, or were never handled.
+    /// The command ran, but left work: events were refused, are still due, or were never handled by a consumer. A relay
+    /// that does not stop within `grace` exits with this code too.
     Incomplete = 75,
-    /// Credentials or permissions were refused.
+    /// A server rejected the login, or the user lacks a privilege or permission.
     Denied = 77,
-    /// Configuration or schema, or an event that the table does not take.
+    /// The configuration or the table's schema is invalid, or the table rejected an event.
     Configuration = 78,
 }
 
@@ -37,7 +38,7 @@ impl From<Kind> for Exit {
             Kind::Unavailable(_) => Self::Unavailable,
             Kind::Denied(_) => Self::Denied,
             Kind::Configuration | Kind::Invalid => Self::Configuration,
-            // `Internal`, and what a later version may add.
+            // This arm covers `Kind::Internal` and any kind that is added later.
             _ => Self::Internal,
         }
     }

@@ -1,27 +1,28 @@
-//! The pieces that commands build their command lines from. The flags of settings come from the table of settings.
+//! Helpers with which the commands define their flags. The flags for settings are generated from `SETTINGS`.
 
 use clap::{Arg, ArgAction, Command};
 
 use crate::config::{Group, SETTINGS, Setting};
 
-/// A flag without a value.
+/// Returns a flag that takes no value.
 pub(super) fn switch(name: &'static str, help: &'static str) -> Arg {
     Arg::new(name).long(name).action(ArgAction::SetTrue).help(help)
 }
 
-/// A flag with a value, which may begin with a hyphen.
+/// Returns a flag that takes a value. The value may begin with a hyphen.
 pub(super) fn valued(id: &'static str, long: &'static str, value: &'static str) -> Arg {
     Arg::new(id).long(long).value_name(value).allow_hyphen_values(true)
 }
 
-/// The names of all settings.
+/// Returns the names of all settings.
 pub(super) fn all() -> Vec<&'static str> {
     SETTINGS.iter().map(|setting| setting.name).collect()
 }
 
-/// The flags of these settings, under the headings of their groups.
+/// Adds a flag to `command` for each of the named settings. The help lists each flag under the heading of its group.
 pub(super) fn settings(command: Command, names: &[&str]) -> Command {
-    // The log's flags are global. Those for a password come with its URL, and stand last.
+    // The logging flags are global, so they are not added here. A command gets the password flags of each URL that it
+    // uses, and the help lists them last.
     let is_used =
         |it: &&Setting| it.group != Group::Log && names.contains(&it.password_for().unwrap_or(it).name);
     let (passwords, others): (Vec<_>, Vec<_>) =
@@ -31,19 +32,21 @@ pub(super) fn settings(command: Command, names: &[&str]) -> Command {
     command.args(others.into_iter().map(flag)).args(passwords)
 }
 
-/// The flag of one setting.
+/// Returns the flag for one setting. Its help text ends with the default and the environment variable.
 pub(super) fn flag(setting: &Setting) -> Arg {
     let default = match setting.default {
         Some("") => "\"\"; ".into(),
         Some(default) => format!("{default}; "),
         None => String::new(),
     };
-    // clap wants names that outlive it, and there is one command line per process.
+    // clap needs a `'static` name. Leaking the name is harmless, because a process builds its command line only a few
+    // times.
     let long: &'static str = setting.name.replace('_', "-").leak();
     let argument = Arg::new(setting.name);
     let argument = match setting.is_switch() {
         true => argument.num_args(0..=1).default_missing_value("on"),
-        // Our own parser knows the accepted form of `-5s`; clap would only see an unknown flag.
+        // A value such as `-5s` must reach our own parser, whose error names the accepted form. clap would only report
+        // an unknown flag.
         false => argument.allow_hyphen_values(true),
     };
     argument
@@ -55,7 +58,7 @@ pub(super) fn flag(setting: &Setting) -> Arg {
 
 fn heading(group: Group) -> &'static str {
     match group {
-        // The first heading explains the brackets of all.
+        // This heading comes first in the help, so it explains the brackets that follow every setting's flag.
         Group::Servers => "Servers [default; environment variable]",
         group => group.title(),
     }

@@ -1,4 +1,5 @@
-//! Tells the user of an `outboxd.toml` in the current folder that is not read. This file never opens it.
+//! Warns the user about an `outboxd.toml` in the current folder that outboxd does not read. This code never opens that
+//! file.
 //!
 //! Such a file is ignored because a configuration can run password commands and SQL, and must not depend on the folder
 //! in which a command happens to be typed.
@@ -10,7 +11,8 @@ use crate::relay::{Happening, Reason};
 
 const NAME: &str = "outboxd.toml";
 
-/// Returns a warning if the current folder has the file, and `read`, the file that is read, is not that one.
+/// Returns a warning if the current folder has an `outboxd.toml` that is not the configuration file in use. `read` is
+/// the path of the file in use, if there is one.
 pub(super) fn find(read: Option<&Path>) -> Option<Finding> {
     let file = Path::new(NAME).canonicalize().ok().filter(|it| it.is_file())?;
     let is_read = read.and_then(|it| it.canonicalize().ok()).is_some_and(|it| it == file);
@@ -19,7 +21,8 @@ pub(super) fn find(read: Option<&Path>) -> Option<Finding> {
     (!is_read).then(|| Finding::warning("ignored_file", text, format!("add --config {NAME}")))
 }
 
-/// Returns an observer that logs the warning beside the first refusal that a route or a setting might have avoided.
+/// Returns an observer that logs `warning` once: when an event is first refused for a reason that a route or a setting
+/// in the ignored file might have prevented.
 pub(super) fn warn_at_refusal(mut warning: Option<Finding>) -> impl FnMut(Happening<'_>) {
     move |happening| {
         let Happening::Unpublished { reason, .. } = happening else { return };

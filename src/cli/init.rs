@@ -1,4 +1,4 @@
-//! `outboxd init`.
+//! `outboxd init`: creates the outbox table or a consumer's inbox table, or prints the SQL that would.
 
 use super::exit::Exit;
 use super::print;
@@ -6,7 +6,7 @@ use crate::config::{Database, TableName};
 use crate::inbox;
 use crate::outbox::{self, Initialised};
 
-/// Creates or completes the table. `notify` adds the trigger that wakes relays.
+/// Creates the outbox table, or adds its missing parts. `notify` also adds the trigger that wakes up listening relays.
 pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
     let table = &database.table;
     let done = if notify { outbox::init_notify(database) } else { outbox::init(database) };
@@ -18,13 +18,13 @@ pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
     }
     match outbox::advice(database) {
         Ok(advice) => advice.iter().for_each(|it| log::warn!("{it}")),
-        // Init itself has succeeded.
+        // The table is ready, so a failure to read the advice does not fail the command.
         Err(error) => log::debug!("{error}"),
     }
     Exit::Done
 }
 
-/// Prints the SQL instead.
+/// Prints the SQL that creates the outbox table, without running it.
 pub(crate) fn print(table: &TableName, notify: bool) -> Exit {
     let mut sql = outbox::schema_sql(table);
     if notify {
@@ -34,7 +34,7 @@ pub(crate) fn print(table: &TableName, notify: bool) -> Exit {
     Exit::Done
 }
 
-/// Creates the consumer's inbox, if it is not there.
+/// Creates the consumer's inbox table, unless it exists.
 pub(crate) fn apply_inbox(database: &Database) -> Exit {
     match inbox::init(database) {
         Ok(()) => {
@@ -45,7 +45,7 @@ pub(crate) fn apply_inbox(database: &Database) -> Exit {
     }
 }
 
-/// Prints its SQL instead.
+/// Prints the SQL that creates the inbox table, without running it.
 pub(crate) fn print_inbox() -> Exit {
     print::line(inbox::schema_sql().trim_end());
     Exit::Done

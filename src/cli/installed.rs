@@ -1,5 +1,5 @@
-//! The settings of the packaged service, for commands that are given none. With them the commands that a log or the
-//! status page suggests work as printed.
+//! Locates the settings of the packaged systemd service. A command falls back on them if it is given neither a
+//! configuration file nor a server, so that the commands suggested by the log and the status page work as printed.
 
 use std::path::Path;
 
@@ -9,20 +9,22 @@ use crate::shell;
 
 pub(super) const FILE: &str = "/etc/outboxd/outboxd.toml";
 
-/// Where the units get their credentials; the setting's name follows.
+/// The path prefix of the files from which the systemd units load their credentials. The setting's name completes the
+/// path, as in `/etc/credstore/outboxd.database_url`.
 pub(super) const STORE: &str = "/etc/credstore/outboxd.";
 
-/// The units' `EnvironmentFile`, and the most bytes of it that are looked at.
+/// The `EnvironmentFile` of the systemd units, and the limit in bytes for reading it.
 const VARIABLES: &str = "/etc/default/outboxd";
 const VARIABLES_MAX: u64 = 64 * 1024;
 
-/// The [`STORE`] of the unit that reads this file, if one does.
+/// Returns the path prefix of the credentials (see [`STORE`]) of the packaged unit that reads the configuration `file`.
+/// Returns `None` if no packaged unit reads that file.
 pub(super) fn store_of(file: &Path) -> Option<String> {
     let name = file.to_str()?.strip_prefix("/etc/outboxd/")?.strip_suffix(".toml")?;
     Some(if name == "outboxd" { STORE.into() } else { format!("{STORE}{name}.") })
 }
 
-/// Says that this user may not read the file, and repeats the command with `sudo`.
+/// Returns the error for a service file that this user may not read. The error suggests the same command with `sudo`.
 pub(super) fn denied(path: &Path) -> Problem {
     let word = |text: &str| match text {
         _ if text.starts_with('-') && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') => {
@@ -31,7 +33,7 @@ pub(super) fn denied(path: &Path) -> Problem {
         _ => shell::word(text),
     };
     let arguments: Vec<String> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into()).collect();
-    // What follows a flag for a password is secret too.
+    // The suggested command is cut at the first possible secret. That includes a password flag, whose value is secret.
     let mut words: Vec<_> = arguments
         .iter()
         .take_while(|it| !may_be_secret(it) && !it.contains("password"))
@@ -47,7 +49,8 @@ pub(super) fn denied(path: &Path) -> Problem {
     Problem::new(path.display(), why)
 }
 
-/// Warns if the service has variables that may lead it to another table or server than the files do.
+/// Warns if the service's `EnvironmentFile` sets variables that outboxd reads. This command does not get those
+/// variables, so it may use a different table or server than the service does.
 pub(super) fn warn_of_variables(is_ours: impl Fn(&str) -> bool) {
     let text = read_text(Path::new(VARIABLES), VARIABLES_MAX).unwrap_or_default();
     let names = text.lines().filter_map(|line| line.split_once('=')).map(|(name, _)| name.trim());

@@ -1,4 +1,5 @@
-//! Which of this process's flags the commands that it prints must repeat.
+//! Messages suggest commands such as `outboxd list --status dead`. This file chooses the flags of the current process
+//! that such a command must repeat in order to reach the same outbox.
 
 use std::path::{Path, PathBuf};
 
@@ -9,14 +10,16 @@ use crate::config::url::may_be_secret;
 use crate::config::{SETTINGS, Setting};
 use crate::shell::{Invocation, word};
 
-/// Besides the table and the servers, these change what a command finds or writes.
+/// These settings are repeated in addition to the table and the servers, because they change which events a command
+/// finds or how it updates them.
 const REPEATED: [&str; 2] = ["time_zone", "on_dead"];
 
 pub(super) fn of(program: &Command, matches: &ArgMatches, environment: &Environment) -> Invocation {
     let variable = |name: &str| variable(environment, name)?.to_str();
     let repeat = |setting: &Setting| {
         let flag = matches.try_get_one::<String>(setting.name).ok().flatten().map(String::as_str);
-        // URLs in the environment stay there. A secret becomes a placeholder, so that no other server is used instead.
+        // A URL from the environment is not repeated. A flag whose value may be secret is repeated with a placeholder,
+        // because without the flag the suggested command could reach another server.
         let value = flag.or_else(|| variable(&setting.variable()).filter(|_| !setting.secret))?;
         let is_shown = if setting.secret { is_plain_url(value) } else { !may_be_secret(value) };
         Some(format!(" {} {}", setting.flag(), word(if is_shown { value } else { setting.placeholder })))
@@ -36,18 +39,21 @@ pub(super) fn of(program: &Command, matches: &ArgMatches, environment: &Environm
     }
 }
 
-/// The path under which a shell finds the configuration file, if it has to be named.
+/// Returns the path by which a suggested command can read the configuration file. Returns `None` if the command needs
+/// no `--config`, or if the file cannot be read again.
 fn lasting(file: &Path, credentials: Option<&str>) -> Option<PathBuf> {
-    // The packaged units read a private copy. Only an instance's original is not found by itself.
+    // A packaged unit reads a private copy of its file, so the original has to be named instead. Commands find the
+    // default unit's file by themselves; only an instance such as `outboxd@shop` needs `--config`.
     let unit = credentials.filter(|it| file.starts_with(it)).and_then(|it| it.rsplit_once("/outboxd"));
     if let Some(unit) = unit.and_then(|(_, it)| it.strip_suffix(".service")) {
         return Some(format!("/etc/outboxd/{}.toml", unit.split_once('@')?.1).into());
     }
-    // A pipe has no length, and cannot be read again.
+    // A file of length 0 is left out, because it may be a pipe, which cannot be read again.
     std::path::absolute(file).ok().filter(|it| it.metadata().is_ok_and(|it| it.len() > 0))
 }
 
-/// Whether it is a URL of a user, a server and a database, with nothing else that could be a secret.
+/// Returns whether `text` is a URL that is safe to print: it holds no more than a user, a server, a database and
+/// `sslmode`.
 fn is_plain_url(text: &str) -> bool {
     url::Url::parse(text).is_ok_and(|url| {
         let before_query = text.split('?').next().unwrap_or_default();

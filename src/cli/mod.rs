@@ -1,4 +1,5 @@
-//! From arguments and environment to a command, and from its end to an exit code. Knows no SQL and no AMQP.
+//! The command-line program. It reads the arguments and the environment, runs the chosen command, and returns an exit
+//! code. This module contains no SQL and no AMQP.
 
 mod adopt;
 mod args;
@@ -38,12 +39,12 @@ use environment::Environment;
 use exit::Exit;
 use systemd::Manager;
 
-/// The command line, for the man pages and shell completions.
+/// Returns the definition of the command line, from which the man pages and shell completions are generated.
 pub fn command() -> clap::Command {
     args::command()
 }
 
-/// Runs the command that the process's arguments name.
+/// Runs the command that the process's arguments name, and returns its exit code.
 pub fn main() -> std::process::ExitCode {
     run(&Vec::from_iter(std::env::vars_os())).code().into()
 }
@@ -71,7 +72,7 @@ fn run(environment: &Environment) -> Exit {
         }
     };
     logging::start(matches.get_count("verbose"));
-    // The panic hook has logged it. Exit with the code for a bug.
+    // If the command panics, the panic hook logs the panic, and the process exits with the code for a bug.
     let exit =
         catch_unwind(AssertUnwindSafe(|| perform(&name, &matches, environment))).unwrap_or_else(|_| {
             document::fail("a bug: panic in outboxd; please report it", Exit::Internal);
@@ -84,7 +85,7 @@ fn run(environment: &Environment) -> Exit {
 
 fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit {
     crate::shell::INVOCATION.get_or_init(|| invocation::of(&command(), matches, environment));
-    // `check` reports exposed passwords as findings.
+    // `check` reports passwords on the command line among its findings, so it needs no warning in the log.
     if name != "check" {
         settings::exposed_passwords(matches).iter().for_each(|it| log::warn!("{it}"));
     }

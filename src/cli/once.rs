@@ -1,4 +1,4 @@
-//! `outboxd once`: relays what is due, and prints a summary in one line.
+//! `outboxd once`: publishes the due events, and prints a one-line summary.
 
 mod run;
 
@@ -30,20 +30,20 @@ use run::RunSummary;
 const MAX_DURATION: &str = "max_duration";
 const MAX_EVENTS: &str = "max_events";
 
-/// How a run is bounded, and how it reports.
+/// The options of `outboxd once`: the limits of the run, and how it reports.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Once {
-    /// Claims nothing after this time.
+    /// The run claims no more events after it has lasted this long.
     pub(crate) max_duration: Option<Duration>,
-    /// Claims no more than so many events.
+    /// The run claims at most this many events.
     pub(crate) max_events: Option<u64>,
-    /// As JSON.
+    /// This is true if the summary is printed as JSON.
     pub(crate) json: bool,
-    /// The warning about a configuration file that is not read, which is logged beside a refusal.
+    /// The warning about an ignored `outboxd.toml`. It is logged only if an event is refused.
     pub(crate) ignored_file: Option<Finding>,
 }
 
-/// Adds its flags.
+/// Adds the flags that only `once` has.
 pub(super) fn flags(command: Command) -> Command {
     let time = valued(MAX_DURATION, "max-duration", "TIME").value_parser(duration);
     let events = valued(MAX_EVENTS, "max-events", "N").value_parser(value_parser!(u64).range(1..));
@@ -59,7 +59,7 @@ pub(super) fn flags(command: Command) -> Command {
         )
 }
 
-/// What the flags say.
+/// Returns the options that the flags of `once` set.
 pub(super) fn read(matches: &ArgMatches, ignored_file: Option<Finding>) -> Once {
     Once {
         max_duration: matches.get_one(MAX_DURATION).copied(),
@@ -73,13 +73,13 @@ fn duration(text: &str) -> Result<Duration, &'static str> {
     parse_duration(text).filter(|time| !time.is_zero()).ok_or("expected a duration, such as 50s or 10m")
 }
 
-/// Drains what is due and ends.
+/// Publishes the due events, writes the metrics file if one is configured, and prints the summary.
 pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
     let (began, file) = (Instant::now(), config.metrics_file.clone());
     let (min_age, grace) = (config.min_age, config.grace);
     let run = relay(config, asked);
     let (error, exit) = run.as_ref().map_or((None, Exit::Internal), |it| it.result(grace));
-    // The file comes first, because printing may wait for a slow reader.
+    // The metrics file is written before the summary is printed, because printing may block on a slow reader.
     if let Some(path) = file {
         let last = LastRun {
             ended: SystemTime::now(),
@@ -103,7 +103,7 @@ pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
     exit
 }
 
-/// Returns none if the run could not start or panicked. The reason has been printed then.
+/// Runs the relay once. Returns `None` if the run could not start or panicked; the reason has then been printed.
 fn relay(config: Settings, asked: &Once) -> Option<RunSummary> {
     let (over, grace_is_over) = crossbeam_channel::bounded(1);
     let stop = stop_on_signals(&config, &Manager::default(), Some(over))?;
@@ -121,12 +121,13 @@ fn overdue(grace: Duration, was_signalled: bool) -> String {
     )
 }
 
-/// Starts the progress line on a terminal. A second session counts the due events meanwhile.
+/// Starts the progress line if standard error is a terminal. A second database session counts the due events in the
+/// background, to give the line its total.
 fn start_progress(config: &Settings, asked: &Once) -> Option<Progress> {
     let progress = Progress::start("relayed")?;
     let (count, most) = (progress.count(), asked.max_events.unwrap_or(u64::MAX));
     let mut outbox = Outbox::with(config);
-    // If this fails, the line shows no total.
+    // If the thread cannot start or the count fails, the progress line shows no total.
     let _ = thread::Builder::new().name("outboxd-count".into()).spawn(move || {
         if let Ok(backlog) = outbox.backlog() {
             count.is_of(WorkTotal::About(count.done().saturating_add(backlog.due).min(most)));
@@ -141,7 +142,7 @@ fn since(trouble: &Trouble) -> String {
 }
 
 impl Once {
-    /// The bound that a run has reached: its flag, and its name in JSON.
+    /// Returns the limit that ended the run: as a flag with its value, and as its name in the JSON summary.
     fn bound(&self, tally: &Tally) -> (String, &'static str) {
         match (self.max_events, self.max_duration) {
             (Some(events), None) => (format!("--max-events {events}"), MAX_EVENTS),
@@ -155,12 +156,12 @@ impl Once {
 }
 
 impl RunSummary {
-    /// Whether events were refused or are still due.
+    /// Returns whether events were refused or may still be due.
     fn leaves_work(&self) -> bool {
         self.stopped || (self.at_bound && !self.drained) || self.has_stuck_rows || self.tally.leaves_work()
     }
 
-    /// The error to print, and the exit code.
+    /// Returns the error to print, if there is one, and the exit code.
     fn result(&self, grace: Duration) -> (Option<String>, Exit) {
         let error = self.backlog.as_ref().and_then(|it| it.as_ref().err()).or(self.unusable.as_ref());
         match (&self.trouble, error) {
@@ -208,7 +209,8 @@ impl RunSummary {
     }
 }
 
-/// Why nothing was due, and what sends it. `backoff_note` follows the number of events that back off.
+/// Returns the summary for a run that found no due event: how many events wait for each reason, with a hint where a
+/// command helps. `backoff_note` is appended to the part about events that back off.
 pub(super) fn nothing_due(backlog: &Backlog, min_age: Duration, backoff_note: &str) -> String {
     let young = match min_age {
         Duration::ZERO => "dated up to a minute ahead of the database's clock".into(),

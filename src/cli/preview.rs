@@ -1,5 +1,5 @@
-//! `outboxd once --dry-run`: what a run would do. Each event is printed as soon as it is read, because a hundred
-//! messages may not fit in memory.
+//! `outboxd once --dry-run`: shows what a run would do with the due events. Each event is printed as soon as it is
+//! read, because a hundred messages may not fit in memory.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use serde::de::IgnoredAny;
@@ -16,10 +16,10 @@ use crate::outbox::Outbox;
 use crate::relay::{DryRun, Plan, Preview, Previewed, Sample, preview_each, sample};
 use crate::text;
 
-/// Most events that are shown.
+/// A dry run shows at most this many events.
 const SHOWN_MAX: usize = 100;
 
-/// Prints what would be done with the first events that are due. `with_messages` adds each whole message.
+/// Prints what a run would do with the first due events. `with_messages` also prints each whole message.
 pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> Exit {
     let (mut events_json, mut not_json) = (EventsJson::default(), NotJson::default());
     let mut dry_run = preview_each(config, SHOWN_MAX, |event, message| {
@@ -54,8 +54,9 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> 
     findings.iter().find_map(Finding::to_error).map_or(Exit::Done, |it| it.kind().into())
 }
 
-/// Returns a sample of each source that has no pending row. A table cannot show that its old poller wraps the payload or
-/// adds headers, so the user has to see a message.
+/// Returns a sample message from each source that has no pending row. The user has to compare a message with one from
+/// the poller that outboxd replaces, because the table does not show whether that poller wraps the payload or adds
+/// headers.
 fn read_samples(config: &Settings, dry_run: &mut DryRun) -> Vec<Sample> {
     let mut samples = Vec::new();
     for source in &dry_run.idle_sources {
@@ -75,8 +76,8 @@ fn print_sample(Sample { table, event, message }: &Sample) {
     message.iter().for_each(print_message);
 }
 
-/// Counts the messages whose body is not JSON although their content type says so. A key and a payload that were swapped
-/// in SQL look like that.
+/// Counts the messages whose content type is JSON but whose body is not. This happens, for example, if the
+/// application's SQL swaps the ordering key and the payload.
 #[derive(Default)]
 struct NotJson {
     messages: usize,
@@ -128,7 +129,7 @@ fn action(plan: &Plan) -> &'static str {
     }
 }
 
-/// `the first 100 of 250 due: order.paid 100; nothing was sent or changed`
+/// Returns a line such as `the first 100 of 250 due: order.paid 100; nothing was sent or changed`.
 fn summary(seen: &Preview) -> String {
     let types = seen.types().into_iter().map(|(event_type, count)| format!("{event_type} {count}"));
     let types = types.collect::<Vec<_>>().join(", ");
@@ -258,7 +259,7 @@ impl EventsJson {
     }
 }
 
-/// Returns the value as JSON, with an escape for each character that a terminal would obey.
+/// Returns the value as JSON, with control and invisible characters escaped, so that they cannot affect a terminal.
 fn for_terminals(value: &Value) -> String {
     text::escaped(&value.to_string(), text::is_hidden, |c| format!("\\u{:04x}", u32::from(c)))
 }

@@ -1,7 +1,7 @@
-//! Lines for people and scripts: results on standard output, errors on standard error.
+//! Prints a command's output: results to standard output, and errors to standard error.
 //!
-//! A closed pipe is no error: its reader has what it wanted. Any other failure to write, such as a full disk, makes the
-//! command end with an error after it has done its work.
+//! A closed pipe is not an error, because a reader such as `head` may stop early. After any other failure to write,
+//! such as a full disk, the command finishes its work and then exits with an error.
 
 use std::fmt::Display;
 use std::fs::File;
@@ -15,17 +15,18 @@ use crate::error::Error;
 
 pub(crate) use logging::one_line;
 
-/// The first error that lost output.
+/// The first error that occurred while writing to standard output.
 static LOST: OnceLock<io::Error> = OnceLock::new();
 
-/// Prints a line of results.
+/// Prints one line to standard output.
 pub(crate) fn line(line: impl Display) {
     text(&format!("{line}\n"));
 }
 
-/// Prints results without ending the line.
+/// Prints text to standard output without adding a newline.
 pub(crate) fn text(text: &str) {
-    // `Stdout` itself reports success on a descriptor that is not open for writing.
+    // The text is written through a `File`, because `Stdout` reports success even if the descriptor is not open for
+    // writing.
     let out = stdout().as_fd().try_clone_to_owned().map(File::from);
     match out.and_then(|mut out| logging::write_until_taken(&mut out, text.as_bytes())) {
         Err(error) if error.kind() != ErrorKind::BrokenPipe => drop(LOST.set(error)),
@@ -33,7 +34,8 @@ pub(crate) fn text(text: &str) {
     }
 }
 
-/// Reports lost output, and turns a success into a failure then. Call it after the last result.
+/// Returns the final exit code. If a write to standard output failed, this prints the error and replaces `Exit::Done`
+/// with `Exit::Lost`. Call it after the last result has been printed.
 pub(crate) fn end(exit: Exit) -> Exit {
     let Some(reason) = LOST.get() else { return exit };
     error(format_args!("standard output could not be written in full: {reason}"));
@@ -46,7 +48,8 @@ pub(crate) fn failure(cause: &Error) -> Exit {
     cause.kind().into()
 }
 
-/// Prints an error as one line, after the log lines that are waiting. With a JSON log it is a log line.
+/// Prints an error as one line, after the log lines that are still queued. If the log format is JSON, the error is JSON
+/// too.
 pub(crate) fn error(text: impl Display) {
     logging::say(&text.to_string());
 }

@@ -9,30 +9,30 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// Between two drawings. A command that ends before the first one shows nothing.
+/// The progress line is redrawn at this interval. A command that ends within the first interval shows no line.
 const REDRAW: Duration = Duration::from_millis(250);
 
-/// How long the end of a command waits for the line to be gone.
+/// When a command ends, it waits at most this long for the progress line to be erased.
 const CLEAR_MAX: Duration = Duration::from_millis(500);
 
-/// Switch the terminal's line wrapping off and on.
+/// These escape sequences switch the terminal's line wrapping off and on.
 const NO_WRAP: &str = "\x1b[?7l";
 const WRAP: &str = "\x1b[?7h";
 
-/// How many characters stand on the terminal now.
+/// The width in characters of the progress line now on the terminal, or 0 if none is shown.
 static SHOWN: AtomicUsize = AtomicUsize::new(0);
 
-/// How much there is to do.
+/// The total amount of work, as far as it is known.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum WorkTotal {
     Exactly(u64),
-    /// Other processes may add work or do some of it.
+    /// The total is an estimate, because other processes may add work or do some of it.
     About(u64),
-    /// Counting stopped here.
+    /// Counting stopped at this number, so the real total is larger.
     MoreThan(u64),
 }
 
-/// Shows the line until it is dropped.
+/// The progress line is shown until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Progress {
     count: Arc<Count>,
@@ -40,20 +40,21 @@ pub(crate) struct Progress {
     ended: Receiver<()>,
 }
 
-/// The numbers in the line. Any thread may update them.
+/// The numbers that the progress line shows. Any thread may update them.
 #[derive(Debug, Default)]
 pub(crate) struct Count {
     done: AtomicU64,
     total: Mutex<Option<WorkTotal>>,
 }
 
-/// Whether standard error is a terminal that can rewrite a line.
+/// Returns whether standard error is a terminal that can redraw a line.
 pub(crate) fn is_wanted() -> bool {
     io::stderr().is_terminal() && env::var_os("TERM").is_none_or(|it| it != "dumb")
 }
 
 impl Progress {
-    /// Starts drawing; `None` without a terminal. `done` is the verb, such as `purged`.
+    /// Starts drawing the progress line. Returns `None` if standard error is not a suitable terminal. `done` is the
+    /// line's first word, such as `purged`.
     pub(crate) fn start(done: &'static str) -> Option<Self> {
         if !is_wanted() {
             return None;
@@ -71,7 +72,7 @@ impl Progress {
         drawing.is_ok().then_some(Self { count, end: Some(end), ended })
     }
 
-    /// A handle for updating the numbers.
+    /// Returns a handle for updating the numbers in the progress line.
     pub(crate) fn count(&self) -> Arc<Count> {
         self.count.clone()
     }
@@ -85,22 +86,22 @@ impl Drop for Progress {
 }
 
 impl Count {
-    /// Sets how much is done.
+    /// Sets the number of items that are done.
     pub(crate) fn set(&self, done: u64) {
         self.done.store(done, Ordering::Relaxed);
     }
 
-    /// Adds to what is done.
+    /// Adds to the number of items that are done.
     pub(crate) fn add(&self, done: u64) {
         self.done.fetch_add(done, Ordering::Relaxed);
     }
 
-    /// How much was done so far.
+    /// Returns the number of items that are done.
     pub(crate) fn done(&self) -> u64 {
         self.done.load(Ordering::Relaxed)
     }
 
-    /// Sets the total.
+    /// Sets the total number of items.
     pub(crate) fn is_of(&self, total: WorkTotal) {
         *self.total.lock().unwrap_or_else(PoisonError::into_inner) = Some(total);
     }
@@ -110,7 +111,7 @@ impl Count {
     }
 }
 
-/// `purged 1200 of 5000, 850/s, 5s left`
+/// Returns a line such as `purged 1200 of 5000, 850/s, 5s left`.
 fn line(what: &str, done: u64, total: Option<WorkTotal>, since: Duration) -> String {
     let (of, total) = match total {
         Some(WorkTotal::Exactly(total)) => (format!(" of {total}"), Some(total)),
@@ -131,12 +132,12 @@ fn line(what: &str, done: u64, total: Option<WorkTotal>, since: Duration) -> Str
 fn draw(text: &str) {
     let mut out = io::stderr().lock();
     let width = text.chars().count();
-    // Blanks overwrite the rest of a longer line.
+    // If the previous line was longer, spaces overwrite the rest of it.
     let rest = SHOWN.swap(width, Ordering::Relaxed).saturating_sub(width);
     write_whole(&mut out, &format!("{NO_WRAP}\r{text}{:rest$}{WRAP}", ""));
 }
 
-/// Takes the line away before another one is written. It comes back below that.
+/// Erases the progress line, so that other output can be written. The next redraw puts the line below that output.
 pub(crate) fn clear(out: &mut StderrLock<'_>) {
     let width = SHOWN.swap(0, Ordering::Relaxed);
     if width > 0 {
@@ -144,14 +145,15 @@ pub(crate) fn clear(out: &mut StderrLock<'_>) {
     }
 }
 
-/// Lets `print` write results while the line is shown. If they go to the terminal too, the line comes back below them.
+/// Calls `print`, which writes to standard output. If that is a terminal, the progress line is erased first, and is
+/// redrawn below the new output.
 pub(crate) fn above(print: impl FnOnce()) {
     let mut out = io::stdout().is_terminal().then(|| io::stderr().lock());
     out.iter_mut().for_each(clear);
     print();
 }
 
-/// One write, so that a kill cannot leave wrapping switched off.
+/// Writes `text` in one call, so that killing the process cannot leave the terminal's line wrapping switched off.
 fn write_whole(out: &mut StderrLock<'_>, text: &str) {
     let _ = out.write_all(text.as_bytes());
 }

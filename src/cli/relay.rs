@@ -1,4 +1,4 @@
-//! `outboxd run`, and what ends it.
+//! `outboxd run`: starts the relay, and stops it on a signal.
 
 use std::thread;
 
@@ -14,7 +14,7 @@ use crate::outbox::{self, Outbox};
 use crate::publisher;
 use crate::relay::{Happening, Relay, Stop};
 
-/// Relays until it is told to end.
+/// Runs the relay until SIGTERM or SIGINT arrives.
 pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Manager) -> Exit {
     let Some(stop) = stop_on_signals(&config, &manager, None) else {
         return Exit::Internal;
@@ -28,14 +28,15 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
         "started"
     );
     crate::diagnosis::broker::short_claim(&config).inspect(|it| it.log());
-    // The warning is also logged at the start, because the rows of a source in that file would wait without any refusal.
+    // The warning about an ignored `outboxd.toml` is logged at the start too, not only when an event is refused. If
+    // that file defines a source, the source's rows would otherwise wait unnoticed.
     ignored_file.iter().for_each(Finding::log);
     let relay = Relay::with(config.clone()).observed_by(ignored_file::warn_at_refusal(ignored_file));
     let mut relay = match monitoring::start(&config, relay) {
         Ok(relay) => relay,
         Err(exit) => return exit,
     };
-    // Ready even if a server is down: the relay waits for it.
+    // systemd is told that the service is ready even if a server is down, because the relay waits for the server.
     if let Some(mut notifier) = manager.ready(monitoring::silence_max(config.database.open_timeout)) {
         relay = relay.observed_by(move |happening| notifier.observe(happening));
     }
@@ -48,7 +49,8 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
     Exit::Done
 }
 
-/// A first tick that finds nothing would be followed by a minute of silence. This observer says why, once.
+/// Returns an observer that logs what the relay waits for if its first successful poll finds no due event. With the
+/// default `min_age` and `interval`, the log would otherwise stay silent for up to a minute.
 fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
     let mut first = Some(config);
     move |happening| {
@@ -65,12 +67,14 @@ fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
                 "waiting: an event is sent at the first poll after it is min_age old"
             );
         };
-        // Counting a large table must not hold the relay up. Without a thread the line is left out.
+        // The backlog is counted on another thread, so that a large table does not delay the relay. If the thread
+        // cannot start, the log line is left out.
         let _ = thread::Builder::new().name("outboxd-count".into()).spawn(say);
     }
 }
 
-/// A [`Stop`] that SIGTERM and SIGINT request; see [`signals::listen`]. Prints the error and returns `None` on failure.
+/// Returns a [`Stop`] that is requested when SIGTERM or SIGINT arrives; see [`signals::listen`]. On failure it prints
+/// the error and returns `None`.
 pub(super) fn stop_on_signals(
     config: &Settings,
     manager: &Manager,

@@ -1,5 +1,5 @@
-//! Secrets in files: those that a variable names (`DATABASE_URL_FILE`), and systemd's credentials. Reads only the ones
-//! that the command uses, and does not check them.
+//! Reads URLs from files: those named by a variable such as `DATABASE_URL_FILE`, and systemd's credentials. Only the
+//! URLs that the command uses are read, and they are not validated here.
 
 use std::io::{self, ErrorKind};
 use std::path::Path;
@@ -10,10 +10,11 @@ use super::environment::{Environment, variable};
 use crate::config::url::may_be_secret;
 use crate::config::{Given, Origin, Problem, SETTINGS, Secret, Setting};
 
-/// Where systemd puts a service's credentials.
+/// The environment variable in which systemd names the folder that holds a service's credentials.
 const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 
-/// Reads the files that variables name, then the credentials of the URLs that are still lacking. Returns the problems.
+/// Adds to `given` the URLs from the files that `*_FILE` variables name, then reads the URLs that are still missing
+/// from systemd's credentials. Returns the problems that it met.
 pub(super) fn add(matches: &ArgMatches, environment: &Environment, given: &mut Vec<Given>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for setting in SETTINGS.iter().filter(|it| it.is_url() && uses(matches, it)) {
@@ -39,7 +40,8 @@ pub(super) fn add(matches: &ArgMatches, environment: &Environment, given: &mut V
     problems
 }
 
-/// Whether any URL is given, in any way, even one that the command does not use.
+/// Returns whether any URL is given, directly, in a file or as a credential. A URL that the command does not use counts
+/// too.
 pub(super) fn has_url(environment: &Environment, given: &[Given]) -> bool {
     let folder = variable(environment, CREDENTIALS_VARIABLE).map(Path::new);
     SETTINGS.iter().filter(|it| it.is_url()).any(|it| {
@@ -48,7 +50,7 @@ pub(super) fn has_url(environment: &Environment, given: &[Given]) -> bool {
     })
 }
 
-/// The URLs that the command uses and nobody has given.
+/// Returns the URL settings that the command uses and that are not in `given`.
 pub(super) fn lacking(matches: &ArgMatches, given: &[Given]) -> Vec<&'static Setting> {
     SETTINGS.iter().filter(|it| it.is_url() && uses(matches, it) && !is_given(it, given)).collect()
 }
@@ -58,24 +60,25 @@ fn is_given(setting: &Setting, given: &[Given]) -> bool {
     given.iter().any(|it| names.contains(&it.name))
 }
 
-/// Whether the command uses the setting. If not, its file need not exist.
+/// Returns whether the command uses the setting. The file of an unused setting need not exist.
 fn uses(matches: &ArgMatches, setting: &Setting) -> bool {
     matches.try_contains_id(setting.name).is_ok()
 }
 
-/// The URL in a file, and the file's path if it can be read again. A pipe cannot.
+/// Reads a URL from a file. Returns the URL and, for a regular file, an entry with the path, so that the file can be
+/// read again before each login. A pipe cannot be read again.
 pub(super) fn read(path: &Path, name: &str, origin: Origin) -> io::Result<Vec<Given>> {
     let url = Given { name: name.into(), value: Secret::from_file(path)?.expose().into(), origin };
     let path = path.to_str().filter(|_| path.is_file()).map(|path| url.read_from(path));
     Ok([url].into_iter().chain(path).collect())
 }
 
-/// Why a file cannot be read. These errors never quote its content.
+/// Returns the message for a file that cannot be read. The I/O error never quotes the file's content.
 pub(super) fn why(error: &io::Error) -> String {
     format!("cannot read it: {error}")
 }
 
-/// A path for a message; hidden if it may be a secret.
+/// Returns the path as a message shows it: in quotes, or as `(hidden)` if it may be a secret.
 fn shown(path: &Path) -> String {
     let text = path.to_string_lossy();
     if may_be_secret(&text) { "(hidden)".into() } else { format!("{text:?}") }

@@ -1,4 +1,5 @@
-//! Collects the given values from flags, environment and files. The library decides which win and whether they are valid.
+//! Collects the values of settings from flags, environment variables and files. The `config` module decides which value
+//! takes precedence, and whether it is valid.
 
 use std::fs::File;
 use std::io::ErrorKind;
@@ -19,10 +20,10 @@ use crate::config::{
 };
 use crate::error::finding::Finding;
 
-/// Collects the given values, and has `build` read them.
+/// Collects the values of all settings, and passes them to `build`, which validates them.
 ///
 /// # Errors
-/// All problems of all sources at once.
+/// Returns every problem that was found in the flags, the environment and the files, not only the first.
 pub(crate) fn read<T>(
     matches: &ArgMatches,
     environment: &Environment,
@@ -31,14 +32,14 @@ pub(crate) fn read<T>(
     gather(matches, environment).read(build)
 }
 
-/// The log's format by the environment alone, for a command line that is not understood.
+/// Returns the log format that the environment sets. It is used when the command line cannot be parsed.
 pub(crate) fn log_format(environment: &Environment) -> LogFormat {
     let mut gathered = Gathered::default();
     gathered.add_environment(environment);
     LogFormat::from_given(&gathered.input.given)
 }
 
-/// The settings that are given as flags.
+/// Returns the settings that are given as flags.
 fn flags(matches: &ArgMatches) -> Vec<Given> {
     let given = |setting: &Setting| {
         // An error means that this command has no such flag.
@@ -48,7 +49,7 @@ fn flags(matches: &ArgMatches) -> Vec<Given> {
     SETTINGS.iter().filter_map(given).collect()
 }
 
-/// A warning for each flag that holds a password.
+/// Returns a warning for each flag whose value contains a password.
 pub(super) fn exposed_passwords(matches: &ArgMatches) -> Vec<Finding> {
     let warning = |it: &Setting| {
         let text = format!("{} holds a password, which everyone on this machine can see (ps)", it.flag());
@@ -62,16 +63,17 @@ pub(super) fn exposed_passwords(matches: &ArgMatches) -> Vec<Finding> {
     exposed_flags(&flags(matches)).into_iter().map(warning).collect()
 }
 
-/// All that was given, not checked yet.
+/// The values collected from flags, environment variables and files, before they are validated.
 #[derive(Default)]
 pub(super) struct Gathered {
     pub(super) input: Input,
     problems: Vec<Problem>,
-    /// Whether a source could not be read.
+    /// This is true if the configuration file or an environment variable could not be read, so that `input` is
+    /// incomplete.
     pub(super) is_half_read: bool,
-    /// The service's files that were read.
+    /// The paths of the packaged service's files that were read.
     installed: Vec<String>,
-    /// One of them that this user may not read.
+    /// The error for the first file of the packaged service that this user may not read.
     denied: Option<Problem>,
     /// The warning about an `outboxd.toml` in the current folder that is not read.
     pub(super) ignored_file: Option<Finding>,
@@ -97,13 +99,13 @@ pub(super) fn gather(matches: &ArgMatches, environment: &Environment) -> Gathere
         gathered.add_file("the service's file", Path::new(installed::FILE));
         gathered.add_store(matches, installed::STORE);
     }
-    // A user who passes `--config` knows which file is read.
+    // A user who passes `--config` knows which file is read, and needs no warning about an ignored one.
     if flag.is_none() {
         let installed = gathered.installed.first().map(Path::new);
         gathered.ignored_file = ignored_file::find(variable.as_deref().or(installed));
     }
     gathered.problems.extend(secrets::add(matches, environment, &mut gathered.input.given));
-    // Only now is the log's format known.
+    // The log format can be set only here, because any of the inputs above may contain it.
     logging::use_format(LogFormat::from_given(&gathered.input.given));
     if !gathered.installed.is_empty() {
         log::info!("using the settings in {}", gathered.installed.join(", "));
@@ -118,7 +120,8 @@ pub(super) fn gather(matches: &ArgMatches, environment: &Environment) -> Gathere
 }
 
 impl Gathered {
-    /// Has `build` read the given values. If a required one is missing, warns of an ignored file that may hold it.
+    /// Passes the collected values to `build`. If a required setting is missing, also warns about an ignored
+    /// `outboxd.toml`, which may contain that setting.
     pub(super) fn read<T>(&self, build: impl FnOnce(&Input) -> Result<T, Problems>) -> Result<T, Problems> {
         let result = self.finish(build(&self.input));
         if result.is_ok() {
@@ -131,7 +134,8 @@ impl Gathered {
         })
     }
 
-    /// Reports sources that could not be read first. Missing values are then not reported: they may be in those sources.
+    /// Adds the problems from collecting the values, such as an unreadable file, in front of the problems in `result`.
+    /// If there are any, missing settings are not reported, because the unreadable file may contain them.
     pub(super) fn finish<T>(&self, result: Result<T, Problems>) -> Result<T, Problems> {
         // A command that needs no server, such as `init --print`, works without the service's files.
         let lacks = result.as_ref().is_err_and(|it| it.0.iter().any(Problem::is_missing));
@@ -143,9 +147,11 @@ impl Gathered {
         Err(Problems(self.problems.iter().chain(denied).cloned().chain(more).collect()))
     }
 
-    /// Reads the credentials of the required URLs that a packaged unit's file leaves out.
+    /// Reads each required URL that is not given yet from a packaged unit's credential file. `store` is the path prefix
+    /// of those files.
     fn add_store(&mut self, matches: &ArgMatches, store: &str) {
-        // A file that is broken may name other servers.
+        // A configuration file that could not be read may name other servers, so the stored URLs could be the wrong
+        // ones.
         if self.is_half_read {
             return;
         }
@@ -160,7 +166,8 @@ impl Gathered {
         }
     }
 
-    /// Whether one of the service's files is there and open to this user. Notes it as read, or as denied.
+    /// Returns whether a file of the packaged service exists and this user may read it. Records the file in `installed`
+    /// if so, and in `denied` if permission is denied.
     fn may_read(&mut self, path: &str) -> bool {
         match File::open(path).map_err(|error| error.kind()) {
             Err(ErrorKind::NotFound | ErrorKind::NotADirectory) => false,
@@ -168,7 +175,7 @@ impl Gathered {
                 self.denied.get_or_insert_with(|| installed::denied(Path::new(path)));
                 false
             }
-            // Any other fault shows when the file is read.
+            // Any other error is reported later, when the file is read.
             _ => {
                 self.installed.push(path.into());
                 true
@@ -176,7 +183,8 @@ impl Gathered {
         }
     }
 
-    /// Adds the variables that hold a value, as opposed to the path of a file.
+    /// Adds the environment variables that hold a setting's value. Variables such as `DATABASE_URL_FILE` and
+    /// `OUTBOXD_CONFIG` name a file instead, and are read elsewhere.
     fn add_environment(&mut self, environment: &Environment) {
         let origin = || Origin::Environment;
         for (name, value) in environment {
@@ -191,7 +199,7 @@ impl Gathered {
                 }
             }
         }
-        // As psql has it: the file is read if it is there.
+        // As in psql, `~/.pgpass` is the default password file. It need not exist.
         let home = variable(environment, "HOME").and_then(|it| it.to_str());
         if let (Some(home), None) = (home, variable(environment, PASSWORD_FILE_VARIABLE)) {
             let value = Path::new(home).join(".pgpass").display().to_string();
@@ -201,7 +209,7 @@ impl Gathered {
 
     fn add_file(&mut self, given_as: &str, path: &Path) {
         let shown = path.to_string_lossy();
-        // A URL in the wrong place may hold a password.
+        // The user may have passed a URL with a password instead of a path, so such a value is not shown.
         let shown = if may_be_secret(&shown) { "(hidden)".into() } else { shown };
         let unread = |error| Problem::new(format!("{given_as} {shown:?}"), why(&error));
         let parsed = read_text(path, FILE_MAX)
@@ -214,7 +222,7 @@ impl Gathered {
     }
 }
 
-/// The id of `--config`.
+/// The id under which clap stores the `--config` flag.
 pub(super) const CONFIG: &str = "config";
 
 /// The variable that names the configuration file.
@@ -223,14 +231,15 @@ const FILE_VARIABLE: &str = "OUTBOXD_CONFIG";
 /// The variable that names the password file.
 const PASSWORD_FILE_VARIABLE: &str = "PGPASSFILE";
 
-/// Whether a variable is a setting's, or claims to be one, or stands for a part of the database's URL.
+/// Returns whether outboxd reads this environment variable: it belongs to a setting, begins with `OUTBOXD_`, or is a
+/// libpq variable such as `PGHOST`.
 fn is_ours(name: &str) -> bool {
     name.starts_with("OUTBOXD_")
         || is_libpq_variable(name)
         || SETTINGS.iter().any(|setting| setting.variable() == name)
 }
 
-/// Most bytes of a configuration file; this also bounds `--config /dev/zero`.
+/// The maximum size of a configuration file, in bytes. The limit also stops `--config /dev/zero` from reading for ever.
 const FILE_MAX: u64 = 1024 * 1024;
 
 #[cfg(test)]
@@ -258,7 +267,7 @@ mod tests {
         read(matches, &Vec::from_iter(variables), Input::for_relay)
     }
 
-    /// A file in the system's folder for temporary ones, removed at the end of the test.
+    /// A temporary file that is removed at the end of the test.
     struct Scratch(tempfile::TempPath);
 
     impl Scratch {
@@ -379,7 +388,8 @@ mod tests {
         assert_eq!(used(&config), [("PGHOST", "h".into()), ("PGPASSFILE", "/home/app/.pgpass".into())]);
         let config = read(&[("DATABASE_URL", "postgres://h"), ("HOME", "/x"), ("PGPASSFILE", "/y")]).unwrap();
         assert_eq!(used(&config), [("PGPASSFILE", "/y".into())]);
-        // Without a host it would be whatever runs on this machine.
+        // `PGDATABASE` alone is not enough: without a host, outboxd would connect to any server that runs on this
+        // machine.
         assert!(read(&[("PGDATABASE", "app")]).unwrap_err().starts_with("database_url: missing"));
         assert!(
             read(&[("PGHOST", "h"), ("DATABASE_URL", "")]).unwrap_err().starts_with("DATABASE_URL: is empty")

@@ -1,5 +1,5 @@
-//! SIGTERM and SIGINT. The first signal asks the relay to stop. A second one, or the end of `grace`, ends the process.
-//! That loses nothing: the database releases the claimed rows.
+//! Handles SIGTERM and SIGINT. The first signal asks the relay to stop. The process exits on a second signal, or when
+//! `grace` has passed. No event is lost by that, because PostgreSQL releases the claimed rows.
 
 use std::io;
 use std::thread;
@@ -15,14 +15,16 @@ use super::logging;
 use super::systemd::Manager;
 use crate::relay::Stop;
 
-/// The time after `grace` for printing a summary. Printing can block on a reader.
+/// After `grace` has passed, `once` gets this long to print its summary. The time is limited because printing can block
+/// on a slow reader.
 const SUMMARY_MAX: Duration = Duration::from_secs(3);
 
-/// Starts listening. When `grace` has passed, the receiver of `grace_over` gets a moment to print a summary and exit.
-/// Without a receiver the process ends at once.
+/// Starts the thread that waits for signals. When `grace` has passed after the first signal, the thread sends on
+/// `grace_over`, whose receiver then has `SUMMARY_MAX` to print a summary and exit. Without a receiver the process
+/// exits at once.
 ///
 /// # Errors
-/// The system refuses a signal handler or a thread.
+/// Fails if the signal handlers cannot be installed or the thread cannot be started.
 pub(crate) fn listen(
     stop: Stop,
     grace: Duration,

@@ -1,4 +1,4 @@
-//! `outboxd status`: what the table holds, and whether both servers are there.
+//! `outboxd status`: prints the event counts and the backlog, and whether both servers are reachable.
 
 use serde_json::{Map, Value, json};
 
@@ -18,7 +18,7 @@ use crate::shell;
 use crate::source::{Survey, grouped};
 use crate::text;
 
-/// The statuses in the order of an event's life; others that the table holds follow.
+/// The known statuses, in the order in which they are printed. Any other status in the table is printed after them.
 const STATUSES: [&str; 6] = ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"];
 
 struct Overview {
@@ -29,18 +29,18 @@ struct Overview {
 
 struct BrokerView {
     info: BrokerInfo,
-    /// The node that answered, if there are several.
+    /// The broker node that answered. It is set only if the URL names several nodes.
     node: Option<String>,
-    /// An error when it blocks publishers.
+    /// The result of probing for alarms. It is an error if the broker blocks publishers.
     alarms: Result<Alarms>,
 }
 
 struct DatabaseView {
     server: ServerInfo,
-    /// An error when the table is too large to be counted in time.
+    /// The number of events in each status. It is an error if the table is too large to be counted in time.
     counts: Result<Vec<StatusCount>>,
     sample: BacklogSample,
-    /// Says until when the backlog's events back off. It is empty if none does.
+    /// A note that says when the next event's back-off ends. It is empty if no event backs off.
     backoff_note: String,
     refusals: Result<Refusals>,
     blocked: Result<BlockedKeys>,
@@ -49,7 +49,7 @@ struct DatabaseView {
     sources: Result<Vec<Survey>>,
 }
 
-/// Prints the status; the exit code is that of the first server or source with an outage.
+/// Prints the status. The exit code comes from the first outage found, in this order: database, broker, sources.
 pub(crate) fn status(config: Settings, as_json: bool) -> Exit {
     let min_age = humantime::format_duration(config.min_age).to_string();
     let status = look(&config);
@@ -85,7 +85,8 @@ fn look(config: &Settings) -> Overview {
 fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<DatabaseView> {
     let mut outbox = Outbox::with(config);
     let (server, mut findings) = (outbox.server()?, outbox.findings());
-    // Counts of a table that row security hides would be false.
+    // Stop if a finding is an error. For example, the counts would be wrong if row-level security hid rows from this
+    // role.
     findings.iter().flatten().find_map(Finding::to_error).map_or(Ok(()), Err)?;
     let (counts, sample) = (outbox.counts(), outbox::sample_backlog(&mut outbox)?);
     let (refusals, blocked) = (outbox::refusals(&mut outbox), outbox.blocked_keys());
@@ -100,7 +101,7 @@ fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<Databas
     Ok(DatabaseView { server, counts, sample, backoff_note, refusals, blocked, snapshots, findings, sources })
 }
 
-/// Prints a part, or why it could not be read.
+/// Prints one section of the status, or the error that kept it from being read.
 fn print_part<T>(name: &str, part: &Result<T>, print: impl Fn(&T)) {
     part.as_ref().map_or_else(|error| print::line(format_args!("\n{name} not looked at: {error}")), print);
 }
@@ -141,7 +142,7 @@ impl Overview {
         print_part("table", &seen.findings, |all| all.iter().for_each(warn));
     }
 
-    /// The hint behind a status's count.
+    /// Returns the hint that is printed after the count of a status, or an empty string.
     fn see(&self, status: &str, count: u64) -> String {
         match status {
             "DEAD" | "FAILED" if count > 0 => {
@@ -219,7 +220,7 @@ impl Overview {
     }
 }
 
-/// None for a part that could not be read.
+/// Converts one section of the status to a JSON array. Returns `None` if the section could not be read.
 fn list<T>(part: &Result<Vec<T>>, each: fn(&T) -> Value) -> Option<Value> {
     Some(part.as_ref().ok()?.iter().map(each).collect())
 }
@@ -243,7 +244,8 @@ fn print_backlog(BacklogSample { backlog, more }: &BacklogSample, min_age: &str,
     }
 }
 
-/// Every known status, those without events included, then what else the table holds.
+/// Returns the count of each known status, even if it is zero, followed by the counts of any other statuses in the
+/// table.
 fn ordered(counts: &[StatusCount]) -> Vec<(String, u64)> {
     let count = |status: &str| counts.iter().find(|it| it.status == status).map_or(0, |it| it.count);
     let others = counts.iter().filter(|it| !STATUSES.contains(&it.status.as_str()));

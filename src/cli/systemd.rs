@@ -1,4 +1,5 @@
-//! Notifies systemd (`sd_notify(3)`): ready, watchdog, status, stopping. Does nothing without `NOTIFY_SOCKET`.
+//! Sends systemd the notifications of `sd_notify(3)`: readiness, watchdog keep-alives, status text and shutdown.
+//! Nothing is sent unless `NOTIFY_SOCKET` is set.
 
 use std::ffi::{OsStr, OsString};
 use std::io;
@@ -11,25 +12,26 @@ use crate::error::Error;
 use crate::event::Tally;
 use crate::relay::Happening;
 
-/// The least time between two updates of the counts in the status.
+/// The event counts in the status text are updated at most this often.
 const STATUS_EVERY: Duration = Duration::from_secs(1);
 
-/// How long the first message waits for systemd; no other one waits.
+/// Sending `READY=1` may block for this long. All later notifications are sent without blocking.
 const READY_MAX: Duration = Duration::from_secs(5);
 
-/// Longest status, in characters. An error may be longer.
+/// The status text is cut to this many characters, because it may contain a long error.
 const STATUS_MAX: usize = 300;
 
-/// The service manager, as its variables describe it.
+/// The notification socket and watchdog timeout that systemd passes in environment variables.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Manager {
     socket: Option<SocketAddr>,
-    /// How long the relay may be silent.
+    /// The watchdog timeout. systemd kills the relay if it sends no keep-alive for this long.
     watchdog: Option<Duration>,
 }
 
 impl Manager {
-    /// Reads the environment. A watchdog that is meant for another `pid` is ignored.
+    /// Reads systemd's variables from the environment. The watchdog is ignored if `WATCHDOG_PID` names a process other
+    /// than `pid`.
     pub(crate) fn of(environment: &[(OsString, OsString)], pid: u32) -> Self {
         let text =
             |name: &str| environment.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_os_str());
@@ -45,9 +47,11 @@ impl Manager {
         Self { socket, watchdog: micros.map(Duration::from_micros) }
     }
 
-    /// Sends READY, and returns the observer that keeps systemd informed; `None` without systemd.
+    /// Sends `READY=1`, and returns the observer that keeps systemd informed. Returns `None` if systemd is absent or
+    /// cannot be reached.
     ///
-    /// `silence_max` is how long a relay that works may be silent. A shorter watchdog limit is raised to it.
+    /// `silence_max` is the longest time that a healthy relay may go without a sign of life. A shorter watchdog timeout
+    /// is raised to that time.
     pub(crate) fn ready(&self, silence_max: Duration) -> Option<Notifier> {
         let socket = self.connect()?;
         let mut text = String::from("READY=1\nSTATUS=started");
@@ -63,7 +67,7 @@ impl Manager {
         Some(Notifier::new(socket, every))
     }
 
-    /// Says that the relay is about to end.
+    /// Tells systemd that the relay is shutting down.
     pub(crate) fn stopping(&self) {
         if let Some(socket) = self.connect() {
             let told = socket.set_nonblocking(true);
@@ -78,7 +82,7 @@ impl Manager {
     }
 }
 
-/// A path, or with `@` before it a name in Linux' abstract namespace.
+/// Parses `NOTIFY_SOCKET`, which is an absolute path, or `@` followed by a name in Linux's abstract namespace.
 fn address(name: &OsStr) -> io::Result<SocketAddr> {
     match name.as_bytes() {
         #[cfg(target_os = "linux")]
@@ -88,15 +92,16 @@ fn address(name: &OsStr) -> io::Result<SocketAddr> {
     }
 }
 
-/// Runs on the relay's own thread, so that a stuck relay stops feeding the watchdog.
+/// Sends status updates and watchdog keep-alives to systemd. It runs on the relay's own thread, so that the keep-alives
+/// stop if the relay is stuck.
 #[derive(Debug)]
 pub(crate) struct Notifier {
     socket: UnixDatagram,
-    /// How often the watchdog is fed, if there is one.
+    /// The interval between watchdog keep-alives, or `None` if there is no watchdog.
     every: Option<Duration>,
     alive: Instant,
     published: u64,
-    /// The last status, and when it was told.
+    /// The status text that was last sent, and the time at which it was sent.
     status: String,
     status_at: Instant,
 }
@@ -108,7 +113,7 @@ impl Notifier {
         Self { socket, every, alive, published: 0, status: String::new(), status_at }
     }
 
-    /// Updates the status and feeds the watchdog.
+    /// Updates the status text, and sends a watchdog keep-alive if one is due.
     pub(crate) fn observe(&mut self, happening: Happening<'_>) {
         match happening {
             Happening::TroubleBegan(error) => self.trouble(error),
@@ -144,7 +149,7 @@ impl Notifier {
         }
     }
 
-    /// Whether the message was sent. Never blocks.
+    /// Sends a notification without blocking, and returns whether it was sent.
     fn send(&self, text: &str) -> bool {
         self.socket.send(text.as_bytes()).is_ok()
     }

@@ -1,4 +1,4 @@
-//! Says what to write instead, where the parser would only call a word of the command line unexpected.
+//! Adds tips to usage errors. A tip says what to type instead, where clap would only report an unexpected argument.
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -21,7 +21,8 @@ pub(super) fn add(error: &mut clap::Error, program: &Command, line: &[OsString])
     }
 }
 
-/// Returns the tip for a `word` that `command` does not take. `command` is `None` if the line names none.
+/// Returns the tip for a `word` that `command` does not accept. `command` is `None` if the command line names no
+/// command.
 fn tip(command: Option<&str>, word: &str) -> Option<&'static str> {
     let is_flag = word.starts_with('-');
     let is_toml = Path::new(word).extension().is_some_and(|it| it == "toml");

@@ -16,10 +16,11 @@ use crate::text;
 use super::routing::{self, Routed, Seen, There};
 use crate::error::finding::{Finding, State};
 
-/// The versions that everything here is tested on.
+/// The RabbitMQ versions on which outboxd is tested.
 const TESTED: &str = "3.10, 4.0 and 4.3";
 
-/// Warns if a frozen relay can lose its claim and still keep its connection to the broker.
+/// Returns a warning if PostgreSQL would end a frozen relay's claim before RabbitMQ closes that relay's connection. On
+/// waking, the relay could then publish events that another relay has already sent.
 pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
     let idle = settings.database.claim_max_idle;
     let (cause, remedy) = match publisher::cut_off(settings.amqp_url.expose()) {
@@ -34,8 +35,8 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
     Some(Finding::warning("claim_max_idle", text, remedy))
 }
 
-/// Returns the findings, and sets `there` in each route. `without_default` is how bad it is if the user may not publish
-/// to the default exchange.
+/// Returns the findings about the broker, and records in each route's `there` whether its destination exists.
+/// `without_default` is the severity to report if the user may not publish to the default exchange.
 pub(super) fn look(
     settings: &Settings,
     routes: &mut [Routed],
@@ -43,7 +44,7 @@ pub(super) fn look(
     has_table: bool,
 ) -> Vec<Finding> {
     let (asked, url) = (Instant::now(), settings.amqp_url.expose());
-    // With all workers, so that a channel limit shows.
+    // The survey opens a channel for every worker, so that it fails if the broker's channel limit is too low.
     let survey = match Session::survey(settings) {
         Ok(survey) => survey,
         Err(error) => return vec![Finding::of("broker", &error)],
@@ -53,7 +54,8 @@ pub(super) fn look(
     findings.extend(has_table.then(|| relays(Inspector::with(settings), &survey.session.connected_to)));
     let mut session = survey.session;
     findings.push(version(&session.broker()));
-    // Before the probe: during an alarm the broker stops answering a connection that has published.
+    // The exchanges and queues are looked up before the probe is published, because during an alarm the broker stops
+    // answering a connection that has published.
     match targets(&mut session, &settings.routing, routes) {
         Ok(seen) => {
             let alarms = session.probe();
@@ -73,7 +75,8 @@ pub(super) fn look(
     findings
 }
 
-/// A finding for each node, if there are several. One that is down is no error: the relay takes another.
+/// Returns a finding for each broker node, if the URL names several. A node that is down is only a warning, because the
+/// relay uses another.
 fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
     if usable.len() + failed.len() < 2 {
         return Vec::new();
@@ -95,7 +98,7 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
     findings
 }
 
-/// Whether a relay that runs on this table has another broker.
+/// Returns a finding that says whether a running relay on this table publishes to a different broker.
 fn relays(mut table: Inspector, connected_to: &ConnectedNode) -> Finding {
     let peers = match table.peers(split::facts(connected_to, "check")) {
         Ok(peers) => peers,
@@ -105,7 +108,8 @@ fn relays(mut table: Inspector, connected_to: &ConnectedNode) -> Finding {
     split::find(connected_to, &peers).unwrap_or_else(|| Finding::ok("relays", none))
 }
 
-/// The user may not publish to the default exchange.
+/// Returns the finding that the broker's alarms are unknown, because the user may not publish the probe to the default
+/// exchange. `state` is the finding's severity.
 fn not_known(state: State, permission: impl Fn() -> String) -> Finding {
     let text = "not known: the user may not publish to the default exchange";
     let finding = |more| Finding { state, ..Finding::ok("alarms", format!("{text}{more}")) };
@@ -118,7 +122,8 @@ fn not_known(state: State, permission: impl Fn() -> String) -> Finding {
     }
 }
 
-/// The command that lets the user write where events go, and declare the exchanges that routes ask for.
+/// Returns a remedy with the `rabbitmqctl` command that lets the user publish to the events' exchanges, and declare the
+/// exchanges that routes ask for.
 fn permission(url: &str, routing: &RouteTable, routes: &[Routed]) -> String {
     let user = publisher::login(url).0.unwrap_or_else(|| "the certificate's user".into());
     let exchanges = routes.iter().filter_map(Routed::to).map(|(exchange, _)| exchange);
@@ -134,13 +139,13 @@ fn permission(url: &str, routing: &RouteTable, routes: &[Routed]) -> String {
     )
 }
 
-/// Returns the pattern of a permission on exactly these exchanges.
+/// Returns the regular expression for a RabbitMQ permission that matches exactly these exchanges.
 fn any_of<'a>(exchanges: impl Iterator<Item = &'a str>) -> String {
     let names = Vec::from_iter(exchanges.map(escaped).collect::<BTreeSet<_>>());
     if names.is_empty() { "^$".into() } else { format!("^({})$", names.join("|")) }
 }
 
-/// An exchange's name as a pattern.
+/// Escapes an exchange's name for use in a regular expression.
 fn escaped(name: &str) -> String {
     text::escaped(name, |c| r"\.+*?()|[]{}^$".contains(c), |c| format!("\\{c}"))
 }
@@ -162,10 +167,12 @@ fn version(broker: &BrokerInfo) -> Finding {
     Finding::ok("broker_version", format!("{product} {version}; {tested}"))
 }
 
-/// A finding about an exchange or a queue, with the exchange's name if it may exist.
+/// A finding about an exchange or a queue. The first field is the exchange's name if the exchange may exist, so that
+/// its write permission can be tested afterwards.
 type Target = (Option<String>, Finding);
 
-/// Asks for each exchange once, and for each queue that the default exchange leads to.
+/// Asks the broker whether each exchange in `routes` exists, and each queue that events reach through the default
+/// exchange. Records the answers in the routes, and returns the findings.
 fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -> Result<Vec<Target>> {
     let exchange_of = |it: &Routed| it.to().map(|(name, _)| name.to_owned()).filter(|it| !it.is_empty());
     let mut findings = Vec::new();
@@ -202,13 +209,13 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
     Ok(findings)
 }
 
-/// Words the broker's reason why an exchange is missing. The remedy follows the last colon.
+/// Returns the error for a missing exchange. The part of `why` after its last colon becomes the remedy.
 fn missing(why: &str) -> Finding {
     let (text, remedy) = why.rsplit_once(": ").unwrap_or((why, "declare it"));
     Finding::error("exchange", Kind::Configuration, text).with_remedy(remedy)
 }
 
-/// Replaces the finding of each exchange to which the user may not publish.
+/// Tests the write permission on each exchange, and replaces the exchange's finding with an error if it is missing.
 fn with_write_denials(session: &mut Session, mut targets: Vec<Target>) -> Vec<Target> {
     for (exchange, finding) in &mut targets {
         match exchange.as_ref().map(|exchange| session.write_denial(exchange)) {
@@ -228,11 +235,12 @@ fn denied(why: &str) -> Finding {
         .with_remedy("give the broker's user the write permission on it, or route the events elsewhere")
 }
 
-/// A destination of the configuration that would refuse every event.
+/// A configured exchange or queue for which the broker would refuse every event.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct RejectedDestination {
     pub(crate) exchange: String,
-    /// The missing queue, if the exchange is the default one and is usable itself.
+    /// The name of the missing queue. It is set only if the exchange is the default exchange and the user may publish
+    /// to it.
     pub(crate) queue: Option<String>,
     pub(crate) finding: Finding,
 }
@@ -243,8 +251,8 @@ impl RejectedDestination {
     }
 }
 
-/// Returns the destinations of the configuration if `check` would reject all of them, and nothing otherwise. An exchange
-/// that a route asks for is declared first.
+/// Returns the configured destinations if the broker would refuse events for every one of them. Returns an empty list
+/// if at least one is usable. The exchanges that routes ask to declare are declared first.
 ///
 /// # Errors
 /// Fails if the broker blocks publishers, or the connection is lost.
@@ -289,7 +297,7 @@ fn missing_queue(session: &mut Session, routed: Option<&Routed>) -> Result<Optio
     Ok(Routed { there: there(&session.find_queue(queue)?), ..routed.clone() }.finding())
 }
 
-/// Returns the warning for a destination that takes messages and does not confirm them.
+/// Returns the warning for a destination that accepts messages but does not confirm them.
 pub(crate) fn silent(exchange: &str, routing_key: &str) -> Finding {
     let destination = match exchange {
         "" => format!("queue {routing_key:?}"),
@@ -307,13 +315,14 @@ fn type_to_declare(routing: &RouteTable, routed: &Routed) -> Option<ExchangeType
     let (exchange, _) = routed.to()?;
     match routed.seen {
         Seen::Table(_) => routing.type_to_declare(exchange, &routed.event_type),
-        // A route's pattern is no event type, so it must not be looked up as one.
+        // `event_type` holds a route's pattern here, not a real event type, so the lookup uses only the exchange's
+        // name.
         Seen::Route => routing.declared().find(|(name, _)| *name == exchange).map(|(_, kind)| kind),
     }
 }
 
-/// Describes a missing exchange that the relay will declare. `needs_binding` says that a route to it refuses unroutable
-/// events, which all events are until a queue is bound.
+/// Returns the finding for a missing exchange that the relay will declare. `needs_binding` is true if a route to the
+/// exchange refuses unroutable events; every event is unroutable until a queue is bound.
 fn to_be_declared(
     session: &mut Session,
     exchange: &str,

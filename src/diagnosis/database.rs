@@ -1,4 +1,5 @@
-//! Findings about the database server.
+//! Checks the database server: its version, clock and time zone, whether it accepts writes, a pooler, and old
+//! snapshots.
 
 use crate::config::Database;
 use crate::error::{Error, Kind, Server};
@@ -8,16 +9,17 @@ use crate::text;
 
 use crate::error::finding::{Finding, State};
 
-/// The versions that everything here is tested on.
+/// The PostgreSQL versions on which outboxd is tested.
 const TESTED: &str = "15, 17 and 18";
 
-/// Some of our functions and triggers need at least this one.
+/// The oldest major version of PostgreSQL that supports all of outboxd's SQL functions and triggers.
 const OLDEST: i32 = 14;
 
-/// The largest harmless difference between the two clocks.
+/// The clocks of the database and this machine may differ by this many seconds without a warning.
 const CLOCK_MAX_S: f64 = 5.0;
 
-/// Returns the session's role, if the database can be reached.
+/// Adds the findings about the database server to `findings`. Returns the session's role, or `None` if the database
+/// cannot be reached.
 pub(super) fn look(
     database: &Database,
     inspector: &mut Inspector,
@@ -50,8 +52,8 @@ pub(super) fn look(
     Some(server.role)
 }
 
-/// Returns the finding for a question that failed, and that a relay can do without. A missing privilege is then only a
-/// warning.
+/// Returns the finding for a check whose query failed. A missing privilege is only a warning here, because the relay
+/// itself does not need that query.
 pub(super) fn unchecked(item: &'static str, error: &Error) -> Finding {
     let finding = Finding::of(item, error);
     if error.kind() != Kind::Denied(Server::Database) {
@@ -60,7 +62,8 @@ pub(super) fn unchecked(item: &'static str, error: &Error) -> Finding {
     Finding { state: State::Warning, text: format!("not looked at: {}", finding.text), ..finding }
 }
 
-/// Replaces the advice to run `check`, which the error for a missing privilege has, with the grant.
+/// Puts the needed `grant` statement into each finding about a missing privilege. The original remedy of such a finding
+/// is to run `check`, which is of no use in the output of `check` itself.
 pub(super) fn name_grants(mut inspector: Inspector, findings: &mut [Finding]) {
     let circular = Some(ask_check_for_grant());
     for finding in findings.iter_mut().filter(|it| it.remedy == circular) {

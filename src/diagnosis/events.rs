@@ -1,4 +1,5 @@
-//! Findings about the events: which need an operator, and whether a relay sends those that are due.
+//! Checks the events in the table: whether any need an operator's attention, and whether a relay is sending the due
+//! ones.
 
 use std::time::Duration;
 
@@ -17,7 +18,8 @@ const RETRY_FAILED: &str = "retry --status failed";
 /// An event that has been due or refused for longer than this is urgent. `packaging/alerts.yml` has the same limit.
 pub(crate) const AGE_MAX: Duration = Duration::from_secs(300);
 
-/// For `check`. All are warnings: none of this keeps a relay from sending.
+/// Returns the findings of `check` about the events. None is an error, because none keeps a relay from sending.
+/// `could_send` is true if the other checks found nothing that would stop a relay.
 pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
     let (mut outbox, table) = (Outbox::with(settings), &settings.database.table);
     let warning = |finding| Finding { state: State::Warning, ..finding };
@@ -43,14 +45,15 @@ pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
     [counted, strays(table, &mut outbox)].into_iter().flat_map(|it| it.unwrap_or_else(failed)).collect()
 }
 
-/// Spells out a retention of less than a day, because `6m` may have been meant as months.
+/// Returns a finding that spells out a retention of less than a day, because the user may have meant `6m` as six
+/// months.
 pub(super) fn short_retention(settings: &Settings) -> Option<Finding> {
     const DAY: Duration = Duration::from_secs(24 * 60 * 60);
     let age = text::in_words(settings.retention.filter(|it| *it < DAY)?);
     Some(Finding::ok("retention", format!("finished events are deleted after {age}")))
 }
 
-/// A warning, with the command that tells more.
+/// Returns a warning whose remedy is the command `outboxd {arguments}`, which shows the details.
 pub(crate) fn see(text: String, arguments: &str, table: &TableName) -> Finding {
     Finding::warning(ITEM, text, format!("see: {}", shell::outboxd(arguments, table)))
 }
@@ -59,7 +62,7 @@ fn counted(count: u64, one: &str, many: &str) -> Option<String> {
     (count > 0).then(|| format!("{count} {}", if count == 1 { one } else { many }))
 }
 
-/// Returns the words that precede a figure, if it is a lower bound.
+/// Returns "at least " for a figure that is a lower bound, and an empty string otherwise.
 pub(crate) fn at_least(is_lower_bound: bool) -> &'static str {
     if is_lower_bound { "at least " } else { "" }
 }
@@ -80,7 +83,8 @@ pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
     Some(see(format!("the table refuses to mark {events} as published"), "check", table))
 }
 
-/// A full queue shows only here: nothing stays due.
+/// Returns a finding if events were refused or are backing off. It is the only finding that reveals a full queue,
+/// because rejected events back off and so never count as overdue.
 pub(crate) fn refused(sample: &BacklogSample, table: &TableName) -> Option<Finding> {
     let (backlog, at_least) = (&sample.backlog, at_least(sample.more));
     let text = match backlog.oldest_refused.map(text::age) {
@@ -95,8 +99,9 @@ pub(crate) fn refused(sample: &BacklogSample, table: &TableName) -> Option<Findi
     Some(Finding::warning(ITEM, text, remedy).fatal_if(backlog.oldest_refused > Some(AGE_MAX)))
 }
 
-/// Returns the words that follow a number of events that back off: until when, and how to end it sooner. They are empty
-/// if no event backs off, and also if the table cannot be read, because they only explain.
+/// Returns the text to append to a count of events that back off: when the next one is due, and the command that ends
+/// the wait. The text is empty if no event backs off. It is also empty if the query fails, because the note is
+/// optional.
 pub(crate) fn backoff_note(outbox: &mut Outbox, backlog: &Backlog) -> String {
     let Ok(Some(end)) = backoff_end(outbox, backlog) else { return String::new() };
     let mut note = format!(", the next is due {}", end.first);
@@ -106,14 +111,16 @@ pub(crate) fn backoff_note(outbox: &mut Outbox, backlog: &Backlog) -> String {
     note
 }
 
-/// For a relay that runs.
+/// Returns an error if an event has been due for longer than `AGE_MAX`. A running relay reports this about its own
+/// backlog.
 pub(crate) fn overdue(sample: &BacklogSample, table: &TableName) -> Option<Finding> {
     let age = text::age(sample.backlog.oldest_due.filter(|age| *age > AGE_MAX)?);
     let text = format!("the oldest due event has been due for {}{age}", at_least(sample.more));
     Some(see(text, "status", table).fatal_if(true))
 }
 
-/// For a command that has found both servers usable, and does not know whether a relay runs.
+/// Returns a warning if events have been due for several polls, which suggests that no relay is running. Call it only
+/// after both servers were found usable.
 pub(crate) fn unattended(backlog: &Backlog, settings: &Settings) -> Option<Finding> {
     let once = shell::outboxd("once", &settings.database.table);
     let text = "events have been due for several polls, and both servers are usable";

@@ -1,4 +1,5 @@
-//! With `listen`: checks the trigger, and that a NOTIFY from another session arrives.
+//! The checks for the `listen` setting: that the table has its NOTIFY trigger, and that a NOTIFY from another session
+//! arrives.
 
 use std::time::{Duration, Instant};
 
@@ -10,7 +11,7 @@ use crate::text;
 
 use crate::error::finding::Finding;
 
-/// How long a message may take.
+/// The check waits this long for its test notification to arrive.
 const HEARD_WITHIN: Duration = Duration::from_secs(5);
 
 /// The payload of the test notification.

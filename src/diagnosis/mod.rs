@@ -1,7 +1,8 @@
-//! What is wrong with the configuration, the servers, the table and its events, as [`Finding`]s.
+//! Diagnoses the configuration, the servers, the table and its events, and reports the results as [`Finding`]s.
 //!
-//! `outbox` and `publisher` ask the servers; the files here say what the answers mean. `check` prints all findings.
-//! `status`, the log, `/readyz` and the status page take those that they have the facts for. Changes nothing.
+//! The modules `outbox` and `publisher` query the servers, and this module interprets the answers. `check` prints all
+//! findings. `status`, the log, `/readyz` and the status page each show the findings for which they have the data. This
+//! module changes no event and no table.
 
 pub(crate) mod broker;
 mod database;
@@ -22,7 +23,8 @@ use crate::route;
 pub use routing::{Routed, Seen};
 pub use server_state::ServerState;
 
-/// The settings to check, and which of them are valid. An invalid part does not hide the others.
+/// The settings to check. Each `has_` field is true if that part of the settings is valid, so that the valid parts can
+/// be checked even if another part is not.
 pub(crate) struct Subject {
     pub(crate) settings: Settings,
     pub(crate) has_database: bool,
@@ -33,7 +35,8 @@ pub(crate) struct Subject {
 }
 
 impl Subject {
-    /// A file that could not be read may hold routes and the table's name, so their defaults are not trusted then.
+    /// Reads the settings from `input`. `is_half_read` is true if a part of the configuration could not be read. That
+    /// part may set the routes and the table's name, so their defaults are then not checked.
     pub(crate) fn of(input: &Input, is_half_read: bool) -> Self {
         let mut reading = input.read();
         reading.settings.listen &= reading.is_valid(part::LISTEN);
@@ -48,16 +51,17 @@ impl Subject {
     }
 }
 
-/// Everything that was found.
+/// The result of all checks.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
-    /// In the order of the checks.
+    /// The findings, in the order in which the checks ran.
     pub findings: Vec<Finding>,
-    /// Where each type of event would go. A type that cannot be sent is also a finding.
+    /// The destination of each event type. A type that cannot be sent also appears in `findings`.
     pub routes: Vec<Routed>,
 }
 
-/// Checks everything that the settings name. Waits `open_timeout` at most for a connection, and 20 s for an answer.
+/// Checks the routes, the database, the table, the sources and the broker. It waits at most `open_timeout` for each
+/// connection, and 20 s for each answer.
 pub(crate) fn check(subject: &Subject) -> Report {
     let Subject { settings, has_database, has_broker, .. } = subject;
     let routing = subject.has_routing.then_some(&settings.routing);
@@ -74,7 +78,8 @@ pub(crate) fn check(subject: &Subject) -> Report {
             Some(role) => {
                 kinds = table::look(settings, &mut inspector, &role, &mut findings);
                 if let (Some(routing), Some(_)) = (routing, &kinds) {
-                    // Only a hint. What makes this fail is among the findings already.
+                    // An error is ignored here, because this query only feeds a warning, and an earlier finding already
+                    // reports the error's cause.
                     let delayed = inspector.delayed_kinds(table::KINDS_MAX).unwrap_or_default();
                     findings.extend(routing::delayed(routing, &delayed));
                 }
@@ -96,7 +101,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
     }
     findings.extend(routes.iter().filter_map(Routed::finding));
     if kinds.is_some() {
-        // An error already explains why events wait.
+        // The warning that no relay seems to run is left out if an error already explains why events wait.
         let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);
         findings.extend(events::look(settings, could_send));
     }

@@ -1,4 +1,5 @@
-//! Where each type of event would go, by which route, and which routes no event comes to. Pure.
+//! Works out the route and destination of each event type, and finds routes that no event can match. This file does no
+//! I/O.
 
 use crate::error::{Kind, Server};
 use crate::event::Attempt;
@@ -15,55 +16,55 @@ const KEY: &str = "{ordering_key}";
 const TYPE: &str = "{event_type}";
 const ID: &str = "{event_id}";
 
-/// The id of the events that stand in for real ones. `{event_uuid}` needs a ULID.
+/// The event id of the sample events with which routes are tried. It is a valid ULID, because `{event_uuid}` needs one.
 const SAMPLE_ID: &str = "7ZZZZZZZZZZZZZZZZZZZZZZZZZ";
 
-/// The pattern of all types.
+/// The wildcard in a route's pattern. By itself it matches every event type.
 const ANY: &str = "*";
 
-/// Where an event type was found.
+/// Says where `check` found an event type.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Seen {
-    /// In the table, in this many of the sampled unfinished events.
+    /// The type was found in the table, in this many of the sampled unfinished events.
     Table(u64),
-    /// In a route.
+    /// The type is the pattern of a configured route.
     Route,
 }
 
-/// Whether what a route leads to is there.
+/// Says whether a route's exchange or queue exists on the broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum There {
-    /// It is.
+    /// The exchange or queue exists.
     Yes,
-    /// It is not.
+    /// The exchange or queue does not exist.
     No,
-    /// It was not asked, or cannot be.
+    /// The broker was not asked, or the user lacks the permission to ask.
     NotKnown,
 }
 
-/// Where events of a type would go.
+/// The route and destination that the events of one type would get.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Routed {
-    /// The type, or a route's pattern.
+    /// The event type, or the pattern of a route.
     pub event_type: String,
-    /// Where the type was found.
+    /// Says whether the type was found in the table or in a route.
     pub seen: Seen,
-    /// The route that decides, such as `route 2, order.*`; none when no route names the type.
+    /// The matching route, such as `route 2, order.*`, or `None` if no route matches the type.
     pub by: Option<String>,
-    /// Exchange and routing key; or why no such event can be sent.
+    /// The exchange and the routing key, or the reason why events of this type cannot be sent.
     pub to: std::result::Result<(String, String), String>,
-    /// Whether the exchange is there; for the default exchange, whether the queue is.
+    /// Says whether the exchange exists. For the default exchange, it says whether the queue exists.
     pub there: There,
-    /// Whether it is fine when nothing is bound.
+    /// This is true if an event counts as published even when no queue receives it.
     pub accepts_unroutable: bool,
-    /// How many of the events lack an ordering key that the routing key needs.
+    /// The number of these events that have no ordering key although the route's routing key needs one.
     pub without_key: u64,
 }
 
-/// A route is compared with at most so many earlier ones, so that the time for a huge file stays linear.
+/// A route is compared with at most this many earlier routes, so that checking a huge configuration takes linear time.
 const COMPARED_MAX: usize = 1000;
 
-/// The destinations of the types in the table, of each route, and of types without a route.
+/// Returns the destinations of the event types in the table, of each route, and of events that match no route.
 pub(super) fn routes(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Routed> {
     let of_table = kinds.iter().map(|it| of_kind(routing, it));
     let of_routes = routing
@@ -72,11 +73,11 @@ pub(super) fn routes(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Routed> {
         .zip(1..)
         .map(|(route, number)| named(routing, route, Some(name(route, number))));
     let rest = named(routing, &routing.fallback, None);
-    // The fallback is left out if its queue's name depends on the event.
+    // The entry for events that match no route is left out if they go to a queue whose name depends on the event.
     let rest = (rest.queue().is_some() || !routing.fallback.exchange.is_empty()).then_some(rest);
     let mut all: Vec<Routed> = of_table.collect();
     for routed in of_routes.chain(rest) {
-        // The table may have listed this type already.
+        // The entry is skipped if the same type and destination are already listed, for example from the table.
         if !all
             .iter()
             .take(kinds.len() + COMPARED_MAX)
@@ -88,8 +89,8 @@ pub(super) fn routes(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Routed> {
     all
 }
 
-/// How bad it is if the user may not publish to the default exchange: an error if known events go there, a warning if
-/// only events without a route would.
+/// Returns the severity of a missing permission to publish to the default exchange. It is an error if known events go
+/// there, and a warning if only events that match no route would.
 pub(super) fn without_default(routing: Option<&RouteTable>, routes: &[Routed]) -> State {
     let falls_back = routing.is_some_and(|it| it.fallback.exchange.is_empty());
     let goes = |it: &Routed| it.to().is_some_and(|(exchange, _)| exchange.is_empty());
@@ -118,7 +119,7 @@ fn of_kind(routing: &RouteTable, kind: &EventKind) -> Routed {
     Routed { event_type, seen, to, accepts_unroutable, without_key, ..named(routing, route, by) }
 }
 
-/// Where events of a pattern go.
+/// Returns the destination of the events that match a route's pattern.
 fn named(routing: &RouteTable, route: &RouteEntry, by: Option<String>) -> Routed {
     let pattern = route.event_type.to_string();
     Routed {
@@ -147,28 +148,29 @@ fn way(event: Event, route: &RouteEntry, routing: &RouteTable) -> Result<(String
 }
 
 impl Routed {
-    /// Exchange and routing key, if it can be sent.
+    /// Returns the exchange and the routing key, or `None` if these events cannot be sent.
     pub fn to(&self) -> Option<(&str, &str)> {
         self.to.as_ref().ok().map(|(exchange, key)| (exchange.as_str(), key.as_str()))
     }
 
-    /// What decides where it goes, in words.
+    /// Returns the name of the matching route, or `no route`.
     pub fn by(&self) -> &str {
         self.by.as_deref().unwrap_or("no route")
     }
 
-    /// The queue that it goes to by the default exchange, where the name is known in full.
+    /// Returns the queue that these events reach through the default exchange. Returns `None` if they go to another
+    /// exchange, or if the queue's name depends on the event.
     pub(super) fn queue(&self) -> Option<&str> {
         let known = |key: &&str| ![KEY, TYPE, ID].iter().any(|it| key.contains(it));
         self.to().filter(|(exchange, _)| exchange.is_empty()).map(|(_, key)| key).filter(known)
     }
 
-    /// Whether these events can be sent.
+    /// Returns `State::Ok` if these events can be sent, and otherwise the severity of their problem.
     pub fn state(&self) -> State {
         self.finding().map_or(State::Ok, |it| it.state)
     }
 
-    /// What is wrong with it, if anything is.
+    /// Returns a warning or an error if some or all of these events cannot be sent.
     pub(super) fn finding(&self) -> Option<Finding> {
         let (event_type, by) = (&self.event_type, self.by());
         let error = |what: String| {
@@ -196,7 +198,7 @@ impl Routed {
                 ),
                 "give the events an ordering key, or take {ordering_key} out of the route",
             )),
-            // The exchange's own finding has the remedy.
+            // This error needs no remedy, because the finding about the missing exchange gives one.
             (Ok((exchange, _)), There::No) if !exchange.is_empty() => {
                 Some(error(format!("go to exchange {exchange:?}, which does not exist")))
             }
@@ -205,7 +207,8 @@ impl Routed {
     }
 }
 
-/// Warns of events with an `x-delay` header whose route refuses returned messages. A delaying exchange returns them all.
+/// Warns about events that have an `x-delay` header while their route treats returned messages as failures. An exchange
+/// of type `x-delayed-message` returns every message as unroutable, even though it delivers the message later.
 pub(super) fn delayed(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Finding> {
     let warning = |routed: Routed| {
         let (exchange, _) = routed.to().filter(|(exchange, _)| !exchange.is_empty())?;
@@ -223,8 +226,8 @@ pub(super) fn delayed(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Finding>
     kinds.iter().map(|it| of_kind(routing, it)).chain(of_routes).filter_map(warning).collect()
 }
 
-/// Warns of routes that accept unroutable events on the default exchange. That exchange has no subscribers that may come
-/// later: an event is unroutable there only if its queue is missing.
+/// Warns about routes that accept unroutable events on the default exchange. On that exchange an event is unroutable
+/// only if its queue is missing, so the setting silently drops events.
 pub(super) fn dropping(routing: &RouteTable) -> Vec<Finding> {
     let drops = |route: &RouteEntry| route.unroutable == Unroutable::Accept && route.exchange.is_empty();
     let warning = |(route, number)| {
@@ -243,7 +246,8 @@ pub(super) fn unreachable(routing: &RouteTable) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (at, route) in routing.routes.iter().enumerate() {
         let pattern = route.event_type.to_string();
-        // A pattern that matches this one as a text matches every type that this one does.
+        // If an earlier pattern matches this pattern's text, it also matches every event type that this pattern
+        // matches.
         let taker = routing
             .routes
             .iter()

@@ -1,4 +1,5 @@
-//! The state of the sources. Each `[[source]]` counts as one, however many tenants' tables it has.
+//! Reports on the source tables. Each `[[source]]` is reported as one source, even if it covers the tables of many
+//! tenants.
 
 use crate::config::Settings;
 use crate::error::Result;
@@ -7,10 +8,11 @@ use crate::event::Event;
 use crate::outbox::{EventKind, Outbox};
 use crate::source::{self, Survey};
 
-/// How many pending rows `check` routes.
+/// `check` works out the destinations of at most this many pending rows.
 const ROUTED_MAX: usize = 100;
 
-/// Pending rows, outages and stuck rows. Sources of one table are added up, because the name is a metric's label.
+/// Returns the pending rows, outages and stuck rows of each source. Sources that read the same table are merged,
+/// because the table's name is a metric label and must be unique.
 pub(crate) fn survey(outbox: &mut Outbox) -> Result<Vec<Survey>> {
     let mut all = source::survey(outbox, &outbox.config.sources.clone())?;
     all.sort_by(|a, b| a.name.cmp(&b.name));
@@ -23,7 +25,8 @@ pub(crate) fn survey(outbox: &mut Outbox) -> Result<Vec<Survey>> {
     Ok(all)
 }
 
-/// For `check`: tries the expressions, privileges and indexes, and adds the first pending rows to `kinds`.
+/// Returns the findings of `check` about the sources' SQL expressions, privileges and indexes. Also counts the first
+/// pending rows into `kinds`, so that their routes are checked too.
 pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Vec<Finding>> {
     let mut outbox = Outbox::with(settings);
     source::preview(&mut outbox, &settings.sources, ROUTED_MAX, |row| {

@@ -1,23 +1,27 @@
-//! Whether another relay on the table publishes to another broker, so that each broker gets a part of the events. Pure.
+//! Detects another relay that works on the same table but publishes to a different broker, so that each broker gets
+//! only a part of the events. This file does no I/O.
 //!
-//! Addresses may differ for one cluster, so its name and the virtual host are compared. But a cluster that was given no
-//! name answers with that of the node, `rabbit@host`. Two such names may be two brokers, or two nodes of one.
+//! One cluster may have several addresses, so the relays compare cluster names and virtual hosts. But a cluster that
+//! was never given a name reports a node's name, such as `rabbit@host`. Two different names of that form may belong to
+//! two brokers, or to two nodes of one cluster.
 
 use std::net::IpAddr;
 
 use crate::error::finding::Finding;
 use crate::publisher::ConnectedNode;
 
-/// Whether someone has named the cluster.
+/// Returns whether the cluster was given a name, as opposed to reporting a default such as `rabbit@host`.
 pub(crate) fn is_named(connected_to: &ConnectedNode) -> bool {
     !connected_to.cluster.is_empty() && !connected_to.cluster.contains('@')
 }
 
-/// What a relay with this random id shows to others. Other versions read it too, so the places stay.
+/// Returns the facts about its broker that a relay shows to the other relays. `relay` is the relay's random id. Other
+/// versions of outboxd read this list too, so its order must not change.
 pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str) -> Vec<String> {
     let mut hosts: Vec<_> = connected_to.hosts.iter().map(ToString::to_string).collect();
     hosts.sort();
-    // On another machine this is another broker.
+    // `localhost` means a different broker on each machine. The relay's id replaces it, so that two relays never seem
+    // to share that host.
     let is_local = |name: &str| name == "localhost" || name.parse().is_ok_and(|it: IpAddr| it.is_loopback());
     let hosts = if matches!(&connected_to.hosts[..], [only] if is_local(&only.name)) {
         relay.into()
@@ -33,7 +37,8 @@ pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str) -> Vec<String> {
     ]
 }
 
-/// The worst difference: an error if it is certain. Each peer comes with which of the [`facts`] it shares.
+/// Returns the most serious finding about the other relays: an error if one certainly uses a different broker, and a
+/// warning if one may. Each entry of `peers` describes a relay's session, and says which of its [`facts`] equal ours.
 pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) -> Option<Finding> {
     let judge = |(who, same): &(String, Vec<bool>)| {
         let [same_relay, same_vhost, same_cluster, same_naming, same_hosts] = same[..] else { return None };

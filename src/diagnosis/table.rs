@@ -1,4 +1,4 @@
-//! Findings about the table: privileges, columns, constraints, indexes, the claim's plan, and unreadable rows.
+//! Checks the outbox table: privileges, columns, constraints, indexes, the claim query's plan, and unreadable rows.
 
 use crate::config::Settings;
 use crate::config::TableName;
@@ -9,16 +9,17 @@ use crate::shell;
 use super::database::unchecked;
 use crate::error::finding::{Finding, State};
 
-/// Up to this many bytes, the plan does not matter.
+/// In a table smaller than this many bytes, a claim query that does not use the index causes no warning.
 const SMALL: u64 = 8 << 20;
 
-/// Most kinds of events that are listed.
+/// `check` lists at most this many kinds of events. A kind is a combination of event type, exchange and routing key.
 pub(super) const KINDS_MAX: usize = 50;
 
-/// The most unreadable rows that are named.
+/// `check` lists at most this many unreadable rows.
 const NAMED_MAX: usize = 20;
 
-/// Returns the kinds of unfinished events, if they could be read.
+/// Adds the findings about the table to `findings`. Returns the kinds of the unfinished events, or `None` if they could
+/// not be read.
 pub(super) fn look(
     settings: &Settings,
     inspector: &mut Inspector,
@@ -43,7 +44,7 @@ pub(super) fn look(
     match inspector.payload_type() {
         Ok(payload) => findings.push(columns(table, payload)),
         Err(error) => {
-            // Missing privileges are reported already.
+            // A permission error is left out if a finding above already names the missing privileges.
             if may_look || error.kind() != Kind::Denied(Server::Database) {
                 findings.push(Finding::of("table", &error));
             }
@@ -51,7 +52,7 @@ pub(super) fn look(
         }
     }
     findings.extend(or_unchecked("indexes", flaws(inspector)));
-    // The probe would only repeat these.
+    // The write probe is skipped after one of these errors, because it would fail for the same reason.
     let known = |it: &Finding| it.is_error() && ["writable", "grants", "replica_identity"].contains(&it.item);
     let probed = if findings.iter().any(known) { Ok(()) } else { inspector.probe() };
     let onlookers = or_unchecked("settle", settle(inspector, settings.deletes_confirmed()));
@@ -71,7 +72,7 @@ pub(super) fn look(
             findings.push(Finding::of("routes", &error));
             return None;
         }
-        // There are more unreadable rows than the search has found.
+        // The query probably met an unreadable row that the search above missed, so its failure is only a warning.
         Err(error) => {
             findings.push(Finding { state: State::Warning, ..Finding::of("routes", &error) });
             Vec::new()
@@ -94,7 +95,8 @@ fn or_unchecked(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Findi
     findings.unwrap_or_else(|error| vec![unchecked(item, &error)])
 }
 
-/// The configuration is broken, so the table's name is not known.
+/// Returns the warning that the table was not checked, because a part of the configuration, which may name the table,
+/// could not be read.
 pub(super) fn unknown(default: &TableName) -> Finding {
     let text = format!(
         "not looked at: a part of the configuration could not be read, and its table may be another one than {default}"
@@ -118,7 +120,7 @@ fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Fi
     findings
 }
 
-/// The table exists, but outside the role's search path.
+/// Returns the error for a table that exists only in schemas outside the role's search path.
 fn elsewhere(table: &TableName, role: &str, found: &[(Grants, Vec<String>)]) -> Finding {
     let schemas: Vec<&str> = found.iter().map(|(it, _)| it.schema.as_str()).collect();
     let text = format!(

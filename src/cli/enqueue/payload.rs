@@ -1,4 +1,4 @@
-//! The payload of `enqueue`: reads it, and catches one that is not JSON although its content type says so.
+//! Reads the payload for `enqueue`, and checks that it is valid JSON if its content type is JSON.
 
 use std::fs;
 use std::io::{IsTerminal, Read, stdin, stdout};
@@ -13,12 +13,13 @@ use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, is_json};
 pub(super) enum PayloadInput {
     Argument(String),
     Piped(String),
-    /// From standard input, and nothing that a text column could hold.
+    /// Bytes from standard input that a text column cannot hold, because they are not UTF-8 or contain a NUL.
     Binary(Vec<u8>),
 }
 
 impl PayloadInput {
-    /// The argument itself, or standard input for `-`.
+    /// Returns the argument as the payload, or reads standard input if the argument is `-`. Fails if the payload is
+    /// larger than `bytes_max`.
     pub(super) fn read(argument: String, bytes_max: usize) -> Result<Self, String> {
         let too_large = format!(
             "the payload is larger than payload_max, {bytes_max} bytes: raise payload_max for this command and for the relay"
@@ -39,8 +40,9 @@ impl PayloadInput {
         Ok(String::from_utf8(bytes).map_or_else(|error| Self::Binary(error.into_bytes()), Self::Piped))
     }
 
-    /// Refuses a payload that should be JSON and is not. Returns a warning instead where a script may rely on the event
-    /// being written. `routed` is the route's content type.
+    /// Checks that the payload is valid JSON if its content type is JSON. `routed` is the content type of the event's
+    /// route. Invalid JSON is an error if the payload is binary, was typed at a shell prompt, or has an explicit
+    /// content type. Otherwise only a warning is returned, because a script may rely on the event being written.
     pub(super) fn check(
         &self,
         headers: Option<&Value>,
@@ -78,8 +80,9 @@ impl PayloadInput {
     }
 }
 
-/// A script may have a terminal too. But only an interactive shell gives each command a process group of its own, within
-/// the shell's session. False where there is no `/proc`.
+/// Returns whether a person typed this command at a shell prompt. Having a terminal does not prove that, because a
+/// script may have one too. But only an interactive shell gives each command its own process group within the shell's
+/// session. Returns false on a system without `/proc`.
 fn is_typed_at_a_prompt() -> bool {
     let stat = fs::read_to_string("/proc/self/stat").unwrap_or_default();
     let fields: Vec<_> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();

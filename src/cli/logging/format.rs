@@ -1,6 +1,7 @@
-//! What a line of the log looks like: `key=value` pairs or JSON, with the time or, for systemd's journal, the priority.
+//! Formats log lines, as `key=value` pairs or as JSON. A line carries the time or, if it goes to systemd's journal, a
+//! priority prefix.
 //!
-//! Pure. A record is always one line.
+//! This file does no I/O. Each log record becomes exactly one line.
 
 use chrono::{DateTime, SecondsFormat, Utc};
 use log::kv::{Error, Key, Value, VisitSource};
@@ -8,35 +9,38 @@ use log::{Level, Record};
 
 use crate::text::{cut, escaped, is_hidden};
 
-/// Most characters of one value; the rest is cut.
+/// A value in a log line is cut after this many characters.
 const TEXT_MAX: usize = 2000;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Style {
     pub(super) json: bool,
-    /// The journal keeps the time itself, and takes the priority from the line's beginning.
+    /// This is true if the log goes to systemd's journal. Lines then carry no time, because the journal adds it, and
+    /// begin with a priority such as `<4>`.
     pub(super) journal: bool,
 }
 
-/// A value, as both formats write it.
+/// The value of a field in a log line.
 enum LogValue {
     Text(String),
-    /// A number or a truth value.
+    /// A number or a boolean, which is written without quotes.
     Bare(String),
 }
 
 impl Style {
-    /// The line of a record, without its end.
+    /// Formats a log record as one line, without the newline.
     pub(super) fn line(&self, time: DateTime<Utc>, record: &Record<'_>) -> String {
         let mut pairs = Pairs { message: None, others: Vec::new() };
         // This visitor never fails.
         let _ = record.key_values().visit(&mut pairs);
-        // The library's records repeat their pairs in the text, and carry a short `msg`.
+        // The library's records repeat their fields in the message text, and carry the short message in a `msg` field.
+        // That field is preferred, so that no value appears twice.
         let message = pairs.message.unwrap_or_else(|| record.args().to_string());
         self.write(time, record.level(), message, pairs.others)
     }
 
-    /// A command's error, without the line end: plain text, unless the log is JSON.
+    /// Formats a command's error as one line, without the newline. The line is plain text unless the log format is
+    /// JSON.
     pub(super) fn error_line(&self, time: DateTime<Utc>, text: &str) -> String {
         if self.json {
             return self.write(time, Level::Error, text.into(), Vec::new());
@@ -82,7 +86,7 @@ impl Style {
     }
 }
 
-/// The warning that replaces `count` dropped lines.
+/// Returns the warning that is logged in place of `count` dropped lines.
 pub(super) fn dropped(style: &Style, time: DateTime<Utc>, count: u64) -> Vec<u8> {
     let message = "log lines were dropped: standard error was not read".into();
     let others = vec![("dropped".into(), LogValue::Bare(count.to_string()))];
@@ -91,7 +95,7 @@ pub(super) fn dropped(style: &Style, time: DateTime<Utc>, count: u64) -> Vec<u8>
     line
 }
 
-/// As in sd-daemon(3).
+/// Returns the journal's priority for a log level, as sd-daemon(3) defines it.
 fn priority(level: Level) -> u8 {
     match level {
         Level::Error => 3,
@@ -101,21 +105,23 @@ fn priority(level: Level) -> u8 {
     }
 }
 
-/// Whether this character needs no quotes.
+/// Returns whether this character may appear in a value without quotes.
 fn is_plain(c: char) -> bool {
     !c.is_whitespace() && !is_hidden(c) && !"=\"\\".contains(c)
 }
 
-/// Escapes hidden characters, so that a row's text cannot fake a line or move the cursor.
+/// Escapes control and invisible characters, so that text from a table row cannot forge a line or move the terminal's
+/// cursor.
 pub(crate) fn one_line(text: &str) -> String {
     escaped(text, is_hidden, char::escape_default)
 }
 
-/// In quotes, with JSON's escapes: what a row holds must not look like another line, or move the cursor.
+/// Returns `text` in quotes, with JSON's escapes, so that text from a table row cannot forge a log line or move the
+/// terminal's cursor.
 fn quoted(text: &str) -> String {
     let escape = |c: char| match c {
         '"' | '\\' | '\n' | '\r' | '\t' => c.escape_default().to_string(),
-        // In the first plane an escape is four digits.
+        // Four hex digits are enough, because all hidden characters are in Unicode's Basic Multilingual Plane.
         _ => format!("\\u{:04x}", u32::from(c)),
     };
     format!("\"{}\"", escaped(text, |c| is_hidden(c) || matches!(c, '"' | '\\'), escape))
@@ -132,7 +138,7 @@ impl<'kvs> VisitSource<'kvs> for Pairs {
         let value = if is_bare(&value) { LogValue::Bare(text) } else { LogValue::Text(text) };
         match (key.as_str(), value) {
             ("msg", LogValue::Text(text)) => self.message = Some(text),
-            // These keys are reserved.
+            // Every line already has these keys, so a record's own fields with these names are dropped.
             ("time" | "level" | "msg", _) => {}
             (key, value) => self.others.push((key.into(), value)),
         }
@@ -140,7 +146,7 @@ impl<'kvs> VisitSource<'kvs> for Pairs {
     }
 }
 
-/// Whether a value is a number or a boolean. JSON has no infinity.
+/// Returns whether a value is written without quotes: a finite number or a boolean. JSON has no literal for infinity.
 fn is_bare(value: &Value<'_>) -> bool {
     value.to_i128().is_some() || value.to_f64().is_some_and(f64::is_finite) || value.to_bool().is_some()
 }
@@ -223,7 +229,7 @@ mod tests {
         assert!(text.ends_with(" level=info msg=relayed published=5"), "{text}");
     }
 
-    /// Of everything that could end a line, begin a pair, or move a cursor.
+    /// The value contains every kind of character that could end a line, begin a field or move the cursor.
     #[test]
     fn what_a_row_holds_stays_one_value() {
         let hostile = "é \"a=b\" c:\\d\n2026 level=error\r\t\u{1b}[31m\u{7f}\u{9b}\u{2028}\u{202e}\0";
@@ -235,7 +241,7 @@ mod tests {
         let json: serde_json::Value =
             serde_json::from_str(&line(JSON, Level::Info, hostile, &pairs)).unwrap();
         assert_eq!((json["msg"].as_str(), json["type"].as_str()), (Some(hostile), Some(hostile)));
-        // Short ones that only look harmless.
+        // Each of these short values needs quotes because of a single character.
         for (value, expected) in [
             ("a=b", "\"a=b\""),
             ("\"", "\"\\\"\""),

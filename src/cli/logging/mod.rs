@@ -1,4 +1,4 @@
-//! The binary's log. A thread writes the lines to standard error, so logging never blocks.
+//! The program's logger. A separate thread writes the lines to standard error, so that logging never blocks.
 
 mod format;
 mod queue;
@@ -25,18 +25,19 @@ pub(crate) use queue::write_until_taken;
 
 use super::progress;
 
-/// The clients of both servers. Their own lines say nothing that ours do not, and can hold payloads and passwords:
-/// not written, whatever `RUST_LOG` says.
+/// The log targets of the PostgreSQL and RabbitMQ client libraries. Their lines are never written, whatever `RUST_LOG`
+/// says, because they can contain payloads and passwords, and add nothing to our own lines.
 const CLIENTS: [&str; 4] = ["amiquip", "postgres", "tokio_postgres", "mio"];
 
-/// The longest wait for queued lines to be written.
+/// A flush waits at most this long for the queued lines to be written.
 const FLUSH_MAX: Duration = Duration::from_millis(500);
 
-/// The queue; unset if the writer's thread did not start.
+/// The queue of lines for the writer thread. It stays unset if that thread could not start.
 static LINES: OnceLock<&'static Queue> = OnceLock::new();
 static AS_JSON: AtomicBool = AtomicBool::new(false);
 
-/// Starts logging: at `info`, or as `RUST_LOG` says; at `debug` with `-v` and at `trace` with `-vv`, whatever it says.
+/// Starts logging. The level is `info` unless `RUST_LOG` sets another. `-v` selects `debug` and `-vv` selects `trace`;
+/// both override `RUST_LOG`.
 pub(crate) fn start(verbose: u8) {
     let mut builder = Builder::new();
     builder.filter_level(LevelFilter::Info);
@@ -57,7 +58,7 @@ pub(crate) fn start(verbose: u8) {
     let writer = thread::Builder::new().name("outboxd-log".into()).spawn(move || {
         loop {
             let line = lines.next();
-            // A reader that went away is no reason to fail.
+            // A write error is ignored, because the program must keep running even if the log's reader has gone.
             let mut out = io::stderr().lock();
             progress::clear(&mut out);
             let _ = write_until_taken(&mut out, &line);
@@ -69,7 +70,7 @@ pub(crate) fn start(verbose: u8) {
     if logger.is_err() || writer.is_err() {
         say("starting the log failed: no thread could be started, or a logger is already set");
     }
-    // Log only the place. A panic's message may hold a secret.
+    // Only the panic's source location and thread are logged, because its message may contain a secret.
     std::panic::set_hook(Box::new(|info| {
         let place = info.location().map(ToString::to_string).unwrap_or_default();
         let thread = thread::current().name().unwrap_or_default().to_owned();
@@ -77,12 +78,12 @@ pub(crate) fn start(verbose: u8) {
     }));
 }
 
-/// What the lines look like from now on.
+/// Sets the format of all later log lines.
 pub(crate) fn use_format(format: LogFormat) {
     AS_JSON.store(format == LogFormat::Json, Ordering::Relaxed);
 }
 
-/// Logs pairs whose keys are known only at run time.
+/// Logs a message at level `info`, with fields whose names are known only at run time.
 pub(crate) fn info(message: &str, counts: &[(&str, u64)]) {
     log::logger().log(
         &Record::builder()
@@ -99,7 +100,7 @@ pub(crate) fn say(text: &str) {
     say_all(&format!("{}\n", Style::now().error_line(Utc::now(), text)));
 }
 
-/// Like [`say`], without formatting.
+/// Writes `lines` as [`say`] does, but without formatting them.
 pub(crate) fn say_all(lines: &str) {
     match LINES.get() {
         Some(queue) => queue.put_last(lines.as_bytes()),
@@ -108,7 +109,7 @@ pub(crate) fn say_all(lines: &str) {
     flush();
 }
 
-/// Waits until what was logged is written, for a short time at most.
+/// Waits until the queued lines are written, but no longer than `FLUSH_MAX`.
 pub(crate) fn flush() {
     if let Some(lines) = LINES.get() {
         lines.flush(FLUSH_MAX);
@@ -120,21 +121,22 @@ fn is_ours(record: &Record<'_>) -> bool {
 }
 
 impl Style {
-    /// What lines look like now.
+    /// Returns the style that is currently in effect.
     fn now() -> Self {
         static JOURNAL: OnceLock<bool> = OnceLock::new();
         Self { json: AS_JSON.load(Ordering::Relaxed), journal: *JOURNAL.get_or_init(writes_to_journal) }
     }
 }
 
-/// Whether standard error is a stream of systemd's journal: it is the one that this variable names.
+/// Returns whether standard error goes to systemd's journal. systemd puts the device and inode of the journal's stream
+/// in `JOURNAL_STREAM`.
 fn writes_to_journal() -> bool {
     let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
     let file = io::stderr().as_fd().try_clone_to_owned().map(File::from);
     file.and_then(|file| file.metadata()).is_ok_and(|file| stream == format!("{}:{}", file.dev(), file.ino()))
 }
 
-/// Where the logger puts its lines, each in one call.
+/// The writer that passes env_logger's output to the queue. Each call to `write` receives one whole line.
 struct Lines;
 
 impl Write for Lines {

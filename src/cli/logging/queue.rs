@@ -6,7 +6,7 @@ use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// Most bytes that wait to be read: some thousand lines.
+/// The queue holds at most this many bytes, which is a few thousand lines.
 const BYTES_MAX: usize = 512 * 1024;
 
 /// The pause before writing again to a full non-blocking descriptor.
@@ -15,7 +15,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(10);
 pub(super) struct Queue {
     state: Mutex<Waiting>,
     changed: Condvar,
-    /// Makes the warning about a number of dropped lines.
+    /// This function formats the warning that says how many lines were dropped.
     dropped: Box<dyn Fn(u64) -> Vec<u8> + Send + Sync>,
 }
 
@@ -23,11 +23,11 @@ pub(super) struct Queue {
 struct Waiting {
     lines: VecDeque<Vec<u8>>,
     bytes: usize,
-    /// Since the last line that was put in.
+    /// The number of dropped lines that no warning has reported yet.
     dropped: u64,
-    /// One was handed out and is not written yet.
+    /// This is true while the writer thread has taken a line and not yet written it.
     writing: bool,
-    /// A flush timed out, and no line was written since.
+    /// This is true if a flush timed out and no line has been written since.
     stalled: bool,
 }
 
@@ -36,14 +36,14 @@ impl Queue {
         Self { state: Mutex::default(), changed: Condvar::new(), dropped: Box::new(dropped) }
     }
 
-    /// Puts a line in, or counts it where there is no room.
+    /// Adds a line to the queue. If the queue is full, the line is dropped and counted.
     pub(super) fn put(&self, line: &[u8]) {
         let mut state = self.lock();
         if state.bytes + line.len() > BYTES_MAX {
             state.dropped += 1;
             return;
         }
-        // Report dropped lines at the place of the gap.
+        // The warning about dropped lines is queued first, so that it appears where the lines are missing.
         if let count @ 1.. = std::mem::take(&mut state.dropped) {
             state.push((self.dropped)(count));
         }
@@ -52,13 +52,13 @@ impl Queue {
         self.changed.notify_all();
     }
 
-    /// Adds a line even if the queue is full. Only for a command's errors.
+    /// Adds a line even if the queue is full. Use this only for a command's errors, which must not be dropped.
     pub(super) fn put_last(&self, line: &[u8]) {
         self.lock().push(line.into());
         self.changed.notify_all();
     }
 
-    /// The next line; waits for one.
+    /// Returns the next line to write, and blocks until there is one.
     pub(super) fn next(&self) -> Vec<u8> {
         let waited = self.changed.wait_while(self.lock(), |it| it.lines.is_empty() && it.dropped == 0);
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);
@@ -98,10 +98,10 @@ impl Waiting {
     }
 }
 
-/// Writes all of a line, however long its reader takes.
+/// Writes the whole line, however long the reader takes to accept it.
 ///
 /// # Errors
-/// The write failed, for example because the reader is gone.
+/// Fails if a write fails, for example because the reader has gone.
 pub(crate) fn write_until_taken(out: &mut dyn Write, mut line: &[u8]) -> Result<()> {
     while !line.is_empty() {
         match out.write(line) {
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(queue.lock().bytes, 0);
     }
 
-    /// Where nothing more is logged, the count must not wait for the next line.
+    /// The warning about dropped lines must appear even if no further line is logged.
     #[test]
     fn what_was_dropped_last_is_told_too() {
         let queue = queue();
@@ -170,7 +170,7 @@ mod tests {
         let began = Instant::now();
         queue.flush(Duration::from_millis(20));
         assert!(began.elapsed() >= Duration::from_millis(20), "nobody has taken it");
-        // Whoever reads nothing is not waited for a second time.
+        // After one flush has timed out, the next one returns at once.
         queue.flush(Duration::from_secs(3600));
         assert_eq!(next(&queue), "a");
         queue.put(b"b");

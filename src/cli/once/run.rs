@@ -19,41 +19,43 @@ use crate::outbox::{Backlog, Outbox, are_many_scheduled};
 use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::source::Mover;
 
-/// What is known of a run so far.
+/// The results of a run so far. The relay's thread fills them in, and the main thread prints them.
 #[derive(Default)]
 pub(super) struct RunSummary {
-    /// What has been settled.
+    /// The counts of the events whose outcome has been written to the table.
     pub(super) tally: Tally,
-    /// Whether the tick came to its end.
+    /// This is true if `Relay::once` has returned.
     pub(super) ended: bool,
-    /// Whether a signal stopped it.
+    /// This is true if a signal stopped the run.
     pub(super) stopped: bool,
-    /// Whether it reached `--max-duration` or `--max-events`.
+    /// This is true if the run reached `--max-duration` or `--max-events`.
     pub(super) at_bound: bool,
-    /// Whether it found, at such a bound, that nothing more is due.
+    /// This is true if the run reached one of those two limits and then found that no more events are due.
     pub(super) drained: bool,
-    /// Whether rows of a source cannot be moved.
+    /// This is true if some rows of a source table cannot be moved to the outbox.
     pub(super) has_stuck_rows: bool,
     pub(super) took: Duration,
     pub(super) trouble: Option<Trouble>,
-    /// Why no event is sent although no statement fails.
+    /// An error in the table's or a source's setup that keeps events from being sent, even though no SQL statement
+    /// fails.
     pub(super) unusable: Option<Error>,
-    /// Read only if nothing was due.
+    /// The counts of the waiting events. They are read only if no event was due.
     pub(super) backlog: Option<Result<Backlog>>,
-    /// Says until when the backlog's events back off. It is empty if none does.
+    /// A note that says when the next event's back-off ends. It is empty if no event backs off.
     pub(super) backoff_note: String,
-    /// Whether the backlog was not read, because many events are scheduled.
+    /// This is true if the backlog was not counted, because so many events are scheduled that counting would be slow.
     pub(super) is_uncounted: bool,
-    /// The exchange and routing key of each destination that confirms nothing.
+    /// The exchange and routing key of each destination for which the broker sends no confirms.
     pub(super) silent: Vec<(String, String)>,
     pub(super) figures: Option<Figures>,
 }
 
-/// Relays, and waits at most `grace` beyond a signal or `--max-duration`. Events still in flight then are due again.
-/// Returns none if the tick panicked, which is logged.
+/// Runs the relay on a new thread and waits for it, but no longer than `grace` after a signal or after
+/// `--max-duration`. Events that are still in flight then become due again. Returns `None` if the thread panicked; the
+/// panic has been logged.
 ///
 /// # Errors
-/// The operating system gives no thread.
+/// Fails if the thread cannot be started.
 pub(super) fn run(
     config: Settings,
     asked: &Once,
@@ -87,7 +89,7 @@ pub(super) fn run(
     Ok((stopped || at_bound).then(|| RunSummary { stopped, at_bound, took: began.elapsed(), ..run }))
 }
 
-/// Never hold it while waiting for a server.
+/// Locks the summary. Never hold the lock while waiting for a server, because the main thread needs it to exit on time.
 fn lock(run: &Mutex<RunSummary>) -> MutexGuard<'_, RunSummary> {
     run.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -104,7 +106,8 @@ fn relay(
     let mut adviser = Some((Outbox::with(&config), early));
     let relay = Relay::with(config).observed_by(ignored_file::warn_at_refusal(asked.ignored_file.clone()));
     let mut relay = relay.observed_by(move |happening| {
-        // Advice takes a dozen round trips. A long run asks for it meanwhile.
+        // Checking the table for warnings takes a dozen round trips. A long run does that on a second thread while it
+        // publishes, instead of afterwards.
         let is_long = matches!(happening, Happening::Claimed { events: 1000.., .. });
         if let Some((mut outbox, early)) = adviser.take_if(|_| is_long) {
             let _ = thread::Builder::new().spawn(move || outbox.findings().map(|it| early.send(it)));
@@ -144,7 +147,8 @@ fn relay(
     } else if trouble.is_none() && tick.tally.claimed == 0 && !tick.stopped {
         trouble = relay.probe_broker();
         lock(run).trouble.clone_from(&trouble);
-        // Counting them reads them all. Only the JSON and the metrics promise the numbers.
+        // Counting the backlog reads every scheduled event. If there are many, the count is skipped, unless `--json` or
+        // the metrics file needs the numbers.
         let is_uncounted = !asked.json && !wants_figures && are_many_scheduled(relay.outbox()) == Ok(true);
         backlog = (!is_uncounted).then(|| relay.outbox().backlog());
         lock(run).is_uncounted = is_uncounted;
@@ -157,7 +161,8 @@ fn relay(
     if trouble.as_ref().is_none_or(|it| it.error.may_be_of_table()) && !stop.requested() {
         match advice.try_recv().or_else(|_| relay.outbox().findings()) {
             Ok(findings) => {
-                // An error is printed last, unless the tick has one of its own.
+                // A finding that is an error is not logged here, because it is printed at the end as the command's
+                // error. If the run has already failed with another error, the finding is logged instead.
                 findings.iter().filter(|it| trouble.is_some() || !it.is_error()).for_each(Finding::log);
                 lock(run).unusable = findings.iter().chain(&of_sources).find_map(Finding::to_error);
             }
