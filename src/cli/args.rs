@@ -156,19 +156,19 @@ mod tests {
     }
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn the_command_line_definition_passes_claps_assertions() {
         command().debug_assert();
     }
 
     #[test]
-    fn verbosity_counts_before_and_after_the_command() {
+    fn the_verbose_flag_is_counted_before_and_after_the_command_name() {
         for (line, verbose) in [(&["run"][..], 0), (&["run", "-v"], 1), (&["-vv", "run"], 2)] {
             assert_eq!(parsed(line).unwrap().get_count("verbose"), verbose, "{line:?}");
         }
     }
 
     #[test]
-    fn each_command_has_the_settings_that_it_uses() {
+    fn a_command_accepts_flags_only_for_the_settings_that_it_uses() {
         let cases = [
             ("init", "--table", true),
             ("init", "--amqp-url", false),
@@ -208,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn usage_errors_are_told_from_help() {
+    fn usage_errors_go_to_stderr_and_help_goes_to_stdout() {
         let cases: [(&[&str], bool); 13] = [
             (&["--help"], false),
             (&["run", "-h"], false),
@@ -230,7 +230,7 @@ mod tests {
     }
 
     #[test]
-    fn usage_errors_say_what_to_write_instead() {
+    fn a_usage_error_has_a_tip_that_says_what_to_type_instead() {
         for (line, expected) in [
             ("start", "'run'"),
             ("outboxd.toml", "--config FILE"),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unquoted_reason_cannot_name_a_further_event() {
+    fn skip_rejects_an_unquoted_reason_whose_last_word_looks_like_an_event_id() {
         for events in ["4", "--id 4", "--all"] {
             let line = format!("skip {events} --reason like 5");
             assert!(parsed(&Vec::from_iter(line.split(' '))).is_err(), "{line}");
@@ -259,7 +259,7 @@ mod tests {
     }
 
     #[test]
-    fn usage_errors_repeat_no_address() {
+    fn a_usage_error_never_shows_a_password_from_the_arguments() {
         let cases: [&[&str]; 8] = [
             &["postgres://u:hunter2@h"],
             &["run", "postgres://u:hunter2@h"],
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn help_is_short_and_narrow() {
+    fn each_commands_help_fits_68_lines_and_100_columns_and_has_two_examples() {
         for name in command().get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name) {
             let help = parsed(&[name, "--help"]).unwrap_err().to_string();
             assert!(help.lines().count() <= 68, "{help}");

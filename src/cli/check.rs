@@ -127,7 +127,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_worst_error_decides() {
+    fn the_most_serious_error_decides_the_exit_code() {
         let error = |kind| Finding::error("x", kind, "y");
         let (gone, denied) = (Kind::Unavailable(Server::Broker), Kind::Denied(Server::Database));
         let cases: [(&[Finding], Exit); 5] = [

@@ -70,7 +70,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_get_the_flags_that_they_take_and_no_secret() {
+    fn a_suggested_command_repeats_the_flags_that_it_accepts_and_hides_passwords() {
         let program = crate::cli::command();
         for (line, command, expected) in [
             ("--on-dead skip --workers 3", "skip", " --on-dead skip"),
@@ -89,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn a_units_private_copy_of_the_file_is_not_named() {
+    fn a_suggested_command_never_names_systemds_private_copy_of_the_config_file() {
         for (unit, expected) in
             [("outboxd", None), ("outboxd-once@shop", Some("/etc/outboxd/shop.toml".into()))]
         {

@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_not_due_says_why() {
+    fn the_summary_says_why_waiting_events_are_not_due() {
         let backlog = Backlog { young: 1, ..Backlog::default() };
         assert_eq!(
             nothing_due(&backlog, Duration::from_secs(30), ""),

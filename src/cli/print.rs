@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_row_cannot_write_a_second_line() {
+    fn newlines_and_control_characters_are_escaped_in_output() {
         assert_eq!(one_line("paid\u{202e}diap \u{2066}é"), "paid\\u{202e}diap \\u{2066}é");
         assert_eq!(one_line("event é \n2026 ERROR \u{1b}[31m"), "event é \\n2026 ERROR \\u{1b}[31m");
     }

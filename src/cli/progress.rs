@@ -163,7 +163,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_line_says_what_is_known() {
+    fn the_progress_line_shows_the_total_and_time_left_only_if_they_are_known() {
         let second = Duration::from_secs(1);
         for (done, total, since, expected) in [
             (0, None, Duration::ZERO, "purged 0, 0/s"),
@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_total_is_there_once_it_is_told() {
+    fn a_count_returns_the_total_and_progress_that_were_set() {
         let count = Count::default();
         assert_eq!(count.total(), None);
         for total in [WorkTotal::Exactly(0), WorkTotal::About(3), WorkTotal::MoreThan(u64::MAX)] {

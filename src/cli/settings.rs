@@ -296,7 +296,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_beat_the_environment_and_that_beats_the_file() {
+    fn flags_override_the_environment_which_overrides_the_file() {
         let file = Scratch::new(b"batch_rows = 1\nwindow = 1\nworkers = 1\n");
         let variables =
             [("OUTBOXD_BATCH_ROWS", "2"), ("OUTBOXD_WINDOW", "2"), ("PATH", "/bin"), ("OUTBOX", "x")];
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_the_one_that_was_named() {
+    fn the_config_flag_overrides_the_config_variable() {
         let (one, two) = (Scratch::new(b"workers = 1"), Scratch::new(b"workers = 3"));
         let cases = [
             (&["once"][..], &[][..], 2),
@@ -320,7 +320,7 @@ mod tests {
     }
 
     #[test]
-    fn a_file_that_was_named_must_be_readable() {
+    fn an_unreadable_config_file_is_an_error_that_names_the_path_and_the_cause() {
         let (latin, large) = (Scratch::new(b"\xe9"), Scratch::new(&vec![b'#'; 1024 * 1024 + 1]));
         let cases = [
             ("/nowhere/o.toml", "No such file"),
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn all_sources_report_at_once() {
+    fn problems_in_flags_variables_and_the_file_are_reported_together() {
         let file = Scratch::new(b"windw = 1\nworkers = [1]\n");
         let text = read_config(
             &["run", "--config", file.path(), "--interval", "-5s"],
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_stand_in_an_unread_file_is_not_called_missing() {
+    fn settings_are_not_reported_as_missing_if_the_config_file_is_unreadable() {
         let none = || [(FILE_VARIABLE.into(), "/dev/null".into())];
         let unread = database(&matches(&["init", "--config", "/nowhere"]), none()).unwrap_err();
         assert_eq!(unread.0.len(), 1, "{unread}");
@@ -374,7 +374,7 @@ mod tests {
     }
 
     #[test]
-    fn the_variables_of_psql_stand_for_what_the_url_leaves_out() {
+    fn libpq_variables_supply_the_parts_that_the_database_url_omits() {
         let read = |variables: &[(&str, &str)]| {
             let variables = variables.iter().map(|(name, value)| (name.into(), value.into()));
             database(&matches(&["init"]), variables).map_err(|problems| problems.to_string())
@@ -400,7 +400,7 @@ mod tests {
     }
 
     #[test]
-    fn variables_must_be_text() {
+    fn a_variable_that_is_not_utf8_is_an_error_only_if_outboxd_reads_it() {
         let variable = |name: &str| (name.into(), OsString::from_vec(b"hunter2\xff".into()));
         let problems = config(&matches(&["run"]), [variable("AMQP_URL"), variable("HOME")]).unwrap_err();
         assert_eq!(problems.to_string(), "AMQP_URL: is not UTF-8");
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn the_event_of_enqueue_is_no_setting() {
+    fn the_exchange_and_routing_key_flags_of_enqueue_are_not_read_as_settings() {
         let line =
             ["enqueue", "order.paid", "--exchange", "orders", "--routing-key", "{", "--table", "app.events"];
         let database = database(&matches(&line), environment(&[])).unwrap();

@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_watchdog_that_waits_for_this_process_is_fed() {
+    fn the_watchdog_is_used_only_if_its_timeout_is_valid_and_meant_for_this_process() {
         for (variables, seconds) in [
             (&[][..], None),
             (&[("WATCHDOG_USEC", "2000000")], Some(2)),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn a_socket_is_a_path_or_an_abstract_name() {
+    fn notify_socket_must_be_an_absolute_path_or_an_abstract_name() {
         let of = |name| manager(&[("NOTIFY_SOCKET", name)]).socket;
         assert_eq!(of("/run/x").unwrap().as_pathname(), Some(std::path::Path::new("/run/x")));
         assert!(of("@outboxd").is_some_and(|it| it.as_pathname().is_none()));

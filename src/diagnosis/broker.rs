@@ -365,7 +365,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_no_rabbitmq_is_warned_of() {
+    fn a_broker_other_than_rabbitmq_gets_a_warning() {
         for (product, expected) in [("RabbitMQ", State::Ok), ("LavinMQ", State::Warning)] {
             let found = version(&BrokerInfo { product: product.into(), version: "4.1.0".into() });
             assert_eq!(found.state, expected, "{found:?}");

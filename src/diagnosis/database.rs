@@ -131,14 +131,14 @@ mod tests {
     }
 
     #[test]
-    fn old_versions_are_warned_of() {
+    fn a_postgresql_version_before_14_gets_a_warning() {
         for (major, expected) in [(13, State::Warning), (14, State::Ok), (15, State::Ok), (18, State::Ok)] {
             assert_eq!(version(&server(major, 0.0, 1)).state, expected, "{major}");
         }
     }
 
     #[test]
-    fn a_clock_is_wrong_only_beyond_what_the_way_there_explains() {
+    fn a_clock_difference_gets_a_warning_only_above_five_seconds_plus_the_round_trip() {
         for (ahead, round_trip_ms, expected, words) in [
             (0.2, 1, State::Ok, "0.2 s ahead of"),
             (-4.9, 1, State::Ok, "4.9 s behind"),

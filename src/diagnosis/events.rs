@@ -154,7 +154,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_that_are_due_for_several_polls_ask_for_a_relay() {
+    fn events_due_for_several_polls_cause_a_warning_that_no_relay_may_be_running() {
         let asks = |seconds, interval| {
             let backlog =
                 Backlog { due: 1, oldest_due: Some(Duration::from_secs(seconds)), ..Backlog::default() };

@@ -300,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn a_type_goes_by_its_first_route_or_to_its_queue() {
+    fn an_event_type_follows_its_route_or_else_goes_to_the_queue_named_after_it() {
         let routes = [("order.*", "orders", "o.{event_type}.{ordering_key}")];
         let it = routed(&routes, kind("order.paid", 3, 0));
         assert_eq!(it.to(), Some(("orders", "o.order.paid.{ordering_key}")));
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn events_without_the_key_that_their_route_needs_are_told_of() {
+    fn events_that_lack_the_ordering_key_that_their_route_needs_are_reported() {
         let routes = [("order.*", "orders", "{ordering_key}")];
         let some = routed(&routes, kind("order.a", 5, 2));
         assert_eq!((some.without_key, some.state()), (2, State::Warning));
@@ -323,7 +323,7 @@ mod tests {
     }
 
     #[test]
-    fn routes_without_events_are_listed_once() {
+    fn each_route_is_listed_once_whether_or_not_it_has_events() {
         let routes = [("order.*", "orders", "{event_type}"), ("a", "", "q"), ("b", "x", "{ordering_key}")];
         let all = super::routes(&routing(&routes), &[kind("a", 1, 1)]);
         let shown: Vec<_> = all.iter().map(|it| (it.event_type.as_str(), it.to().unwrap())).collect();
@@ -341,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn the_default_exchange_matters_where_events_go_there() {
+    fn a_denied_default_exchange_is_an_error_only_if_events_go_there() {
         let refused = State::Error(Kind::Denied(Server::Broker));
         let state = |routing: &RouteTable, kinds: &[EventKind]| {
             without_default(Some(routing), &super::routes(routing, kinds))
@@ -357,7 +357,7 @@ mod tests {
     }
 
     #[test]
-    fn a_route_behind_a_wider_one_is_told_of() {
+    fn a_route_hidden_by_an_earlier_wider_route_gets_a_warning() {
         let told = |patterns: &[&str]| {
             let routes: Vec<_> = patterns.iter().map(|it| (*it, "x", "k")).collect();
             unreachable(&routing(&routes)).len()
@@ -371,7 +371,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_queue_is_an_error_unless_that_is_fine() {
+    fn a_missing_queue_is_an_error_unless_the_route_accepts_unroutable_events() {
         let mut it = routed(&[], kind("a", 1, 1));
         assert_eq!(it.state(), State::Ok);
         it.there = There::No;

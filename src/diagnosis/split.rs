@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_what_may_be_another_broker_is_reported() {
+    fn another_relay_is_reported_only_if_it_may_use_a_different_broker() {
         for (ours, theirs, expected) in [
             (("a/v", "shop"), ("b/v", "shop"), None),
             (("a/v", "shop"), ("a/w", "shop"), Some(true)),

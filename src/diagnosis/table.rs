@@ -262,7 +262,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_plan_without_the_index_matters_on_a_large_table_only() {
+    fn a_plan_without_the_index_gets_a_warning_only_on_a_large_table() {
         let table = TableName { schema: None, name: "t".into() };
         let plan = |uses_index| Plan { index: "i".into(), uses_index };
         for (uses_index, bytes, expected) in
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_only_purging_needs_is_missing_only_where_it_purges() {
+    fn a_missing_delete_privilege_is_reported_only_if_the_relay_purges() {
         let grants = Grants {
             schema: "app".into(),
             is_meant: true,

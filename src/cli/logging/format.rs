@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_line_is_pairs_or_an_object() {
+    fn a_record_is_formatted_as_key_value_pairs_or_as_a_json_object() {
         let pairs = [
             ("type", Value::from("order.paid")),
             ("reason", Value::from("312 NO_ROUTE")),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn the_journal_gets_the_priority_and_no_time() {
+    fn a_line_for_the_journal_has_a_priority_prefix_and_no_time() {
         let style = Style { journal: true, ..TEXT };
         let levels = [
             (Level::Error, "<3>level=error msg=x"),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn what_ends_a_command_is_for_people_or_a_line_like_the_others() {
+    fn a_commands_error_is_plain_text_unless_the_log_format_is_json() {
         let time = DateTime::from_timestamp_millis(0).unwrap();
         let say = |style: Style| style.error_line(time, "no \"x\"\nand more");
         assert_eq!(say(TEXT), "outboxd: no \"x\"\\nand more");
@@ -222,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_that_comes_as_a_pair_is_the_message() {
+    fn a_msg_field_replaces_the_records_message_text() {
         let pairs =
             [("msg", Value::from("relayed")), ("published", Value::from(5)), ("level", Value::from("x"))];
         let text = line(TEXT, Level::Info, "relayed published=5", &pairs);
@@ -231,7 +231,7 @@ mod tests {
 
     /// The value contains every kind of character that could end a line, begin a field or move the cursor.
     #[test]
-    fn what_a_row_holds_stays_one_value() {
+    fn special_characters_in_a_value_are_quoted_and_escaped() {
         let hostile = "é \"a=b\" c:\\d\n2026 level=error\r\t\u{1b}[31m\u{7f}\u{9b}\u{2028}\u{202e}\0";
         let expected = "\"é \\\"a=b\\\" c:\\\\d\\n2026 level=error\\r\\t\\u001b[31m\\u007f\\u009b\\u2028\\u202e\\u0000\"";
         let pairs = [("type", Value::from(hostile))];
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn lines_have_an_end() {
+    fn a_long_value_is_cut_to_the_maximum_length() {
         let long = "x y".repeat(TEXT_MAX);
         let line = line(JSON, Level::Info, &long, &[("a", Value::from(long.as_str()))]);
         let json: serde_json::Value = serde_json::from_str(&line).unwrap();
@@ -264,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_dropped_is_a_line_of_its_own() {
+    fn the_warning_about_dropped_lines_includes_their_count() {
         let time = DateTime::from_timestamp_millis(0).unwrap();
         assert_eq!(
             String::from_utf8(dropped(&TEXT, time, 1234)).unwrap(),

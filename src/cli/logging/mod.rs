@@ -157,7 +157,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_clients_of_the_servers_say_nothing() {
+    fn log_records_of_the_client_libraries_are_filtered_out() {
         let says = |target| is_ours(&Record::builder().target(target).level(Level::Error).build());
         assert!(says("outboxd::relay") && says("outboxd"));
         for target in ["amiquip::io_loop", "tokio_postgres::connection", "postgres", "mio::poll"] {

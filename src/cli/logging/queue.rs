@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_finds_no_room_is_counted_and_told_where_it_is_missing() {
+    fn a_full_queue_drops_lines_and_reports_their_count_in_their_place() {
         let queue = queue();
         let half = "x".repeat(BYTES_MAX / 2);
         for line in [&half, &half, "lost", "lost", "lost"] {
@@ -149,7 +149,7 @@ mod tests {
 
     /// The warning about dropped lines must appear even if no further line is logged.
     #[test]
-    fn what_was_dropped_last_is_told_too() {
+    fn dropped_lines_are_reported_even_if_no_further_line_is_logged() {
         let queue = queue();
         queue.put(&vec![b'x'; BYTES_MAX]);
         queue.put(b"lost");
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_flush_waits_for_the_writer_and_not_for_ever() {
+    fn a_flush_waits_for_the_writer_until_its_timeout() {
         let queue = Arc::new(queue());
         queue.flush(Duration::from_secs(60));
         queue.put(b"a");
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_reader_gets_all_of_a_line() {
+    fn a_line_is_written_in_full_despite_partial_and_interrupted_writes() {
         struct Slow(Vec<u8>, u32);
         impl Write for Slow {
             fn write(&mut self, bytes: &[u8]) -> Result<usize> {
