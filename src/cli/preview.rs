@@ -107,7 +107,8 @@ impl NotJson {
     }
 }
 
-/// Returns a line such as `publish  4711 01JD... order.paid key "order-7" to exchange "orders", routing key "order.paid"`.
+/// Returns a line such as
+/// `publish  4711 01JD... order.paid key "order-7" to exchange "orders", routing key "order.paid"`.
 fn sentence(label: &str, event: &Previewed) -> String {
     let how = match &event.plan {
         Plan::Publish { exchange, routing_key } => {

@@ -226,8 +226,8 @@ pub(super) fn delayed(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Finding>
     kinds.iter().map(|it| of_kind(routing, it)).chain(of_routes).filter_map(warning).collect()
 }
 
-/// Warns about routes that accept unroutable events on the default exchange. On that exchange an event is unroutable
-/// only if its queue is missing, so the setting silently drops events.
+/// Warns about routes that accept unroutable events on the default exchange. That exchange has no subscribers that
+/// could bind later: an event is unroutable there only if its queue is missing, and the event is then dropped.
 pub(super) fn dropping(routing: &RouteTable) -> Vec<Finding> {
     let drops = |route: &RouteEntry| route.unroutable == Unroutable::Accept && route.exchange.is_empty();
     let warning = |(route, number)| {

@@ -99,7 +99,7 @@ fn or_unchecked(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Findi
 /// could not be read.
 pub(super) fn unknown(default: &TableName) -> Finding {
     let text = format!(
-        "not looked at: a part of the configuration could not be read, and its table may be another one than {default}"
+        "not looked at: a part of the configuration could not be read, and it may name a table other than {default}"
     );
     Finding::warning("table", text, "fix that part, or name the table with --table")
 }
