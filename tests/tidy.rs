@@ -19,7 +19,7 @@ struct Source {
 }
 
 #[test]
-fn each_side_is_spoken_to_in_one_place() {
+fn each_client_library_is_used_only_in_its_own_modules() {
     let borders = [
         // The client checks the parameters of a database URL that we only pass on, so the parsed URL keeps its `Config`.
         ("postgres::", &["config/url/database/", "outbox/", "source/", "audit/"][..]),
@@ -44,7 +44,7 @@ fn each_side_is_spoken_to_in_one_place() {
 }
 
 #[test]
-fn decisions_do_no_input_or_output_and_know_no_clock() {
+fn pure_modules_use_no_io_and_no_clock() {
     let pure = [
         "confirm.rs",
         "event/",
@@ -84,7 +84,7 @@ fn decisions_do_no_input_or_output_and_know_no_clock() {
 
 /// Holds for the top-level modules, and for the folders within each folder. A `pub use` only keeps a released path.
 #[test]
-fn no_module_imports_one_that_imports_it() {
+fn modules_have_no_import_cycles() {
     let sources = sources();
     let all: BTreeMap<String, Vec<String>> = sources.iter().map(|it| (it.module(), it.paths(true))).collect();
     let is_node =
@@ -117,7 +117,7 @@ fn no_module_imports_one_that_imports_it() {
 
 /// Types decide. Only the files where a foreign or stored text becomes a value may look for words in it.
 #[test]
-fn nothing_is_decided_by_words_in_a_text() {
+fn only_boundary_modules_search_strings_for_words() {
     let borders = [
         // What the table has stored.
         "event/last_error.rs",
@@ -148,7 +148,7 @@ fn nothing_is_decided_by_words_in_a_text() {
 }
 
 #[test]
-fn statements_live_in_sql_files() {
+fn rust_sources_contain_no_sql_statements() {
     let found: Vec<String> = sources()
         .iter()
         .flat_map(|source| {
@@ -189,7 +189,7 @@ fn the_manual_shows_every_setting_with_its_default() {
 
 /// A page that leads nowhere at three in the morning is worse than none. The package has the same pages and files.
 #[test]
-fn every_link_of_the_documentation_leads_somewhere() {
+fn every_relative_link_in_the_documentation_resolves() {
     let mut lost = Vec::new();
     let mut pages = files(&root().join("docs"), "md");
     pages.extend(["README.md", "tests/chaos/README.md"].map(|page| root().join(page)));
@@ -210,7 +210,7 @@ fn every_link_of_the_documentation_leads_somewhere() {
 }
 
 #[test]
-fn the_readme_leads_to_every_page() {
+fn the_readme_links_to_every_page_of_the_manual() {
     let readme = fs::read_to_string(root().join("README.md")).unwrap();
     for page in files(&root().join("docs"), "md") {
         let link = format!("]({})", page.strip_prefix(root()).unwrap().display());
@@ -226,7 +226,7 @@ fn anchor_of(heading: &str) -> String {
 
 /// The rules above are only as good as the reading.
 #[test]
-fn code_and_strings_are_told_apart() {
+fn the_source_scanner_separates_code_strings_and_comments() {
     let text =
         "let a = \"x\\\"// y\"; // print!(\nlet b = '\"'; /* panic!( */ let c: &'static str = r#\"z\"#;";
     let (code, strings) = read(text);
@@ -241,7 +241,7 @@ fn code_and_strings_are_told_apart() {
 }
 
 #[test]
-fn paths_are_read_from_groups_and_from_expressions() {
+fn the_source_scanner_finds_paths_in_use_groups_and_expressions() {
     let code = "use super::{b::{C, d as e}, f};\npub use crate::g::H;\nfn i() { crate::j::k(1) }".into();
     let source = Source { path: "x/a/mod.rs".into(), code, strings: Vec::new() };
     assert_eq!(source.paths(false), ["x/b/C", "x/b/d", "x/f", "j/k"]);

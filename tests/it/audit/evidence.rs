@@ -22,7 +22,7 @@ fn hourly(count: i64, handled: &str) -> Shop {
 }
 
 #[test]
-fn lost_orders_with_routing_keys_of_their_own_are_no_all_clear() {
+fn audit_exits_with_75_if_unhandled_events_have_new_routing_keys() {
     let mut shop = Shop::with(22);
     shop.set("ordering_key = 'order-' || id");
     shop.handled("id <= 20");
@@ -53,7 +53,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_type_that_was_bound_later_gets_no_history_even_after_one_old_event_was_replayed() {
+    fn audit_ignores_events_from_before_a_type_was_bound_even_if_one_was_replayed() {
         let mut shop = hourly(5, "id in (1, 4)");
         shop.set("event_type = 'order.refunded' where id > 1");
         finds(&shop, "", &[5]);
@@ -64,7 +64,7 @@ mod slow {
     }
 
     #[test]
-    fn all_that_is_left_out_is_one_line_on_standard_error() {
+    fn audit_sums_up_the_events_it_left_out_in_one_line_on_stderr() {
         let mut shop = hourly(4, "id = 2");
         shop.set("event_type = 'user.made' where id = 3");
         shop.set("published_at = now() where id = 4");
@@ -78,7 +78,7 @@ mod slow {
     }
 
     #[test]
-    fn events_of_other_destinations_are_left_out_until_they_are_named() {
+    fn audit_leaves_out_events_of_other_destinations_unless_a_flag_selects_them() {
         for is_by_route in [false, true] {
             let mut shop = hourly(6, "id = 1");
             shop.set("ordering_key = case when id in (3, 5) then 'us' else 'eu' end");
@@ -113,7 +113,7 @@ mod slow {
     }
 
     #[test]
-    fn row_security_on_the_outbox_or_the_inbox_is_named() {
+    fn audit_reports_row_security_on_the_outbox_or_the_inbox() {
         let mut shop = hourly(2, "true");
         let role = unique("auditor").replace(['-', '.'], "_");
         shop.sql(&format!("create role {role}; grant select on all tables in schema public to {role}"));

@@ -24,7 +24,7 @@ fn assert_refused(shop: &Shop, line: &str, code: i32, words: &str) {
 }
 
 #[test]
-fn a_replay_refuses_an_audit_with_a_wrong_command_line() {
+fn replay_rejects_the_output_of_an_audit_with_invalid_arguments() {
     let shop = Shop::with(3);
     for (line, words) in [
         ("outboxd audit --json", "--consumer"),
@@ -39,7 +39,7 @@ fn a_replay_refuses_an_audit_with_a_wrong_command_line() {
 }
 
 #[test]
-fn a_replay_refuses_an_audit_with_wrong_settings_or_without_its_database() {
+fn replay_rejects_the_output_of_an_audit_with_invalid_settings_or_no_database() {
     let shop = Shop::with(3);
     let folder = tempfile::tempdir().unwrap();
     let down = format!("DATABASE_URL='host={} password=hunter2'", folder.path().display());
@@ -56,7 +56,7 @@ fn a_replay_refuses_an_audit_with_wrong_settings_or_without_its_database() {
 }
 
 #[test]
-fn an_audit_that_fails_after_its_first_events_withdraws_them() {
+fn replay_sends_nothing_from_an_audit_that_failed_after_printing_some_events() {
     let mut shop = Shop::with(6000);
     shop.handled("id = 1");
     let folder = tempfile::tempdir().unwrap();

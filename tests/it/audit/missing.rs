@@ -11,7 +11,7 @@ use crate::harness::{Servers, unique};
 use crate::world::{World, temp_path};
 
 #[test]
-fn each_event_is_handled_missing_on_its_way_or_not_known() {
+fn audit_classifies_each_event_as_handled_missing_in_transit_or_unknown() {
     let mut shop = Shop::with(9);
     shop.sql("delete from event_outbox where id = 1");
     shop.set("published_at = now() - interval '1 day' where id = 2");
@@ -52,7 +52,7 @@ fn each_event_is_handled_missing_on_its_way_or_not_known() {
 }
 
 #[test]
-fn a_long_audit_comes_in_pages_and_goes_on_where_it_ended() {
+fn a_long_audit_is_paged_and_continues_with_the_after_flag() {
     let mut shop = Shop::with(5200);
     // The oldest row, and the only one of its type, are on the inbox's last page.
     shop.set("event_id = 'z', event_type = 'rare' where id = 1");
@@ -70,7 +70,7 @@ fn a_long_audit_comes_in_pages_and_goes_on_where_it_ended() {
 
 /// The inbox's oldest row is then that of an old event, and the rows of its successors are gone.
 #[test]
-fn a_purge_after_a_replay_makes_nothing_missing() {
+fn audit_does_not_report_purged_inbox_rows_as_missing_after_a_replay() {
     let mut shop = Shop::with(5);
     shop.handled("id <= 4");
     shop.sql("update event_inbox set received_at = now() - interval '1 hour' where event_id <> 'e1'");
@@ -82,7 +82,7 @@ fn a_purge_after_a_replay_makes_nothing_missing() {
 }
 
 #[test]
-fn an_unrecorded_purge_makes_nothing_missing_unless_since_vouches_for_the_inbox() {
+fn audit_reports_manually_deleted_inbox_rows_as_missing_only_with_the_since_flag() {
     let mut shop = Shop::with(1000);
     shop.set("created_at = now() - interval '40 days', published_at = now() - interval '40 days'");
     shop.sql("insert into event_inbox select 'billing', event_id, published_at from event_outbox");
@@ -96,7 +96,7 @@ fn an_unrecorded_purge_makes_nothing_missing_unless_since_vouches_for_the_inbox(
 }
 
 #[test]
-fn an_inbox_in_another_database_is_read_and_its_password_kept() {
+fn audit_reads_an_inbox_in_another_database_without_printing_its_password() {
     let (mut shop, theirs) = (Shop::with(3), super::consumer());
     let mut url = url::Url::parse(&theirs.url).unwrap();
     let password = url.password().unwrap_or("hunter2").to_owned();
@@ -123,7 +123,7 @@ fn an_inbox_in_another_database_is_read_and_its_password_kept() {
 }
 
 #[test]
-fn the_metrics_file_has_the_counts_or_the_failure() {
+fn the_audit_metrics_file_reports_the_counts_or_the_failure() {
     let mut shop = Shop::with(3);
     let file = temp_path();
     let audit = format!("{AUDIT} --metrics-file {file:?}; cat {file:?}");
@@ -141,7 +141,7 @@ fn the_metrics_file_has_the_counts_or_the_failure() {
 }
 
 #[test]
-fn the_original_table_and_an_older_inbox_are_audited_and_replayed() {
+fn audit_and_replay_work_on_the_original_table_and_an_older_inbox() {
     let mut shop = Shop::on(World::on(Servers::shared().database(), Servers::shared().amqp_url()));
     shop.sql(
         "drop table event_inbox_purged;
@@ -163,7 +163,7 @@ fn the_original_table_and_an_older_inbox_are_audited_and_replayed() {
 }
 
 #[test]
-fn the_grants_of_the_manual_are_enough() {
+fn the_documented_grants_are_enough_for_audit_and_replay() {
     let mut shop = Shop::with(3);
     shop.handled("id = 1");
     let role = unique("auditor").replace(['-', '.'], "_");

@@ -45,7 +45,7 @@ fn count(client: &mut Client) -> i64 {
 }
 
 #[test]
-fn the_second_delivery_is_not_the_first() {
+fn first_time_is_true_once_per_consumer_and_event() {
     let database = consumer();
     let mut client = database.connect();
     let received = ["billing", "billing", "shipping"].map(|name| receive(&mut client, name, "01J"));
@@ -60,7 +60,7 @@ fn the_second_delivery_is_not_the_first() {
 }
 
 #[test]
-fn of_two_transactions_at_once_the_second_waits_for_the_first() {
+fn a_concurrent_delivery_of_the_same_event_waits_for_the_first_transaction() {
     let database = consumer();
     let (mut first, mut watch) = (database.connect(), database.connect());
     for (id, commit) in [("committed", true), ("rolled back", false)] {
@@ -85,7 +85,7 @@ fn of_two_transactions_at_once_the_second_waits_for_the_first() {
 }
 
 #[test]
-fn names_that_cannot_be_are_refused_and_the_transaction_goes_on() {
+fn an_invalid_consumer_or_event_id_is_rejected_without_aborting_the_transaction() {
     let database = consumer();
     let mut client = database.connect();
     let mut tx = client.transaction().unwrap();
@@ -98,7 +98,7 @@ fn names_that_cannot_be_are_refused_and_the_transaction_goes_on() {
 }
 
 #[test]
-fn without_its_table_it_says_what_to_do() {
+fn the_error_for_a_missing_inbox_table_says_how_to_create_it() {
     let database = Servers::shared().database();
     let mut client = database.connect();
     let missing = first_time(&mut client.transaction().unwrap(), "billing", "01J").unwrap_err();
@@ -116,7 +116,7 @@ fn without_its_table_it_says_what_to_do() {
 }
 
 #[test]
-fn a_purge_takes_what_is_old_within_its_limit_and_passes_over_what_is_held() {
+fn an_inbox_purge_deletes_old_rows_up_to_its_limit_and_skips_locked_rows() {
     let database = consumer();
     let mut client = database.connect();
     let fill = "insert into event_inbox (consumer, event_id, received_at) \

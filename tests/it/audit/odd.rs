@@ -12,7 +12,7 @@ use super::{consumer, count, receive};
 use crate::harness::Servers;
 
 #[test]
-fn several_may_make_it_at_once() {
+fn concurrent_calls_of_inbox_init_all_succeed() {
     const MANY: usize = 6;
     for _ in 0..5 {
         let database = Servers::shared().database();
@@ -31,7 +31,7 @@ fn several_may_make_it_at_once() {
 }
 
 #[test]
-fn the_search_path_decides_where_it_is() {
+fn the_inbox_is_created_in_the_schema_of_the_search_path() {
     let database = Servers::shared().database();
     let mut client = database.connect();
     client.batch_execute("create schema app").unwrap();
@@ -45,7 +45,7 @@ fn the_search_path_decides_where_it_is() {
 }
 
 #[test]
-fn nothing_is_older_than_any_time() {
+fn an_inbox_purge_with_the_maximum_age_deletes_only_rows_from_minus_infinity() {
     let database = consumer();
     let mut client = database.connect();
     assert!(receive(&mut client, "billing", "01J"));
@@ -57,7 +57,7 @@ fn nothing_is_older_than_any_time() {
 
 /// What is being handled is not forgotten, and does not wait for the purge, nor the purge for it.
 #[test]
-fn a_purge_and_a_consumer_do_not_meet() {
+fn an_inbox_purge_and_an_open_consumer_transaction_do_not_block_each_other() {
     let database = consumer();
     let (mut client, mut other) = (database.connect(), database.connect());
     assert!(receive(&mut client, "billing", "old"));
@@ -70,7 +70,7 @@ fn a_purge_and_a_consumer_do_not_meet() {
 }
 
 #[test]
-fn above_read_committed_a_copy_that_was_handled_meanwhile_is_an_error_and_never_the_first() {
+fn above_read_committed_a_concurrently_handled_duplicate_gives_a_transient_error() {
     let database = consumer();
     let (mut client, mut other) = (database.connect(), database.connect());
     for level in [IsolationLevel::RepeatableRead, IsolationLevel::Serializable] {

@@ -21,7 +21,7 @@ fn fan_out(shop: &Shop) -> (String, String) {
 }
 
 #[test]
-fn what_a_deleted_queue_lost_is_found_and_sent_to_it_alone() {
+fn events_lost_with_a_deleted_queue_are_found_and_replayed_to_that_queue_only() {
     let mut shop = Shop::new();
     let (exchange, other) = fan_out(&shop);
     shop.world.broker.bind(&shop.queue, &exchange, "");
@@ -53,7 +53,7 @@ fn what_a_deleted_queue_lost_is_found_and_sent_to_it_alone() {
 }
 
 #[test]
-fn a_message_is_as_it_was_first_sent_and_cc_reaches_nobody() {
+fn a_replayed_message_matches_the_original_but_does_not_reach_cc_or_bcc_queues() {
     let mut shop = Shop::with(1);
     let (exchange, other) = fan_out(&shop);
     let headers =
@@ -72,7 +72,7 @@ fn a_message_is_as_it_was_first_sent_and_cc_reaches_nobody() {
 }
 
 #[test]
-fn deadlines_hold_unless_they_are_dropped() {
+fn replay_skips_expired_events_unless_no_deadline_is_given() {
     let mut shop = Shop::with(2);
     shop.set("expired_at = now() + (id - 1) * interval '1 hour'");
     shop.json(0, REPLAY, json!({ "sent": 1, "expired": 1 }));
@@ -85,7 +85,7 @@ fn deadlines_hold_unless_they_are_dropped() {
 }
 
 #[test]
-fn ids_mean_exactly_their_events_and_a_broken_pipe_sends_nothing() {
+fn replay_with_ids_sends_exactly_the_listed_events_and_nothing_from_broken_input() {
     let mut shop = Shop::with(5);
     shop.says(64, &pipe(), &["has no row of consumer", "a command that failed"]);
     shop.handled("id = 1");
@@ -113,7 +113,7 @@ fn ids_mean_exactly_their_events_and_a_broken_pipe_sends_nothing() {
 }
 
 #[test]
-fn a_rate_holds_it_back_and_a_terminal_shows_the_progress() {
+fn replay_obeys_its_rate_limit_and_shows_progress_on_a_terminal() {
     let shop = Shop::with(20);
     let began = Instant::now();
     shop.says(
@@ -157,7 +157,7 @@ fn a_new_consumer_gets_its_history_and_then_live_events_without_a_gap() {
 }
 
 #[test]
-fn a_row_that_cannot_be_read_stops_no_other() {
+fn replay_sends_the_other_events_if_one_row_cannot_be_read() {
     let mut shop = Shop::on(crate::operating::odd::encoded("WIN1252"));
     shop.add(1, 5);
     shop.handled("id = 1");
@@ -169,7 +169,7 @@ fn a_row_that_cannot_be_read_stops_no_other() {
 }
 
 #[test]
-fn slips_on_the_command_line_are_named() {
+fn audit_and_replay_explain_common_command_line_mistakes() {
     let mut shop = Shop::with(2);
     shop.handled("id = 1");
     for command in [AUDIT, REPLAY] {
@@ -183,7 +183,7 @@ fn slips_on_the_command_line_are_named() {
 }
 
 #[test]
-fn a_signal_ends_it_with_advice() {
+fn a_replay_stopped_by_sigterm_says_how_to_resume() {
     let shop = Shop::with(2);
     let mut replay = shop.start(&format!("exec {REPLAY} --rate 0.01"));
     shop.world.broker.drain(&shop.queue, 1, DEADLINE);
@@ -192,7 +192,7 @@ fn a_signal_ends_it_with_advice() {
 }
 
 #[test]
-fn ids_are_read_as_people_have_them_or_nothing_is_sent() {
+fn replay_reads_ids_from_common_export_formats_and_sends_nothing_from_others() {
     let shop = Shop::with(4);
     let line = |input: &str| format!("printf -- '{input}' | {REPLAY} --ids -");
     for input in [
@@ -225,7 +225,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_list_on_standard_input_without_ids_sends_nothing() {
+    fn replay_rejects_standard_input_unless_the_ids_flag_is_given() {
         let shop = Shop::with(2);
         for line in [
             format!("echo 2 | {REPLAY}"),
@@ -241,7 +241,7 @@ mod slow {
     }
 
     #[test]
-    fn a_queue_that_drops_its_head_or_is_replaced_is_no_success() {
+    fn replay_reports_messages_dropped_by_a_length_limit_or_a_recreated_queue() {
         let shop = Shop::with(10);
         let replace = |arguments: &[_]| {
             shop.world.broker.delete_queue(&shop.queue);

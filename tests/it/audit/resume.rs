@@ -25,7 +25,7 @@ fn proxied(shop: &Shop) -> (Proxy, String) {
 }
 
 #[test]
-fn a_refused_event_holds_its_key_back_across_runs() {
+fn a_refused_event_blocks_its_ordering_key_also_in_a_resumed_replay() {
     let mut shop = Shop::with(8);
     shop.set("ordering_key = id % 2");
     shop.set("headers = '[]' where id = 1");
@@ -37,7 +37,7 @@ fn a_refused_event_holds_its_key_back_across_runs() {
 }
 
 #[test]
-fn a_window_is_bounded_in_bytes() {
+fn replay_limits_each_window_to_window_bytes() {
     let mut shop = Shop::with(5);
     shop.set("payload = repeat('x', case id when 3 then 5000 else 500 end)");
     let (mut config, mut sent) = (shop.config(), Vec::new());
@@ -50,7 +50,7 @@ fn a_window_is_bounded_in_bytes() {
 }
 
 #[test]
-fn a_lost_broker_queue_or_lock_ends_it_and_skips_nothing() {
+fn a_replay_that_loses_its_broker_queue_or_lock_fails_and_skips_no_event() {
     let mut shop = Shop::with(10);
     let ((proxy, url), mut config) = (proxied(&shop), with_window(&shop, 2));
     config.broker.url = Secret::new(url);
@@ -98,7 +98,7 @@ fn audited(ids: impl IntoIterator<Item = i64>) -> Option<Rows> {
 }
 
 #[test]
-fn a_missing_queue_loses_all_its_checkpoints() {
+fn replay_discards_all_checkpoints_of_a_queue_that_is_missing() {
     let shop = Shop::with(10);
     interrupt(&shop, None);
     shop.world.broker.delete_queue(&shop.queue);
@@ -108,7 +108,7 @@ fn a_missing_queue_loses_all_its_checkpoints() {
 }
 
 #[test]
-fn a_resumed_run_says_so_sends_later_events_and_distrusts_an_old_checkpoint() {
+fn a_resumed_replay_says_so_includes_newer_events_and_distrusts_an_old_checkpoint() {
     let mut shop = Shop::with(10);
     interrupt(&shop, None);
     shop.add(11, 13);
@@ -123,7 +123,7 @@ fn a_resumed_run_says_so_sends_later_events_and_distrusts_an_old_checkpoint() {
 }
 
 #[test]
-fn what_the_queue_lost_between_two_pipes_is_counted_and_sent_by_the_third() {
+fn messages_lost_before_a_replay_resumes_are_counted_and_sent_by_the_next_replay() {
     let mut shop = Shop::with(10);
     shop.handled("id = 1");
     interrupt(&shop, audited(2..=10));
@@ -137,7 +137,7 @@ fn what_the_queue_lost_between_two_pipes_is_counted_and_sent_by_the_third() {
 }
 
 #[test]
-fn events_that_are_purged_meanwhile_are_counted() {
+fn events_purged_during_a_replay_are_counted_as_gone() {
     let mut shop = Shop::with(6);
     let mut replay = Replay::to(&shop.queue);
     replay.rows = audited(1..=7);
@@ -149,7 +149,7 @@ fn events_that_are_purged_meanwhile_are_counted() {
 }
 
 #[test]
-fn a_lost_node_is_tried_last() {
+fn a_reconnecting_replay_tries_the_lost_node_last() {
     let shop = Shop::with(12);
     let ((one, url), (other, _), mut config) = (proxied(&shop), proxied(&shop), with_window(&shop, 1));
     let port = format!(":{}", one.port());
@@ -168,7 +168,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_full_queue_slows_it_down_and_reorders_no_key() {
+    fn a_replay_to_a_full_queue_waits_for_room_and_keeps_key_order() {
         let mut shop = Shop::with(20);
         shop.set("ordering_key = 'k'");
         shop.world.broker.delete_queue(&shop.queue);
@@ -200,7 +200,7 @@ mod slow {
     }
 
     #[test]
-    fn a_run_that_sent_nothing_leaves_no_checkpoint() {
+    fn a_replay_that_sent_nothing_leaves_no_checkpoint() {
         let shop = Shop::with(2);
         shop.world.broker.delete_queue(&shop.queue);
         let overflow = ("x-overflow", AmqpValue::LongString("reject-publish".into()));
@@ -213,7 +213,7 @@ mod slow {
 
     /// Through a transaction pooler, where a session's lock would outlive its owner.
     #[test]
-    fn a_killed_replay_goes_on_and_keeps_others_out_while_it_lives() {
+    fn a_running_replay_locks_others_out_and_can_be_resumed_after_it_is_killed() {
         let mut shop = Shop::with(1000);
         shop.handled("id <= 300");
         let pooler = Pooler::to(url::Url::parse(&shop.world.database.url).unwrap().port().unwrap(), &[]);

@@ -44,7 +44,7 @@ fn assert_published(row: &Row) {
 }
 
 #[test]
-fn an_acknowledged_event_is_published_and_says_when() {
+fn an_acked_event_is_marked_published_with_a_timestamp() {
     let mut world = World::new();
     let queue = world.queue();
     let values = "'FAILED', 2, '2020-01-01', 'an older reason'";
@@ -56,7 +56,7 @@ fn an_acknowledged_event_is_published_and_says_when() {
 }
 
 #[test]
-fn of_one_batch_only_the_events_that_a_full_queue_nacks_fail() {
+fn only_the_events_that_a_full_queue_nacks_fail_in_a_mixed_batch() {
     let mut world = World::new();
     let (healthy, full) = (world.queue(), unique("full"));
     world.broker.declare_queue(&full, &room_for(5));
@@ -87,7 +87,7 @@ fn of_one_batch_only_the_events_that_a_full_queue_nacks_fail() {
 }
 
 #[test]
-fn an_event_without_a_queue_fails_says_what_to_declare_and_dies_at_the_limit() {
+fn an_event_without_a_queue_fails_with_advice_and_is_dead_after_max_failures() {
     let mut world = World::new();
     let (healthy, nowhere) = (world.queue(), unique("nowhere"));
     let id = world.insert(&nowhere, "{}");
@@ -108,7 +108,7 @@ fn an_event_without_a_queue_fails_says_what_to_declare_and_dies_at_the_limit() {
 }
 
 #[test]
-fn an_event_that_no_binding_matches_says_what_to_bind_and_goes_once_it_is_bound() {
+fn an_event_without_a_binding_fails_with_advice_and_is_published_once_bound() {
     let mut world = World::new();
     let (queue, exchange) = (world.queue(), unique("exchange"));
     world.broker.declare_exchange(&exchange, ExchangeType::Direct);
@@ -124,7 +124,7 @@ fn an_event_that_no_binding_matches_says_what_to_bind_and_goes_once_it_is_bound(
 }
 
 #[test]
-fn an_event_that_its_route_lets_go_nowhere_is_published() {
+fn an_unroutable_event_is_marked_published_if_its_route_accepts_unroutable() {
     let mut world = World::new();
     let (news, exchange) = (unique("news"), unique("exchange"));
     world.broker.declare_exchange(&exchange, ExchangeType::Fanout);
@@ -186,7 +186,7 @@ fn a_running_relay_finds_an_exchange_that_is_declared_later() {
 }
 
 #[test]
-fn an_exchange_deleted_under_a_live_connection_costs_its_neighbours_nothing() {
+fn deleting_an_exchange_under_a_running_relay_fails_only_its_own_events() {
     let mut world = World::new();
     let (queue, exchange) = (world.queue(), unique("exchange"));
     world.broker.declare_exchange(&exchange, ExchangeType::Direct);
@@ -253,12 +253,12 @@ fn an_exchange_that_the_user_may_not_write_to_fails_only_its_own_events() {
 }
 
 #[test]
-fn one_at_a_time_a_forbidden_exchange_fails_only_its_own_events_too() {
+fn a_forbidden_exchange_fails_only_its_own_events_with_a_window_of_one() {
     check_forbidden_exchange(&["--workers", "1", "--window", "1"]);
 }
 
 #[test]
-fn an_internal_exchange_refuses_only_its_own_events() {
+fn an_internal_exchange_fails_only_its_own_events() {
     let mut world = World::new();
     let (queue, internal) = (world.queue(), unique("internal"));
     let mut connection = amiquip::Connection::insecure_open(&world.amqp_url).unwrap();
@@ -277,7 +277,7 @@ fn an_internal_exchange_refuses_only_its_own_events() {
 }
 
 #[test]
-fn the_back_off_doubles_up_to_its_end() {
+fn the_backoff_doubles_with_each_failure_up_to_backoff_max() {
     let mut world = World::new();
     let id = world.insert(&unique("nowhere"), "{}");
     for (failures, most) in [(1, 100.0), (2, 200.0), (3, 300.0), (4, 300.0)] {
@@ -297,7 +297,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_nacked_event_is_never_dead_and_goes_once_there_is_room() {
+    fn a_nacked_event_never_becomes_dead_and_is_published_once_the_queue_has_room() {
         let mut world = World::new();
         let full = unique("full");
         world.broker.declare_queue(&full, &room_for(1));

@@ -35,7 +35,7 @@ fn log_in_without_configure(world: &mut World) -> String {
 }
 
 #[test]
-fn a_relay_declares_each_type_before_any_event_and_other_commands_declare_nothing() {
+fn a_relay_declares_exchanges_of_all_types_at_start_and_other_commands_do_not() {
     let world = world();
     let exchanges = ["topic", "direct", "fanout", "headers"].map(|kind| (unique(kind), kind));
     world.configure(&exchanges.each_ref().map(|(name, kind)| route(kind, name, kind)).concat());
@@ -71,7 +71,7 @@ fn an_existing_exchange_keeps_its_type_and_needs_no_configure_permission() {
 }
 
 #[test]
-fn an_exchange_that_a_row_names_is_declared_only_for_a_declaring_route() {
+fn an_exchange_named_in_a_row_is_declared_only_if_its_route_sets_declare() {
     let mut world = world();
     let (own, other, stripped) = (unique("own"), unique("other"), unique("stripped"));
     world.configure(&(route("ours", "", "fanout") + ACCEPT));
@@ -155,7 +155,7 @@ fn a_deleted_exchange_that_may_not_be_declared_fails_its_event_once() {
 }
 
 #[test]
-fn a_rust_host_declares_through_the_builder_and_a_config_refuses_the_key() {
+fn declare_works_through_the_builder_and_is_rejected_by_config_from_given() {
     let mut world = world();
     let exchange = unique("stage1");
     let routes = route("*", &exchange, "direct") + ACCEPT;

@@ -28,7 +28,7 @@ fn duplicates_beside_denied_events(routing_key: &str) -> usize {
 }
 
 #[test]
-fn denied_events_duplicate_no_more_than_one_closed_channel_does() {
+fn many_denied_events_cause_no_more_duplicates_than_one_closed_channel() {
     for routing_key in ["{event_type}", "{event_type}.{event_id}"] {
         let duplicates = duplicates_beside_denied_events(routing_key);
         assert!(duplicates <= 512, "{routing_key}: {duplicates}");

@@ -39,7 +39,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_event_that_goes_alone_after_a_long_rest_goes_once() {
+    fn an_isolated_resend_after_a_long_idle_time_is_sent_only_once() {
         let mut world = World::new();
         let queue = world.queue();
         world.insert(&queue, "{}");
@@ -54,7 +54,7 @@ mod slow {
     }
 
     #[test]
-    fn confirms_that_an_alarm_held_back_are_written_and_their_events_not_sent_again() {
+    fn confirms_delayed_by_an_alarm_are_recorded_and_their_events_are_not_sent_again() {
         let rabbit = breakable();
         let mut world = World::with_broker(&rabbit.url());
         let queue = world.queue();

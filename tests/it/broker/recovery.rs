@@ -52,7 +52,7 @@ fn blamed(world: &mut World) -> Vec<i64> {
 }
 
 #[test]
-fn events_of_two_lost_connections_are_sent_again_on_the_ordinary_channels() {
+fn events_unconfirmed_twice_are_sent_again_without_an_extra_channel() {
     let (mut world, _proxy) = far_world(ROUND_TRIP);
     let (user, queue) = (unique("user"), world.queue());
     rabbit().add_user(&user, "guest");
@@ -69,7 +69,7 @@ fn events_of_two_lost_connections_are_sent_again_on_the_ordinary_channels() {
 }
 
 #[test]
-fn suspects_of_earlier_relays_are_sent_in_growing_groups() {
+fn events_that_an_earlier_relay_left_unconfirmed_are_resent_in_growing_groups() {
     for last_error in
         ["unconfirmed x3: connection lost: reset", "unconfirmed x1: no confirm within 30s, alone"]
     {
@@ -102,7 +102,7 @@ fn connections_that_are_cut_in_a_row_make_no_event_back_off() {
 }
 
 #[test]
-fn a_message_that_closes_its_channel_is_found_among_a_full_window() {
+fn only_the_event_that_closes_the_channel_is_failed_in_a_full_window() {
     let (mut world, proxy) = far_world(ROUND_TRIP);
     let (user, name) = (unique("user"), world.queue());
     world.broker.declare_exchange(&name, ExchangeType::Topic);
@@ -129,7 +129,7 @@ mod slow {
 
     /// RabbitMQ 3.10 ends the connection over this routing key; later versions return the message.
     #[test]
-    fn a_message_that_ends_its_connection_is_found_in_one_run() {
+    fn only_the_event_that_closes_the_connection_is_failed_within_a_single_run() {
         let (mut world, proxy) = far_world(Duration::from_millis(10));
         let queue = world.queue();
         world.insert_many(&queue, 700);

@@ -16,7 +16,7 @@ fn route_by_header(world: &World, exchange: &str, queue: &str) {
 }
 
 #[test]
-fn events_with_one_id_have_a_verdict_each() {
+fn events_with_the_same_event_id_each_get_their_own_outcome() {
     const SETS: usize = 20;
     let mut world = World::new();
     let (queue, nowhere, by_header) = (world.queue(), unique("nowhere"), unique("headers"));
@@ -70,7 +70,7 @@ fn marks(world: &World, queue: &str) -> Vec<bool> {
 
 /// An exchange without a binding answers as one of type `x-delayed-message` does, which needs a plugin.
 #[test]
-fn a_returned_event_with_a_delay_names_the_setting_and_may_have_arrived() {
+fn a_returned_delayed_event_names_the_setting_and_is_resent_as_a_possible_duplicate() {
     let mut world = World::new();
     let queue = world.queue();
     let values = r#"'2020-01-01', 'amq.direct', '{"x-delay": 5000}'"#;
@@ -89,7 +89,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn every_copy_after_a_nack_says_that_it_may_be_one() {
+    fn every_resend_after_a_nack_has_the_possible_duplicate_header() {
         let mut world = World::new();
         let (good, full, fan) = (world.queue(), unique("full"), unique("fan"));
         let no_room = [

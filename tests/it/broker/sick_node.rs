@@ -120,7 +120,7 @@ fn a_confirm_timeout_is_not_counted_as_a_lost_connection() {
 }
 
 #[test]
-fn a_node_that_cannot_query_its_limits_is_skipped() {
+fn a_broker_node_that_cannot_query_its_connection_limit_is_skipped() {
     const TEXT: &[u8] = b"NOT_ALLOWED - access to vhost '/' refused for user 'guest': \
         connection limit cannot be queried, timeout";
     let mut world = World::new();
@@ -142,7 +142,7 @@ fn a_node_that_cannot_query_its_limits_is_skipped() {
 
 /// RabbitMQ 3.12 to 4.0.4 end the connection in place of any error that has a non-Latin name in it.
 #[test]
-fn a_missing_exchange_with_a_non_latin_name_costs_other_routes_nothing() {
+fn a_missing_exchange_with_a_non_latin_name_fails_only_its_own_events() {
     let mut world = World::new();
     let (queue, declared, missing) = (world.queue(), unique("заказы"), unique("счета"));
     world.amqp_url = rewriting(&world.amqp_url, |frame, _| {
@@ -197,12 +197,12 @@ mod slow {
     }
 
     #[test]
-    fn a_window_of_slow_nacks_is_not_waited_for() {
+    fn the_relay_leaves_a_slowly_nacking_channel_without_waiting_for_every_nack() {
         gets_past_slow_nacks(None);
     }
 
     #[test]
-    fn events_that_go_alone_move_off_a_channel_that_nacks_slowly() {
+    fn isolated_resends_move_off_a_channel_that_nacks_slowly() {
         gets_past_slow_nacks(Some("unconfirmed x1: connection lost: no confirm within publish_timeout 15s"));
     }
 

@@ -9,7 +9,7 @@ fn told(world: &World, amqp_url: &str) -> Told {
 }
 
 #[test]
-fn a_claim_that_is_shorter_than_the_brokers_patience_is_a_warning() {
+fn check_warns_if_claim_max_idle_is_shorter_than_the_brokers_heartbeat_timeout() {
     let world = World::new();
     Told::of(&world, &["--claim-max-idle", "10s"]).ends(0).is(
         "claim_max_idle",
@@ -25,7 +25,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_refused_login_and_an_unknown_virtual_host_end_with_77() {
+    fn check_exits_with_77_for_a_failed_login_or_an_unknown_virtual_host() {
         let world = World::new();
         let url = world.amqp_url.replace("guest:guest@", &format!("guest:{PASSWORD}@"));
         told(&world, &url).ends(77).is(
@@ -39,7 +39,7 @@ mod slow {
     }
 
     #[test]
-    fn an_alarm_ends_with_69_and_what_the_user_may_not_do_is_told() {
+    fn check_exits_with_69_during_an_alarm_and_reports_missing_permissions() {
         let rabbit = breakable();
         let mut world = World::with_broker(&rabbit.url());
         told(&world, &rabbit.url()).ends(0).is("alarms", "ok", &["takes messages"]);

@@ -9,7 +9,7 @@ fn port(url: &str) -> u16 {
 }
 
 #[test]
-fn a_role_that_reads_only_by_default_may_write_when_asked() {
+fn check_finds_the_database_writable_despite_default_transaction_read_only() {
     let world = World::new();
     let url = format!("{}?options=-c%20default_transaction_read_only%3Don", world.database.url);
     let told = Told::by(&[], &servers_env(&url, &world.amqp_url));
@@ -17,7 +17,7 @@ fn a_role_that_reads_only_by_default_may_write_when_asked() {
 }
 
 #[test]
-fn a_zone_that_the_server_does_not_know_is_an_error_of_its_own() {
+fn check_reports_an_unknown_time_zone_as_a_separate_error() {
     let world = World::new();
     let told = Told::of(&world, &["--time-zone", "Mars/Olympus"]);
     told.ends(78).is("time_zone", "error", &["Mars/Olympus", "check time_zone"]);
@@ -29,7 +29,7 @@ fn a_zone_that_the_server_does_not_know_is_an_error_of_its_own() {
 }
 
 #[test]
-fn times_without_a_zone_are_warned_of_until_theirs_is_named() {
+fn check_warns_of_timestamp_columns_without_a_zone_unless_time_zone_is_set() {
     let mut world = World::new();
     world.sql("alter table event_outbox alter created_at type timestamp");
     let told = Told::of(&world, &[]);
@@ -41,7 +41,7 @@ fn times_without_a_zone_are_warned_of_until_theirs_is_named() {
 }
 
 #[test]
-fn a_pooler_is_noticed_and_is_no_trouble_by_itself() {
+fn check_detects_a_pooler_and_reports_it_as_ok() {
     let mut world = World::new();
     let pooler = Pooler::to(port(&world.database.url), &[]);
     world.database.url = pooler.url(&world.database.name);
@@ -59,7 +59,7 @@ fn a_pooler_is_noticed_and_is_no_trouble_by_itself() {
 }
 
 #[test]
-fn a_notify_is_sent_and_heard_and_the_trigger_is_asked_for() {
+fn check_tests_notify_delivery_and_warns_of_a_missing_trigger() {
     let world = World::new();
     let told = Told::of(&world, &["--listen"]);
     told.ends(0).is("trigger", "warning", &["no NOTIFY trigger", "outboxd init --notify"]);
@@ -72,7 +72,7 @@ fn a_notify_is_sent_and_heard_and_the_trigger_is_asked_for() {
 
 /// Each database has its own privileges on the catalogs, so the other tests keep theirs.
 #[test]
-fn a_revoked_catalog_or_function_is_told_with_the_grant_that_fixes_it() {
+fn check_suggests_the_grant_for_a_revoked_catalog_or_function() {
     let mut world = World::new();
     let role = world.create_role("select, update");
     let amqp_url = world.amqp_url.clone();
@@ -94,7 +94,7 @@ fn a_revoked_catalog_or_function_is_told_with_the_grant_that_fixes_it() {
 }
 
 #[test]
-fn a_grant_that_cannot_be_looked_up_is_asked_for_without_the_advice_to_run_check() {
+fn check_gives_general_grant_advice_if_a_missing_privilege_prevents_the_session() {
     let mut world = World::new();
     let role = world.create_role("select, update");
     // Every new session calls this function.
@@ -108,7 +108,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_standby_takes_no_writes_and_is_looked_at_all_the_same() {
+    fn check_reports_a_standby_as_not_writable_and_still_checks_its_table() {
         let server = Postgres::start(&PostgresOptions::default());
         let database = server.database_from("outbox", init);
         let standby = server.standby();
@@ -120,7 +120,7 @@ mod slow {
 
     /// The role `app` cannot see the state of a standby, so `check` goes by the names for it.
     #[test]
-    fn synchronous_standbys_that_are_not_connected_are_an_error() {
+    fn check_reports_disconnected_synchronous_standbys_as_an_error() {
         let config = vec!["synchronous_commit = on".to_owned()];
         let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
         let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
@@ -160,7 +160,7 @@ mod slow {
 
     /// A role that sees no times of others' sessions goes by transactions, of which there can be many without waiting.
     #[test]
-    fn an_old_snapshot_is_told_with_what_ends_it() {
+    fn check_warns_of_an_old_snapshot_and_says_how_to_end_its_session() {
         let server = Postgres::start(&PostgresOptions::default());
         let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
         let sql =
@@ -184,7 +184,7 @@ mod slow {
     }
 
     #[test]
-    fn a_notify_that_a_pooler_swallows_is_a_warning_and_listen_url_mends_it() {
+    fn check_warns_if_a_pooler_drops_notifications_unless_listen_url_bypasses_it() {
         let mut world = World::new();
         let direct = world.database.url.clone();
         let pooler = Pooler::to(port(&direct), &[]);
@@ -198,7 +198,7 @@ mod slow {
     }
 
     #[test]
-    fn a_wrong_password_and_a_missing_database_are_told_apart() {
+    fn check_distinguishes_a_wrong_password_from_a_missing_database() {
         let hba = ["host all app 127.0.0.1/32 scram-sha-256".to_owned()];
         let server = Postgres::start(&PostgresOptions { hba: hba.into(), ..PostgresOptions::default() });
         let database = server.database_from("outbox", init);
@@ -213,7 +213,7 @@ mod slow {
     }
 
     #[test]
-    fn a_role_that_may_not_connect_is_told_with_the_grant() {
+    fn check_suggests_the_grant_for_a_role_without_the_connect_privilege() {
         let server = Postgres::start(&PostgresOptions::default());
         let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
         let name = world.database.name.clone();

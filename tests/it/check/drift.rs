@@ -16,7 +16,7 @@ fn secured(world: &mut World) -> String {
 }
 
 #[test]
-fn only_policies_that_pass_every_row_are_not_warned_of() {
+fn status_warns_of_row_security_unless_the_policies_allow_every_row() {
     let mut world = World::new();
     let url = secured(&mut world);
     for (policies, is_named) in [
@@ -42,7 +42,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_outbox_that_row_security_hides_does_not_pass_for_empty() {
+    fn an_outbox_hidden_by_row_security_is_reported_as_an_error_and_not_as_empty() {
         let mut world = World::new();
         let (url, amqp_url) = (secured(&mut world), world.amqp_url.clone());
         let environment = servers_env(&url, &amqp_url);
@@ -79,7 +79,7 @@ mod slow {
     }
 
     #[test]
-    fn run_logs_a_dropped_index_once_also_if_it_is_dropped_later() {
+    fn run_logs_each_missing_index_once_even_if_it_is_dropped_while_running() {
         let mut world = World::new();
         world.sql("drop index event_outbox_held");
         let mut relay = world.start(&["--interval", "100ms"]);
@@ -90,7 +90,7 @@ mod slow {
     }
 
     #[test]
-    fn open_grants_and_a_cached_sequence_are_warned_of_with_sql_that_fixes_them() {
+    fn check_warns_of_public_grants_and_a_cached_sequence_and_suggests_the_fix() {
         let mut world = World::new();
         let role = "do $$ begin create role web_anon; exception when duplicate_object then null; end $$";
         world.sql(role);

@@ -4,7 +4,7 @@ use super::Told;
 use crate::world::World;
 
 #[test]
-fn events_that_need_a_person_are_counted_with_the_command_that_shows_them() {
+fn check_warns_of_dead_failed_and_blocked_events_and_names_the_command_to_list_them() {
     let mut world = World::new();
     world.configure("exchange = \"amq.topic\"");
     world.insert_with("x", "{}", "status, ordering_key", "'DEAD', 'a'");
@@ -29,7 +29,7 @@ fn events_that_need_a_person_are_counted_with_the_command_that_shows_them() {
 }
 
 #[test]
-fn events_that_nobody_sends_ask_for_a_relay_unless_something_else_is_wrong() {
+fn check_asks_whether_a_relay_runs_if_events_are_overdue_and_nothing_else_is_wrong() {
     let mut world = World::new();
     world.configure("exchange = \"amq.topic\"");
     world.insert("x", "{}");

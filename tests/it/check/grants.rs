@@ -23,7 +23,7 @@ fn refused(client: &mut Client, sql: &str) -> String {
 }
 
 #[test]
-fn each_role_of_the_database_may_do_its_work_and_no_more() {
+fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
     let url = world.database.url.clone();
@@ -115,7 +115,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_relays_user_of_the_broker_may_publish_where_it_has_to_and_nothing_else() {
+    fn the_documented_permissions_let_the_broker_user_publish_to_its_exchanges_only() {
         let rabbit = rabbit();
         for line in block("broker grants").lines().filter(|line| !line.trim().is_empty()) {
             let words: Vec<&str> = line.split_whitespace().map(|word| word.trim_matches('\'')).collect();

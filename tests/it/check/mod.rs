@@ -80,7 +80,7 @@ impl Told {
 }
 
 #[test]
-fn everything_in_order_is_ok_and_ends_with_0() {
+fn check_reports_every_item_as_ok_and_exits_with_0_on_a_healthy_setup() {
     let world = World::new();
     let (postgres, rabbit) = Servers::shared().versions();
     let told = Told::of(&world, &[]);
@@ -117,12 +117,12 @@ fn everything_in_order_is_ok_and_ends_with_0() {
 }
 
 #[test]
-fn a_short_retention_is_spelled_out() {
+fn check_spells_out_the_unit_of_a_short_retention() {
     Told::of(&World::new(), &["--retention", "6m"]).ends(0).is("retention", "ok", &["after 6 minutes"]);
 }
 
 #[test]
-fn a_variable_in_the_file_is_a_warning_unless_it_is_in_a_password() {
+fn check_warns_of_an_unexpanded_variable_in_the_config_file_except_in_a_password() {
     let world = World::new();
     let url = world.database.url.replace("postgres@", &format!("postgres:${{A}}{PASSWORD}@"));
     world.configure(&format!("database_url = '{url}'\nmetrics_file = '${{DIR}}/outboxd.prom'"));
@@ -136,7 +136,7 @@ fn a_variable_in_the_file_is_a_warning_unless_it_is_in_a_password() {
 }
 
 #[test]
-fn people_read_lines_with_the_remedy_below() {
+fn check_prints_one_line_per_finding_with_the_remedy_below_it() {
     let mut world = World::new();
     world.sql("drop index event_outbox_held");
     let output = world.outboxd(&["check"]);
@@ -150,7 +150,7 @@ fn people_read_lines_with_the_remedy_below() {
 }
 
 #[test]
-fn a_dead_server_does_not_hide_the_other() {
+fn check_still_tests_one_server_if_the_other_is_down() {
     let world = World::new();
     let nowhere = format!("amqp://app:{PASSWORD}@127.0.0.1:1/%2F");
     let told = Told::by(&[], &servers_env(&world.database.url, &nowhere));
@@ -167,7 +167,7 @@ fn a_dead_server_does_not_hide_the_other() {
 }
 
 #[test]
-fn servers_that_accept_and_say_nothing_are_given_up() {
+fn check_gives_up_on_silent_servers_after_open_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let address = silent.local_addr().unwrap();
     let (database, broker) =

@@ -6,7 +6,7 @@ use crate::harness::unique;
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn what_is_due_is_shown_with_where_it_would_go_and_stays_as_it_was() {
+fn a_dry_run_lists_each_due_event_with_its_outcome_and_changes_nothing() {
     let mut world = World::new();
     let queue = world.queue();
     world.configure("payload_max = \"1KiB\"\n[[route]]\nevent_type = \"keyed\"\nexchange = \"\"\nrouting_key = \"{ordering_key}\"");
@@ -49,7 +49,7 @@ fn what_is_due_is_shown_with_where_it_would_go_and_stays_as_it_was() {
 }
 
 #[test]
-fn the_first_hundred_are_shown_and_the_rest_is_counted() {
+fn a_dry_run_lists_the_first_hundred_events_and_counts_the_rest() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 250);
@@ -61,7 +61,7 @@ fn the_first_hundred_are_shown_and_the_rest_is_counted() {
 }
 
 #[test]
-fn events_that_are_held_back_are_passed_over_and_need_no_broker() {
+fn a_dry_run_omits_events_of_a_blocked_key_and_needs_no_broker() {
     let mut world = World::new();
     let queue = world.queue();
     let hour = "now() - interval '1 hour'";
@@ -80,7 +80,7 @@ fn events_that_are_held_back_are_passed_over_and_need_no_broker() {
 }
 
 #[test]
-fn its_locks_are_gone_when_it_ends_and_those_of_others_are_respected() {
+fn a_dry_run_skips_locked_rows_and_leaves_no_lock_behind() {
     let mut world = World::new();
     let queue = world.queue();
     let (first, second) = (world.insert(&queue, "{}"), world.insert(&queue, "{}"));
@@ -103,7 +103,7 @@ fn dry_run_json(world: &World, arguments: &[&str], code: i32) -> Value {
 }
 
 #[test]
-fn the_printed_message_is_the_one_that_arrives() {
+fn a_dry_run_prints_the_same_message_that_a_real_run_sends() {
     let mut world = World::new();
     let queue = world.queue();
     world.configure(
@@ -143,7 +143,7 @@ fn the_printed_message_is_the_one_that_arrives() {
 }
 
 #[test]
-fn a_binary_body_of_a_source_row_is_printed_in_base64() {
+fn a_dry_run_prints_the_binary_body_of_a_source_row_in_base64() {
     let mut world = World::new();
     world.sql(
         "alter table event_outbox alter payload type bytea using convert_to(payload, 'utf8');
@@ -156,7 +156,7 @@ fn a_binary_body_of_a_source_row_is_printed_in_base64() {
 }
 
 #[test]
-fn the_json_is_one_document_with_many_events_with_none_and_after_an_error() {
+fn a_json_dry_run_prints_one_document_for_many_events_no_events_or_an_error() {
     let mut world = World::new();
     let none = json!({ "events": [], "samples": [], "more": false, "due": 0, "error": null, "exit_code": 0 });
     assert_eq!(dry_run_json(&world, &[], 0), none);

@@ -7,7 +7,7 @@ use crate::harness::{ExchangeType, unique};
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn types_in_the_table_and_in_routes_are_shown_with_where_they_go() {
+fn check_lists_the_destination_of_each_event_type_in_the_table_and_the_routes() {
     let mut world = World::new();
     let (queue, exchange) = (world.queue(), unique("orders"));
     world.broker.declare_exchange(&exchange, ExchangeType::Topic);
@@ -46,7 +46,7 @@ fn types_in_the_table_and_in_routes_are_shown_with_where_they_go() {
 }
 
 #[test]
-fn an_exchange_or_a_queue_that_is_missing_is_an_error() {
+fn check_reports_a_missing_exchange_or_queue_as_an_error() {
     let mut world = World::new();
     let (nobody, exchange) = (unique("nobody"), unique("missing"));
     world.insert(&nobody, "{}");
@@ -67,7 +67,7 @@ fn an_exchange_or_a_queue_that_is_missing_is_an_error() {
 }
 
 #[test]
-fn accepting_unroutable_events_is_a_warning_only_on_the_default_exchange() {
+fn check_warns_of_unroutable_accept_only_on_the_default_exchange() {
     let mut world = World::new();
     let nobody = unique("nobody");
     world.insert(&nobody, "{}");
@@ -81,7 +81,7 @@ fn accepting_unroutable_events_is_a_warning_only_on_the_default_exchange() {
 }
 
 #[test]
-fn events_that_their_route_cannot_send_are_told_before_they_are_refused() {
+fn check_reports_events_without_the_ordering_key_that_their_route_needs() {
     let mut world = World::new();
     let exchange = unique("orders");
     world.broker.declare_exchange(&exchange, ExchangeType::Topic);
@@ -98,7 +98,7 @@ fn events_that_their_route_cannot_send_are_told_before_they_are_refused() {
 }
 
 #[test]
-fn types_are_found_at_both_ends_of_a_long_backlog_and_are_at_most_50() {
+fn check_samples_event_types_at_both_ends_of_a_backlog_and_lists_at_most_50() {
     let mut world = World::new();
     world.configure(&format!("exchange = \"{}\"", "amq.topic"));
     world.insert("first", "{}");
@@ -116,7 +116,7 @@ fn types_are_found_at_both_ends_of_a_long_backlog_and_are_at_most_50() {
 }
 
 #[test]
-fn events_with_an_x_delay_header_are_warned_of() {
+fn check_warns_of_x_delay_headers_unless_the_route_accepts_unroutable() {
     let mut world = World::new();
     let route = "[[route]]\nevent_type = \"later\"\nexchange = \"amq.direct\"\n";
     world.configure(route);
@@ -129,7 +129,7 @@ fn events_with_an_x_delay_header_are_warned_of() {
 }
 
 #[test]
-fn a_hash_that_is_meant_as_a_wildcard_is_accepted_with_a_warning() {
+fn a_hash_sign_in_a_route_pattern_is_accepted_with_a_warning() {
     let world = World::new();
     let route = |pattern| format!("[[route]]\nevent_type = '{pattern}'\nexchange = 'amq.topic'\n");
     world.configure(&["Order#paid", "order.#"].map(route).concat());

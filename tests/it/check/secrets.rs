@@ -32,7 +32,7 @@ fn with_password(url: &str) -> String {
 }
 
 #[test]
-fn urls_come_from_the_files_that_variables_name() {
+fn urls_are_read_from_the_files_named_by_file_variables() {
     let mut world = World::new();
     let folder = Folder::new();
     let queue = world.queue();
@@ -57,7 +57,7 @@ fn urls_come_from_the_files_that_variables_name() {
 }
 
 #[test]
-fn credentials_are_taken_where_nothing_else_is_given() {
+fn systemd_credentials_are_used_only_if_no_other_source_gives_the_url() {
     let world = World::new();
     let folder = Folder::new();
     folder.file("database_url", with_password(&world.database.url).as_bytes());
@@ -84,7 +84,7 @@ fn credentials_are_taken_where_nothing_else_is_given() {
 }
 
 #[test]
-fn a_file_that_cannot_be_used_is_named_and_its_content_is_not() {
+fn the_error_for_an_unusable_secret_file_names_the_file_but_not_its_content() {
     let folder = Folder::new();
     let latin =
         folder.file("latin", format!("postgres://u:{PASSWORD}\u{e9}@h").replace('\u{e9}', "").as_bytes());
@@ -119,7 +119,7 @@ fn a_file_that_cannot_be_used_is_named_and_its_content_is_not() {
 }
 
 #[test]
-fn a_password_on_the_command_line_is_warned_of_once_and_an_address_without_one_is_not() {
+fn a_url_on_the_command_line_causes_one_warning_only_if_it_has_a_password() {
     let world = World::new();
     let secret = with_password(&world.database.url);
     let output = run(&["enqueue", "x", "--exchange", "amq.topic", "--database-url", &secret], &[]);
@@ -138,7 +138,7 @@ fn a_password_on_the_command_line_is_warned_of_once_and_an_address_without_one_i
 }
 
 #[test]
-fn an_address_that_is_wrong_or_missing_does_not_hide_the_other_server() {
+fn check_still_tests_one_server_if_the_url_of_the_other_is_invalid_or_missing() {
     let world = World::new();
     let broken = format!("postgres://app:{PASSWORD}@127.0.0.1:port/app");
     for (variables, words) in [
@@ -156,7 +156,7 @@ fn an_address_that_is_wrong_or_missing_does_not_hide_the_other_server() {
 
 /// Exchanges are looked for although no table tells of events.
 #[test]
-fn routes_are_looked_at_without_a_database_and_not_where_they_could_not_be_read() {
+fn check_tests_routes_without_a_database_but_not_with_an_unreadable_config() {
     let mut world = World::new();
     let exchange = unique("nowhere");
     world.configure(&format!("[[route]]\nevent_type = \"a\"\nexchange = \"{exchange}\""));
@@ -174,7 +174,7 @@ fn routes_are_looked_at_without_a_database_and_not_where_they_could_not_be_read(
 
 /// The default table may be another one than the one that is meant, and an `init` would make it.
 #[test]
-fn a_file_that_could_not_be_read_may_name_another_table() {
+fn check_skips_the_default_table_if_the_config_file_is_unreadable() {
     let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     world.configure("table = \"shop.events\"\nbatch_rows =");
     for file in [world.config_path(), "/nonexistent/outboxd.toml"] {
@@ -196,7 +196,7 @@ fn a_file_that_could_not_be_read_may_name_another_table() {
 }
 
 #[test]
-fn what_is_wrong_with_the_configuration_does_not_hide_the_database() {
+fn check_still_tests_the_database_if_other_settings_are_invalid() {
     let world = World::new();
     let broken = format!("amqp://u:{PASSWORD}@h:port/");
     let told = Told::by(&[], &[("DATABASE_URL", &world.database.url), ("AMQP_URL", &broken)]);
@@ -208,7 +208,7 @@ fn what_is_wrong_with_the_configuration_does_not_hide_the_database() {
 
 /// Each setting that could hold one, well-formed or not, in each place from which it can come.
 #[test]
-fn planted_secrets_are_told_by_no_output_of_check() {
+fn check_never_prints_a_password_from_any_source() {
     let folder = Folder::new();
     let databases = [
         format!("postgres://app:{PASSWORD}@127.0.0.1:1/app"),

@@ -14,7 +14,7 @@ fn world_of_app() -> (Postgres, World) {
 }
 
 #[test]
-fn a_table_that_is_missing_incomplete_or_foreign_names_what_mends_it() {
+fn check_reports_a_missing_incomplete_or_incompatible_table_with_the_remedy() {
     let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     let told = Told::of(&world, &[]);
     told.ends(78).is("table", "error", &["event_outbox does not exist", "outboxd init"]).lacks("indexes");
@@ -27,14 +27,14 @@ fn a_table_that_is_missing_incomplete_or_foreign_names_what_mends_it() {
 }
 
 #[test]
-fn a_payload_that_is_not_kept_byte_by_byte_is_a_warning() {
+fn check_warns_that_a_jsonb_payload_column_does_not_keep_the_exact_bytes() {
     let mut world = World::new();
     world.sql("alter table event_outbox alter payload type jsonb using payload::jsonb");
     Told::of(&world, &[]).ends(0).is("table", "warning", &["jsonb", "the very bytes"]);
 }
 
 #[test]
-fn a_status_that_is_not_taken_and_indexes_that_are_missing_are_warnings() {
+fn check_warns_of_a_status_that_a_constraint_rejects_and_of_missing_indexes() {
     let mut world = World::new();
     let sql = "alter table event_outbox drop constraint event_outbox_status_is_known;
         alter table event_outbox add constraint few
@@ -50,7 +50,7 @@ fn a_status_that_is_not_taken_and_indexes_that_are_missing_are_warnings() {
 }
 
 #[test]
-fn remedies_name_the_table_as_a_shell_takes_it() {
+fn check_shell_quotes_the_table_name_in_suggested_commands() {
     let mut world = World::new();
     world.sql("alter table event_outbox rename to \"it's\"");
     world.sql("alter index event_outbox_held rename to \"it's_unfinished\"");
@@ -62,7 +62,7 @@ fn remedies_name_the_table_as_a_shell_takes_it() {
 }
 
 #[test]
-fn a_lock_that_is_held_by_another_says_where_to_look() {
+fn a_lock_timeout_error_points_to_pg_locks() {
     let mut world = World::new();
     world.sql("begin; lock table event_outbox");
     let output = world.outboxd(&["list"]);
@@ -71,7 +71,7 @@ fn a_lock_that_is_held_by_another_says_where_to_look() {
 }
 
 #[test]
-fn a_claim_that_would_read_a_large_table_is_a_warning() {
+fn check_warns_if_the_claim_query_would_scan_a_large_table() {
     let mut world = World::new();
     world.sql("drop index event_outbox_unfinished");
     Told::of(&world, &[]).ends(0).is("plan", "ok", &["the table is small"]);
@@ -85,7 +85,7 @@ fn a_claim_that_would_read_a_large_table_is_a_warning() {
 }
 
 #[test]
-fn looking_changes_nothing() {
+fn check_and_a_dry_run_change_no_row() {
     let mut world = World::new();
     let id = world.insert("x", "{}");
     let read = "select xmin::text, ctid::text from event_outbox where id = $1";
@@ -101,7 +101,7 @@ fn looking_changes_nothing() {
 const UNSEEN: &str = "no trigger, rule or policy sees what the relay writes";
 
 #[test]
-fn triggers_of_children_that_see_what_the_relay_writes_are_warnings() {
+fn check_warns_of_row_update_triggers_on_child_tables() {
     let mut world = World::new();
     // An update of the table sets off none of these.
     let sql = "create function pass() returns trigger language plpgsql as $$ begin return new; end $$;
@@ -123,7 +123,7 @@ fn triggers_of_children_that_see_what_the_relay_writes_are_warnings() {
 
 /// A partition has copies of what is above it, which are named once.
 #[test]
-fn a_trigger_of_a_partitioned_table_is_named_once_and_one_of_a_partition_too() {
+fn check_reports_each_trigger_of_a_partitioned_table_or_its_partitions_once() {
     let mut world = World::new();
     let sql = "create table parted (like event_outbox including defaults) partition by range (id);
         create table part partition of parted default;
@@ -147,7 +147,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_schema_that_the_role_may_not_use_is_named() {
+    fn check_reports_a_missing_usage_privilege_on_the_tables_schema() {
         let (_server, mut world) = world_of_app();
         let sql = "create schema shop; alter table event_outbox set schema shop";
         world.sql(sql);
@@ -167,7 +167,7 @@ mod slow {
     }
 
     #[test]
-    fn row_security_that_hides_all_events_is_an_error_and_else_a_warning() {
+    fn check_reports_row_security_as_an_error_if_it_hides_all_rows_and_else_as_a_warning() {
         let (_server, mut world) = world_of_app();
         let sql = "grant select, update on event_outbox to app;
             alter table event_outbox enable row level security";
@@ -192,7 +192,7 @@ mod slow {
     }
 
     #[test]
-    fn policies_that_are_in_force_for_the_role_and_may_refuse_are_warnings() {
+    fn check_warns_of_policies_that_may_reject_the_relays_updates() {
         let (_server, mut world) = world_of_app();
         let sql = "create role other; grant select, update on event_outbox to app;
             create policy see on event_outbox for select using (true);
@@ -220,7 +220,7 @@ mod slow {
     }
 
     #[test]
-    fn triggers_and_rules_that_see_what_the_relay_writes_are_warnings() {
+    fn check_warns_of_triggers_and_rules_that_fire_on_the_relays_updates() {
         let mut world = World::new();
         Told::of(&world, &[]).ends(0).is("settle", "ok", &[UNSEEN]);
         // None of these sees it.
@@ -258,7 +258,7 @@ mod slow {
     }
 
     #[test]
-    fn each_right_that_is_missing_is_named_with_the_grant_that_gives_it() {
+    fn check_names_each_missing_privilege_with_the_grant_that_fixes_it() {
         let (_server, mut world) = world_of_app();
         let url = world.database.url_as("app");
         let environment = servers_env(&url, Servers::shared().amqp_url());

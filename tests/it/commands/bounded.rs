@@ -67,7 +67,7 @@ fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -
 }
 
 #[test]
-fn the_backlog_is_read_once_for_the_summary_and_the_file() {
+fn once_queries_the_backlog_only_once_for_its_summary_and_metrics_file() {
     let postgres = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
     let (queue, path) = (world.queue(), temp_path());
@@ -94,7 +94,7 @@ mod slow {
 
     /// No confirm comes: what was sent is marked, and nothing is held any more.
     #[test]
-    fn a_silent_broker_is_left_within_grace() {
+    fn once_gives_up_on_a_silent_broker_after_max_duration_plus_grace() {
         let mut world = World::new();
         let (queue, proxy) = (world.queue(), way(&mut world));
         world.insert_many(&queue, 1000);
@@ -117,7 +117,7 @@ mod slow {
     }
 
     #[test]
-    fn a_database_that_no_longer_answers_is_left_at_the_end_of_grace() {
+    fn once_gives_up_on_a_frozen_database_after_max_duration_plus_grace() {
         let ended = beside_a_frozen_database(&["--max-duration", "5s"], |_| {});
         assert!(
             ended.stderr.contains("outboxd: still not done 1s (grace) after --max-duration"),
@@ -128,7 +128,7 @@ mod slow {
 
     /// A signal is no reason to say nothing.
     #[test]
-    fn a_signal_beside_a_database_that_no_longer_answers_ends_it_with_its_summary() {
+    fn once_prints_its_summary_if_a_signal_ends_it_while_the_database_is_frozen() {
         let ended = beside_a_frozen_database(&[], |relay| relay.signal("TERM"));
         assert!(ended.stderr.contains("outboxd: still not done 1s (grace) after the signal"), "{ended:?}");
         assert!(ended.stdout.starts_with("claimed ") && ended.stdout.lines().count() == 1, "{ended:?}");
@@ -141,7 +141,7 @@ mod slow {
 
     /// Both servers are healthy.
     #[test]
-    fn a_trigger_that_takes_long_is_left_at_the_end_of_grace_and_named_as_what_it_may_be() {
+    fn once_gives_up_on_a_slow_trigger_after_grace_and_names_it_as_a_possible_cause() {
         let mut world = World::new();
         let queue = world.queue();
         world.insert(&queue, "{}");

@@ -16,7 +16,7 @@ fn problems_of(toml: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Ve
 }
 
 #[test]
-fn a_flag_beats_the_environment_and_that_beats_the_file() {
+fn a_flag_overrides_the_environment_which_overrides_the_config_file() {
     let mut world = World::new();
     world.insert_with("x", "{}", "created_at", "now()");
     let min_age_of = |output: Output| {
@@ -39,7 +39,7 @@ fn a_flag_beats_the_environment_and_that_beats_the_file() {
 }
 
 #[test]
-fn all_problems_of_all_sources_are_told_at_once() {
+fn all_invalid_settings_from_all_sources_are_reported_together() {
     let toml = "interval = \"soon\"\nbatch_row = 5\n\n[[route]]\nexchange = \"x\"\nunroutable = \"drop\"\n";
     let problems =
         problems_of(toml, &["--window", "0"], &[("OUTBOXD_WORKERS", "many"), ("OUTBOXD_WINDW", "1")]);
@@ -60,7 +60,7 @@ fn all_problems_of_all_sources_are_told_at_once() {
 }
 
 #[test]
-fn relations_between_settings_are_checked() {
+fn settings_that_contradict_each_other_are_rejected() {
     let problems = problems_of("min_age = \"5m\"\nmax_age = \"3m\"\nbackoff_base = \"1h\"", &[], &[]);
     assert!(
         problems.iter().any(|line| line.contains("max_age") && line.contains("min_age")),
@@ -74,7 +74,7 @@ fn relations_between_settings_are_checked() {
 }
 
 #[test]
-fn missing_urls_are_told_with_every_way_to_give_them() {
+fn the_error_for_a_missing_url_lists_every_way_to_set_it() {
     for command in ["run", "once", "status"] {
         let output = ends(78, &[command], &[]);
         for (name, flag, variable) in
@@ -92,7 +92,7 @@ fn missing_urls_are_told_with_every_way_to_give_them() {
 }
 
 #[test]
-fn a_configuration_file_that_cannot_be_read_is_named() {
+fn the_error_for_an_unreadable_config_file_names_the_file() {
     let output = ends(78, &["once", "--config", "/nonexistent/outboxd.toml"], &URLS);
     assert!(output.stderr.contains("/nonexistent/outboxd.toml"), "{output:?}");
     assert!(output.stderr.contains("No such file"), "{output:?}");
@@ -100,7 +100,7 @@ fn a_configuration_file_that_cannot_be_read_is_named() {
 
 /// The parser of the file shows the line that it stumbles over, which may be the one with the password.
 #[test]
-fn no_problem_with_a_secret_tells_it() {
+fn no_configuration_error_prints_a_password() {
     let (database, broker) = (no_database(), no_broker());
     let files = [
         format!("amqp_url = \"{broker}"),
@@ -143,7 +143,7 @@ mod slow {
 
     /// In the place of a name it would be shown wherever the name is: in errors, on the page, in what a broker answers.
     #[test]
-    fn a_secret_in_the_place_of_any_other_setting_is_refused_and_hidden() {
+    fn a_url_with_a_password_given_for_any_other_setting_is_rejected_and_hidden() {
         let secret = format!("postgres://app:{PASSWORD}@db/app");
         let (database, broker) = (no_database(), no_broker());
         let urls = [("DATABASE_URL", database.as_str()), ("AMQP_URL", &broker)];
@@ -172,7 +172,7 @@ mod slow {
 }
 
 #[test]
-fn yaml_and_variables_in_the_file_are_named() {
+fn yaml_json_or_shell_variables_in_the_config_file_get_a_hint() {
     for (text, hint) in [
         ("routes:\n  - event_type: a", "must be TOML"),
         ("---\nworkers: 2", "must be TOML"),
@@ -188,7 +188,7 @@ fn yaml_and_variables_in_the_file_are_named() {
 }
 
 #[test]
-fn a_failed_login_names_a_variable_in_its_url_but_an_outage_does_not_blame_the_password() {
+fn an_unexpanded_variable_in_a_password_is_mentioned_on_a_failed_login_but_not_on_an_outage() {
     let world = World::new();
     let folder = Folder::new();
     let denied = world.amqp_url.replace(":guest@", &format!(":${{A}}{PASSWORD}@"));

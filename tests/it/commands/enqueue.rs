@@ -7,13 +7,13 @@ use crate::harness::{Output, Proc, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 #[test]
-fn a_payload_in_place_of_the_type_is_written_with_a_warning() {
+fn enqueue_warns_if_the_event_type_looks_like_a_payload() {
     let written = World::new().outboxd(&["enqueue", r#"{"order": 7}"#]);
     assert!(written.code == Some(0) && written.stderr.contains("the type comes first"), "{written:?}");
 }
 
 #[test]
-fn an_event_is_written_with_all_its_options_and_its_id_is_printed() {
+fn enqueue_stores_all_its_options_and_prints_the_event_id() {
     let mut world = World::new();
     let arguments = [
         "enqueue",
@@ -59,7 +59,7 @@ fn an_event_is_written_with_all_its_options_and_its_id_is_printed() {
 }
 
 #[test]
-fn a_dash_reads_the_payload_from_standard_input_as_it_is() {
+fn enqueue_with_a_dash_reads_the_payload_unchanged_from_standard_input() {
     let mut world = World::new();
     let payload = " {\"text\": \"näh 🐘\"}\n";
     let script = "printf '%s' \"$1\" | exec \"$0\" enqueue report.ready -";
@@ -72,7 +72,7 @@ fn a_dash_reads_the_payload_from_standard_input_as_it_is() {
 }
 
 #[test]
-fn without_a_payload_it_is_an_empty_object() {
+fn enqueue_without_a_payload_stores_an_empty_json_object() {
     let mut world = World::new();
     let written = world.outboxd(&["enqueue", "ping"]);
     assert_eq!(written.code, Some(0), "{written:?}");
@@ -81,7 +81,7 @@ fn without_a_payload_it_is_an_empty_object() {
 }
 
 #[test]
-fn what_could_never_be_sent_is_refused_and_not_written() {
+fn enqueue_rejects_an_event_that_could_never_be_sent() {
     let mut world = World::new();
     let long = "x".repeat(256);
     let cases = [
@@ -102,7 +102,7 @@ fn what_could_never_be_sent_is_refused_and_not_written() {
 }
 
 #[test]
-fn a_payload_that_is_not_text_is_refused() {
+fn enqueue_rejects_a_payload_that_is_not_utf8() {
     let mut world = World::new();
     let script = "printf '\\377' | exec \"$0\" enqueue x -";
     let environment = database_env(&world.database.url);
@@ -120,7 +120,7 @@ fn shell(world: &World, script: &str) -> Output {
 }
 
 #[test]
-fn a_script_is_warned_of_a_payload_that_is_not_json_and_goes_on() {
+fn enqueue_in_a_script_stores_a_non_json_payload_with_a_warning() {
     let mut world = World::new();
     world
         .configure("workers = 0\n[[route]]\nevent_type = 'text'\nexchange = ''\ncontent_type = 'text/plain'");
@@ -148,7 +148,7 @@ fn a_script_is_warned_of_a_payload_that_is_not_json_and_goes_on() {
 }
 
 #[test]
-fn a_payload_that_is_not_json_is_refused_at_a_prompt_or_if_it_is_declared_to_be() {
+fn enqueue_rejects_a_non_json_payload_at_a_prompt_or_with_a_json_content_type() {
     let mut world = World::new();
     // All on a terminal. `set -m` is the job control of an interactive shell.
     for (line, code) in [
@@ -197,7 +197,7 @@ fn a_compressed_payload_arrives_from_a_bytea_table_with_its_properties() {
 }
 
 #[test]
-fn ordered_waits_for_the_lock_of_its_key() {
+fn enqueue_with_the_ordered_flag_waits_for_the_lock_on_its_key() {
     let world = World::new();
     let mut holder = world.database.connect();
     holder.batch_execute("begin; select outbox_lock_keys('{k}')").unwrap();

@@ -5,13 +5,13 @@ use crate::harness::{Servers, unique};
 use crate::world::{DEADLINE, World, as_logged};
 
 #[test]
-fn nothing_due_is_a_success() {
+fn once_exits_with_0_if_nothing_is_due() {
     let world = World::new();
     assert_eq!(world.once(&[], 0).stdout, "0 due\n");
 }
 
 #[test]
-fn work_that_is_done_is_a_success() {
+fn once_exits_with_0_after_publishing_all_due_events() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 3);
@@ -21,7 +21,7 @@ fn work_that_is_done_is_a_success() {
 }
 
 #[test]
-fn a_young_event_is_left_and_the_reason_is_told() {
+fn once_leaves_an_event_younger_than_min_age_and_says_why() {
     let mut world = World::new();
     let queue = world.queue();
     let id = world.insert_with(&queue, "{}", "created_at", "clock_timestamp()");
@@ -34,7 +34,7 @@ fn a_young_event_is_left_and_the_reason_is_told() {
 }
 
 #[test]
-fn everything_that_was_left_is_told_with_its_reason() {
+fn once_lists_each_reason_why_events_are_not_due() {
     let mut world = World::new();
     world.insert_with("x", "{}", "created_at", "now()");
     world.insert_with("x", "{}", "status, fail_count, available_at", "'FAILED', 1, 'infinity'");
@@ -54,7 +54,7 @@ fn everything_that_was_left_is_told_with_its_reason() {
 }
 
 #[test]
-fn a_refusal_in_this_run_ends_with_75_and_an_old_one_does_not() {
+fn once_exits_with_75_only_if_an_event_failed_in_this_run() {
     let mut world = World::new();
     let nobody = unique("nobody");
     let id = world.insert(&nobody, "{}");
@@ -71,7 +71,7 @@ fn a_refusal_in_this_run_ends_with_75_and_an_old_one_does_not() {
 }
 
 #[test]
-fn a_table_that_is_missing_names_init() {
+fn the_error_for_a_missing_table_suggests_init() {
     let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     for command in ["once", "enqueue"] {
         let arguments = if command == "once" { vec!["once"] } else { vec!["enqueue", "x"] };
@@ -83,7 +83,7 @@ fn a_table_that_is_missing_names_init() {
 }
 
 #[test]
-fn a_table_without_our_columns_names_them_and_init() {
+fn the_error_for_missing_relay_columns_names_them_and_suggests_init() {
     let mut world = World::new();
     world.sql("alter table event_outbox drop column headers, drop column last_error");
     let output = world.once(&[], 78);
@@ -92,7 +92,7 @@ fn a_table_without_our_columns_names_them_and_init() {
 }
 
 #[test]
-fn a_table_of_a_foreign_shape_names_what_is_missing() {
+fn a_table_without_a_payload_column_is_reported_as_not_an_outbox() {
     let mut world = World::new();
     world.sql("alter table event_outbox drop column payload");
     let output = world.once(&[], 78);

@@ -29,13 +29,13 @@ fn every_command_has_its_help() {
 }
 
 #[test]
-fn the_version_is_the_packages() {
+fn the_version_flag_prints_the_crate_version() {
     let version = ends(0, &["--version"], &[]);
     assert_eq!(version.stdout, format!("outboxd {}\n", env!("CARGO_PKG_VERSION")));
 }
 
 #[test]
-fn a_command_line_that_is_not_understood_ends_with_64() {
+fn an_invalid_command_line_exits_with_64() {
     let cases = [
         (&[][..], "Usage: outboxd"),
         (&["relay"], "relay"),
@@ -54,7 +54,7 @@ fn a_command_line_that_is_not_understood_ends_with_64() {
 }
 
 #[test]
-fn a_misplaced_url_is_not_repeated() {
+fn a_usage_error_does_not_print_the_password_of_a_misplaced_url() {
     let url = super::no_database();
     ends(64, &["run", &url], &[]);
     ends(64, &[&url], &[]);

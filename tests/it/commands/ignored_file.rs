@@ -13,7 +13,7 @@ fn start_in(folder: &Folder, arguments: &str, environment: &[(&str, &str)]) -> P
 }
 
 #[test]
-fn a_file_that_is_not_read_is_named_where_it_may_be_missed() {
+fn commands_warn_that_outboxd_toml_in_the_current_folder_is_not_read() {
     let (mut world, folder) = (World::new(), Folder::new());
     let warnings = |arguments: &str, environment: &[(&str, &str)]| {
         let output = start_in(&folder, arguments, environment).wait(DEADLINE);

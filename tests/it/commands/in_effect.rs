@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::{Folder, PASSWORD, ends, no_database};
 
 #[test]
-fn each_setting_is_shown_with_the_origin_that_wins() {
+fn config_shows_each_effective_setting_with_its_origin() {
     let folder = Folder::new();
     let file =
         folder.write("o.toml", "workers = 1\nwindow = 7\n[[route]]\nevent_type = 'a.*'\nexchange = 'x'");
@@ -46,7 +46,7 @@ fn each_setting_is_shown_with_the_origin_that_wins() {
 }
 
 #[test]
-fn wrong_settings_are_listed_too_but_no_misplaced_secret_or_control_character() {
+fn config_lists_invalid_settings_without_printing_secrets_or_control_characters() {
     let variables: Vec<_> = SETTINGS.iter().map(|it| it.variable()).collect();
     for value in [no_database(), format!("host=h password = {PASSWORD}"), "a\n\u{1b}[31m".into()] {
         let environment: Vec<_> = variables.iter().map(|it| (it.as_str(), value.as_str())).collect();

@@ -24,7 +24,7 @@ fn refuses(variable: &str, given: (&str, &str), cause: &str) {
 }
 
 #[test]
-fn what_was_pasted_along_with_a_url_is_named() {
+fn quotes_or_invisible_characters_around_a_url_are_named_in_the_error() {
     for (variable, url) in URLS {
         for (before, after, cause) in [
             ("\"", "\"", "begins and ends with a quote"),
@@ -44,7 +44,7 @@ fn what_was_pasted_along_with_a_url_is_named() {
 }
 
 #[test]
-fn a_secret_that_an_editor_saved_is_read_or_its_fault_is_named() {
+fn a_secret_file_may_have_blank_lines_but_other_editor_artifacts_are_named_in_the_error() {
     let world = World::new();
     let file = world.config_path();
     for (variable, url) in &URLS[..2] {
@@ -66,7 +66,7 @@ fn a_secret_that_an_editor_saved_is_read_or_its_fault_is_named() {
 }
 
 #[test]
-fn a_setting_below_a_route_is_sent_above_it_by_every_command() {
+fn the_error_for_a_global_setting_below_a_route_says_to_move_it_up() {
     let world = World::new();
     for line in ["table = 'other'", "database_url = 'postgres://app:hunter2@127.0.0.1:1'", "exchange = 'y'"] {
         world.configure(&format!("[[route]]\nevent_type = '*'\nexchange = 'x'\n\n{line}"));
@@ -82,7 +82,7 @@ fn a_setting_below_a_route_is_sent_above_it_by_every_command() {
 
 /// Web pages put them anywhere.
 #[test]
-fn a_no_break_space_in_the_file_is_named() {
+fn a_no_break_space_in_the_config_file_is_named_in_the_error() {
     let world = World::new();
     let mut unnamed = Vec::new();
     for text in [
@@ -118,7 +118,7 @@ fn shell(world: &World, line: &str) -> Output {
 }
 
 #[test]
-fn lost_output_is_an_error_and_the_work_is_still_done() {
+fn an_unwritable_stdout_exits_with_74_after_the_work_is_done() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 3);
@@ -144,7 +144,7 @@ fn lost_output_is_an_error_and_the_work_is_still_done() {
 }
 
 #[test]
-fn a_reader_that_leaves_early_is_no_error() {
+fn a_pipe_that_its_reader_closes_early_is_not_an_error() {
     let mut world = World::new();
     world.insert_many("x", 2000);
     let output = shell(&world, "list --limit 2000 --json | head -c 1");
@@ -159,7 +159,7 @@ fn tick(world: &World, change: fn(&mut Config)) {
 }
 
 #[test]
-fn a_host_may_set_either_copy_of_max_failures() {
+fn the_library_honours_max_failures_in_either_the_retry_or_the_claim_config() {
     let changes: [fn(&mut Config); 3] = [
         |it| it.retry.max_failures = 10,
         |it| it.claim.max_failures = 10,
@@ -177,7 +177,7 @@ fn a_host_may_set_either_copy_of_max_failures() {
 }
 
 #[test]
-fn a_host_may_set_either_copy_of_payload_max() {
+fn the_library_honours_payload_max_in_either_the_routing_or_the_claim_config() {
     let mut world = World::new();
     let (queue, payload) = (world.queue(), "x".repeat(2000));
     let id = world.insert(&queue, &payload);

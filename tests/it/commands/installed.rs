@@ -28,7 +28,7 @@ fn install(database_url: &str, amqp_url: &str) -> Folder {
 }
 
 #[test]
-fn commands_work_as_printed_and_name_the_files() {
+fn commands_without_settings_use_the_packaged_files_and_name_them() {
     let world = World::new();
     let (etc, queue) = (install(&world.database.url, &world.amqp_url), world.queue());
     for command in [&["init"][..], &["enqueue", &queue], &["list"], &["once"], &["check"], &["status"]] {
@@ -56,7 +56,7 @@ fn commands_work_as_printed_and_name_the_files() {
 }
 
 #[test]
-fn who_names_a_file_or_a_server_gets_nothing_of_the_service() {
+fn an_explicit_config_or_url_disables_the_packaged_settings() {
     let (database, broker) = (no_database(), no_broker());
     let etc = install(&database, &broker);
     let is_used = |flags: &[&str], environment: &[(&str, &str)]| {
@@ -79,7 +79,7 @@ fn who_names_a_file_or_a_server_gets_nothing_of_the_service() {
 }
 
 #[test]
-fn who_may_not_read_them_gets_the_sudo_line() {
+fn a_user_who_cannot_read_the_packaged_settings_is_shown_the_sudo_command() {
     let etc = install(&no_database(), &no_broker());
     for (closed, named) in [("outboxd", FILE), (FILE, FILE), ("credstore", "credstore/outboxd.database_url")]
     {

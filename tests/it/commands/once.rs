@@ -20,7 +20,7 @@ fn fields<const N: usize>(document: &Value, names: [&str; N]) -> [Value; N] {
 }
 
 #[test]
-fn no_more_events_are_claimed_than_were_allowed() {
+fn once_claims_no_more_than_max_events() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 30);
@@ -38,7 +38,7 @@ fn no_more_events_are_claimed_than_were_allowed() {
 }
 
 #[test]
-fn the_bound_holds_for_events_with_keys_and_for_refused_ones() {
+fn max_events_also_counts_events_with_ordering_keys_and_failed_events() {
     let mut world = World::new();
     let (queue, nobody) = (world.queue(), unique("nobody"));
     for n in 0..20 {
@@ -55,7 +55,7 @@ fn the_bound_holds_for_events_with_keys_and_for_refused_ones() {
 
 /// What is handed back with a key whose first event was refused has had no attempt, and leaves room for others.
 #[test]
-fn events_that_are_handed_back_do_not_count() {
+fn events_released_behind_a_failed_key_do_not_count_towards_max_events() {
     let mut world = World::new();
     let (queue, nobody) = (world.queue(), unique("nobody"));
     let keyed = "clock_timestamp() - interval '1 hour', 'key'";
@@ -71,7 +71,7 @@ fn events_that_are_handed_back_do_not_count() {
 }
 
 #[test]
-fn the_summary_says_how_a_run_went_and_why_nothing_was_due() {
+fn the_json_summary_of_once_has_the_counts_and_the_reasons_why_nothing_was_due() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 3);
@@ -85,7 +85,7 @@ fn the_summary_says_how_a_run_went_and_why_nothing_was_due() {
 }
 
 #[test]
-fn a_server_that_is_down_is_told_on_both_outputs_and_by_the_code() {
+fn once_with_json_reports_a_broker_outage_on_stdout_on_stderr_and_in_the_exit_code() {
     let world = World::new();
     let environment = [("DATABASE_URL", world.database.url.clone()), ("AMQP_URL", no_broker())];
     let environment = environment.each_ref().map(|(name, value)| (*name, value.as_str()));
@@ -102,7 +102,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn nothing_is_claimed_once_the_time_is_over() {
+    fn once_claims_nothing_after_max_duration() {
         const MANY: i64 = 2_000;
         let mut world = World::new();
         let queue = world.queue();

@@ -7,7 +7,7 @@ use crate::harness::{Proc, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 #[test]
-fn a_failure_is_told_in_the_commands_words_and_without_its_output() {
+fn a_failed_password_command_is_reported_with_its_stderr_but_never_the_password() {
     let database = no_database();
     for (command, code, words) in [
         (
@@ -47,7 +47,7 @@ fn child_runs(folder: &Folder) -> bool {
 }
 
 #[test]
-fn an_agent_that_a_command_starts_is_neither_awaited_nor_killed() {
+fn a_background_process_of_a_password_command_is_neither_awaited_nor_killed() {
     let (folder, world) = (Folder::new(), World::new());
     let command = with_child(&folder, "true");
     ends(0, &["list", "--database-password-command", &command], &database_env(&world.database.url));
@@ -59,7 +59,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_command_that_hangs_is_killed_with_its_children() {
+    fn a_hanging_password_command_is_killed_with_its_children() {
         let (folder, database) = (Folder::new(), no_database());
         let command = with_child(&folder, "wait");
         let environment = [("DATABASE_URL", database.as_str()), ("DATABASE_PASSWORD_COMMAND", &command)];

@@ -23,7 +23,7 @@ fn publishes_with(world: &mut World, variables: &[(&str, &str)]) {
 }
 
 #[test]
-fn the_connection_strings_of_frameworks_publish() {
+fn connection_strings_in_the_formats_of_common_frameworks_are_accepted() {
     let mut world = World::new();
     let (url, name) = (Url::parse(&world.database.url).unwrap(), world.database.name.clone());
     let (host, port) = (url.host_str().unwrap(), url.port().unwrap_or(5432));
@@ -45,7 +45,7 @@ fn the_connection_strings_of_frameworks_publish() {
 }
 
 #[test]
-fn service_links_and_capitals_are_no_typos() {
+fn kubernetes_service_variables_and_upper_case_values_are_accepted() {
     let mut world = World::new();
     let variables = [
         ("OUTBOXD_SERVICE_HOST", "127.0.0.1"),
@@ -60,7 +60,7 @@ fn service_links_and_capitals_are_no_typos() {
 }
 
 #[test]
-fn a_urls_schema_is_used_or_refused_and_never_ignored() {
+fn the_schema_parameter_of_a_url_is_applied_or_rejected_but_never_ignored() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");

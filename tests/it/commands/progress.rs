@@ -48,7 +48,7 @@ fn wait_for_drawing(terminal: &Proc, text: &str) {
 }
 
 #[test]
-fn a_run_shows_its_progress_and_leaves_nothing_of_it() {
+fn once_shows_a_progress_line_on_a_terminal_and_erases_it_at_the_end() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 30);
@@ -78,7 +78,7 @@ fn a_run_shows_its_progress_and_leaves_nothing_of_it() {
 }
 
 #[test]
-fn changes_by_hand_show_theirs() {
+fn retry_and_purge_show_a_progress_line_on_a_terminal() {
     let mut world = World::new();
     world.insert_many("x", 1_100);
     world.sql("update event_outbox set status = 'DEAD'");
@@ -111,7 +111,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn without_a_terminal_there_is_nothing_of_it() {
+    fn no_progress_line_is_printed_without_a_terminal() {
         let mut world = World::new();
         let queue = world.queue();
         world.insert_many(&queue, 10);

@@ -47,7 +47,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn each_clouds_recipe_outlives_its_token() {
+    fn each_cloud_recipe_keeps_publishing_after_its_token_rotates() {
         // These servers ask for the token in the clear.
         let mut guarded = Guarded::new("password");
         for (heading, tool, arguments) in [

@@ -133,7 +133,7 @@ fn a_host_has_files_and_commands_too(guarded: &mut Guarded) {
 }
 
 #[test]
-fn the_brokers_file_is_read_again_and_a_pipe_only_once() {
+fn a_url_file_is_read_again_on_reconnect_but_a_pipe_is_read_only_once() {
     let (mut world, folder) = (World::new(), Folder::new());
     let id = world.insert(&world.queue(), "{}");
     let file = folder.write("amqp", &no_broker());
@@ -151,7 +151,7 @@ mod slow {
 
     /// One server for all, because its start takes longer than they do.
     #[test]
-    fn the_database_password_can_change_at_any_time() {
+    fn a_running_relay_picks_up_a_rotated_database_password() {
         let mut guarded = Guarded::new("scram-sha-256");
         files_are_read_again(&mut guarded);
         the_listener_follows(&mut guarded);

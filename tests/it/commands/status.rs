@@ -36,7 +36,7 @@ fn parsed(output: &Output) -> Value {
 }
 
 #[test]
-fn people_read_counts_the_backlog_and_both_servers() {
+fn status_prints_the_counts_the_backlog_and_the_state_of_both_servers() {
     let world = filled();
     let output = ends(0, &["status"], &world.env());
     let lines: Vec<String> =
@@ -66,7 +66,7 @@ fn people_read_counts_the_backlog_and_both_servers() {
 }
 
 #[test]
-fn programs_read_the_same_as_json() {
+fn status_with_json_prints_the_counts_the_backlog_and_the_state_of_both_servers() {
     let world = filled();
     let status = parsed(&ends(0, &["status", "--json"], &world.env()));
     let counts = json!({"WAITING": 3, "FAILED": 1, "DEAD": 1, "PUBLISHED": 2, "EXPIRED": 0, "SKIPPED": 1});
@@ -87,7 +87,7 @@ fn programs_read_the_same_as_json() {
 }
 
 #[test]
-fn a_read_only_default_is_no_trouble() {
+fn status_reports_the_database_as_ok_despite_default_transaction_read_only() {
     let mut world = World::new();
     let sql = format!("alter database {} set default_transaction_read_only = on", world.database.name);
     world.sql(&sql);
@@ -95,7 +95,7 @@ fn a_read_only_default_is_no_trouble() {
 }
 
 #[test]
-fn nothing_due_has_no_age() {
+fn status_shows_no_oldest_age_if_nothing_is_due() {
     let world = World::new();
     let status = parsed(&ends(0, &["status", "--json"], &world.env()));
     assert_eq!((&status["due"], &status["oldest_due_age_seconds"]), (&json!(0), &Value::Null));
@@ -104,7 +104,7 @@ fn nothing_due_has_no_age() {
 }
 
 #[test]
-fn a_server_that_is_down_does_not_hide_the_other() {
+fn status_still_reports_one_server_if_the_other_is_down() {
     let world = filled();
     let (database, broker) = (no_database(), no_broker());
 
@@ -125,7 +125,7 @@ fn a_server_that_is_down_does_not_hide_the_other() {
 }
 
 #[test]
-fn a_missing_table_is_named() {
+fn status_names_a_missing_table_and_suggests_init() {
     let world = World::new();
     let arguments = ["status", "--table", "app.nowhere"];
     let output = ends(78, &arguments, &world.env());

@@ -10,7 +10,7 @@ use crate::world::{World, init, servers_env};
 const RELAYS: [&[&str]; 2] = [&["once", "-vv"], &["status"]];
 
 #[test]
-fn an_unreachable_broker_ends_with_69_although_nothing_is_due() {
+fn an_unreachable_broker_exits_with_69_even_if_nothing_is_due() {
     let world = World::new();
     let url = no_broker();
     let environment = servers_env(&world.database.url, &url);
@@ -24,7 +24,7 @@ fn an_unreachable_broker_ends_with_69_although_nothing_is_due() {
 }
 
 #[test]
-fn an_unreachable_broker_costs_no_event_anything() {
+fn an_unreachable_broker_leaves_events_unchanged() {
     let mut world = World::new();
     let id = world.insert("x", "{}");
     let before = world.row(id);
@@ -35,7 +35,7 @@ fn an_unreachable_broker_costs_no_event_anything() {
 }
 
 #[test]
-fn an_unreachable_database_ends_with_69() {
+fn an_unreachable_database_exits_with_69() {
     let url = no_database();
     let amqp_url = Servers::shared().amqp_url();
     let environment = servers_env(&url, amqp_url);
@@ -49,7 +49,7 @@ fn an_unreachable_database_ends_with_69() {
 }
 
 #[test]
-fn an_unknown_virtual_host_ends_with_77() {
+fn an_unknown_virtual_host_exits_with_77() {
     let world = World::new();
     let url = changed(&world.amqp_url, |url| url.set_path("/nowhere"));
     for arguments in RELAYS {
@@ -60,7 +60,7 @@ fn an_unknown_virtual_host_ends_with_77() {
 }
 
 #[test]
-fn a_broker_user_without_rights_ends_with_77_or_is_refused_by_event() {
+fn missing_vhost_permissions_exit_with_77_and_a_missing_write_permission_fails_the_event() {
     let (rabbit, user) = (rabbit(), unique("app"));
     rabbit.add_user(&user, PASSWORD);
     let url = rabbit.url().replace("guest:guest@", &format!("{user}:{PASSWORD}@"));
@@ -95,7 +95,7 @@ fn guarded() -> (Postgres, Database) {
 }
 
 #[test]
-fn a_wrong_database_password_ends_with_77() {
+fn a_wrong_database_password_exits_with_77() {
     let (_server, database) = guarded();
     let url = database.url.replace("postgres@", &format!("app:{PASSWORD}@"));
     let environment = servers_env(&url, Servers::shared().amqp_url());
@@ -118,7 +118,7 @@ fn a_login_method_that_the_client_lacks_is_not_reported_as_a_stopped_server() {
 }
 
 #[test]
-fn a_database_role_without_rights_ends_with_77_and_with_them_it_relays() {
+fn a_role_without_privileges_exits_with_77_and_publishes_once_they_are_granted() {
     let (_server, database) = guarded();
     let mut world = World::on(database, Servers::shared().amqp_url());
     let queue = world.queue();
@@ -144,7 +144,7 @@ fn a_database_role_without_rights_ends_with_77_and_with_them_it_relays() {
 }
 
 #[test]
-fn a_database_that_does_not_exist_ends_with_78() {
+fn a_database_that_does_not_exist_exits_with_78() {
     let servers = Servers::shared();
     let url = changed(&servers.database().url, |url| url.set_path("/nowhere"));
     let output = ends(78, &["once"], &servers_env(&url, servers.amqp_url()));
@@ -156,7 +156,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_server_that_accepts_and_says_nothing_is_given_up_after_open_timeout() {
+    fn once_gives_up_on_a_silent_server_after_open_timeout() {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = silent.local_addr().unwrap();
         let world = World::new();
@@ -174,7 +174,7 @@ mod slow {
     }
 
     #[test]
-    fn a_wrong_broker_password_ends_with_77() {
+    fn a_wrong_broker_password_exits_with_77() {
         let mut world = World::new();
         let id = world.insert("x", "{}");
         let url = changed(&world.amqp_url, |url| url.set_password(Some(PASSWORD)).unwrap());

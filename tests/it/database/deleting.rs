@@ -41,7 +41,7 @@ fn a_settle_deletes_only_confirmed_events_and_the_purge_only_finished_ones() {
 }
 
 #[test]
-fn nothing_is_sent_by_a_role_that_may_not_delete() {
+fn zero_retention_sends_nothing_if_the_role_may_not_delete() {
     let policies =
         "grant delete on event_outbox to public; alter table event_outbox enable row level security;
         create policy reads on event_outbox for select using (true);
@@ -63,7 +63,7 @@ fn config(world: &World) -> Config {
 }
 
 #[test]
-fn a_confirm_that_is_written_late_deletes_its_event() {
+fn zero_retention_deletes_an_event_whose_confirm_is_recorded_late() {
     let (mut world, queue) = deleting(2);
     world.sql(&refusals(2)[0].replace(" update on", " update or delete on"));
     // A tick does not purge.
@@ -86,7 +86,7 @@ fn stage_1_deletes_and_does_not_call_a_deleted_event_uncommitted() {
 }
 
 #[test]
-fn commands_say_that_published_events_are_not_kept() {
+fn audit_replay_show_and_retry_explain_that_zero_retention_keeps_no_published_events() {
     let (world, queue) = deleting(1);
     world.once(&[], 0);
     for (command, code) in [
@@ -116,7 +116,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_event_costs_at_most_200_bytes_of_write_ahead_log() {
+    fn zero_retention_writes_at_most_200_bytes_of_wal_per_event() {
         const EVENTS: i64 = 3000;
         // The log is the whole server's.
         let config = vec!["autovacuum = off".to_owned()];
@@ -141,7 +141,7 @@ mod slow {
     }
 
     #[test]
-    fn an_event_that_cannot_be_deleted_is_marked_and_not_sent_again() {
+    fn an_event_that_cannot_be_deleted_is_marked_published_and_not_sent_again() {
         let [at_once, at_commit, _] = refusals(1).map(|it| it.replace(" update on", " delete on"));
         let silently = at_once.replace("raise exception 'not this one'", "return null");
         let referenced =

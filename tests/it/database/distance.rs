@@ -11,7 +11,7 @@ use crate::harness::{Direction, Proxy, wait_until};
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn claims_go_on_beside_a_commit_that_hangs_and_its_confirms_outlive_its_session() {
+fn a_hanging_commit_blocks_no_other_claim_and_its_confirms_survive_its_session() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 100);
@@ -38,7 +38,7 @@ fn claims_go_on_beside_a_commit_that_hangs_and_its_confirms_outlive_its_session(
 }
 
 #[test]
-fn a_run_with_a_few_events_opens_one_session() {
+fn once_opens_only_one_database_session_for_a_few_events() {
     let (mut world, proxy) = behind_a_proxy();
     let queue = world.queue();
     world.insert_many(&queue, 5);
@@ -67,7 +67,7 @@ fn claims_grow_for_a_far_database_up_to_batch_rows() {
 }
 
 #[test]
-fn far_from_the_database_a_transaction_is_opened_ahead_and_ends_if_no_claim_takes_it() {
+fn a_transaction_pre_opened_on_a_far_database_is_rolled_back_if_no_claim_uses_it() {
     let (mut world, proxy) = behind_a_proxy();
     proxy.delay(Direction::ToClient, Duration::from_millis(10));
     let queue = world.queue();
@@ -95,7 +95,7 @@ fn far_from_the_database_a_transaction_is_opened_ahead_and_ends_if_no_claim_take
 }
 
 #[test]
-fn rows_over_their_share_of_a_claim_arrive_whole_and_one_session_is_enough() {
+fn large_rows_arrive_complete_even_if_only_one_database_session_is_allowed() {
     let mut world = World::new();
     let (queue, role) = (world.queue(), world.create_role("all"));
     world.insert_many(&queue, 400);
@@ -144,7 +144,7 @@ mod slow {
     }
 
     #[test]
-    fn keys_that_a_claims_end_has_cut_do_not_cost_a_claim_each() {
+    fn ordering_keys_that_span_two_claims_do_not_cause_a_tiny_claim_each() {
         let (mut world, proxy) = behind_a_proxy();
         proxy.delay(Direction::ToClient, Duration::from_millis(10));
         world.insert_many("any", 4000);

@@ -66,7 +66,7 @@ fn enqueue(environment: &[(&str, &str)], code: i32) -> Output {
 }
 
 #[test]
-fn the_variables_of_psql_are_enough_and_the_url_wins() {
+fn pg_variables_are_enough_to_connect_and_the_url_overrides_them() {
     let (server, mut world) = guarded();
     let port = server.port().to_string();
     let name = world.database.name.clone();
@@ -108,7 +108,7 @@ fn the_variables_of_psql_are_enough_and_the_url_wins() {
 }
 
 #[test]
-fn without_a_host_nothing_is_guessed() {
+fn a_missing_database_host_exits_with_78_instead_of_using_a_default() {
     for environment in [&[("PGDATABASE", "app")][..], &[("PGUSER", "app"), ("DATABASE_URL", "")]] {
         enqueue(environment, 78);
     }
@@ -119,7 +119,7 @@ fn without_a_host_nothing_is_guessed() {
 }
 
 #[test]
-fn each_server_of_a_list_has_its_own_password() {
+fn the_password_file_is_looked_up_separately_for_each_host_of_a_url() {
     let (server, world) = guarded();
     let other = Proxy::to(server.port());
     let (first, second) = (other.port(), server.port());
@@ -129,7 +129,7 @@ fn each_server_of_a_list_has_its_own_password() {
 }
 
 #[test]
-fn a_refused_password_says_whose_it_is() {
+fn a_failed_database_login_says_where_the_password_came_from() {
     let (server, world) = guarded();
     let name = &world.database.name;
     let url = format!("postgres://app@127.0.0.1:{}/{name}", server.port());
@@ -150,7 +150,7 @@ fn a_refused_password_says_whose_it_is() {
 }
 
 #[test]
-fn what_psql_would_look_at_and_this_does_not_is_named() {
+fn an_unsupported_pg_variable_is_named_in_the_error() {
     let output = enqueue(&[("PGSERVICE", "app"), ("PGSSLCRL", "")], 78);
     assert_eq!(
         output.stderr.matches("PGSERVICE is set, and outboxd does not look at it").count(),
@@ -166,7 +166,7 @@ mod slow {
 
     /// `transaction_timeout` is among them from PostgreSQL 17 on, which `make matrix` runs.
     #[test]
-    fn time_limits_of_the_database_give_way_to_ours() {
+    fn commands_override_the_default_timeouts_of_the_database() {
         let mut world = World::new();
         let slow = "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(3.2); return new; end';
             create trigger slow before insert or update on event_outbox for each row execute function slow()";
@@ -222,7 +222,7 @@ mod slow {
     }
 
     #[test]
-    fn a_password_that_changes_is_found_without_a_restart() {
+    fn a_running_relay_picks_up_a_changed_password_file() {
         let server = guarded_server();
         let mut world = world_on(&server);
         let home = Home::with("*:*:*:app:right");
@@ -242,7 +242,7 @@ mod slow {
 
 /// OpenShift runs a container under a user id that `/etc/passwd` does not have.
 #[test]
-fn a_user_id_without_a_name_is_asked_for_a_user() {
+fn a_user_id_without_a_passwd_entry_must_give_the_database_user_explicitly() {
     let world = World::new();
     let mut url = url::Url::parse(&world.database.url).unwrap();
     let user = url.username().to_owned();

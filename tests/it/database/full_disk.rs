@@ -20,7 +20,7 @@ fn fill(world: &mut World, code: &str) {
 }
 
 #[test]
-fn a_run_sends_little_while_nothing_can_be_marked_and_blames_the_database() {
+fn once_sends_at_most_one_claim_and_exits_with_69_if_the_database_disk_or_memory_is_full() {
     for code in ["53100", "53200"] {
         let mut world = World::new();
         let queue = world.queue();
@@ -35,7 +35,7 @@ fn a_run_sends_little_while_nothing_can_be_marked_and_blames_the_database() {
 }
 
 #[test]
-fn a_relay_waits_for_room_and_sends_nothing_twice() {
+fn a_running_relay_waits_out_a_full_database_disk_without_sending_duplicates() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);
@@ -64,7 +64,7 @@ fn nothing_is_sent_from_a_table_whose_publication_forbids_updates() {
 }
 
 #[test]
-fn a_reason_is_cut_to_what_last_error_takes() {
+fn a_failure_reason_is_truncated_to_the_length_of_the_last_error_column() {
     let mut world = World::new();
     world.sql("alter table event_outbox alter last_error type varchar(100)");
     let id = world.insert(&"é".repeat(120), "{}");
@@ -74,7 +74,7 @@ fn a_reason_is_cut_to_what_last_error_takes() {
 }
 
 #[test]
-fn a_run_sends_nothing_where_no_row_can_be_marked_and_goes_on_where_only_the_first_cannot() {
+fn once_sends_nothing_if_no_row_can_be_updated_but_continues_if_some_can() {
     for (refused, code, sent) in [(300, 78, 0), (150, 75, 300)] {
         let mut world = World::new();
         let queue = world.queue();

@@ -11,7 +11,7 @@ fn list(ports: &[u16], database: &str) -> String {
 }
 
 #[test]
-fn a_failover_is_followed_and_a_standby_is_passed_over() {
+fn the_relay_skips_a_standby_and_uses_it_after_its_promotion() {
     let mut primary = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(primary.database_from("outbox", init), amqp_url());
     let standby = primary.standby();
@@ -47,7 +47,7 @@ fn a_failover_is_followed_and_a_standby_is_passed_over() {
 }
 
 #[test]
-fn a_standby_alone_is_told_from_a_server_that_is_ill() {
+fn the_error_for_a_url_with_only_a_standby_says_that_it_is_a_standby() {
     let primary = Postgres::start(&PostgresOptions::default());
     let database = primary.database_from("outbox", init);
     let standby = primary.standby();
@@ -83,7 +83,7 @@ fn a_primary_that_is_read_only_by_default_is_used_when_there_is_no_better_server
 
 /// The server that does not answer may be the new primary.
 #[test]
-fn a_server_that_is_closed_for_writing_is_not_used_while_another_does_not_answer() {
+fn a_read_only_primary_is_not_used_while_another_host_is_unreachable() {
     let mut server = Postgres::start(&PostgresOptions::default());
     let database = server.database_from("outbox", init);
     database.connect().batch_execute("alter system set default_transaction_read_only = on").unwrap();
@@ -104,7 +104,7 @@ mod slow {
 
     /// It answers, and would even let itself be overruled, but an operator has closed it for writing.
     #[test]
-    fn a_server_that_is_closed_for_writing_is_passed_over_and_one_that_becomes_so_is_left() {
+    fn the_relay_moves_to_the_next_host_if_its_server_becomes_read_only() {
         let server = Postgres::start(&PostgresOptions::default());
         let mut world = World::new();
         let open = port(&world.database.url);
@@ -131,7 +131,7 @@ mod slow {
     }
 
     #[test]
-    fn a_dead_and_a_silent_server_leave_time_for_the_third() {
+    fn the_third_database_host_is_reached_in_time_after_a_dead_and_a_silent_one() {
         let silent = Hostile::start(Behaviour::Silent);
         let mut world = World::new();
         let queue = world.queue();
@@ -146,7 +146,7 @@ mod slow {
     }
 
     #[test]
-    fn when_no_server_can_be_used_each_is_named_with_its_reason_within_the_time() {
+    fn if_no_database_host_is_usable_the_error_comes_in_time_with_the_reason_for_each() {
         let silent = Hostile::start(Behaviour::Silent);
         let dead = free_port();
         let missing = port(&Servers::shared().database().url);

@@ -89,7 +89,7 @@ fn a_stop_waits_neither_for_a_claim_nor_for_a_session_of_a_silent_database() {
 }
 
 #[test]
-fn a_stop_gives_late_confirms_only_a_part_of_its_grace() {
+fn a_stopping_relay_gives_up_writing_late_confirms_before_its_grace_ends() {
     let (world, database) = behind_a_proxy();
     let mut batch = Batch::unconfirmed(world, &["--grace", "6s"]);
     batch.world.sql(TERMINATE_CLAIMS);
@@ -105,7 +105,7 @@ fn a_stop_gives_late_confirms_only_a_part_of_its_grace() {
 }
 
 #[test]
-fn a_stop_does_not_wait_for_retention() {
+fn a_stop_does_not_wait_for_a_running_retention_purge() {
     let mut world = World::new();
     world.insert("old", "{}");
     let sql = "update event_outbox set status = 'PUBLISHED', created_at = 'epoch', published_at = 'epoch';

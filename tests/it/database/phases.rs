@@ -33,7 +33,7 @@ fn terminate(world: &mut World) {
 }
 
 #[test]
-fn a_session_that_ends_before_anything_is_sent_costs_nothing() {
+fn a_database_session_lost_before_sending_causes_no_duplicate() {
     let mut batch = Batch::unsent(World::new(), &[]);
     terminate(&mut batch.world);
     batch.broker.heal();
@@ -41,7 +41,7 @@ fn a_session_that_ends_before_anything_is_sent_costs_nothing() {
 }
 
 #[test]
-fn a_session_that_ends_before_the_confirms_come_costs_nothing() {
+fn a_database_session_lost_before_the_confirms_causes_no_duplicate() {
     let mut batch = Batch::unconfirmed(World::new(), &[]);
     terminate(&mut batch.world);
     batch.broker.heal();
@@ -49,7 +49,7 @@ fn a_session_that_ends_before_the_confirms_come_costs_nothing() {
 }
 
 #[test]
-fn a_session_that_ends_while_it_settles_costs_nothing() {
+fn a_database_session_lost_during_the_settle_causes_no_duplicate() {
     let mut batch = settling(&[]);
     terminate(&mut batch.world);
     batch.recovers(0);
@@ -57,7 +57,7 @@ fn a_session_that_ends_while_it_settles_costs_nothing() {
 
 /// One backend that dies takes all sessions with it: the server cannot know what it left in the shared memory.
 #[test]
-fn a_backend_that_is_killed_costs_nothing_but_time() {
+fn a_killed_postgres_backend_causes_no_loss_or_duplicate() {
     // What was committed without it may be gone with the shared memory.
     let config = vec!["synchronous_commit = on".to_owned()];
     let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
@@ -74,7 +74,7 @@ fn a_backend_that_is_killed_costs_nothing_but_time() {
 }
 
 #[test]
-fn a_relay_killed_before_anything_is_sent_frees_its_rows_at_once_and_nothing_comes_twice() {
+fn a_relay_killed_before_sending_frees_its_rows_at_once_and_causes_no_duplicate() {
     let batch = Batch::unsent(World::new(), &["--claim-max-idle", "1h"]);
     taken_over(batch, 0);
 }

@@ -22,7 +22,7 @@ fn pooled() -> World {
 }
 
 #[test]
-fn once_run_enqueue_and_status_work_through_it() {
+fn once_run_enqueue_and_status_work_through_a_pooler() {
     let mut world = pooled();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);
@@ -44,7 +44,7 @@ fn once_run_enqueue_and_status_work_through_it() {
 }
 
 #[test]
-fn relays_behind_it_share_a_table_without_a_duplicate() {
+fn relays_behind_a_pooler_share_a_table_without_duplicates() {
     const MANY: i64 = 3_000;
     let mut world = pooled();
     let queue = world.queue();
@@ -60,7 +60,7 @@ fn relays_behind_it_share_a_table_without_a_duplicate() {
 
 /// The second claim waits for the connection of the first, which is settled meanwhile.
 #[test]
-fn a_pool_of_one_is_enough() {
+fn a_pooler_with_one_server_connection_is_enough_for_a_relay() {
     let pooler = Pooler::to(super::port(&Servers::shared().database().url), &["default_pool_size = 1"]);
     let mut world = World::new();
     world.database.url = pooler.url(&world.database.name);
@@ -74,7 +74,7 @@ fn a_pool_of_one_is_enough() {
 
 /// The zone and the limits are the transaction's, so nothing of them stays on the server's session.
 #[test]
-fn nothing_is_left_behind_on_the_servers_sessions() {
+fn the_relay_leaves_no_settings_on_the_server_sessions_of_a_pooler() {
     let mut world = pooled();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);
@@ -94,7 +94,7 @@ fn nothing_is_left_behind_on_the_servers_sessions() {
 
 /// Its lock is a session's, and an index that is built beside writers cannot be built in a transaction.
 #[test]
-fn init_works_through_it_or_says_why_not() {
+fn init_refuses_to_run_through_a_pooler_and_says_to_connect_directly() {
     let database = Servers::shared().database();
     let url = pooler().url(&database.name);
     let environment = database_env(&url);

@@ -44,7 +44,7 @@ fn nothing_is_sent_until_a_missing_partition_is_created() {
 }
 
 #[test]
-fn refused_rows_at_both_ends_do_not_stop_the_row_between_them() {
+fn one_updatable_row_is_published_even_if_the_table_rejects_all_rows_around_it() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 21);
@@ -53,7 +53,7 @@ fn refused_rows_at_both_ends_do_not_stop_the_row_between_them() {
 }
 
 #[test]
-fn the_probe_tries_one_row_and_leaves_nothing_behind() {
+fn the_write_probe_updates_one_row_and_rolls_back() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 10);
@@ -68,7 +68,7 @@ fn the_probe_tries_one_row_and_leaves_nothing_behind() {
 
 /// The server refuses the statement with the SQLSTATE that Citus has for a distributed table.
 #[test]
-fn nothing_is_sent_if_the_server_does_not_support_the_statement() {
+fn nothing_is_sent_if_the_server_does_not_support_the_settle_statement() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 1);

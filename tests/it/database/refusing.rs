@@ -41,7 +41,7 @@ const MEND: &str = "drop function if exists refuse cascade; \
 
 /// Waits until this many events are PUBLISHED.
 #[test]
-fn a_row_that_refuses_its_settle_is_sent_once_and_keeps_nobody_from_theirs() {
+fn a_row_whose_update_is_rejected_is_sent_once_and_blocks_no_other_row() {
     for refusal in 0..3 {
         let mut world = World::new();
         let queue = world.queue();
@@ -78,7 +78,7 @@ fn a_row_that_refuses_its_settle_is_sent_once_and_keeps_nobody_from_theirs() {
 }
 
 #[test]
-fn what_follows_a_confirmed_row_of_its_key_that_refuses_its_settle_is_sent() {
+fn a_confirmed_row_whose_update_is_rejected_does_not_block_its_ordering_key() {
     let mut world = World::new();
     let queue = world.queue();
     let columns = ("created_at, ordering_key", "'2020-01-01', 'k'");
@@ -95,7 +95,7 @@ fn what_follows_a_confirmed_row_of_its_key_that_refuses_its_settle_is_sent() {
 
 /// Nobody remembers the confirm then; the row does, if it takes a note.
 #[test]
-fn a_relay_that_comes_after_sends_it_once_more_and_says_so() {
+fn a_later_run_resends_a_row_whose_update_was_rejected_as_a_possible_duplicate() {
     let mut world = World::new();
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
@@ -113,7 +113,7 @@ fn a_relay_that_comes_after_sends_it_once_more_and_says_so() {
 }
 
 #[test]
-fn a_trigger_that_keeps_a_row_as_it_is_without_a_word_does_not_have_it_sent_again() {
+fn a_row_whose_update_a_trigger_silently_skips_is_not_sent_again() {
     let mut world = World::new();
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
@@ -137,7 +137,7 @@ fn twists(id: i64) -> [String; 2] {
 }
 
 #[test]
-fn a_run_sends_what_such_a_trigger_keeps_once_and_says_that_it_is_not_written() {
+fn once_sends_a_row_whose_status_a_trigger_resets_once_and_counts_it_as_not_written() {
     for twist in 0..2 {
         let mut world = World::new();
         let queue = world.queue();
@@ -152,7 +152,7 @@ fn a_run_sends_what_such_a_trigger_keeps_once_and_says_that_it_is_not_written() 
 }
 
 #[test]
-fn each_outcome_counts_as_written_where_the_row_says_so() {
+fn an_outcome_counts_as_written_only_if_the_updated_row_shows_it() {
     // What a trigger keeps, and of which outcomes that makes something else.
     for (keeps, unwritten) in [
         ("return old", &[0, 1, 2, 3, 4][..]),
@@ -188,7 +188,7 @@ fn each_outcome_counts_as_written_where_the_row_says_so() {
 }
 
 #[test]
-fn a_run_that_such_a_trigger_keeps_from_its_work_says_so_and_what_to_do() {
+fn once_reports_a_row_whose_update_a_trigger_skips_and_says_what_to_do() {
     let mut world = World::new();
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
@@ -205,7 +205,7 @@ fn a_run_that_such_a_trigger_keeps_from_its_work_says_so_and_what_to_do() {
 }
 
 #[test]
-fn a_refusal_that_such_a_trigger_swallows_is_told_too() {
+fn once_reports_a_failure_that_a_trigger_keeps_from_being_written() {
     let mut world = World::new();
     let bad = world.insert(&unique("nowhere"), "{}");
     world.sql(&keeps(bad));
@@ -221,7 +221,7 @@ fn counting(id: i64) -> String {
 }
 
 #[test]
-fn an_outcome_that_is_refused_is_not_decided_at_every_beat_and_holds_its_key() {
+fn a_failure_that_the_table_rejects_is_not_retried_at_every_poll_and_blocks_its_key() {
     let mut world = World::new();
     let queue = world.queue();
     let columns = ("created_at, ordering_key", "'2020-01-01', 'k'");
@@ -241,7 +241,7 @@ fn an_outcome_that_is_refused_is_not_decided_at_every_beat_and_holds_its_key() {
 }
 
 #[test]
-fn an_outcome_that_is_refused_is_written_once_the_table_takes_it() {
+fn a_failure_that_the_table_rejects_is_written_once_the_table_accepts_it() {
     let mut world = World::new();
     let bad = world.insert(&unique("nowhere"), "{}");
     world.sql(&refusals(bad)[0]);
@@ -263,7 +263,7 @@ fn an_outcome_that_is_refused_is_written_once_the_table_takes_it() {
 }
 
 #[test]
-fn an_outcome_that_is_refused_does_not_slow_the_chains_of_others() {
+fn a_failure_that_the_table_rejects_does_not_delay_other_ordering_keys() {
     const CHAIN: i64 = 60;
     let mut world = World::new();
     let queue = world.queue();
@@ -279,7 +279,7 @@ fn an_outcome_that_is_refused_does_not_slow_the_chains_of_others() {
 
 /// The table takes what an operator writes into the row, and nothing of the relay's.
 #[test]
-fn what_an_operator_has_sent_again_is_sent_once_for_each_time_although_the_table_refuses_to_hold_it() {
+fn each_manual_retry_sends_the_event_once_even_if_the_table_rejects_the_relays_update() {
     let mut world = World::new();
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
@@ -314,7 +314,7 @@ fn what_an_operator_has_sent_again_is_sent_once_for_each_time_although_the_table
 
 /// A walk that meets many keys which others hold looks ahead, and must see what may be sent behind a confirmed row.
 #[test]
-fn what_follows_a_confirmed_row_is_found_behind_keys_that_others_hold() {
+fn the_successor_of_an_unwritten_confirmed_row_is_found_behind_locked_keys() {
     const KEYS: i64 = 10;
     let mut world = World::new();
     let queue = world.queue();
@@ -349,7 +349,7 @@ mod slow {
 
     /// Each is what the relay itself takes for a server that is busy or away, were it not the row that says so.
     #[test]
-    fn a_row_that_fails_as_a_busy_or_absent_server_does_is_no_trouble_with_it() {
+    fn a_transient_sqlstate_raised_for_single_rows_is_not_treated_as_an_outage() {
         for code in ["08001", "40P01", "53300", "55P03", "57014", "58030"] {
             let mut world = World::new();
             let queue = world.queue();
@@ -375,7 +375,7 @@ mod slow {
     }
 
     #[test]
-    fn a_trigger_that_has_something_else_written_does_not_have_the_row_sent_again() {
+    fn a_row_whose_status_a_trigger_resets_is_not_sent_again() {
         for twist in 0..2 {
             let mut world = World::new();
             let queue = world.queue();

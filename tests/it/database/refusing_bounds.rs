@@ -13,7 +13,7 @@ use crate::relay::inflow::receipt;
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn a_run_does_not_call_unwritten_what_it_has_written_after_all() {
+fn once_counts_a_row_as_published_if_a_later_attempt_to_write_it_succeeds() {
     let mut world = World::new();
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
@@ -31,7 +31,7 @@ fn a_run_does_not_call_unwritten_what_it_has_written_after_all() {
 
 /// The server takes no statement that changes rows in a WITH where there is such a rule.
 #[test]
-fn a_rule_of_the_table_that_does_something_besides_is_no_refusal() {
+fn a_do_also_rule_on_the_table_does_not_prevent_publishing() {
     let mut world = World::new();
     let queue = world.queue();
     let id = world.insert(&queue, "{}");
@@ -46,7 +46,7 @@ fn a_rule_of_the_table_that_does_something_besides_is_no_refusal() {
 
 /// With such a rule the server does not say what it has written.
 #[test]
-fn a_rule_that_does_something_instead_is_trouble_and_no_rows_fault() {
+fn a_do_instead_rule_is_reported_as_an_outage_and_not_blamed_on_a_row() {
     let mut world = World::new();
     let queue = world.queue();
     let id = world.insert(&queue, "{}");
@@ -64,7 +64,7 @@ fn a_rule_that_does_something_instead_is_trouble_and_no_rows_fault() {
 }
 
 #[test]
-fn what_a_trigger_dies_of_is_not_taken_for_the_relays_own() {
+fn an_error_inside_a_trigger_gets_no_advice_meant_for_the_relays_own_statements() {
     for (dies, own) in [
         ("perform 'x'::json", "takes only JSON"),
         ("raise 'no' using errcode = '25006'", "is it a standby"),
@@ -81,7 +81,7 @@ fn what_a_trigger_dies_of_is_not_taken_for_the_relays_own() {
 }
 
 #[test]
-fn a_grant_that_is_missing_is_trouble_and_no_rows_fault() {
+fn a_missing_column_privilege_is_reported_as_an_outage_and_not_blamed_on_a_row() {
     for column in ["published_at", "fail_count"] {
         let mut world = World::new();
         let queue = world.queue();
@@ -112,7 +112,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_trigger_that_hangs_on_a_row_costs_neither_the_claim_nor_the_others() {
+    fn a_trigger_that_hangs_on_some_rows_does_not_block_the_rest_of_the_claim() {
         const MANY: i64 = 98;
         let mut world = World::new();
         let queue = world.queue();
@@ -133,7 +133,7 @@ mod slow {
     }
 
     #[test]
-    fn what_nobody_can_tell_apart_in_time_is_blamed_on_no_row() {
+    fn no_single_row_is_blamed_if_a_slow_trigger_makes_the_settle_run_out_of_time() {
         const MANY: usize = 40;
         let mut world = World::new();
         let ids: Vec<i64> = (0..MANY).map(|_| world.insert("any", "{}")).collect();
@@ -162,7 +162,7 @@ mod slow {
     }
 
     #[test]
-    fn such_rows_are_told_of_in_one_line() {
+    fn rows_left_unwritten_by_a_settle_that_ran_out_of_time_are_logged_in_one_line() {
         const MANY: i64 = 40;
         let mut world = World::new();
         let queue = world.queue();

@@ -5,7 +5,7 @@ use url::Url;
 use crate::world::{World, outboxd_on};
 
 #[test]
-fn the_host_that_is_up_is_found_in_any_place_of_the_query() {
+fn the_reachable_host_is_found_at_any_position_among_repeated_host_parameters() {
     let world = World::new();
     let url = Url::parse(&world.database.url).unwrap();
     let (up, port) = (url.host_str().unwrap(), url.port().unwrap_or(5432));

@@ -24,12 +24,12 @@ fn restarted_by(signal: &str) {
 }
 
 #[test]
-fn a_fast_restart_before_the_confirms_come_costs_nothing_but_time() {
+fn a_fast_postgres_restart_before_the_confirms_causes_no_loss_or_duplicate() {
     restarted_by("INT");
 }
 
 #[test]
-fn an_immediate_restart_before_the_confirms_come_costs_nothing_but_time() {
+fn an_immediate_postgres_restart_before_the_confirms_causes_no_loss_or_duplicate() {
     restarted_by("QUIT");
 }
 
@@ -39,12 +39,12 @@ mod slow {
 
     /// A smart shutdown waits for every session, also for one at rest.
     #[test]
-    fn an_idle_relay_does_not_keep_a_server_from_shutting_down_smartly() {
+    fn an_idle_relay_does_not_block_a_smart_shutdown_of_postgres() {
         shuts_down_smartly(&RUN);
     }
 
     #[test]
-    fn a_relay_that_listens_does_not_keep_a_server_from_shutting_down_smartly() {
+    fn a_listening_relay_does_not_block_a_smart_shutdown_of_postgres() {
         shuts_down_smartly(&[&RUN[..], &["--listen"]].concat());
     }
 

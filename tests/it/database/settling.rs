@@ -5,7 +5,7 @@ use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn a_settle_that_is_refused_in_passing_is_done_again_and_nothing_comes_twice() {
+fn a_settle_that_fails_with_a_transient_error_is_retried_without_duplicates() {
     for code in ["40P01", "40001", "55P03", "57014", "25006"] {
         let mut world = World::new();
         let queue = world.queue();
@@ -34,7 +34,7 @@ fn a_settle_that_is_refused_in_passing_is_done_again_and_nothing_comes_twice() {
 }
 
 #[test]
-fn rows_that_were_decided_about_between_claim_and_settle_stay_as_they_are() {
+fn a_settle_does_not_overwrite_rows_that_another_session_finished_after_the_claim() {
     let mut batch = Batch::unconfirmed(World::new(), &[]);
     // The relay is stopped, so that it cannot claim the rows again before they are changed.
     batch.relay.signal("STOP");
@@ -66,7 +66,7 @@ fn rows_that_were_decided_about_between_claim_and_settle_stay_as_they_are() {
 
 /// What a claim and a settle need they say themselves, whatever the defaults of the database or the role are.
 #[test]
-fn stricter_defaults_of_the_database_do_not_matter() {
+fn the_relay_overrides_the_databases_default_isolation_read_only_mode_and_timeouts() {
     const MANY: i64 = 1_000;
     let mut world = World::new();
     let queue = world.queue();
@@ -103,7 +103,7 @@ fn stricter_defaults_of_the_database_do_not_matter() {
 
 /// For that its limits are shorter, and constraints that would wait for the commit do not; but here they do.
 #[test]
-fn what_a_settle_sets_off_after_it_has_written_rows_apart_has_the_limits_of_before() {
+fn deferred_triggers_run_with_the_normal_timeouts_after_the_per_row_fallback() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);

@@ -98,7 +98,7 @@ fn trusting(ca: &Path) -> String {
 }
 
 #[test]
-fn a_server_is_asked_for_what_sslmode_says() {
+fn each_sslmode_verifies_the_database_server_as_libpq_does() {
     let certificates = Certificates::make();
     let (ca, other) = (trusting(certificates.ca()), trusting(certificates.other_ca()));
     for mode in ["prefer", "allow", "require"] {
@@ -136,7 +136,7 @@ fn a_server_is_asked_for_what_sslmode_says() {
 }
 
 #[test]
-fn in_the_clear_is_told_from_encrypted() {
+fn an_sslmode_that_does_not_match_the_servers_tls_support_gives_a_clear_error() {
     let output = right().enqueue("app", "localhost", "sslmode=disable", 77);
     assert!(output.stderr.contains("no encryption") || output.stderr.contains("pg_hba.conf"), "{output:?}");
     let plain = Servers::shared().database_from("outbox", init);
@@ -153,7 +153,7 @@ fn in_the_clear_is_told_from_encrypted() {
 }
 
 #[test]
-fn a_client_certificate_says_who_we_are() {
+fn a_database_that_requires_a_client_certificate_accepts_only_a_trusted_one() {
     let certificates = Certificates::make();
     let showing = |identity: &Identity| {
         format!(
@@ -205,7 +205,7 @@ fn client_keys_work_in_every_unencrypted_form() {
 }
 
 #[test]
-fn files_that_cannot_be_used_are_named() {
+fn an_unusable_tls_file_or_parameter_exits_with_78_and_is_named_in_the_error() {
     let ca = Certificates::make().ca().display();
     for (parameters, expected) in [
         ("sslmode=verify-full&sslrootcert=/nowhere/ca.pem", "sslrootcert /nowhere/ca.pem: No such file"),

@@ -56,7 +56,7 @@ fn now_s() -> u64 {
 const ZONES: [&str; 4] = ["Asia/Tokyo", "Europe/Berlin", "America/Los_Angeles", "UTC"];
 
 #[test]
-fn age_and_deadline_are_read_by_the_applications_zone() {
+fn event_age_and_expiry_are_computed_in_the_configured_time_zone() {
     for zone in ZONES {
         let mut world = world();
         let queue = world.queue();
@@ -84,7 +84,7 @@ fn age_and_deadline_are_read_by_the_applications_zone() {
 
 /// Otherwise the test above proves nothing.
 #[test]
-fn without_the_setting_the_sessions_zone_counts() {
+fn without_time_zone_the_zone_of_the_database_session_applies() {
     let mut world = world();
     let queue = world.queue();
     // In any other zone this one would be hours old, or dated hours ahead, and so be due.
@@ -96,7 +96,7 @@ fn without_the_setting_the_sessions_zone_counts() {
 }
 
 #[test]
-fn a_time_in_summer_is_the_moment_it_was_in_summer() {
+fn message_timestamps_account_for_daylight_saving_time() {
     let mut world = world();
     let queue = world.queue();
     let sql = "insert into event_outbox (event_id, event_type, payload, created_at) \
@@ -109,7 +109,7 @@ fn a_time_in_summer_is_the_moment_it_was_in_summer() {
 }
 
 #[test]
-fn what_the_relay_writes_is_in_the_applications_zone_and_refusals_come_back_in_time() {
+fn timestamps_are_written_in_the_configured_time_zone_and_backoffs_end_on_time() {
     let mut world = world();
     let zone = "Asia/Tokyo";
     let enqueued =
@@ -155,7 +155,7 @@ fn the_backlog_is_counted_in_the_applications_zone() {
 }
 
 #[test]
-fn an_operators_filters_are_read_in_the_applications_zone() {
+fn the_age_filter_of_list_uses_the_configured_time_zone() {
     let mut world = world();
     let queue = world.queue();
     for age in ["1 hour", "10 seconds"] {
@@ -190,7 +190,7 @@ fn late_confirms_are_written_in_the_applications_zone() {
 }
 
 #[test]
-fn a_zone_that_the_server_does_not_know_is_a_clear_error_at_the_first_session() {
+fn an_unknown_time_zone_exits_with_78_and_a_clear_error() {
     let world = world();
     let amqp = servers_env(&world.database.url, amqp_url());
     for command in [&["once"][..], &["enqueue", "x"], &["status"]] {
@@ -205,7 +205,7 @@ fn a_zone_that_the_server_does_not_know_is_a_clear_error_at_the_first_session() 
 }
 
 #[test]
-fn a_relay_beside_others_takes_what_is_written_now() {
+fn a_running_relay_publishes_a_new_event_written_in_the_configured_time_zone() {
     let mut world = world();
     let queue = world.queue();
     let relay = world.start(&[&RUN[..], &["--time-zone", "Asia/Tokyo"]].concat());

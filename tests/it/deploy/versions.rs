@@ -7,7 +7,7 @@ use crate::harness::Servers;
 
 /// `make matrix` reads what this prints: a run on the wrong servers must not pass for one on the right ones.
 #[test]
-fn each_server_comes_from_the_root_that_is_asked_for() {
+fn the_test_servers_come_from_the_root_that_the_environment_names() {
     let servers = Servers::shared();
     let (postgres, rabbit) = servers.versions();
     println!("servers: PostgreSQL {postgres}, RabbitMQ {rabbit}");

@@ -220,7 +220,7 @@ mod tests {
     }
 
     #[test]
-    fn each_certificate_is_right_or_wrong_in_one_way() {
+    fn each_test_certificate_verifies_or_fails_as_intended() {
         let certificates = Certificates::make();
         let (ca, other) = (certificates.ca(), certificates.other_ca());
         assert!(verify(ca, "sslserver", certificates.server()).0);

@@ -275,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_listener_listens_and_says_nothing() {
+    fn a_silent_listener_reads_the_client_and_sends_nothing() {
         let hostile = Hostile::start(Behaviour::Silent);
         let mut stream = client(&hostile);
         wait_until("the header is read", DEADLINE, || (hostile.heard() == AMQP).then_some(()));
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn a_dripping_listener_sends_the_start_byte_by_byte() {
+    fn a_dripping_listener_sends_connection_start_byte_by_byte() {
         let hostile = Hostile::start(Behaviour::Drip);
         let (begin, mut stream) = (Instant::now(), client(&hostile));
         let mut bytes = [0; 3];
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_that_stalls_after_the_start_has_sent_all_of_it() {
+    fn stall_after_start_sends_the_whole_connection_start_frame() {
         let hostile = Hostile::start(Behaviour::StallAfterStart);
         let mut stream = client(&hostile);
         let mut bytes = vec![0; start().len()];
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_real_client_gets_as_far_as_asking_for_a_virtual_host_after_the_tune() {
+    fn stall_after_tune_lets_a_real_client_get_as_far_as_connection_open() {
         let hostile = Hostile::start(Behaviour::StallAfterTune);
         let url = hostile.url();
         let client = thread::spawn(move || amiquip::Connection::insecure_open(&url).map(drop));

@@ -72,7 +72,7 @@ fn a_host_whose_first_address_refuses_is_reached_at_its_second() {
 }
 
 #[test]
-fn each_address_of_a_name_is_a_node() {
+fn check_tests_each_address_of_a_host_name_as_a_separate_node() {
     let (world, port) = (World::new(), free_port());
     for last in [2, 3] {
         hand_on(SocketAddr::from(([127, 0, 0, last], port)), address_of(&world.amqp_url));
@@ -87,7 +87,7 @@ fn each_address_of_a_name_is_a_node() {
 }
 
 #[test]
-fn a_name_that_does_not_resolve_ends_in_time_and_is_named() {
+fn an_unresolvable_broker_host_exits_with_69_in_time_and_is_named_in_the_error() {
     let mut world = World::new();
     let id = world.insert("x", "{}");
     let before = world.row(id);
@@ -133,7 +133,7 @@ fn user_password_and_virtual_host_may_hold_any_character() {
 }
 
 #[test]
-fn an_ipv6_address_is_reached() {
+fn a_broker_is_reached_at_an_ipv6_address() {
     let rabbit = rabbit();
     let port = free_port();
     rabbit.eval(&format!("rabbit_networking:start_tcp_listener({{\"::1\", {port}}}, 10)."));
@@ -151,10 +151,10 @@ fn an_ipv6_address_is_reached() {
 }
 
 #[test]
-fn the_heartbeat_is_the_urls_or_ten_seconds() {
+fn the_heartbeat_comes_from_the_url_and_defaults_to_ten_seconds() {
     let rabbit = rabbit();
     for (parameter, seconds) in [("", "10"), ("?heartbeat=7", "7"), ("?heartbeat=0", "0")] {
-        let user = unique("beat");
+        let user = unique("heartbeat");
         rabbit.add_user(&user, PASSWORD);
         rabbit.set_permissions("/", &user, [".*", ".*", ".*"]);
         let mut world = World::new();
@@ -193,7 +193,7 @@ mod slow {
 
     /// The database's client has a time limit for each address, and it must leave room for the next one.
     #[test]
-    fn a_database_whose_first_address_swallows_everything_is_reached_at_its_second() {
+    fn a_database_whose_first_address_never_answers_is_reached_at_its_second() {
         let (address, _held) = swallowing();
         let world = World::new();
         let target = address_of(&world.database.url);
@@ -209,7 +209,7 @@ mod slow {
     }
 
     #[test]
-    fn a_host_whose_first_address_swallows_everything_is_reached_at_its_second() {
+    fn a_broker_whose_first_address_never_answers_is_reached_at_its_second() {
         let (address, _held) = swallowing();
         let target = address_of(&World::new().amqp_url);
         hand_on(SocketAddr::from(([127, 0, 0, 3], address.port())), target);
@@ -217,7 +217,7 @@ mod slow {
     }
 
     #[test]
-    fn a_name_server_that_never_answers_is_not_waited_for() {
+    fn open_timeout_limits_the_wait_for_a_silent_name_server() {
         // The port of name servers takes an administrator; for anyone else the step before is what can be tested.
         // The address is this process's own, because other test processes may run on this machine.
         let [.., high, low] = std::process::id().to_be_bytes();

@@ -23,7 +23,7 @@ fn config(world: &World) -> Config {
 }
 
 #[test]
-fn sessions_spread_over_the_nodes() {
+fn connections_are_spread_over_all_nodes_of_the_url() {
     let (world, nodes) = cluster::<3>();
     let mut sessions = 0;
     while nodes.iter().any(|it| it.accepted() == 0) {
@@ -44,7 +44,7 @@ fn when_no_node_answers_the_error_has_the_reason_of_each() {
 }
 
 #[test]
-fn a_node_that_goes_down_during_the_login_is_passed_over() {
+fn a_node_that_goes_down_during_the_login_is_skipped() {
     let (mut world, dying) = (World::new(), Hostile::start(Behaviour::HangUpInLogin));
     world.amqp_url = with_ports(&world.amqp_url, &[dying.port(), address_of(&world.amqp_url).port()]);
     wait_until("it was tried first", DEADLINE, || {
@@ -54,7 +54,7 @@ fn a_node_that_goes_down_during_the_login_is_passed_over() {
 }
 
 #[test]
-fn the_node_that_was_lost_is_tried_last() {
+fn a_reconnecting_relay_tries_the_lost_node_last() {
     let (mut world, nodes) = cluster::<2>();
     let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
     for round in 1..=12 {
@@ -68,7 +68,7 @@ fn the_node_that_was_lost_is_tried_last() {
 }
 
 #[test]
-fn log_page_and_status_name_the_node_after_a_failover() {
+fn the_log_the_status_page_and_status_name_the_new_node_after_a_failover() {
     let (world, nodes) = cluster::<2>();
     let names = nodes.each_ref().map(|it| format!("127.0.0.1:{}", it.port()));
     nodes[1].refuse(true);
@@ -93,7 +93,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn nodes_that_refuse_or_hang_are_passed_over_and_check_names_each() {
+    fn check_warns_of_each_node_that_refuses_or_hangs_and_uses_the_healthy_one() {
         let mut world = World::new();
         let bad = [Behaviour::Silent, Behaviour::StallAfterTune, Behaviour::HangUp].map(Hostile::start);
         let (good, closed) = (address_of(&world.amqp_url).port(), free_port());
@@ -115,7 +115,7 @@ mod slow {
 
     /// Each node's share of the time is shorter than the three seconds that the refusal takes.
     #[test]
-    fn a_refused_login_is_tried_on_one_node() {
+    fn a_failed_login_is_not_retried_on_other_nodes() {
         let mut world = World::new();
         let nodes = [(); 5].map(|()| Proxy::to(address_of(&world.amqp_url).port()));
         let wrong = changed(&world.amqp_url, |url| url.set_password(Some(PASSWORD)).unwrap());

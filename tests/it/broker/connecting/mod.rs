@@ -101,7 +101,7 @@ fn assert_published(row: &Row) {
 }
 
 #[test]
-fn a_broker_that_does_not_answer_is_given_up_in_time_at_a_named_step() {
+fn connecting_to_an_unresponsive_broker_fails_in_time_and_names_the_step() {
     let mut world = World::new();
     let id = world.insert("x", "{}");
     let before = world.row(id);
@@ -130,7 +130,7 @@ fn a_broker_that_does_not_answer_is_given_up_in_time_at_a_named_step() {
 
 /// Text that is read as a frame names a size beyond all bounds.
 #[test]
-fn a_web_server_at_the_port_costs_neither_memory_nor_threads() {
+fn a_web_server_on_the_broker_port_causes_no_growth_in_memory_or_threads() {
     const MEMORY_MAX_KIB: u64 = 64 * 1024;
     let mut world = World::new();
     let hostile = Hostile::start(Behaviour::Garbage);

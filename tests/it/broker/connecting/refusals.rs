@@ -25,7 +25,7 @@ fn world_of(user: &str, vhost: &str) -> World {
 }
 
 #[test]
-fn a_running_relay_goes_on_once_its_virtual_host_is_there_and_open_to_it() {
+fn a_running_relay_recovers_once_its_virtual_host_exists_and_permits_its_user() {
     let (user, vhost) = (add_user(PASSWORD), unique("place"));
     let mut world = world_of(&user, &vhost);
     let mut relay = world.start(&["--interval", "300ms"]);
@@ -51,7 +51,7 @@ fn a_running_relay_goes_on_once_its_virtual_host_is_there_and_open_to_it() {
 }
 
 #[test]
-fn a_user_without_any_right_publishes_nothing_and_goes_on_once_it_may() {
+fn events_of_a_user_without_permissions_fail_and_are_published_once_permitted() {
     let user = unique("app");
     rabbit().add_user(&user, PASSWORD);
     rabbit().set_permissions("/", &user, ["^$", "^$", "^$"]);
@@ -77,7 +77,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_running_relay_goes_on_once_its_wrong_password_is_right() {
+    fn a_running_relay_recovers_once_the_broker_accepts_its_password() {
         let user = add_user("another");
         let mut world = world_of(&user, "%2F");
         let queue = world.queue();
@@ -98,7 +98,7 @@ mod slow {
     }
 
     #[test]
-    fn a_user_that_is_deleted_in_a_drain_costs_no_event_anything_and_may_come_back() {
+    fn deleting_the_broker_user_mid_drain_fails_no_event_and_the_relay_recovers() {
         const EVENTS: i64 = 2_000;
         const IN_FLIGHT: usize = 4;
         let user = add_user(PASSWORD);

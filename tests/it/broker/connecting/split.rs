@@ -22,7 +22,7 @@ fn locks(world: &mut World) -> i64 {
 }
 
 #[test]
-fn another_virtual_host_is_told_in_the_log_by_check_and_on_the_page() {
+fn relays_on_different_virtual_hosts_are_reported_by_the_log_the_page_and_check() {
     let (mut world, vhost) = (World::with_broker(&rabbit().url()), unique("other"));
     rabbit().add_vhost(&vhost);
     rabbit().set_permissions(&vhost, "guest", [".*", ".*", ".*"]);
@@ -45,7 +45,7 @@ fn another_virtual_host_is_told_in_the_log_by_check_and_on_the_page() {
 }
 
 #[test]
-fn another_address_of_the_same_broker_is_no_alarm() {
+fn relays_on_two_addresses_of_the_same_broker_cause_no_warning() {
     let mut world = World::new();
     let proxy = Proxy::to(address_of(&world.amqp_url).port());
     let _other = resting(&world.database.url, &with_port(&world.amqp_url, proxy.port()));
@@ -54,7 +54,7 @@ fn another_address_of_the_same_broker_is_no_alarm() {
 }
 
 #[test]
-fn no_lock_is_left_in_the_sessions_of_a_pooler() {
+fn a_relay_leaves_no_advisory_lock_in_the_sessions_of_a_pooler() {
     let mut world = World::new();
     let pooler = Pooler::to(address_of(&world.database.url).port(), &[]);
     let _relay = resting(&pooler.url(&world.database.name), &world.amqp_url);
@@ -62,7 +62,7 @@ fn no_lock_is_left_in_the_sessions_of_a_pooler() {
 }
 
 #[test]
-fn a_role_that_may_not_look_for_others_still_relays() {
+fn a_role_that_cannot_read_pg_locks_still_publishes() {
     let mut world = World::new();
     let role = world.create_role("all");
     world.sql("revoke all on pg_locks from public");

@@ -17,7 +17,7 @@ const PATIENT: [&str; 6] = ["--workers", "2", "--window", "16", "--publish-timeo
 const STEADY: [&str; 6] = ["--workers", "2", "--window", "16", "--publish-timeout", "6s"];
 
 #[test]
-fn a_reset_in_a_drain_costs_at_most_what_was_in_flight() {
+fn a_connection_reset_mid_drain_duplicates_only_messages_in_flight() {
     let proxy = proxy();
     let mut scene = Scene::behind(&proxy, "", &PATIENT);
     // The drain would take six seconds.
@@ -35,7 +35,7 @@ fn a_reset_in_a_drain_costs_at_most_what_was_in_flight() {
 
 /// The settle is held, so that the connection ends between the last confirm and the commit.
 #[test]
-fn a_reset_after_the_last_confirm_costs_nothing() {
+fn a_connection_reset_after_the_last_confirm_causes_no_duplicate() {
     let proxy = proxy();
     let mut scene = Scene::behind(&proxy, "", &PATIENT);
     scene.world.hold_settles();
@@ -48,7 +48,7 @@ fn a_reset_after_the_last_confirm_costs_nothing() {
 }
 
 #[test]
-fn a_network_that_cuts_frames_into_pieces_is_not_noticed() {
+fn fragmented_frames_cause_no_duplicate_warning_or_reconnect() {
     let proxy = proxy();
     let mut scene = Scene::behind(&proxy, "", &PATIENT);
     for direction in [ToServer, ToClient] {
@@ -79,7 +79,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_black_hole_in_a_drain_is_noticed_and_costs_at_most_what_was_in_flight() {
+    fn a_link_that_drops_everything_mid_drain_duplicates_only_messages_in_flight() {
         let proxy = slow_proxy();
         let mut scene = Scene::behind(&proxy, "", &HASTY);
         scene.drain(SLOW_EVENTS);
@@ -97,7 +97,7 @@ mod slow {
 
     /// Nothing is sent that a deadline could be missed for, so only heartbeats can tell.
     #[test]
-    fn a_black_hole_between_ticks_is_noticed_by_heartbeats_and_costs_nothing() {
+    fn an_idle_relay_detects_a_dead_link_by_heartbeats_and_sends_no_duplicate() {
         let proxy = proxy();
         let mut scene = Scene::behind(&proxy, "?heartbeat=2", &HASTY);
         proxy.swallow(ToServer, true);
@@ -110,7 +110,7 @@ mod slow {
     }
 
     #[test]
-    fn confirms_that_are_swallowed_cost_at_most_what_was_in_flight() {
+    fn lost_confirms_duplicate_only_messages_in_flight() {
         let proxy = slow_proxy();
         let mut scene = Scene::behind(&proxy, "", &HASTY);
         scene.drain(SLOW_EVENTS);
@@ -126,7 +126,7 @@ mod slow {
     }
 
     #[test]
-    fn messages_that_are_swallowed_are_sent_again_and_none_comes_twice() {
+    fn messages_lost_by_the_network_are_sent_again_without_duplicates() {
         let proxy = slow_proxy();
         let mut scene = Scene::behind(&proxy, "", &HASTY);
         scene.drain(SLOW_EVENTS);
@@ -158,7 +158,7 @@ mod slow {
     }
 
     #[test]
-    fn a_round_trip_of_a_hundred_to_seven_hundred_milliseconds_is_not_noticed() {
+    fn round_trips_of_100_to_700_ms_cause_no_duplicate_warning_or_reconnect() {
         let proxy = proxy();
         let mut scene = Scene::behind(&proxy, "", &STEADY);
         for direction in [ToServer, ToClient] {
@@ -171,14 +171,14 @@ mod slow {
 
     /// What is in flight takes longer than `publish_timeout` to go through, and every message a small part of it.
     #[test]
-    fn a_link_of_ten_kilobytes_per_second_is_not_noticed() {
+    fn a_link_of_ten_kilobytes_per_second_causes_no_duplicate_warning_or_reconnect() {
         crawls_unnoticed(&STEADY, 2_400);
     }
 
     /// Each worker waits longer than `publish_timeout` for its next confirm, since the others' messages go through
     /// meanwhile; but the connection hears one twice a second.
     #[test]
-    fn a_link_that_many_workers_share_is_alive_while_any_of_them_hears_confirms() {
+    fn a_slow_connection_does_not_time_out_while_any_worker_receives_confirms() {
         crawls_unnoticed(&["--workers", "8", "--window", "4", "--publish-timeout", "2s"], 4_000);
     }
 
@@ -201,7 +201,7 @@ mod slow {
     /// The pauses double: 0.2 s, 0.4 s and so on up to 5 s. Seven tries take eleven seconds, and half of that would still
     /// be a pace.
     #[test]
-    fn tries_against_a_dead_broker_slow_down_and_are_told_once() {
+    fn reconnects_to_a_dead_broker_back_off_and_the_outage_is_logged_once() {
         const TRIES: u64 = 7;
         let dead = Proxy::to(port(Servers::shared().amqp_url()));
         dead.refuse(true);

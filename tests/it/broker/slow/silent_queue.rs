@@ -99,7 +99,7 @@ fn others_go_on(mut scene: Scene, flags: &[&str], labels: &str, write: impl Fn(&
 }
 
 #[test]
-fn a_silent_queue_costs_the_others_one_connection() {
+fn a_silent_queue_delays_other_queues_by_only_one_reconnect() {
     let scene = Scene::new();
     let labels = format!("exchange=\"\",routing_key=\"{}\"", scene.silent);
     others_go_on(scene, &[], &labels, |scene, silent, healthy| {
@@ -109,7 +109,7 @@ fn a_silent_queue_costs_the_others_one_connection() {
 }
 
 #[test]
-fn a_route_with_a_routing_key_for_each_order_is_one_destination() {
+fn a_silent_route_with_a_routing_key_per_order_is_paused_as_one_destination() {
     let scene = Scene::new();
     let exchange = scene.bind("paid.#", "shipped.#");
     let flags = ["--exchange", &exchange, "--routing-key", "{event_type}.{ordering_key}"];
@@ -121,7 +121,7 @@ fn a_route_with_a_routing_key_for_each_order_is_one_destination() {
 }
 
 #[test]
-fn rows_of_one_type_are_told_apart_by_the_beginning_of_their_routing_keys() {
+fn a_silent_destination_is_identified_by_the_prefix_of_its_routing_keys() {
     let scene = Scene::new();
     let exchange = scene.bind("us.vip.*", "us.*");
     let labels = format!("exchange=\"{exchange}\",routing_key=\"us.*\"");
@@ -132,7 +132,7 @@ fn rows_of_one_type_are_told_apart_by_the_beginning_of_their_routing_keys() {
 }
 
 #[test]
-fn tenants_of_one_type_are_told_apart_by_their_routing_keys() {
+fn a_silent_tenant_does_not_pause_a_tenant_with_a_similar_routing_key() {
     let scene = Scene::new();
     let exchange = scene.bind("tenant-10", "tenant-1");
     let labels = format!("exchange=\"{exchange}\",routing_key=\"tenant-1\"");
@@ -169,7 +169,7 @@ fn paused_events_keep_their_order_and_expire_in_time() {
 }
 
 #[test]
-fn once_learns_of_a_silent_queue_from_the_run_before() {
+fn once_remembers_a_silent_queue_from_the_previous_run() {
     let mut scene = Scene::new();
     scene.world.insert_many(&scene.silent, BACKLOG);
     let file = temp_path();
@@ -188,7 +188,7 @@ fn once_learns_of_a_silent_queue_from_the_run_before() {
 }
 
 #[test]
-fn once_waits_for_a_slow_confirm_of_its_test_and_then_sends_the_rest() {
+fn once_waits_for_the_late_confirm_of_its_test_message_and_then_sends_the_rest() {
     let mut scene = Scene::new();
     scene.world.insert_many(&scene.silent, 100);
     scene.world.sql("update event_outbox set last_error = 'unconfirmed x1: no confirm within 30s, alone'");

@@ -7,7 +7,7 @@ use crate::harness::{Certificates, Proc, Rabbit, free_port};
 use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 #[test]
-fn a_broker_that_wants_a_certificate_gets_the_one_in_the_url() {
+fn the_client_certificate_of_the_url_is_presented_to_the_broker() {
     let certificates = Certificates::make();
     let parameters = trusting(certificates.ca()) + &showing(certificates.client());
     check_delivery(&url("amqps", "localhost", listeners().strict, &parameters));
@@ -16,7 +16,7 @@ fn a_broker_that_wants_a_certificate_gets_the_one_in_the_url() {
 }
 
 #[test]
-fn a_broker_that_wants_a_certificate_takes_no_other_client() {
+fn a_missing_or_untrusted_client_certificate_fails_the_connection() {
     let certificates = Certificates::make();
     let ca = trusting(certificates.ca());
     let strict = listeners().strict;
@@ -44,7 +44,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_certificate_alone_says_who_we_are_with_the_external_mechanism() {
+    fn auth_mechanism_external_logs_in_with_the_client_certificate_alone() {
         let (certificates, port) = (Certificates::make(), free_port());
         let mut options = certificates.server().rabbit_options(port);
         let config = [

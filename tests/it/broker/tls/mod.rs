@@ -133,7 +133,7 @@ fn check_refusals(cases: &[(String, i32, &[&str])]) {
 }
 
 #[test]
-fn events_go_to_a_broker_whose_certificate_an_own_ca_has_signed() {
+fn events_are_published_to_a_broker_with_a_certificate_from_a_private_ca() {
     let ca = trusting(Certificates::make().ca());
     for host in ["localhost", "127.0.0.1"] {
         check_delivery(&url("amqps", host, listeners().tls, &ca));
@@ -154,13 +154,13 @@ fn each_host_of_a_list_is_verified_under_its_own_name() {
 }
 
 #[test]
-fn a_certificate_for_another_name_is_taken_when_the_url_says_so() {
+fn a_certificate_for_another_host_is_accepted_if_server_name_indication_matches() {
     let parameters = trusting(Certificates::make().ca()) + "&server_name_indication=elsewhere.example";
     check_delivery(&url("amqps", "127.0.0.1", listeners().elsewhere, &parameters));
 }
 
 #[test]
-fn a_certificate_that_proves_nothing_ends_with_78_and_says_what_to_check() {
+fn an_untrusted_mismatched_or_expired_certificate_exits_with_78_and_gives_advice() {
     let (listeners, certificates) = (listeners(), Certificates::make());
     let ca = trusting(certificates.ca());
     let check = "check the broker's certificate, and cacertfile in AMQP_URL";
@@ -176,7 +176,7 @@ fn a_certificate_that_proves_nothing_ends_with_78_and_says_what_to_check() {
 }
 
 #[test]
-fn a_file_that_cannot_be_used_ends_with_78_and_is_named() {
+fn an_unusable_certificate_or_key_file_exits_with_78_and_is_named_in_the_error() {
     let certificates = Certificates::make();
     let garbage = temp_path();
     fs::write(&garbage, "not a certificate\n").unwrap();
@@ -209,7 +209,7 @@ fn a_file_that_cannot_be_used_ends_with_78_and_is_named() {
 }
 
 #[test]
-fn a_running_relay_goes_on_once_the_ca_file_is_right() {
+fn a_running_relay_recovers_once_the_ca_file_is_corrected() {
     let certificates = Certificates::make();
     let file = temp_path();
     fs::copy(certificates.other_ca(), &file).unwrap();
@@ -232,7 +232,7 @@ fn a_running_relay_goes_on_once_the_ca_file_is_right() {
 }
 
 #[test]
-fn every_certificate_of_a_ca_bundle_counts() {
+fn every_certificate_in_a_ca_bundle_is_trusted() {
     let certificates = Certificates::make();
     let [ours, other] =
         [certificates.ca(), certificates.other_ca()].map(|it| fs::read_to_string(it).unwrap());

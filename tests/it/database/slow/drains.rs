@@ -19,7 +19,7 @@ const TERMINATE: &str = "select count(pg_terminate_backend(pid)) from pg_stat_ac
     where datname = current_database() and application_name = 'outboxd'";
 
 #[test]
-fn a_session_that_ends_between_ticks_is_replaced_without_a_word() {
+fn a_database_session_lost_while_idle_is_replaced_without_a_warning() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
@@ -41,7 +41,7 @@ fn a_session_that_ends_between_ticks_is_replaced_without_a_word() {
 
 /// The rows of a lost claim are due again. What the broker has confirmed meanwhile must be written all the same.
 #[test]
-fn confirms_outlive_the_claim_whose_session_ended() {
+fn confirms_are_recorded_even_if_the_session_of_their_claim_is_terminated() {
     let (mut world, queue, relay) = draining();
     let mut ended = 0;
     while ended < 5 && world.published() < EVENTS - 1000 {
@@ -83,7 +83,7 @@ fn is_ended_in_a_drain(end: fn(&mut Postgres)) {
 
 /// DDL waits for the open claims, and what comes after it waits behind it.
 #[test]
-fn ddl_behind_an_open_claim_goes_through_and_so_does_the_drain() {
+fn ddl_during_a_drain_succeeds_and_the_drain_completes() {
     let (mut world, queue, relay) = draining();
     let mut other = world.database.connect();
     for ddl in [

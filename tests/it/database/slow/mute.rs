@@ -20,7 +20,7 @@ payload = "body"
 "#;
 
 #[test]
-fn a_relay_with_a_source_resumes_its_attempts_to_connect_instead_of_adding_more() {
+fn a_relay_with_a_source_opens_at_most_three_connections_to_a_silent_database() {
     let (world, database) = behind_a_proxy();
     database.stall(Direction::ToServer);
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
@@ -36,7 +36,7 @@ fn a_relay_with_a_source_resumes_its_attempts_to_connect_instead_of_adding_more(
 }
 
 #[test]
-fn sessions_that_are_opened_during_a_backlog_resume_the_attempts_on_a_mute_first_host() {
+fn repeated_backlogs_do_not_pile_up_connections_to_a_silent_first_host() {
     let mut world = World::new();
     let queue = world.queue();
     let mute = Proxy::to(port(&world.database.url));

@@ -9,7 +9,7 @@ use crate::world::{DEADLINE, World, init};
 
 /// These wait for most of their time, so they do it together.
 #[test]
-fn a_network_that_swallows_everything_is_noticed_and_costs_nothing_but_time() {
+fn a_dead_link_to_the_database_is_detected_and_causes_no_loss_or_duplicate() {
     together(&[
         a_black_hole_in_a_claim_is_noticed_and_the_server_frees_the_rows_by_itself,
         a_commit_whose_answer_is_lost_is_no_lost_event_and_no_second_one,
@@ -18,7 +18,7 @@ fn a_network_that_swallows_everything_is_noticed_and_costs_nothing_but_time() {
 }
 
 #[test]
-fn a_server_that_stays_silent_is_not_waited_for() {
+fn a_frozen_backend_or_a_hanging_commit_does_not_block_the_relay() {
     together(&[
         a_backend_frozen_at_rest_is_left_and_another_one_used,
         a_backend_frozen_in_a_claim_holds_its_rows_and_nothing_else,

@@ -22,7 +22,7 @@ fn waiting_commits(world: &mut World) -> i64 {
 }
 
 #[test]
-fn relays_add_no_commit_to_one_that_hangs_and_go_on_afterwards() {
+fn relays_start_no_further_commit_while_one_waits_for_a_standby_and_recover_afterwards() {
     let config = vec!["synchronous_commit = on".to_owned()];
     let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
     let mut world = World::on(server.database_from("outbox", init), amqp_url());

@@ -77,7 +77,7 @@ fn the_crate_has_every_page_and_what_it_links_to() {
 }
 
 #[test]
-fn neither_a_host_nor_the_binary_builds_the_generators() {
+fn the_man_page_and_completion_generators_are_only_dev_dependencies() {
     let tree = cargo(&["tree", "--edges", "no-dev"]);
     assert!(
         tree.contains("clap_builder") && !tree.contains("clap_mangen") && !tree.contains("clap_complete"),

@@ -92,7 +92,7 @@ fn architecture() -> String {
 
 /// Every line of it that is commented out can be used as it is.
 #[test]
-fn the_example_configuration_is_accepted_as_it_is_and_with_every_example_in_it() {
+fn the_example_config_is_valid_both_as_shipped_and_with_all_examples_uncommented() {
     let world = World::new();
     let example = fs::read_to_string("packaging/outboxd.toml").unwrap();
     world.configure(&example);
@@ -109,7 +109,7 @@ fn the_example_configuration_is_accepted_as_it_is_and_with_every_example_in_it()
 }
 
 #[test]
-fn a_given_binary_is_packed_without_cargo_and_a_warning_says_what_is_missing() {
+fn a_prebuilt_binary_is_packaged_without_cargo_with_a_warning_about_man_pages() {
     let folder = tempfile::tempdir().unwrap();
     let packed = output(
         Command::new("sh")
@@ -153,7 +153,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn it_installs_keeps_what_an_operator_wrote_and_goes_without_a_trace() {
+    fn the_package_installs_keeps_an_edited_config_on_upgrade_and_purges_cleanly() {
         let package = Package::build();
         let root = package.folder.path().join("root");
         for folder in ["var/lib/dpkg/updates", "var/lib/dpkg/info", "var/lib/dpkg/triggers", "var/log"] {
@@ -195,7 +195,7 @@ mod slow {
     }
 
     #[test]
-    fn the_package_holds_what_it_should_as_it_should() {
+    fn the_package_has_the_expected_metadata_files_modes_and_scripts() {
         let package = Package::build();
         assert!(package.path.ends_with(&format!(
             "/outboxd_{}_{}.deb",

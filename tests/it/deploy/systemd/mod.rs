@@ -67,7 +67,7 @@ fn signs_of_life(messages: &[String]) -> usize {
 }
 
 #[test]
-fn a_relay_tells_that_it_runs_that_it_lives_while_idle_and_that_it_ends() {
+fn a_relay_notifies_systemd_of_ready_watchdog_while_idle_and_stopping() {
     let manager = Manager::new();
     let world = World::new();
     let mut relay = manager.start(&world, &["--interval", "1h"], &[]);
@@ -83,7 +83,7 @@ fn a_relay_tells_that_it_runs_that_it_lives_while_idle_and_that_it_ends() {
 }
 
 #[test]
-fn a_server_that_is_down_is_no_reason_not_to_start_and_shows_in_the_status() {
+fn a_relay_notifies_ready_despite_a_database_outage_and_shows_it_in_its_status() {
     let manager = Manager::new();
     let world = World::new();
     let url = format!("postgres://nobody@127.0.0.1:{}/nowhere", free_port());
@@ -97,7 +97,7 @@ fn a_server_that_is_down_is_no_reason_not_to_start_and_shows_in_the_status() {
 }
 
 #[test]
-fn whoever_is_not_asked_tells_nothing() {
+fn no_watchdog_ping_is_sent_for_another_pid_and_no_ready_for_an_invalid_config() {
     let manager = Manager::new();
     let world = World::new();
     let mut others = manager.start(&world, &["--interval", "100ms"], &[("WATCHDOG_PID", "1")]);
@@ -116,7 +116,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_loop_that_is_stuck_gives_no_sign_of_life() {
+    fn a_stuck_relay_loop_sends_no_watchdog_ping() {
         let (mut world, manager) = (World::new(), Manager::new());
         let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         world.amqp_url = format!("amqp://{}", silent.local_addr().unwrap());
@@ -133,7 +133,7 @@ mod slow {
     }
 
     #[test]
-    fn a_long_drain_is_full_of_signs_of_life_and_ends_in_a_status() {
+    fn a_long_drain_sends_regular_watchdog_pings_and_ends_with_a_status_update() {
         const MANY: i64 = 200;
         let manager = Manager::abstract_one();
         let mut world = World::new();

@@ -48,12 +48,12 @@ pub fn verify(units: &Path, binary: &Path) {
 }
 
 #[test]
-fn the_units_are_sound_and_leave_the_relay_little_to_do_harm_with() {
+fn the_units_pass_systemd_analyze_verify_and_security() {
     verify(Path::new("packaging"), Path::new(OUTBOXD));
 }
 
 #[test]
-fn a_template_differs_from_its_unit_only_in_having_its_own_files_and_user() {
+fn a_template_unit_differs_from_its_plain_unit_only_in_its_files_and_user() {
     let read = |name: &str| {
         let text = fs::read_to_string(format!("packaging/{name}")).unwrap();
         text.split_inclusive('\n')
@@ -73,7 +73,7 @@ fn a_template_differs_from_its_unit_only_in_having_its_own_files_and_user() {
 
 /// What systemd starts must be a command line that the binary knows.
 #[test]
-fn the_units_call_commands_that_there_are() {
+fn the_exec_start_line_of_each_service_is_a_valid_command() {
     for name in &UNITS[..2] {
         let unit = fs::read_to_string(format!("packaging/{name}")).unwrap();
         let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/outboxd ")).unwrap();

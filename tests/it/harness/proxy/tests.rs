@@ -111,7 +111,7 @@ fn pattern(count: usize) -> Vec<u8> {
 }
 
 #[test]
-fn a_healthy_proxy_forwards_everything_and_the_end() {
+fn a_healthy_proxy_forwards_all_bytes_and_the_close() {
     let world = World::new();
     let (mut stream, bytes) = (world.connect(), pattern(10_000_000));
     thread::scope(|scope| {
@@ -133,7 +133,7 @@ fn a_healthy_proxy_forwards_everything_and_the_end() {
 }
 
 #[test]
-fn latency_holds_back_but_keeps_throughput_and_order() {
+fn latency_delays_bytes_but_keeps_throughput_and_order() {
     let world = World::new();
     let (mut stream, bytes) = (world.connected(), pattern(8_000_000));
     world.proxy.delay(ToServer, Duration::from_millis(400));
@@ -153,7 +153,7 @@ fn latency_holds_back_but_keeps_throughput_and_order() {
 }
 
 #[test]
-fn what_latency_holds_back_goes_out_when_the_proxy_heals() {
+fn delayed_bytes_are_forwarded_when_the_proxy_heals() {
     let world = World::new();
     let mut stream = world.connected();
     world.proxy.delay(ToClient, Duration::from_secs(3600));
@@ -164,7 +164,7 @@ fn what_latency_holds_back_goes_out_when_the_proxy_heals() {
 }
 
 #[test]
-fn what_is_swallowed_is_lost_and_the_connection_lives() {
+fn swallowed_bytes_are_lost_and_the_connection_stays_open() {
     let world = World::new();
     let mut stream = world.connected();
     world.proxy.swallow(ToServer, true);
@@ -182,7 +182,7 @@ fn what_is_swallowed_is_lost_and_the_connection_lives() {
 }
 
 #[test]
-fn in_a_black_hole_the_peers_do_not_learn_of_each_others_end() {
+fn a_close_or_reset_is_not_forwarded_while_both_directions_swallow() {
     let world = World::new();
     let first = world.connected();
     world.proxy.swallow(ToServer, true);
@@ -223,7 +223,7 @@ fn a_stalled_direction_fills_the_senders_window_and_loses_nothing() {
 }
 
 #[test]
-fn a_limited_bandwidth_takes_its_time_and_pushes_back() {
+fn a_bandwidth_limit_slows_the_transfer_and_blocks_the_sender() {
     let world = World::new();
     let mut stream = world.connected();
     world.proxy.bandwidth(ToServer, 100_000);
@@ -247,7 +247,7 @@ fn a_sliced_direction_pauses_after_each_piece() {
 }
 
 #[test]
-fn a_cut_resets_both_sides_after_exactly_so_many_bytes_and_only_once() {
+fn cut_after_resets_one_connection_after_exactly_the_given_number_of_bytes() {
     let world = World::new();
     // No more than the receiver's window takes at once: a reset throws away what was not sent yet.
     for bytes in [1, 37, 99, 20_000] {
@@ -265,7 +265,7 @@ fn a_cut_resets_both_sides_after_exactly_so_many_bytes_and_only_once() {
 }
 
 #[test]
-fn a_cut_after_answers_lets_the_client_read_exactly_so_many_bytes() {
+fn cut_after_towards_the_client_delivers_exactly_the_given_number_of_bytes() {
     let world = World::new();
     let mut stream = world.connected();
     world.proxy.cut_after(ToClient, 11);
@@ -336,7 +336,7 @@ fn a_refusing_proxy_resets_new_connections_and_keeps_the_live_ones() {
 }
 
 #[test]
-fn a_server_that_is_not_there_is_a_reset() {
+fn the_proxy_resets_a_connection_if_its_server_is_down() {
     let proxy = Proxy::to(super::super::free_port());
     let stream = TcpStream::connect((Ipv4Addr::LOCALHOST, proxy.port()));
     let error = stream.and_then(|mut stream| stream.read(&mut [0])).unwrap_err();

@@ -5,7 +5,7 @@ mod renewal;
 use super::*;
 
 #[test]
-fn a_running_relay_goes_on_when_what_did_not_answer_becomes_a_broker() {
+fn a_running_relay_recovers_once_a_broker_replaces_an_unresponsive_server() {
     thread::scope(|scope| {
         for (behaviour, _) in WAYS {
             scope.spawn(move || recovers(behaviour));

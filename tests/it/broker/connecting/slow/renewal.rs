@@ -24,7 +24,7 @@ fn wait_for_session(proxy: &Proxy, number: u64) {
 }
 
 #[test]
-fn under_a_backlog_and_when_idle_without_a_copy_or_a_warning() {
+fn a_busy_or_idle_connection_is_renewed_without_duplicates_or_warnings() {
     let (mut world, proxy) = counted();
     let queue = world.queue();
     world.insert_many(&queue, 400);
@@ -42,7 +42,7 @@ fn under_a_backlog_and_when_idle_without_a_copy_or_a_warning() {
 }
 
 #[test]
-fn in_stage_1_and_without_a_new_password_the_old_session_serves_until_its_end() {
+fn stage_1_keeps_its_connection_until_the_password_expires_if_renewal_fails() {
     let (mut world, proxy) = counted();
     let (queue, file) = (world.queue(), temp_path());
     fs::write(&file, url::Url::parse(&world.amqp_url).unwrap().password().unwrap()).unwrap();

@@ -17,7 +17,7 @@ const PATIENT: [&str; 8] = ["--workers", "2", "--window", "16", "--publish-timeo
 const GRACE_MAX: Duration = Duration::from_secs(20);
 
 #[test]
-fn a_broker_killed_in_a_drain_costs_at_most_what_was_in_flight_and_few_words() {
+fn a_broker_killed_mid_drain_duplicates_only_messages_in_flight_and_logs_little() {
     let mut rabbit = breakable();
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     scene.drain(EVENTS);
@@ -38,7 +38,7 @@ fn a_broker_killed_in_a_drain_costs_at_most_what_was_in_flight_and_few_words() {
 }
 
 #[test]
-fn a_broker_shut_down_in_a_drain_costs_at_most_what_was_in_flight() {
+fn a_broker_shutdown_mid_drain_duplicates_only_messages_in_flight() {
     let mut rabbit = breakable();
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     scene.drain(EVENTS);
@@ -64,7 +64,7 @@ fn a_connection_that_is_closed_by_an_operator_is_opened_again() {
 
 /// Its node goes on without it. The broker says goodbye or resets, whichever comes first.
 #[test]
-fn a_broker_application_stopped_in_a_drain_costs_at_most_what_was_in_flight() {
+fn stop_app_on_the_broker_mid_drain_duplicates_only_messages_in_flight() {
     let rabbit = breakable();
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     scene.drain(EVENTS);
@@ -79,14 +79,14 @@ fn a_broker_application_stopped_in_a_drain_costs_at_most_what_was_in_flight() {
 
 /// Long enough for the relay to fail to open another connection, whose threads must not stay behind.
 #[test]
-fn a_broker_frozen_for_long_costs_at_most_what_was_in_flight() {
+fn a_long_broker_freeze_duplicates_only_messages_in_flight() {
     let rabbit = breakable();
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     is_frozen_in_a_drain(&mut scene, &rabbit);
 }
 
 #[test]
-fn a_broker_frozen_without_heartbeats_costs_at_most_what_was_in_flight() {
+fn a_broker_freeze_without_heartbeats_duplicates_only_messages_in_flight() {
     let rabbit = breakable().proposing_heartbeat(0);
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     is_frozen_in_a_drain(&mut scene, &rabbit);
@@ -150,7 +150,7 @@ fn ends_within_its_grace(scene: Scene, fault: Fault<'_>) {
 
 /// The session has proven itself, and is not told of the alarm before it publishes again: a window may go out.
 #[test]
-fn an_alarm_between_ticks_costs_at_most_a_window_and_is_told_once() {
+fn a_memory_alarm_while_idle_duplicates_at_most_a_window_and_is_logged_once() {
     let rabbit = breakable().proposing_heartbeat(0);
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     let alarm = Fault::alarmed(&rabbit);
@@ -162,7 +162,7 @@ fn an_alarm_between_ticks_costs_at_most_a_window_and_is_told_once() {
 }
 
 #[test]
-fn an_alarm_in_a_drain_costs_at_most_what_was_in_flight_and_is_told_once() {
+fn a_memory_alarm_mid_drain_duplicates_only_messages_in_flight_and_is_logged_once() {
     let rabbit = breakable();
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     scene.drain(EVENTS);
@@ -200,7 +200,7 @@ fn is_blocked(scene: &mut Scene, at_most: i64) {
 }
 
 #[test]
-fn a_connection_that_ends_between_ticks_is_opened_again_without_a_word() {
+fn a_connection_closed_while_idle_is_reopened_without_a_warning() {
     let rabbit = breakable();
     let mut world = World::with_broker(&rabbit.url());
     let queue = world.queue();
@@ -216,7 +216,7 @@ fn a_connection_that_ends_between_ticks_is_opened_again_without_a_word() {
 }
 
 #[test]
-fn a_memory_alarm_before_the_first_publish_keeps_the_batch_back() {
+fn a_memory_alarm_before_the_first_publish_lets_at_most_one_event_be_sent() {
     let rabbit = breakable();
     let mut world = World::with_broker(&rabbit.url());
     let queue = world.queue();
@@ -253,7 +253,7 @@ fn a_memory_alarm_before_the_first_publish_keeps_the_batch_back() {
 
 /// A connection that has published nothing is not told of an alarm, but who watches cron's exit codes wants to be.
 #[test]
-fn once_tells_of_a_memory_alarm_although_nothing_is_due() {
+fn once_reports_a_memory_alarm_even_if_no_event_is_due() {
     let rabbit = breakable();
     let world = World::with_broker(&rabbit.url());
     rabbit.memory_alarm(true);

@@ -24,7 +24,7 @@ fn check(world: &mut World, relay: &mut Proc, guilty: i64, innocent: i64) {
 
 /// The broker has agreed to smaller frames than ours could be, and ends a connection over a larger one.
 #[test]
-fn headers_larger_than_the_brokers_frame_are_refused_at_once() {
+fn an_event_whose_headers_exceed_frame_max_is_dead_at_once() {
     let mut world = world();
     let queue = world.queue();
     world.insert_many(&queue, 300);
@@ -51,7 +51,7 @@ fn headers_larger_than_the_brokers_frame_are_refused_at_once() {
 
 /// The broker closes the channel while the client is in the middle of a later message.
 #[test]
-fn a_refused_message_costs_no_connection_and_at_most_two_windows_of_duplicates() {
+fn a_refused_message_keeps_the_connection_and_duplicates_at_most_two_windows() {
     const WINDOW: usize = 64;
     let (_, plain) = writer("^amq.default$");
     let tls = plain
@@ -82,7 +82,7 @@ fn a_refused_message_costs_no_connection_and_at_most_two_windows_of_duplicates()
 
 /// The broker's reason names the key and is cut at 255 bytes, here inside a letter, which its client cannot read.
 #[test]
-fn a_refusal_that_the_client_cannot_read_costs_its_neighbours_nothing_but_time() {
+fn a_broker_error_cut_inside_a_utf8_character_fails_no_other_event() {
     let mut world = world();
     let topics = exchange(&world, ExchangeType::Topic);
     world.configure(&routes(&[&topics]));
@@ -99,7 +99,7 @@ fn a_refusal_that_the_client_cannot_read_costs_its_neighbours_nothing_but_time()
 
 /// The same for a missing exchange, whose name is as long as we let it be: here the virtual host's name is cut.
 #[test]
-fn a_missing_exchange_that_the_client_cannot_read_of_costs_its_neighbours_nothing_but_time() {
+fn a_missing_exchange_error_cut_inside_a_utf8_character_fails_no_other_event() {
     let vhost = unique("é") + &"é".repeat(30);
     narrow().add_vhost(&vhost);
     narrow().set_permissions(&vhost, "guest", [".*", ".*", ".*"]);
@@ -129,7 +129,7 @@ fn a_missing_exchange_that_the_client_cannot_read_of_costs_its_neighbours_nothin
 
 /// RabbitMQ 3.10 ends the connection over this routing key; later ones return the message.
 #[test]
-fn an_event_that_ends_every_connection_lets_the_others_go_however_short_the_backoff() {
+fn an_event_that_always_closes_the_connection_blocks_no_other_even_with_a_short_backoff() {
     let mut world = world();
     let queue = world.queue();
     world.insert_with(&queue, "{}", "created_at, routing_key", "'2020-01-01', 'amq.rabbitmq.reply-to.x.y'");

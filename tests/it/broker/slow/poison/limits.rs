@@ -5,7 +5,7 @@ use crate::harness::wait_until;
 use crate::world::DEADLINE;
 
 #[test]
-fn a_limit_on_connections_or_channels_ends_with_69_and_is_named() {
+fn a_connection_or_channel_limit_exits_with_69_and_is_named_in_the_error() {
     let mut world = world();
     let id = world.insert_with("t", "{}", "created_at, exchange", "'2020-01-01', 'amq.direct'");
     let before = world.row(id);
@@ -30,7 +30,7 @@ fn a_limit_on_connections_or_channels_ends_with_69_and_is_named() {
 }
 
 #[test]
-fn our_heartbeat_counts_when_the_broker_proposes_none() {
+fn the_heartbeat_of_the_url_applies_if_the_broker_proposes_none() {
     let mut world = world();
     let (user, url) = writer(".*");
     world.amqp_url = format!("{url}?heartbeat=7");
@@ -43,7 +43,7 @@ fn our_heartbeat_counts_when_the_broker_proposes_none() {
 }
 
 #[test]
-fn no_right_on_the_default_exchange_is_not_tried_for_each_event() {
+fn a_forbidden_default_exchange_does_not_close_a_channel_for_every_event() {
     let mut world = world();
     let (user, url) = writer("^$");
     world.amqp_url = url;

@@ -137,7 +137,7 @@ fn channel_exceptions(user: &str) -> usize {
 }
 
 #[test]
-fn of_three_types_in_one_batch_only_the_one_without_an_exchange_fails() {
+fn only_the_event_type_without_an_exchange_fails_in_a_mixed_batch() {
     let mut world = world();
     let kept = [exchange(&world, ExchangeType::Direct), exchange(&world, ExchangeType::Topic)];
     let lost = unique("missing");
@@ -158,7 +158,7 @@ fn of_three_types_in_one_batch_only_the_one_without_an_exchange_fails() {
 }
 
 #[test]
-fn an_exchange_deleted_under_full_windows_costs_at_most_a_window_per_closed_channel() {
+fn deleting_an_exchange_mid_drain_duplicates_at_most_a_window_per_closed_channel() {
     const EACH: i64 = 4_000;
     const WINDOW: usize = 64;
     let mut world = world();

@@ -16,7 +16,7 @@ const ONCE_EACH: [&str; 6] = ["--interval", "200ms", "--backoff-base", "1h", "--
 const MEMORY_MAX: u64 = 64 * 1024 * 1024;
 
 #[test]
-fn ten_thousand_events_without_an_exchange_cost_one_connection_and_little_memory() {
+fn ten_thousand_events_without_an_exchange_fail_on_one_connection_with_little_memory() {
     let mut world = world();
     let good = exchange(&world, ExchangeType::Direct);
     let missing = unique("missing");
@@ -44,7 +44,7 @@ fn ten_thousand_events_without_an_exchange_cost_one_connection_and_little_memory
 
 /// Nothing tells beforehand that a topic is refused, so each of these closes a channel; and no exchange is to blame.
 #[test]
-fn hundreds_of_events_that_each_close_a_channel_cost_their_neighbours_nothing() {
+fn hundreds_of_events_that_each_close_a_channel_fail_no_other_event() {
     let mut world = world();
     let topics = exchange(&world, ExchangeType::Topic);
     let refused = unique("refused");
@@ -71,7 +71,7 @@ fn hundreds_of_events_that_each_close_a_channel_cost_their_neighbours_nothing() 
 }
 
 #[test]
-fn messages_larger_than_the_broker_takes_cost_their_neighbours_nothing() {
+fn messages_above_the_brokers_size_limit_fail_no_other_event() {
     let mut world = world();
     let queue = world.queue();
     let large = "x".repeat(MESSAGE_MAX + 1);
@@ -95,7 +95,7 @@ fn messages_larger_than_the_broker_takes_cost_their_neighbours_nothing() {
 }
 
 #[test]
-fn a_storm_of_nacks_kills_no_event_and_ends_when_there_is_room() {
+fn mass_nacks_make_no_event_dead_and_all_are_published_once_the_queue_has_room() {
     let mut world = world();
     let (healthy, full) = (world.queue(), unique("full"));
     let room = [

@@ -5,7 +5,7 @@ mod stalls;
 use super::*;
 
 #[test]
-fn a_port_that_does_not_speak_tls_ends_with_69_in_time() {
+fn a_url_scheme_that_does_not_match_the_port_exits_with_69_in_time() {
     let ca = trusting(Certificates::make().ca());
     let silent = Hostile::start(Behaviour::Silent);
     let garbage = Hostile::start(Behaviour::Garbage);
