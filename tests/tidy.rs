@@ -10,9 +10,9 @@ use outboxd::config::SETTINGS;
 
 /// A file under `src`, without its tests.
 struct Source {
-    /// From `src` on, such as `relay/mod.rs`.
+    /// The path relative to `src`, such as `relay/mod.rs`.
     path: String,
-    /// Without comments, and with empty strings.
+    /// The code without comments, and with every string literal emptied.
     code: String,
     /// The texts of the strings.
     strings: Vec<String>,
@@ -82,7 +82,8 @@ fn pure_modules_use_no_io_and_no_clock() {
     assert_eq!(found, Vec::<String>::new());
 }
 
-/// Holds for the top-level modules, and for the folders within each folder. A `pub use` only keeps a released path.
+/// The rule covers the top-level modules, and the folders within each folder. It ignores `pub use`, which only keeps a
+/// released path.
 #[test]
 fn modules_have_no_import_cycles() {
     let sources = sources();
@@ -115,22 +116,22 @@ fn modules_have_no_import_cycles() {
     assert!(found.is_empty(), "these imports form rings: {found:#?}");
 }
 
-/// Types decide. Only the files where a foreign or stored text becomes a value may look for words in it.
+/// Decisions rest on types. Only the files that turn a foreign or stored text into a value may search it for words.
 #[test]
 fn only_boundary_modules_search_strings_for_words() {
     let borders = [
-        // What the table has stored.
+        // This file parses text that the table has stored.
         "event/last_error.rs",
-        // What people type.
+        // These files parse text that people type.
         "config/settings/",
         "config/read/",
         "config/url/mod.rs",
         "cli/installed.rs",
         "cli/settings.rs",
-        // What the clients and servers report only as text.
+        // These files parse errors that clients and servers report only as text.
         "outbox/connect/failure.rs",
         "publisher/amiquip/convert.rs",
-        // Definitions from the catalog.
+        // These files parse definitions from the catalog.
         "outbox/table/",
     ];
     let mut found = Vec::new();
@@ -159,7 +160,7 @@ fn rust_sources_contain_no_sql_statements() {
     assert_eq!(found, Vec::<String>::new());
 }
 
-/// A manual that tells other defaults than the code is worse than none.
+/// A manual whose defaults differ from the code's is worse than none.
 #[test]
 fn the_manual_shows_every_setting_with_its_default() {
     let page = fs::read_to_string(root().join("docs/configuration.md")).unwrap();
@@ -187,7 +188,7 @@ fn the_manual_shows_every_setting_with_its_default() {
     assert_eq!(shown, expected);
 }
 
-/// A page that leads nowhere at three in the morning is worse than none. The package has the same pages and files.
+/// The package ships the same pages and files, so this also covers the links in the installed manual.
 #[test]
 fn every_relative_link_in_the_documentation_resolves() {
     let mut lost = Vec::new();
@@ -218,13 +219,13 @@ fn the_readme_links_to_every_page_of_the_manual() {
     }
 }
 
-/// What a heading is linked by.
+/// Returns the anchor by which a Markdown heading is linked.
 fn anchor_of(heading: &str) -> String {
     let words = heading.trim_start_matches('#').trim().to_lowercase();
     words.chars().filter(|c| c.is_alphanumeric() || " -".contains(*c)).collect::<String>().replace(' ', "-")
 }
 
-/// The rules above are only as good as the reading.
+/// The rules above depend on this file's own scanner, so it is tested too.
 #[test]
 fn the_source_scanner_separates_code_strings_and_comments() {
     let text =
@@ -250,12 +251,12 @@ fn the_source_scanner_finds_paths_in_use_groups_and_expressions() {
 }
 
 impl Source {
-    /// Such as `relay/host`.
+    /// Returns the file's module path, such as `relay/host`.
     fn module(&self) -> String {
         self.path.trim_end_matches(".rs").trim_end_matches("/mod").into()
     }
 
-    /// The paths that it imports or spells out from `crate` or `super` on, such as `relay/host/Stage1`.
+    /// Returns the paths that the file imports, or spells out from `crate` or `super`, such as `relay/host/Stage1`.
     fn paths(&self, with_exports: bool) -> Vec<String> {
         let code = ["{", "}", ",", "::"]
             .iter()
@@ -299,7 +300,7 @@ fn read_tree<'a>(words: &'a [&'a str], base: &str, found: &mut Vec<String>) -> &
     }
 }
 
-/// The two modules at which two paths part; `None` if one lies within the other.
+/// Returns the two sibling modules at which the paths diverge, or `None` if one lies within the other.
 fn siblings(from: &str, to: &str) -> Option<(String, String)> {
     let depth = from.split('/').zip(to.split('/')).position(|(a, b)| a != b)?;
     let cut = |path: &str| path.split('/').take(depth + 1).collect::<Vec<_>>().join("/");
@@ -333,7 +334,7 @@ fn names(code: &str, path: &str) -> bool {
     })
 }
 
-/// Single words such as `commit` name a decision that code takes; a statement names a table.
+/// Returns true if the text is an SQL statement that names an object. Single words such as `commit` do not count.
 fn is_statement(text: &str) -> bool {
     let text = text.trim_start().to_lowercase();
     let has = |word: &str| text.split_whitespace().any(|it| it == word);
@@ -354,7 +355,7 @@ fn is_statement(text: &str) -> bool {
 fn sources() -> Vec<Source> {
     let folder = root().join("src");
     let files = files(&folder, "rs");
-    // What only tests and fuzzing are built with.
+    // These files are built only for tests and fuzzing.
     let tests = |path: &String| {
         path.ends_with("tests.rs") || path.contains("/tests/") || path.starts_with("testing/")
     };
@@ -370,12 +371,12 @@ fn sources() -> Vec<Source> {
         .collect()
 }
 
-/// Inline tests stand at the end of their file.
+/// Returns the text without its inline tests, which stand at the end of the file.
 fn without_tests(text: &str) -> &str {
     text.split_once("#[cfg(test)]\nmod tests {").map_or(text, |(code, _)| code)
 }
 
-/// Takes the comments out, and the strings apart.
+/// Returns the code without comments and with emptied string literals, and the contents of those literals.
 fn read(text: &str) -> (String, Vec<String>) {
     let (mut code, mut strings) = (String::new(), Vec::new());
     let mut rest = text;
@@ -406,7 +407,7 @@ fn read(text: &str) -> (String, Vec<String>) {
     (code, strings)
 }
 
-/// The length up to the closing quote.
+/// Returns the length of the text up to the closing quote.
 fn end_of_string(text: &str) -> usize {
     let mut escaped = false;
     let closes = |(_, c): &(usize, char)| {

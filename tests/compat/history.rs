@@ -8,7 +8,7 @@ use std::sync::LazyLock;
 use crate::cargo::{ROOT, SCRATCH, build_example, run, target};
 use crate::releases::RELEASES;
 
-/// The relay of each release, in the order of `RELEASES`.
+/// Returns the relay binary of each release, in the order of `RELEASES`.
 pub fn relays() -> &'static [PathBuf] {
     static RELAYS: LazyLock<Vec<PathBuf>> =
         LazyLock::new(|| RELEASES.iter().map(|it| relay(it.commit)).collect());
@@ -19,12 +19,12 @@ fn relay(commit: &str) -> PathBuf {
     let name = format!("outboxd-{commit}");
     let folder = Path::new(SCRATCH).join(&name);
     check_out(commit, &folder);
-    // With today's version, its library would overwrite today's in the target folder.
+    // The build gets its own version. With today's version, its library would overwrite today's in the target folder.
     let version = format!("0.0.0-{commit}");
     let manifest = fs::read_to_string(Path::new(ROOT).join("Cargo.toml")).unwrap();
     let manifest = manifest.replacen(env!("CARGO_PKG_VERSION"), &version, 1);
     let (package, _targets) = manifest.split_once("\n[[").unwrap();
-    // The dependencies of an example have the same features as those of the tests.
+    // The relay is built as an example, because an example's dependencies have the same features as the tests'.
     let example = format!("[[example]]\nname = \"{name}\"\npath = \"src/main.rs\"");
     fs::write(folder.join("Cargo.toml"), format!("{package}\n{example}\n[workspace]\n")).unwrap();
     fs::copy(Path::new(ROOT).join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();

@@ -58,7 +58,7 @@ fn earlier_relays_work_on_an_original_table_after_todays_init() {
     relays().iter().for_each(|relay| works_on_an_original_table_after_init(relay));
 }
 
-/// On its own table, this shows that the frozen messages are those of the release.
+/// The run on a release's own table shows that the frozen messages are the ones that the release sent.
 #[test]
 fn earlier_relays_send_the_frozen_messages_from_their_own_table_and_from_todays() {
     for relay in relays_since("bc84988") {
@@ -67,7 +67,7 @@ fn earlier_relays_send_the_frozen_messages_from_their_own_table_and_from_todays(
     }
 }
 
-/// On its own table, this shows that the frozen exchanges, dry run and event ids are those of the release.
+/// The run on a release's own table shows that the frozen exchanges, dry run and event ids match that release.
 #[test]
 fn earlier_relays_declare_preview_and_derive_event_ids_as_frozen() {
     for relay in relays_since("0263ad9") {

@@ -28,7 +28,7 @@ const BUNDLES: [(&str, &str); 5] = [
     ("Alpine without ca-certificates", "etc/ssl/cert.pem"),
 ];
 
-/// Both servers with TLS, and the broker's port for it.
+/// Both servers, with TLS enabled, and the broker's TLS port.
 static SERVERS: LazyLock<(Servers, u16)> = LazyLock::new(|| {
     let (identity, port) = (Certificates::make().server(), free_port());
     let config = ["ssl = on", "ssl_cert_file = '{folder}/s.pem'", "ssl_key_file = '{folder}/s.key'"];

@@ -8,7 +8,7 @@ use tempfile::{NamedTempFile, TempPath};
 
 use crate::harness::{Broker, Database, Output, Proc, Proxy, Servers, poll, unique, wait_until};
 
-/// Generous: these machines are shared, and a deadline that passes is a failure.
+/// The deadline is generous, because the machines are shared and a missed deadline fails the test.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
 /// The binary under test.
@@ -18,7 +18,7 @@ pub const OUTBOXD: &str = env!("CARGO_BIN_EXE_outboxd");
 pub struct World {
     pub client: Client,
     pub broker: Broker,
-    /// Dropped after `client`: `drop database` sleeps for 100 ms if it finds a session.
+    /// This is dropped after `client`, because `drop database` sleeps for 100 ms if it finds a session.
     pub database: Database,
     pub amqp_url: String,
     config: TempPath,
@@ -32,7 +32,7 @@ pub struct Row {
     pub status: String,
     pub fail_count: i32,
     pub last_error: Option<String>,
-    /// Whether the column holds a time.
+    /// This is true if `last_retried_at` is set, and `published` is true if `published_at` is set.
     pub attempted: bool,
     pub published: bool,
     /// Whether `available_at` is in the future.
@@ -73,7 +73,7 @@ pub fn temp_path() -> TempPath {
     tempfile::Builder::new().prefix("outboxd-test-").make(|_| Ok(())).unwrap().into_temp_path()
 }
 
-/// The text as it stands in quotes in a line of the log.
+/// Returns the text as it appears inside quotes in a log line.
 pub fn as_logged(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"")
 }
@@ -97,7 +97,7 @@ impl World {
         World { database, client, broker, amqp_url: amqp_url.into(), config }
     }
 
-    /// A queue of its own, which is also the event type that goes there without any route.
+    /// Declares a new queue and returns its name. Without a route, events of the type with this name go to that queue.
     pub fn queue(&self) -> String {
         let name = unique("type");
         self.broker.declare_queue(&name, &[]);
@@ -131,7 +131,7 @@ impl World {
         self.insert_with(event_type, payload, "created_at", "clock_timestamp() - interval '1 hour'")
     }
 
-    /// The same with further columns, given as SQL.
+    /// Writes an event with further columns and values, given as SQL, and returns its row's id.
     pub fn insert_with(&mut self, event_type: &str, payload: &str, columns: &str, values: &str) -> i64 {
         let event_id = ulid::Ulid::generate().to_string();
         let sql = format!(
@@ -147,7 +147,7 @@ impl World {
              select $3 || lpad(n::text, 12, '0'), $1, json_build_object('n', n)::text, \
                  clock_timestamp() - interval '1 hour' \
              from generate_series(1, $2::bigint) as n";
-        // 14 characters that no other call has, so that ids stay unique.
+        // The prefix has 14 characters that no other call has, so that ids stay unique.
         let prefix = &ulid::Ulid::generate().to_string()[12..];
         self.client.execute(sql, &[&event_type, &count, &prefix]).unwrap();
     }
@@ -207,7 +207,7 @@ impl World {
         assert!(reached.is_some(), "waited in vain for more than {count} published events");
     }
 
-    /// The event ids of the messages that are in the queue now, in the order of their arrival; takes them out.
+    /// Takes all messages out of the queue, and returns their event ids in the order of arrival.
     pub fn arrivals(&self, queue: &str) -> Vec<String> {
         let messages = self.broker.drain_ready(queue);
         messages.iter().map(|message| message.id().to_owned()).collect()
@@ -219,7 +219,7 @@ impl World {
         self.client.execute(sql, &[]).unwrap();
     }
 
-    /// Leads this world's relays to the broker through a proxy. The test's own connection does not go through it.
+    /// Routes this world's relays to the broker through a proxy. The test's own connection bypasses it.
     pub fn proxy_broker(&mut self) -> Proxy {
         let mut url = url::Url::parse(&self.amqp_url).unwrap();
         let proxy = Proxy::to(url.port().unwrap_or(5672));
@@ -250,12 +250,12 @@ impl World {
         self.sql("select pg_advisory_unlock(1)");
     }
 
-    /// The configuration file that `once` and `run` of this world read; TOML.
+    /// Writes the TOML configuration file that `once` and `start` of this world use.
     pub fn configure(&self, toml: &str) {
         fs::write(&self.config, toml).unwrap();
     }
 
-    /// The path of that file.
+    /// Returns the path of this world's configuration file.
     pub fn config_path(&self) -> &str {
         self.config.to_str().unwrap()
     }

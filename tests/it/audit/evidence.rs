@@ -1,4 +1,4 @@
-//! Which events an audit takes to be meant for a consumer, and what it says of the others.
+//! How an audit decides which events are meant for a consumer, and how it reports the other events.
 
 use serde_json::json;
 
@@ -11,7 +11,7 @@ fn finds(shop: &Shop, flags: &str, rows: &[i64]) {
     assert_eq!(missing(audit), named(rows.to_vec()), "{flags}");
 }
 
-/// Rows that were published an hour apart. Those that meet the condition were handled at once.
+/// Returns a shop whose rows were published an hour apart. The rows that match `handled` were handled at once.
 fn hourly(count: i64, handled: &str) -> Shop {
     let mut shop = Shop::with(count);
     shop.set("created_at = now() - (20 - id) * interval '1 hour', published_at = now() - (20 - id) * interval '1 hour'");

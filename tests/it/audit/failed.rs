@@ -1,4 +1,4 @@
-//! An `audit --json` that fails: it prints its error as JSON, and a replay behind it sends nothing.
+//! A failed `audit --json` prints its error as JSON, and a replay that reads this output sends nothing.
 
 use std::fs;
 use std::net::TcpListener;
@@ -9,7 +9,7 @@ use super::shop::{AUDIT, REPLAY, Shop};
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, temp_path};
 
-/// Expects a JSON error with these words from the command, and that a replay refuses it.
+/// Expects the command to print a JSON error with these words, and a replay to reject that output.
 fn assert_refused(shop: &Shop, line: &str, code: i32, words: &str) {
     let output = shop.run(code, line);
     let document: Value =

@@ -21,7 +21,7 @@ fn audit_classifies_each_event_as_handled_missing_in_transit_or_unknown() {
     shop.set("event_type = 'user.made' where id = 7");
     shop.set("status = 'DEAD', published_at = null where id >= 8");
     shop.sql("insert into event_inbox values ('search', 'e4', '2000-01-01'), ('search', 'e7', now())");
-    // Neither the relay's grace nor locked rows concern an audit.
+    // An audit is affected neither by the relay's `grace` setting nor by locked rows.
     shop.world.configure("grace = '1s'");
     shop.sql("begin; select from event_outbox for update; select from event_inbox for update");
 
@@ -42,7 +42,7 @@ fn audit_classifies_each_event_as_handled_missing_in_transit_or_unknown() {
         ("", &[4, 5, 6][..]),
         ("--type 'user.*'", &[7]),
         (r"--key $'k\e'", &[5]),
-        // The types are known although nothing was handled within this time.
+        // The audit knows the consumer's event types, although it handled no event in these 30 minutes.
         ("--since 30m", &[6]),
         ("--until 30m", &[4, 5]),
     ] {
@@ -68,7 +68,7 @@ fn a_long_audit_is_paged_and_continues_with_the_after_flag() {
     assert_eq!((audited.missing, audited.next_after), (500, Some(1000)));
 }
 
-/// The inbox's oldest row is then that of an old event, and the rows of its successors are gone.
+/// After the purge, the inbox's oldest row is that of a replayed old event, and the rows of later events are gone.
 #[test]
 fn audit_does_not_report_purged_inbox_rows_as_missing_after_a_replay() {
     let mut shop = Shop::with(5);
@@ -180,7 +180,7 @@ fn the_documented_grants_are_enough_for_audit_and_replay() {
     shop.sql(&grants[3]);
     shop.run(0, &as_role(&pipe()));
     assert_eq!(shop.arrivals(), named([2, 3]));
-    // A role that may not record its purge still purges.
+    // A role without the privilege to record its purge can still purge.
     shop.sql(&format!("grant delete, update on event_inbox to {role}; set role {role}"));
     assert_eq!(inbox::purge(&mut shop.world.client, Duration::ZERO, 9), Ok(1));
     shop.sql(&format!("reset role; drop owned by {role}; drop role {role}"));

@@ -18,7 +18,7 @@ use postgres::Client;
 use crate::harness::{Database, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, outboxd_on};
 
-/// A consumer's database, which has no outbox.
+/// Returns a consumer's database, which has an inbox and no outbox.
 fn consumer() -> Database {
     Servers::shared().database_from("inbox", |url| {
         for _ in 0..2 {
@@ -32,7 +32,7 @@ fn consumer() -> Database {
     })
 }
 
-/// Receives an event in a transaction of its own; whether it was handled.
+/// Receives an event in its own transaction. Returns true if this was the first delivery.
 fn receive(client: &mut Client, consumer: &str, id: &str) -> bool {
     let mut tx = client.transaction().unwrap();
     let first = first_time(&mut tx, consumer, id).unwrap();
@@ -50,7 +50,7 @@ fn first_time_is_true_once_per_consumer_and_event() {
     let mut client = database.connect();
     let received = ["billing", "billing", "shipping"].map(|name| receive(&mut client, name, "01J"));
     assert_eq!(received, [true, false, true]);
-    // What is rolled back was not handled.
+    // An event whose transaction is rolled back does not count as handled.
     let mut tx = client.transaction().unwrap();
     assert!(first_time(&mut tx, "billing", "01K").unwrap());
     assert!(!first_time(&mut tx, "billing", "01K").unwrap());
@@ -105,7 +105,7 @@ fn the_error_for_a_missing_inbox_table_says_how_to_create_it() {
     assert!(missing.to_string().ends_with("create it with: outboxd init --inbox"), "{missing}");
     let missing = purge(&mut client, Duration::ZERO, 1).unwrap_err();
     assert_eq!(missing.kind(), Kind::Configuration);
-    // The printed SQL makes the same.
+    // The SQL that `init --print --inbox` prints creates the same inbox.
     let printed = Proc::run(OUTBOXD, &["init", "--print", "--inbox"], &[], DEADLINE);
     assert_eq!((printed.code, printed.stderr.as_str()), (Some(0), ""), "{printed:?}");
     client.batch_execute(&printed.stdout).unwrap();

@@ -1,4 +1,4 @@
-//! The inbox where less is as usual: made by several at once, in another schema, asked about odd times.
+//! The inbox in unusual cases: concurrent creation, another schema, and extreme timestamps.
 
 use std::sync::Barrier;
 use std::thread;
@@ -55,7 +55,7 @@ fn an_inbox_purge_with_the_maximum_age_deletes_only_rows_from_minus_infinity() {
     assert_eq!(count(&mut client), 1);
 }
 
-/// What is being handled is not forgotten, and does not wait for the purge, nor the purge for it.
+/// The purge also keeps the row of the event that the consumer is still handling.
 #[test]
 fn an_inbox_purge_and_an_open_consumer_transaction_do_not_block_each_other() {
     let database = consumer();

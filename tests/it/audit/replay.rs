@@ -1,4 +1,4 @@
-//! `outboxd replay`: what it sends, and to whom.
+//! `outboxd replay`: which events it sends, and to which queue.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ use super::shop::{AUDIT, REPLAY, Shop, missing, named, pipe};
 use crate::harness::{AmqpValue, ExchangeType, Message, unique};
 use crate::world::DEADLINE;
 
-/// Routes all events to a new fanout exchange. Returns it, and another consumer's queue on it.
+/// Routes all events to a new fanout exchange. Returns the exchange, and another consumer's queue that is bound to it.
 fn fan_out(shop: &Shop) -> (String, String) {
     let (exchange, other) = (unique("events"), shop.world.queue());
     shop.world.broker.declare_exchange(&exchange, ExchangeType::Fanout);
@@ -42,7 +42,7 @@ fn events_lost_with_a_deleted_queue_are_found_and_replayed_to_that_queue_only() 
     shop.says(0, &format!("{} --dry-run", pipe()), &["would have sent 700 events"]);
     assert_eq!(shop.text("to_regclass('event_outbox_replays') is null"), "true");
     shop.json(0, &pipe(), json!({ "sent": 700 }));
-    // As cron would, before the consumer has caught up.
+    // The pipe runs again before the consumer has caught up, as it would under cron.
     shop.says(75, &pipe(), &["still holds messages (700)", "--allow-nonempty"]);
     let again = shop.take();
     assert_eq!((again.len(), shop.handle(&again)), (700, lost));
@@ -125,7 +125,7 @@ fn replay_obeys_its_rate_limit_and_shows_progress_on_a_terminal() {
     assert_eq!(shop.arrivals(), named(1..=20));
 }
 
-/// The steps of docs/audit.md, with events written between any two of them.
+/// The test follows the steps of docs/audit.md, and writes events between the steps.
 #[test]
 fn a_new_consumer_gets_its_history_and_then_live_events_without_a_gap() {
     let mut shop = Shop::new();

@@ -1,4 +1,4 @@
-//! A replay that is killed, refused or cut off goes on where it was.
+//! A replay that was killed, refused by the broker or disconnected resumes from its checkpoint.
 
 use outboxd::config::{Config, Secret};
 use outboxd::error::{Kind, Server};
@@ -211,7 +211,7 @@ mod slow {
         shop.json(75, REPLAY, json!({ "stopped": "queue_not_empty", "resumed": false }));
     }
 
-    /// Through a transaction pooler, where a session's lock would outlive its owner.
+    /// The test uses a transaction pooler, where a session-level lock would outlive the replay that took it.
     #[test]
     fn a_running_replay_locks_others_out_and_can_be_resumed_after_it_is_killed() {
         let mut shop = Shop::with(1000);

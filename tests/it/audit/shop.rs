@@ -1,4 +1,4 @@
-//! What the tests of audit and replay share: an outbox, and a consumer `billing` with its queue and inbox.
+//! The fixture of the audit and replay tests: an outbox, and a consumer `billing` with its queue and inbox.
 
 use outboxd::config::Config;
 use outboxd::inbox;
@@ -25,7 +25,7 @@ impl Shop {
         Shop { queue: world.queue(), world }
     }
 
-    /// With rows 1 to `count`, whose event ids are `e1` and so on. They were published an hour ago.
+    /// Returns a shop with rows 1 to `count`, whose event ids are `e1` and so on. They were published an hour ago.
     pub fn with(count: i64) -> Shop {
         let mut shop = Shop::new();
         shop.add(1, count);
@@ -78,7 +78,7 @@ impl Shop {
         Config::new(&self.world.database.url, &self.world.amqp_url).unwrap()
     }
 
-    /// Starts a line of the shell.
+    /// Starts a shell command line.
     pub fn start(&self, line: &str) -> Proc {
         let environment = [
             ("DATABASE_URL", self.world.database.url.as_str()),
@@ -104,7 +104,7 @@ impl Shop {
         said
     }
 
-    /// Runs it with `--json`, and expects these fields.
+    /// Runs the command line with `--json`, and expects these fields in its output.
     #[track_caller]
     pub fn json(&self, code: i32, line: &str, expected: Value) -> Value {
         let document: Value =
@@ -116,7 +116,7 @@ impl Shop {
     }
 }
 
-/// The audit, piped into a replay.
+/// Returns the command line that pipes the audit into a replay.
 pub fn pipe() -> String {
     format!("{AUDIT} --json | {REPLAY} --ids -")
 }
@@ -125,7 +125,7 @@ pub fn named(rows: impl IntoIterator<Item = i64>) -> Vec<String> {
     rows.into_iter().map(|n| format!("e{n}")).collect()
 }
 
-/// The event ids that an audit lists.
+/// Returns the event ids that an audit lists.
 pub fn missing(audit: Value) -> Vec<String> {
     audit["events"].as_array().unwrap().iter().map(|it| it["event_id"].as_str().unwrap().into()).collect()
 }

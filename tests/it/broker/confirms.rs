@@ -1,11 +1,11 @@
-//! What the broker says about an event, and what its row says afterwards.
+//! How each answer of the broker (ack, nack, return, closed channel) is recorded in the event's row.
 
 use std::collections::BTreeSet;
 
 use crate::harness::{AmqpValue, Broker, ExchangeType, rabbit, unique};
 use crate::world::{Row, World};
 
-/// Arguments of a queue that nacks what it has no room for.
+/// Returns the arguments of a queue that nacks further messages once it holds `messages`.
 fn room_for(messages: i64) -> [(&'static str, AmqpValue); 2] {
     [
         ("x-max-length", AmqpValue::LongLongInt(messages)),
@@ -19,7 +19,7 @@ fn insert_for(world: &mut World, exchange: &str, event_type: &str) -> i64 {
     world.insert_with(event_type, "{}", "created_at, exchange", &values)
 }
 
-/// The event ids of these rows, sorted.
+/// Returns the event ids of these rows, sorted.
 fn event_ids(world: &mut World, ids: &[i64]) -> BTreeSet<String> {
     ids.iter().map(|id| world.row(*id).event_id).collect()
 }
@@ -65,7 +65,7 @@ fn only_the_events_that_a_full_queue_nacks_fail_in_a_mixed_batch() {
         to_healthy.extend([world.insert(&healthy, "{}"), world.insert(&healthy, "{}")]);
         to_full.push(world.insert(&full, "{}"));
     }
-    // One channel with room for all, so that the broker answers many messages with one acknowledgement.
+    // All events fit in one channel's window, so that the broker confirms many messages with one ack.
     world.once(&["--workers", "1", "--window", "1000"], 75);
 
     let arrived = world.arrivals(&healthy);
@@ -135,7 +135,7 @@ fn an_unroutable_event_is_marked_published_if_its_route_accepts_unroutable() {
     let other = insert_for(&mut world, &exchange, "another type");
     world.once(&[], 75);
     assert_published(&world.row(accepted));
-    // The same exchange without the route's word for it.
+    // This event goes to the same exchange, but no route sets `unroutable = "accept"` for it.
     assert_failed(&world.row(other), 1, &["NO_ROUTE"]);
 }
 
@@ -178,7 +178,7 @@ fn a_running_relay_finds_an_exchange_that_is_declared_later() {
     let limits = ["--interval", "50ms", "--backoff-base", "50ms", "--backoff-max", "50ms"];
     let mut relay = world.start(&[&limits[..], &["--max-failures", "1000"]].concat());
     relay.wait_for_line("404", crate::world::DEADLINE);
-    // Between the two the event may be returned as unroutable; that is one failure more, and no end.
+    // Between the declare and the bind, the broker may return the event. That costs only one more attempt.
     world.broker.declare_exchange(&missing, ExchangeType::Direct);
     world.broker.bind(&queue, &missing, &queue);
     let arrived = world.broker.drain(&queue, 1, crate::world::DEADLINE);
@@ -195,7 +195,7 @@ fn deleting_an_exchange_under_a_running_relay_fails_only_its_own_events() {
     insert_for(&mut world, &exchange, &queue);
     world.broker.drain(&queue, 1, crate::world::DEADLINE);
 
-    // The relay has seen the exchange and does not ask again, so the publish itself meets the 404.
+    // The relay has cached that the exchange exists, so the 404 comes from the publish itself.
     world.broker.delete_exchange(&exchange);
     let lost = insert_for(&mut world, &exchange, &queue);
     let fine: Vec<i64> = (0..10).map(|_| world.insert(&queue, "{}")).collect();
@@ -210,7 +210,7 @@ fn deleting_an_exchange_under_a_running_relay_fails_only_its_own_events() {
     }
 }
 
-/// A user who may not write to one of the exchanges: its events are refused, the others arrive.
+/// Publishes as a user who may not write to one exchange. Expects its events to fail and the others to arrive.
 fn check_forbidden_exchange(arguments: &[&str]) {
     let rabbit = rabbit();
     let (user, closed, open) = (unique("user"), unique("closed"), unique("open"));
@@ -241,7 +241,7 @@ fn check_forbidden_exchange(arguments: &[&str]) {
         assert_eq!(row.fail_count, 0, "{row:?}");
         assert_published(&row);
     }
-    // Those in flight beside a refused one are sent again, so an event may arrive twice, but none is missing.
+    // Events in flight with a refused one are sent again, so there may be duplicates, but no event is missing.
     let arrived: BTreeSet<String> = world.arrivals(&queue).into_iter().collect();
     assert_eq!(arrived, event_ids(&mut world, &fine));
     assert!(!output.stderr.contains("secret"), "{output:?}");
@@ -284,7 +284,7 @@ fn the_backoff_doubles_with_each_failure_up_to_backoff_max() {
         world.once(&["--max-failures", "9", "--backoff-base", "100s", "--backoff-max", "300s"], 75);
         let sql = "select extract(epoch from available_at - last_retried_at)::float8 from event_outbox where id = $1";
         let backoff: f64 = world.client.query_one(sql, &[&id]).unwrap().get(0);
-        // Half of it is fixed, half is by chance; the two moments are taken within one statement.
+        // Half of the backoff is fixed and half is random. One statement writes both timestamps.
         let range = most / 2.0 - 1.0..=most + 1.0;
         assert!(range.contains(&backoff), "after failure {failures}: {backoff} s is not within {range:?}");
         assert_eq!(world.row(id).fail_count, failures);
@@ -292,7 +292,7 @@ fn the_backoff_doubles_with_each_failure_up_to_backoff_max() {
     }
 }
 
-/// This test waits three times for the second that a relay holds a nack back.
+/// This test waits three times for the one second by which a relay delays a nack.
 mod slow {
     use super::*;
 
@@ -304,7 +304,7 @@ mod slow {
         world.insert(&full, "takes the room");
         world.once(&[], 0);
         let id = world.insert(&full, "{}");
-        // Whatever the limit is, and was.
+        // The event stays FAILED whatever `max_failures` is, even if the limit is lowered.
         for limit in ["9", "2", "1"] {
             world.end_backoff();
             world.once(&["--max-failures", limit], 75);

@@ -1,4 +1,4 @@
-//! A topic permission denies some routing keys, and the events with other keys do not pay for that.
+//! A topic permission denies some routing keys. Events with other keys are published, with few duplicates.
 
 use std::collections::HashSet;
 

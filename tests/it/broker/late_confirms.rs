@@ -1,5 +1,5 @@
-//! What happens after a broker was silent: nothing is sent twice that was confirmed meanwhile, and nobody is taken
-//! for stuck who had nothing to do.
+//! After the broker was silent, events that it confirmed late are not sent again. An idle channel worker is not
+//! mistaken for a stuck one.
 
 use std::thread;
 use std::time::Duration;
@@ -7,7 +7,7 @@ use std::time::Duration;
 use crate::harness::{Proc, breakable, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-/// Of a drain that an alarm interrupts.
+/// The number of events in the drain that an alarm interrupts.
 const EVENTS: i64 = 1_000;
 
 #[test]
@@ -43,7 +43,7 @@ mod slow {
         let mut world = World::new();
         let queue = world.queue();
         world.insert(&queue, "{}");
-        // The watch over the workers allows 2 * 2 s + 5 s; the rest between the beats is longer.
+        // A channel worker counts as stuck after 2 * 2 s + 5 s. The idle time between two polls is longer than that.
         let mut relay = world.start(&["--interval", "11s", "--min-age", "0s", "--publish-timeout", "2s"]);
         relay.wait_for_line("published=1", DEADLINE);
         let id = world.insert_with(&queue, "{}", "last_error", "'unconfirmed x3: connection lost: reset'");

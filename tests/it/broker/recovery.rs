@@ -26,7 +26,7 @@ const OPTIONS: [&str; 10] = [
     "1h",
 ];
 
-/// A world whose relay reaches the broker through a proxy with this round trip.
+/// Returns a world whose relay reaches the broker through a proxy with this round-trip time.
 fn far_world(round_trip: Duration) -> (World, Proxy) {
     let mut world = World::with_broker(&rabbit().url());
     let proxy = Proxy::to(rabbit().port());
@@ -45,7 +45,7 @@ fn duplicates(world: &World, queue: &str, events: i64) -> usize {
     arrived.len() - distinct.len()
 }
 
-/// The rows that have spent an attempt or back off.
+/// Returns the ids of the rows that have spent an attempt or are backing off.
 fn blamed(world: &mut World) -> Vec<i64> {
     let sql = "select id from event_outbox where fail_count > 0 or available_at > now() order by id";
     world.client.query(sql, &[]).unwrap().iter().map(|row| row.get(0)).collect()
@@ -57,7 +57,7 @@ fn events_unconfirmed_twice_are_sent_again_without_an_extra_channel() {
     let (user, queue) = (unique("user"), world.queue());
     rabbit().add_user(&user, "guest");
     rabbit().set_permissions("/", &user, [".*", ".*", ".*"]);
-    // The broker would close the connection over a channel for suspects.
+    // With this limit, the broker closes the connection if the relay opens a channel for isolated resends.
     rabbit().eval(&format!(
         r#"ok = rabbit_auth_backend_internal:set_user_limits(<<"{user}">>, #{{<<"max-channels">> => 1}}, <<>>)."#
     ));

@@ -1,4 +1,4 @@
-//! What the broker says is about one message, whatever others have in common with it.
+//! The broker's answer applies to one message only, even if other messages have the same id or destination.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ fn events_with_the_same_event_id_each_get_their_own_outcome() {
     world.sql("alter table event_outbox drop constraint event_outbox_event_id_key");
     let hidden = format!(r#"{{"BCC": ["{queue}"]}}"#);
     let rows = [
-        // Type, exchange, routing key, headers, what becomes of it.
+        // The columns are event type, exchange, routing key, headers and expected status.
         ("to a queue", "", &queue, "{}", "PUBLISHED"),
         ("to no queue", "", &nowhere, "{}", "FAILED"),
         ("to no queue, the same again", "", &nowhere, "{}", "FAILED"),
@@ -49,7 +49,7 @@ fn events_with_the_same_event_id_each_get_their_own_outcome() {
             world.client.execute(sql, &[&id, event_type, exchange, key, headers]).unwrap();
         }
     }
-    // One channel with room for all, so that they are on it together.
+    // All events fit in one channel's window, so that they are in flight together.
     world.once(&["--workers", "1", "--window", "1000"], 75);
 
     let found =
@@ -62,7 +62,7 @@ fn events_with_the_same_event_id_each_get_their_own_outcome() {
     assert_eq!(world.arrivals(&queue).len(), 4 * SETS, "each that has a queue arrives once");
 }
 
-/// Whether each message in the queue says that it may be a second copy.
+/// Returns, for each message in the queue, whether it has the possible-duplicate header.
 fn marks(world: &World, queue: &str) -> Vec<bool> {
     let messages = world.broker.drain_ready(queue);
     messages.iter().map(|it| it.headers.contains_key("x-outboxd-possible-duplicate")).collect()
@@ -84,7 +84,7 @@ fn a_returned_delayed_event_names_the_setting_and_is_resent_as_a_possible_duplic
     assert_eq!(marks(&world, &queue), [true]);
 }
 
-/// This test waits twice for the second that a relay holds a nack back.
+/// This test waits twice for the one second by which a relay delays a nack.
 mod slow {
     use super::*;
 
@@ -106,7 +106,7 @@ mod slow {
             world.end_backoff();
         }
         assert!(world.row(id).last_error.unwrap().contains("other queues may have a copy"));
-        // Neither a refusal of another kind nor a retry by hand ends the doubt.
+        // The event stays a possible duplicate after another kind of failure, and after a manual retry.
         world.once(&["--exchange", &unique("missing"), "--max-failures", "1"], 75);
         assert_eq!(world.outboxd(&["retry", "--id", &id.to_string()]).code, Some(0));
         world.broker.delete_queue(&full);

@@ -1,4 +1,5 @@
-//! What the nodes of a cluster answer while one of them is down. A proxy rewrites a healthy broker's frames to match.
+//! The answers of a cluster's nodes while one node is down. A proxy imitates them by rewriting a healthy broker's
+//! frames.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
@@ -21,7 +22,7 @@ const CHANNEL_CLOSE: [u8; 4] = [0, 20, 0, 40];
 const ACK: [u8; 4] = [0, 60, 0, 80];
 const NACK: [u8; 4] = [0, 60, 0, 120];
 
-/// The URL of a proxy. `edit` gets each frame of the broker, and the client's socket.
+/// Starts a proxy and returns its URL. `edit` gets each frame from the broker, and the client's socket.
 fn rewriting(url: &str, edit: impl FnMut(&mut Vec<u8>, &TcpStream) + Send + 'static) -> String {
     let (mut url, listener) = (Url::parse(url).unwrap(), TcpListener::bind("127.0.0.1:0").unwrap());
     let broker = url.socket_addrs(|| Some(5672)).unwrap()[0];
@@ -49,7 +50,7 @@ fn rewriting(url: &str, edit: impl FnMut(&mut Vec<u8>, &TcpStream) + Send + 'sta
     url.into()
 }
 
-/// The frame's channel, if it holds this method.
+/// Returns the frame's channel, if the frame carries this method.
 fn channel_of(frame: &[u8], method: [u8; 4]) -> Option<u8> {
     (frame[0] == 1 && frame[7..11] == method).then_some(frame[2])
 }
@@ -69,7 +70,8 @@ fn with_a_nacking_channel(url: &str, before: impl Fn() + Send + 'static) -> Stri
     })
 }
 
-/// The first channel that is used nacks one message a second. RabbitMQ 3.10 takes seven, after a leader went silent.
+/// Makes the first channel in use nack one message a second. RabbitMQ 3.10 takes seven after a queue leader goes
+/// silent.
 fn with_a_slowly_nacking_channel(url: &str) -> String {
     let (mut sick, mut last_tag) = (None, 0);
     let (nacks, queued) = mpsc::channel::<(TcpStream, Vec<u8>)>();
@@ -165,7 +167,7 @@ fn a_missing_exchange_with_a_non_latin_name_fails_only_its_own_events() {
     assert!(world.row(refused).last_error.unwrap().contains(&format!("declare exchange \"{missing}\"")));
 }
 
-/// These tests wait for the second that a relay holds a nack back, or for nacks that come once a second.
+/// These tests wait for the one second by which a relay delays a nack, or for nacks that come once a second.
 mod slow {
     use super::*;
 

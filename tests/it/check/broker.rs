@@ -1,4 +1,4 @@
-//! The broker: reaching it, its alarms, and who we are there.
+//! `check` on the broker: the connection, alarms, and the user's permissions.
 
 use super::{PASSWORD, Told};
 use crate::harness::{breakable, wait_until};
@@ -45,13 +45,13 @@ mod slow {
         told(&world, &rabbit.url()).ends(0).is("alarms", "ok", &["takes messages"]);
         world.insert_with("x", "{}", "exchange", "'amq.topic'");
         rabbit.memory_alarm(true);
-        // It takes the broker a moment to tell its connections.
+        // The broker takes a moment to announce the alarm to its connections.
         let seen = wait_until("the alarm is told", DEADLINE, || {
             let seen = told(&world, &rabbit.url());
             (seen.output.code == Some(69)).then_some(seen)
         });
         seen.is("alarms", "error", &["blocks publishers", "free its memory"]).is("indexes", "ok", &[]);
-        // It is the only one: what there is was looked at before.
+        // The alarm is the only error, because `check` looks up the exchanges before it tests for alarms.
         seen.is("exchange", "ok", &["amq.topic"]);
         assert_eq!(seen.document["errors"], 1);
         rabbit.memory_alarm(false);
@@ -64,7 +64,7 @@ mod slow {
         let url = rabbit.url().replace("guest:guest@", &format!("app:{PASSWORD}@"));
         told(&world, &url).ends(77).is("exchange", "error", &["amq.topic", "write permission"]);
         rabbit.set_permissions("/", "app", ["^$", "^amq.topic$", "^$"]);
-        // All known events go elsewhere; then there is none, and all that come would go to the default exchange.
+        // At first all events use another exchange. Once the table is empty, new events would use the default exchange.
         told(&world, &url).ends(0).is(
             "alarms",
             "warning",
@@ -73,7 +73,7 @@ mod slow {
         world.sql("delete from event_outbox");
         let seen = told(&world, &url);
         seen.ends(77).is("broker", "ok", &["as app"]).is("alarms", "error", &["events go there"]);
-        // What it says is enough.
+        // The suggested command is enough to fix the error.
         let remedy = seen.about("alarms").remove(0).2;
         let (_, command) = remedy.split_once("rabbitmqctl ").unwrap();
         assert_eq!(command, r"set_permissions -p / app '^$' '^(amq\.default)$' '^$'");
@@ -81,7 +81,7 @@ mod slow {
         rabbit.ctl(&words);
         told(&world, &url).ends(0).is("alarms", "ok", &["takes messages"]);
 
-        // What is missing never passes for being there, although newer brokers do not let this user ask.
+        // A missing queue or exchange is never reported as ok, although newer brokers do not let this user look it up.
         world.insert("nobody", "{}");
         let version: Vec<u32> = world.broker.version().split('.').map_while(|it| it.parse().ok()).collect();
         let (state, words) =

@@ -1,4 +1,4 @@
-//! The database's server, and what stands before it.
+//! `check` on the PostgreSQL server, and on a pooler in front of it.
 
 use super::{PASSWORD, Told};
 use crate::harness::{Pooler, Postgres, PostgresOptions, Servers, wait_until};
@@ -24,7 +24,7 @@ fn check_reports_an_unknown_time_zone_as_a_separate_error() {
     told.is("plan", "ok", &[]).is("table", "ok", &[]);
     let told = Told::of(&world, &["--time-zone", "Asia/Tokyo"]);
     told.ends(0).is("time_zone", "ok", &["Asia/Tokyo", "UTC+09:00"]);
-    // To POSIX, and so to the server, this is to the west.
+    // In POSIX notation, which the server follows, `UTC+9` is west of Greenwich.
     Told::of(&world, &["--time-zone", "UTC+9"]).is("time_zone", "ok", &["now UTC-09:00"]);
 }
 
@@ -51,7 +51,7 @@ fn check_detects_a_pooler_and_reports_it_as_ok() {
         "ok",
         &["goes along"],
     );
-    // One that drops what it does not pass on.
+    // This pooler silently drops the startup parameter `options`.
     let pooler =
         Pooler::to(port(&Servers::shared().database().url), &["ignore_startup_parameters = options"]);
     world.database.url = pooler.url(&world.database.name);
@@ -77,7 +77,7 @@ fn check_suggests_the_grant_for_a_revoked_catalog_or_function() {
     let role = world.create_role("select, update");
     let amqp_url = world.amqp_url.clone();
     let told = || Told::by(&[], &servers_env(&role.url, &amqp_url));
-    // A relay does without the first two, and needs the third.
+    // A relay works without the first two privileges, but needs the third.
     for (privilege, item, state, code) in [
         ("select on pg_catalog.pg_stat_activity", "snapshots", "warning", 0),
         ("execute on function pg_catalog.pg_relation_size(regclass)", "grants", "warning", 0),
@@ -118,7 +118,7 @@ mod slow {
         told.is("indexes", "ok", &[]).is("grants", "ok", &[]).is("table", "ok", &[]);
     }
 
-    /// The role `app` cannot see the state of a standby, so `check` goes by the names for it.
+    /// The role `app` cannot see the state of a standby, so for this role `check` compares the standbys' names.
     #[test]
     fn check_reports_disconnected_synchronous_standbys_as_an_error() {
         let config = vec!["synchronous_commit = on".to_owned()];
@@ -158,7 +158,8 @@ mod slow {
         server.set_synchronous_standby_names("");
     }
 
-    /// A role that sees no times of others' sessions goes by transactions, of which there can be many without waiting.
+    /// This role cannot see other sessions' start times, so `check` measures age in transactions, which takes no
+    /// waiting.
     #[test]
     fn check_warns_of_an_old_snapshot_and_says_how_to_end_its_session() {
         let server = Postgres::start(&PostgresOptions::default());

@@ -5,7 +5,7 @@ use crate::harness::{Proc, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
-/// An outbox with one event and a tenant policy. Returns the URL of a role without a tenant.
+/// Adds one event and a tenant policy to the outbox. Returns the URL of a role without a tenant.
 fn secured(world: &mut World) -> String {
     let role = world.create_role("select, update");
     world.insert(&world.queue(), "{}");
@@ -65,7 +65,7 @@ mod slow {
         assert!(get(addr, "/").body.contains("ow security hides"));
         assert!(get(addr, "/metrics").body.contains("outboxd_up{server=\"database\"} 0"));
 
-        // This one fails every statement, with an error that says nothing of policies.
+        // This policy makes every statement fail, with an error that does not mention policies.
         let failing = "alter policy own on event_outbox using (tenant = current_setting('app.tenant'))";
         world.sql(failing);
         assert!(names_it(&["once"]) != Some(0) && names_it(&["status"]) != Some(0));

@@ -1,4 +1,4 @@
-//! What became of the events, and whether anybody sends them.
+//! `check` on the events: dead, failed and blocked ones, and whether a relay is sending them.
 
 use super::Told;
 use crate::world::World;

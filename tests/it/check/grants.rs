@@ -1,4 +1,4 @@
-//! The rights that the manual gives to each role are enough for what it does, and for no more.
+//! The privileges that the manual grants to each role are enough for its work, and allow nothing more.
 
 use std::fs;
 
@@ -8,7 +8,7 @@ use super::{Told, run};
 use crate::harness::{Broker, ExchangeType, Postgres, PostgresOptions, Servers, rabbit};
 use crate::world::{World, database_env, init, servers_env};
 
-/// The text between two marks of the manual, without the fence around it.
+/// Returns the text between two marks in the manual, without its code fence.
 fn block(name: &str) -> String {
     let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/deploy.md")).unwrap();
     let (_, rest) = page.split_once(&format!("<!-- {name} -->")).unwrap();
@@ -16,7 +16,7 @@ fn block(name: &str) -> String {
     block.lines().filter(|line| !line.starts_with("```")).collect::<Vec<_>>().join("\n")
 }
 
-/// What the server says to a statement of a role.
+/// Runs a statement that must fail, and returns its SQLSTATE.
 fn refused(client: &mut Client, sql: &str) -> String {
     let error = client.batch_execute(sql).expect_err(sql);
     error.as_db_error().map(|it| it.code().code().to_owned()).unwrap_or_default()
@@ -27,7 +27,7 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
     let url = world.database.url.clone();
-    // Pasted whole, where there is no inbox.
+    // The whole block must work in a database that has no inbox.
     world.sql(&block("database grants"));
     assert_eq!(run(&["init", "--inbox"], &database_env(&url)).code, Some(0));
     world.sql(&block("consumer grants"));
@@ -37,7 +37,7 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     let amqp_url = world.amqp_url.clone();
     let run_as = |role: &str, arguments: &[&str]| run(arguments, &servers_env(&url_of(role), &amqp_url));
 
-    // The writer appends, by the function and by hand, and reads and changes nothing.
+    // The writer can append, by the function or a plain insert. It cannot read or change rows.
     assert_eq!(run_as("outbox_writer", &["enqueue", &queue]).code, Some(0));
     let mut writer = session("outbox_writer");
     let insert =
@@ -52,7 +52,7 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
         assert_eq!(refused(&mut writer, sql), "42501", "{sql}");
     }
 
-    // The relay publishes them, refuses and expires others; and neither writes, rewrites nor deletes.
+    // The relay can publish, fail and expire events. It cannot insert, rewrite or delete them.
     world.insert("nobody.listens", "{}");
     world.insert_with(&queue, "{}", "expired_at", "now() - interval '1 hour'");
     let output = run_as("outbox_relay", &["once", "--min-age", "0s"]);
@@ -60,10 +60,10 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     let told = Told::by(&[], &servers_env(&url_of("outbox_relay"), &amqp_url));
     told.is("grants", "ok", &["role outbox_relay may select, update"]);
     assert_eq!(run_as("outbox_relay", &["status"]).code, Some(0));
-    // By hand it does all, too.
+    // The relay's role can also run the operator's commands.
     let retry = ["retry", "--status", "failed", "--no-deadline"];
     assert_eq!(run_as("outbox_relay", &retry).stdout, "retried 1 event\n");
-    // A role with fewer rights is told which one it lacks.
+    // The error for a role with fewer privileges names the missing one.
     world.sql("revoke update (expired_at) on event_outbox from outbox_relay");
     let denied = run_as("outbox_relay", &["retry", "--status", "failed"]);
     assert!(denied.code == Some(77) && denied.stderr.contains("grant update (expired_at)"), "{denied:?}");
@@ -79,7 +79,7 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
         assert_eq!(refused(&mut relay, sql), "42501", "{sql}");
     }
 
-    // Who purges deletes what is finished.
+    // Only the purging role can delete finished events.
     let purge = ["purge", "--older-than", "0s"];
     let output = run_as("outbox_relay", &purge);
     assert!(output.code == Some(77) && output.stderr.contains("grant select, delete"), "{output:?}");
@@ -96,7 +96,7 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     let told = Told::by(&purging, &servers_env(&url_of("outbox_relay"), &amqp_url));
     told.ends(0).is("grants", "ok", &["and delete from"]);
 
-    // The consumer notes what it has handled, and forgets it.
+    // The consumer can record events in its inbox and purge them.
     let mut consumer = session("outbox_consumer");
     let mut first_time = || {
         let mut tx = consumer.transaction().unwrap();
@@ -147,7 +147,7 @@ mod slow {
         world.sql("delete from event_outbox where status = 'FAILED'");
         Told::of(&world, &[]).ends(0).is("broker", "ok", &["as outboxd"]).is("alarms", "ok", &["none"]);
 
-        // It declares, binds and reads nothing.
+        // The user cannot declare, bind or consume.
         let mut connection = amiquip::Connection::insecure_open(&url).unwrap();
         let mut is_refused = |what: &str, ask: &dyn Fn(&amiquip::Channel) -> amiquip::Result<()>| {
             let channel = connection.open_channel(None).unwrap();

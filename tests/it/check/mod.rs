@@ -1,4 +1,4 @@
-//! `outboxd check`: each item failing and passing on real servers, and `once --dry-run`. No output holds a password.
+//! `outboxd check`, with each item failing and passing on real servers, and `once --dry-run`. No output has a password.
 
 mod broker;
 mod database;
@@ -18,10 +18,10 @@ use serde_json::Value;
 use crate::harness::{Output, Proc, Servers};
 use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
-/// A password that no output may hold.
+/// A password that must not appear in any output.
 const PASSWORD: &str = "s3cr3t-marker";
 
-/// Runs `outboxd` with these arguments and this environment; it must not tell the password, nor panic.
+/// Runs `outboxd` with these arguments and this environment. Expects it neither to print the password nor to panic.
 fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     let output = Proc::run(OUTBOXD, arguments, environment, DEADLINE);
     let told = format!("{}{}", output.stdout, output.stderr);
@@ -29,7 +29,7 @@ fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     output
 }
 
-/// Everything that `check --json` told.
+/// The output of `check --json`, raw and parsed.
 struct Told {
     output: Output,
     document: Value,
@@ -47,7 +47,7 @@ impl Told {
         Told::by(&arguments, &world.env())
     }
 
-    /// What was found about an item: state, text and remedy of each.
+    /// Returns the state, text and remedy of each finding about this item.
     fn about(&self, item: &str) -> Vec<(String, String, String)> {
         let findings = self.document["findings"].as_array().unwrap();
         let text = |it: &Value, name: &str| it[name].as_str().unwrap_or_default().to_owned();
@@ -55,7 +55,7 @@ impl Told {
         of_item.map(|it| (text(it, "state"), text(it, "text"), text(it, "remedy"))).collect()
     }
 
-    /// The only finding about the item: it must be in this state, and its text and remedy hold these words.
+    /// Asserts that the item has exactly one finding, in this state, whose text or remedy contains each of these words.
     fn is(&self, item: &str, state: &str, words: &[&str]) -> &Told {
         let found = self.about(item);
         assert_eq!(found.len(), 1, "{item}: {found:?} in {:?}", self.output);
@@ -72,7 +72,7 @@ impl Told {
         self
     }
 
-    /// What `item` was not looked at.
+    /// Asserts that there is no finding about this item.
     fn lacks(&self, item: &str) -> &Told {
         assert_eq!(self.about(item), [], "{:?}", self.output);
         self

@@ -1,4 +1,4 @@
-//! `once --dry-run`: what a run would do, and that it does nothing of it.
+//! `once --dry-run` shows what a run would do, and changes nothing.
 
 use serde_json::{Value, json};
 

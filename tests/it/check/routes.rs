@@ -1,4 +1,4 @@
-//! Where each type of event would go, and whether what it goes to is there.
+//! `check` shows where each event type would go, and whether that exchange or queue exists.
 
 use serde_json::json;
 
@@ -61,7 +61,7 @@ fn check_reports_a_missing_exchange_or_queue_as_an_error() {
     told.ends(78).is("exchange", "error", &[&exchange, "404", "declare exchange"]);
     world.broker.declare_exchange(&exchange, ExchangeType::Fanout);
     Told::of(&world, &[]).ends(0).is("exchange", "ok", &[&exchange]);
-    // Where events go that no route names counts before there are any.
+    // The exchange of the default route is checked even before any event uses it.
     world.configure(&format!("exchange = \"{}\"", unique("missing")));
     Told::of(&world, &[]).ends(78).is("exchange", "error", &["404"]);
 }

@@ -1,4 +1,4 @@
-//! Secrets: from files and systemd's credentials, warned about on the command line, and told by no output.
+//! Secrets come from files and systemd's credentials, cause a warning on the command line, and are never printed.
 
 use std::fs;
 
@@ -6,7 +6,7 @@ use super::{PASSWORD, Told, run};
 use crate::harness::{Servers, unique};
 use crate::world::World;
 
-/// A folder for files with secrets, gone with its test.
+/// A temporary folder for secret files.
 struct Folder(tempfile::TempDir);
 
 impl Folder {
@@ -26,7 +26,7 @@ impl Folder {
     }
 }
 
-/// The URL with a password that nobody asks for.
+/// Returns the URL with a password, which the test server does not ask for.
 fn with_password(url: &str) -> String {
     url.replace("postgres@", &format!("postgres:{PASSWORD}@"))
 }
@@ -44,13 +44,13 @@ fn urls_are_read_from_the_files_named_by_file_variables() {
     assert_eq!((output.code, output.stdout.as_str()), (Some(0), "claimed 1: published 1\n"), "{output:?}");
     let told = Told::by(&[], &environment);
     told.ends(0).is("configuration", "ok", &["given by DATABASE_URL_FILE, AMQP_URL_FILE"]);
-    // A command that knows no broker has no use for its file.
+    // A command that needs no broker does not read the broker's file.
     let unreadable = [("DATABASE_URL_FILE", database.as_str()), ("AMQP_URL_FILE", "/nonexistent")];
     assert_eq!(run(&["enqueue", "x", "--exchange", "amq.topic"], &unreadable).code, Some(0));
-    // A flag wins, as over any variable.
+    // A flag overrides a `_FILE` variable, as it does any other variable.
     let told = Told::by(&["--amqp-url", "amqp://127.0.0.1:1"], &environment);
     told.ends(69).is("configuration", "ok", &["DATABASE_URL_FILE, --amqp-url"]);
-    // The third secret.
+    // `listen_url` can come from a file too.
     let listen = folder.file("three", world.database.url.as_bytes());
     let told = Told::by(&["--listen"], &[&environment[..], &[("OUTBOXD_LISTEN_URL_FILE", &listen)]].concat());
     told.ends(0).is("configuration", "ok", &["OUTBOXD_LISTEN_URL_FILE"]).is("notify", "ok", &[]);
@@ -66,7 +66,7 @@ fn systemd_credentials_are_used_only_if_no_other_source_gives_the_url() {
     let told = Told::by(&[], &[credentials]);
     let places = "the credential database_url, the credential amqp_url";
     told.ends(0).is("configuration", "ok", &[places]);
-    // Anything else wins, and then the credential is not even read.
+    // Any other source overrides a credential, which is then not even read.
     folder.file("amqp_url", b"\xff");
     let told = Told::by(&[], &[credentials, ("AMQP_URL", &world.amqp_url)]);
     told.ends(0).is("configuration", "ok", &["the credential database_url, AMQP_URL"]);
@@ -77,7 +77,7 @@ fn systemd_credentials_are_used_only_if_no_other_source_gives_the_url() {
         "error",
         &["the credential amqp_url: cannot read it"],
     );
-    // An empty variable counts as none, and so does a folder without such files.
+    // An empty variable counts as unset, and a missing credentials folder is ignored.
     let urls = [("DATABASE_URL", world.database.url.as_str()), ("AMQP_URL", &world.amqp_url)];
     let empty = [("DATABASE_URL_FILE", ""), ("CREDENTIALS_DIRECTORY", "/nonexistent")];
     Told::by(&[], &[urls, empty].concat()).ends(0);
@@ -154,7 +154,7 @@ fn check_still_tests_one_server_if_the_url_of_the_other_is_invalid_or_missing() 
     told.is("database", "ok", &[]).is("table", "ok", &[]).lacks("broker");
 }
 
-/// Exchanges are looked for although no table tells of events.
+/// The exchanges of the routes are checked even if there is no table to take event types from.
 #[test]
 fn check_tests_routes_without_a_database_but_not_with_an_unreadable_config() {
     let mut world = World::new();
@@ -172,7 +172,7 @@ fn check_tests_routes_without_a_database_but_not_with_an_unreadable_config() {
     told.lacks("route");
 }
 
-/// The default table may be another one than the one that is meant, and an `init` would make it.
+/// The unreadable file may name another table than the default one, which `init` would then wrongly create.
 #[test]
 fn check_skips_the_default_table_if_the_config_file_is_unreadable() {
     let world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
@@ -190,7 +190,7 @@ fn check_skips_the_default_table_if_the_config_file_is_unreadable() {
         let named = "table event_outbox does not exist";
         check(&["--table", "event_outbox"]).is("table", "error", &[named, "outboxd init"]);
     }
-    // What was read names it, or would have.
+    // This file can be parsed and names no table, so the default table is checked.
     world.configure("windw = 1");
     Told::of(&world, &[]).ends(78).is("table", "error", &["event_outbox does not exist"]);
 }
@@ -206,7 +206,7 @@ fn check_still_tests_the_database_if_other_settings_are_invalid() {
     told.lacks("database");
 }
 
-/// Each setting that could hold one, well-formed or not, in each place from which it can come.
+/// The test puts a password in each URL setting, valid or not, and in each source that a setting can come from.
 #[test]
 fn check_never_prints_a_password_from_any_source() {
     let folder = Folder::new();

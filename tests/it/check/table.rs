@@ -1,4 +1,4 @@
-//! The table: rights, columns, indexes, and the claim's plan.
+//! `check` on the table: privileges, columns, indexes, and the claim query's plan.
 
 use super::Told;
 use crate::harness::{Postgres, PostgresOptions, Servers};
@@ -97,13 +97,13 @@ fn check_and_a_dry_run_change_no_row() {
     assert_eq!(before, (after.get(0), after.get(1)));
 }
 
-/// What is said where nothing sees it.
+/// The text of the finding if no trigger, rule or policy applies to the relay's updates.
 const UNSEEN: &str = "no trigger, rule or policy sees what the relay writes";
 
 #[test]
 fn check_warns_of_row_update_triggers_on_child_tables() {
     let mut world = World::new();
-    // An update of the table sets off none of these.
+    // An update of the parent table fires none of these.
     let sql = "create function pass() returns trigger language plpgsql as $$ begin return new; end $$;
         create table old () inherits (event_outbox);
         create table \"Older\" () inherits (old);
@@ -121,7 +121,7 @@ fn check_warns_of_row_update_triggers_on_child_tables() {
     );
 }
 
-/// A partition has copies of what is above it, which are named once.
+/// Each partition has a copy of its parent's trigger, and `check` must not report the copies.
 #[test]
 fn check_reports_each_trigger_of_a_partitioned_table_or_its_partitions_once() {
     let mut world = World::new();
@@ -158,7 +158,7 @@ mod slow {
         let found = told.about("grants");
         assert!(found.iter().any(|it| it.2 == "grant usage on schema \"shop\" to \"app\""), "{found:?}");
         assert!(found.iter().any(|it| it.1 == "role app lacks usage on the table's schema"), "{found:?}");
-        // A name that leads elsewhere is told from a table that is not there.
+        // The error distinguishes a table in another schema from a table that does not exist.
         let told = Told::by(&[], &environment);
         told.ends(78).is("table", "error", &["one is in shop", "--table shop.event_outbox", "grant usage"]);
         let grants = "grant usage on schema shop to app; grant select, update on shop.event_outbox to app";
@@ -182,7 +182,7 @@ mod slow {
             found.remove(0).2
         };
         let fix = secured("error", 77);
-        // Who may change rows and not see them finds none either.
+        // A role that may update rows but not select them finds no events either.
         world.sql("create policy own on event_outbox for update using (true)");
         assert_eq!(secured("error", 77), fix);
         world.sql("create policy some_rows on event_outbox for select using (id > 0)");
@@ -204,14 +204,14 @@ mod slow {
         told().ends(0).is("settle", "ok", &[UNSEEN]);
         world.sql("alter table event_outbox enable row level security");
         told().ends(0).is("settle", "warning", &["policy own decides about each settle; if it refuses one"]);
-        // Those who own the table, and superusers, pass it by.
+        // The table's owner and superusers bypass row security.
         Told::of(&world, &[]).is("settle", "ok", &[UNSEEN]);
         let sql = "alter policy own on event_outbox using (true);
             create policy theirs on event_outbox for update to other using (id > 0);
             create policy gone on event_outbox for delete using (id > 0)";
         world.sql(sql);
         told().ends(0).is("settle", "ok", &[UNSEEN]);
-        // What may not be read may not be written either, by an update that reads.
+        // A select policy also restricts the relay's update, because that update reads the rows.
         world.sql("create policy read on event_outbox as restrictive for select using (id > 0)");
         told().ends(0).is("settle", "warning", &["policy read"]);
         world.sql("drop policy read on event_outbox");
@@ -223,7 +223,7 @@ mod slow {
     fn check_warns_of_triggers_and_rules_that_fire_on_the_relays_updates() {
         let mut world = World::new();
         Told::of(&world, &[]).ends(0).is("settle", "ok", &[UNSEEN]);
-        // None of these sees it.
+        // None of these triggers fires on the relay's updates.
         let sql = "create function pass() returns trigger language plpgsql as $$ begin return new; end $$;
         create trigger born before insert on event_outbox for each row execute function pass();
         create trigger theirs before update of payload, headers on event_outbox
@@ -264,7 +264,7 @@ mod slow {
         let environment = servers_env(&url, Servers::shared().amqp_url());
         let purging = ["--retention", "1d"];
         let mut grants = Vec::new();
-        // What it says is enough: each round does what the one before asked for.
+        // The suggested grants are enough: each round runs the one that `check` printed.
         for expected in ["select", "update (status, fail_count", "delete"] {
             let told = Told::by(&purging, &environment);
             told.ends(77);

@@ -1,5 +1,5 @@
-//! `once` beside servers that do not answer, or a table that takes long, with `--max-duration` or ended by a signal: it ends all the same, and says and
-//! leaves what it knows.
+//! `once` with a silent server or a slow table, ended by `--max-duration` or a signal. It still exits, prints its
+//! summary and writes its metrics file.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::harness::{Direction, Output, Postgres, PostgresOptions, Proc, Proxy, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
 
-/// Far less than the 20 s that a call of a silent database may take without a bound.
+/// This is far less than the 20 s that a call to a silent database may otherwise take.
 const SOON: Duration = Duration::from_secs(13);
 
 /// A trigger function that outlasts the statement timeout, so that a settle stays under way however late a test looks.
@@ -15,7 +15,7 @@ const LINGER: &str = "create function linger() returns trigger language plpgsql 
     begin perform pg_sleep(60); return new;
     exception when query_canceled then perform pg_sleep(60); return new; end $$";
 
-/// A way to the world's broker that can be made silent.
+/// Routes the world's broker connection through a proxy, which the test can silence.
 fn way(world: &mut World) -> Proxy {
     let proxy = Proxy::to(url::Url::parse(&world.amqp_url).unwrap().port().unwrap());
     world.amqp_url = format!("amqp://guest:guest@127.0.0.1:{}/%2F?heartbeat=60", proxy.port());
@@ -27,8 +27,8 @@ fn start(world: &World, arguments: &[&str]) -> Proc {
     Proc::spawn(OUTBOXD, &[&["once"], arguments].concat(), &environment)
 }
 
-/// A run that is in the middle of it when the database freezes, and is ended by that which bounds it then; it must have told
-/// on all ways what it knows.
+/// Freezes the database in the middle of a `once`, then calls `bound`, which may end the run. Expects the run to exit
+/// soon with 69, and its metrics file to agree with the table.
 fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -> Output {
     let postgres = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
@@ -57,11 +57,11 @@ fn beside_a_frozen_database(arguments: &[&str], bound: impl FnOnce(&mut Proc)) -
     for line in ["outboxd_last_run_exit_code 69", "outboxd_last_run_success 0"] {
         assert!(left.lines().any(|it| it == line), "{left}");
     }
-    // What it told of what was published is what the table says.
+    // The number of published events in the metrics file must match the table.
     let told = left.lines().find_map(|it| it.strip_prefix("outboxd_last_run_events{outcome=\"published\"} "));
     let told: i64 = told.unwrap().parse().unwrap();
     let published = world.published();
-    // A commit may have been on its way.
+    // The table may be ahead by a commit whose answer did not arrive.
     assert!(told > 0 && told <= published && published <= told + 20, "{told} of {published}");
     ended
 }
@@ -77,7 +77,7 @@ fn once_queries_the_backlog_only_once_for_its_summary_and_metrics_file() {
         let log = fs::read_to_string(postgres.log_path()).unwrap();
         log.matches("with oldest as materialized").count()
     };
-    // Nothing due, and a bound that was met: both look at what is left.
+    // A run reads the backlog if nothing was due, and also if it reached a limit.
     for (events, arguments, expected) in [(0, &[][..], 1), (3, &["--max-events", "2"], 2)] {
         world.insert_many(&queue, events);
         let arguments = [arguments, &["--metrics-file", path.to_str().unwrap()]].concat();
@@ -92,15 +92,15 @@ fn once_queries_the_backlog_only_once_for_its_summary_and_metrics_file() {
 mod slow {
     use super::*;
 
-    /// No confirm comes: what was sent is marked, and nothing is held any more.
+    /// No confirm arrives. The run marks the events that it sent as unconfirmed, and releases its rows.
     #[test]
     fn once_gives_up_on_a_silent_broker_after_max_duration_plus_grace() {
         let mut world = World::new();
         let (queue, proxy) = (world.queue(), way(&mut world));
         world.insert_many(&queue, 1000);
-        // It swallows the confirms, and no more: the connection is there first.
+        // The proxy drops the confirms only after the connection is open and has published.
         let slowly = ["--batch-rows", "1", "--window", "1", "--json"];
-        // No timeout but the grace ends the wait for confirms before the deadline.
+        // The other timeouts are so long that only `grace` can end the wait for confirms before the test's deadline.
         let bounds = ["--max-duration", "5s", "--grace", "10s", "--publish-timeout", "10m"];
         proxy.delay(Direction::ToClient, Duration::from_millis(30));
         let relay = start(&world, &[&slowly[..], &bounds].concat());
@@ -126,7 +126,7 @@ mod slow {
         assert!(ended.stdout.contains("--max-duration 5s ended it, more is due"), "{ended:?}");
     }
 
-    /// A signal is no reason to say nothing.
+    /// A run that a signal ends must still print its summary.
     #[test]
     fn once_prints_its_summary_if_a_signal_ends_it_while_the_database_is_frozen() {
         let ended = beside_a_frozen_database(&[], |relay| relay.signal("TERM"));

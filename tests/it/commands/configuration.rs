@@ -1,4 +1,4 @@
-//! Where settings come from, which of them wins, and how a bad one is told.
+//! The sources of settings, their precedence, and the errors for invalid settings.
 
 use super::{Folder, PASSWORD, ends, no_broker, no_database};
 use crate::harness::Output;
@@ -6,7 +6,7 @@ use crate::world::World;
 
 const URLS: [(&str, &str); 2] = [("DATABASE_URL", "postgres://db"), ("AMQP_URL", "amqp://mq")];
 
-/// What is told about this configuration file, a line each.
+/// Runs `once` with this configuration file, and returns its error lines.
 fn problems_of(toml: &str, arguments: &[&str], variables: &[(&str, &str)]) -> Vec<String> {
     let folder = Folder::new();
     let file = &folder.write("o.toml", toml);
@@ -86,7 +86,7 @@ fn the_error_for_a_missing_url_lists_every_way_to_set_it() {
             assert!(output.stderr.lines().any(|line| line.starts_with(&expected)), "{output:?}");
         }
     }
-    // Who only writes needs no broker.
+    // `enqueue` only writes to the table, so it needs no broker.
     let output = ends(78, &["enqueue", "x"], &[]);
     assert!(output.stderr.contains("database_url") && !output.stderr.contains("amqp_url"), "{output:?}");
 }
@@ -98,7 +98,7 @@ fn the_error_for_an_unreadable_config_file_names_the_file() {
     assert!(output.stderr.contains("No such file"), "{output:?}");
 }
 
-/// The parser of the file shows the line that it stumbles over, which may be the one with the password.
+/// The TOML parser's own error quotes the faulty line, which may contain a password.
 #[test]
 fn no_configuration_error_prints_a_password() {
     let (database, broker) = (no_database(), no_broker());
@@ -141,7 +141,8 @@ fn no_configuration_error_prints_a_password() {
 mod slow {
     use super::*;
 
-    /// In the place of a name it would be shown wherever the name is: in errors, on the page, in what a broker answers.
+    /// A secret that was accepted as a name would appear wherever that name does: in errors, on the page, in broker
+    /// replies.
     #[test]
     fn a_url_with_a_password_given_for_any_other_setting_is_rejected_and_hidden() {
         let secret = format!("postgres://app:{PASSWORD}@db/app");

@@ -150,7 +150,7 @@ fn enqueue_in_a_script_stores_a_non_json_payload_with_a_warning() {
 #[test]
 fn enqueue_rejects_a_non_json_payload_at_a_prompt_or_with_a_json_content_type() {
     let mut world = World::new();
-    // All on a terminal. `set -m` is the job control of an interactive shell.
+    // Each line runs on a terminal. `set -m` turns on job control, as in an interactive shell.
     for (line, code) in [
         ("set -m; $OUTBOXD enqueue t {order:7}; exit", 64),
         ("set -m; echo hello | $OUTBOXD enqueue t -; exit", 0),

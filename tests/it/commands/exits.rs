@@ -1,4 +1,4 @@
-//! What `once` says and ends with when both servers are there.
+//! The output and exit code of `once` when both servers are up.
 
 use super::ends;
 use crate::harness::{Servers, unique};

@@ -1,4 +1,4 @@
-//! What people type, paste and pipe.
+//! Mistakes in input that people type, paste or pipe.
 
 use std::fs;
 
@@ -80,7 +80,7 @@ fn the_error_for_a_global_setting_below_a_route_says_to_move_it_up() {
     }
 }
 
-/// Web pages put them anywhere.
+/// Text that is copied from a web page can have no-break spaces anywhere.
 #[test]
 fn a_no_break_space_in_the_config_file_is_named_in_the_error() {
     let world = World::new();
@@ -151,7 +151,7 @@ fn a_pipe_that_its_reader_closes_early_is_not_an_error() {
     assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""));
 }
 
-/// One tick of a host's relay, whose configuration `change` has edited.
+/// Runs one tick of an embedded relay, whose configuration `change` has edited.
 fn tick(world: &World, change: fn(&mut Config)) {
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     change(&mut config);

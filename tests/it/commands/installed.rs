@@ -6,7 +6,7 @@ use crate::world::{DEADLINE, OUTBOXD, World};
 
 const FILE: &str = "outboxd/outboxd.toml";
 
-/// Without capabilities, the modes of files also hold for root.
+/// This script drops all capabilities, so that file modes also apply to root.
 const WITH_OWN_ETC: &str =
     r#"mount --bind "$0" /etc && exec setpriv --bounding-set=-all --inh-caps=-all "$@""#;
 
@@ -37,14 +37,14 @@ fn commands_without_settings_use_the_packaged_files_and_name_them() {
     }
     assert_eq!(world.arrivals(&queue).len(), 1);
 
-    // An instance prints commands that name its file, and has a store of its own.
+    // An instance of the template unit has its own configuration file and its own credentials.
     etc.write("outboxd/shop.toml", "table = 'packaged'");
     let of_instance = ["list", "--config", "/etc/outboxd/shop.toml"];
     ends(&etc, 78, &of_instance, &[]);
     etc.write("credstore/outboxd.shop.database_url", &world.database.url);
     assert!(ends(&etc, 0, &of_instance, &[]).stdout.contains(&queue));
 
-    // As for the service, the file wins over the store, which then need not be readable.
+    // As in the service, the file overrides the credential store, which then need not be readable.
     etc.write(FILE, &format!("database_url = '{}'", world.database.url));
     etc.set_mode("credstore/outboxd.database_url", 0);
     etc.write("default/outboxd", &format!("#OUTBOXD_WINDOW=1\nLANG=C\nAMQP_URL={}", no_broker()));
@@ -92,7 +92,7 @@ fn a_user_who_cannot_read_the_packaged_settings_is_shown_the_sudo_command() {
         ends(&etc, 0, &["init", "--print"], &[]);
         etc.set_mode(closed, 0o700);
     }
-    // Without the package, the store is not ours.
+    // Without the package's configuration file, the credential store is not read.
     std::fs::remove_file(etc.path(FILE)).unwrap();
     assert!(ends(&etc, 78, &["list"], &[]).stderr.contains("database_url: missing"));
 }

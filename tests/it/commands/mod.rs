@@ -1,7 +1,7 @@
-//! The commands as an operator meets them: what they print, and the code they end with.
+//! The commands as an operator sees them: their output and their exit codes.
 //!
-//! Every URL that is handed to a command here holds the same marked password where it can, and no output may
-//! repeat it.
+//! Wherever possible, the URLs in these tests contain the same recognizable password, which must not appear in any
+//! output.
 
 mod bounded;
 mod configuration;
@@ -30,10 +30,10 @@ use url::Url;
 use crate::harness::{Output, Proc, free_port};
 use crate::world::{DEADLINE, OUTBOXD};
 
-/// A password that no output may hold.
+/// A password that must not appear in any output.
 const PASSWORD: &str = "s3cr3t-marker";
 
-/// Runs a command that must end with this code and must not tell the password.
+/// Runs a command. Expects it to exit with this code, and not to print the password.
 fn ends(code: i32, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     let output = Proc::run(OUTBOXD, arguments, environment, DEADLINE);
     assert_eq!(output.code, Some(code), "{arguments:?}: {output:?}");
@@ -43,17 +43,17 @@ fn ends(code: i32, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     output
 }
 
-/// A database where nobody listens.
+/// Returns a database URL on whose port nothing listens.
 fn no_database() -> String {
     format!("postgres://app:{PASSWORD}@127.0.0.1:{}/app", free_port())
 }
 
-/// A broker where nobody listens.
+/// Returns a broker URL on whose port nothing listens.
 fn no_broker() -> String {
     format!("amqp://app:{PASSWORD}@127.0.0.1:{}/%2F", free_port())
 }
 
-/// A folder that is gone with its test.
+/// A temporary folder, which is removed on drop.
 struct Folder(tempfile::TempDir);
 
 impl Folder {
@@ -82,7 +82,7 @@ impl Folder {
     }
 }
 
-/// The URL with a part changed.
+/// Returns the URL after applying `change` to it.
 fn changed(url: &str, change: impl FnOnce(&mut Url)) -> String {
     let mut url = Url::parse(url).unwrap();
     change(&mut url);

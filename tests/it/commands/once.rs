@@ -1,4 +1,4 @@
-//! `once` within bounds, and its summary as JSON.
+//! The limits of `once` (`--max-events`, `--max-duration`), and its JSON summary.
 
 use serde_json::{Value, json};
 
@@ -6,7 +6,7 @@ use super::no_broker;
 use crate::harness::{Proc, unique};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-/// Runs it with `--json`; the document, which is all of standard output.
+/// Runs `once --json`, and returns the JSON document, which must be all of standard output.
 fn summary(world: &World, arguments: &[&str], code: i32) -> Value {
     let output = world.once(&[&["--json"], arguments].concat(), code);
     assert_eq!(output.stdout.lines().count(), 1, "{output:?}");
@@ -24,14 +24,14 @@ fn once_claims_no_more_than_max_events() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 30);
-    // Several claims at once, and the last one smaller.
+    // The run has several claims open at once, and the last one is smaller.
     let output = world.once(&["--max-events", "17", "--batch-rows", "5"], 75);
     assert_eq!(output.stdout, "claimed 17: published 17; --max-events 17 ended it, more is due\n");
     assert_eq!((world.published(), world.count("WAITING")), (17, 13));
     assert_eq!(world.broker.queue_len(&queue), 17);
     let touched = "select count(*) from event_outbox where id > 17 and last_retried_at is not null";
     assert_eq!(world.client.query_one(touched, &[]).unwrap().get::<_, i64>(0), 0);
-    // The bound is met, and nothing is left.
+    // This run reaches its limit with the last due event.
     let output = world.once(&["--max-events", "13"], 0);
     assert_eq!(output.stdout, "claimed 13: published 13; --max-events 13 ended it, nothing more is due\n");
     assert_eq!(world.once(&["--max-events", "13"], 0).stdout, "0 due\n");
@@ -53,7 +53,7 @@ fn max_events_also_counts_events_with_ordering_keys_and_failed_events() {
     assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 11);
 }
 
-/// What is handed back with a key whose first event was refused has had no attempt, and leaves room for others.
+/// Events that are released because the first event of their key failed were not attempted, so others take their place.
 #[test]
 fn events_released_behind_a_failed_key_do_not_count_towards_max_events() {
     let mut world = World::new();
@@ -121,7 +121,7 @@ mod slow {
         let published = world.published();
         assert!(published > 0 && published < MANY, "{document}");
         assert_eq!(fields(&document, ["claimed", "published"]), [json!(published), json!(published)]);
-        // What was in flight is finished, and none is held any more.
+        // The run finished the events in flight, so every message in the queue is PUBLISHED.
         assert_eq!(i64::from(world.broker.queue_len(&queue)), published);
         assert!(document["seconds"].as_f64().is_some_and(|it| (4.0..30.0).contains(&it)), "{document}");
     }

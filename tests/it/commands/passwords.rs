@@ -33,7 +33,7 @@ fn a_failed_password_command_is_reported_with_its_stderr_but_never_the_password(
     }
 }
 
-/// A command that starts a child, which lives until the folder is gone.
+/// Returns a command that starts a child process, which lives until the folder is removed.
 fn with_child(folder: &Folder, then: &str) -> String {
     format!(
         "cd {}; touch stay; while [ -e stay ]; do sleep 0.2; done & echo $! >child; echo {PASSWORD}; {then}",

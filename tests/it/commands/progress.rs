@@ -1,11 +1,11 @@
-//! The line that says how far a command is: on a terminal, and nowhere else.
+//! The progress line of a command, which appears only on a terminal.
 
 use std::time::{Duration, Instant};
 
 use crate::harness::{Direction, Proc, Proxy, unique, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-/// What a command writes to standard error when that is a terminal, and how long it took.
+/// Runs a command with standard error on a terminal. Returns what it wrote there, and how long it took.
 fn on_a_terminal(
     world: &World,
     arguments: &str,
@@ -19,7 +19,7 @@ fn on_a_terminal(
     meanwhile(&terminal);
     let output = terminal.wait(DEADLINE);
     assert_eq!(output.code, Some(code), "{output:?}");
-    // No line is continued on the next one, however narrow the terminal is; and what comes after it is.
+    // Line wrapping is turned off for each progress line, and turned on again after it.
     let (no_wrap, wrap) = ("\x1b[?7l\r", "\x1b[?7h");
     for drawn in output.stdout.split(no_wrap).skip(1) {
         assert!(drawn.split(['\r', '\n']).next().unwrap().ends_with(wrap), "{output:?}");
@@ -28,12 +28,12 @@ fn on_a_terminal(
     (output.stdout.replace(no_wrap, "\r").replace(wrap, ""), began.elapsed())
 }
 
-/// What was drawn, one after the other.
+/// Returns the progress lines that begin with `what`, in the order in which they were drawn.
 fn drawn(told: &str, what: &str) -> Vec<String> {
     told.split(['\r', '\n']).filter(|it| it.starts_with(what)).map(|it| it.trim_end().to_owned()).collect()
 }
 
-/// Has every statement that changes rows take longer than the pause between two drawings.
+/// Makes every statement that changes rows take longer than the pause between two redraws.
 fn slow_down(world: &mut World, of: &str) {
     let sql = format!(
         "create function slowly() returns trigger language plpgsql as 'begin perform pg_sleep(0.3); return null; end';
@@ -68,7 +68,7 @@ fn once_shows_a_progress_line_on_a_terminal_and_erases_it_at_the_end() {
     assert!(lines.len() as f64 <= took.as_secs_f64() * 4.0 + 1.0, "{} in {took:?}: {told:?}", lines.len());
     let full = lines.iter().find(|it| it.ends_with(" left")).unwrap_or_else(|| panic!("{told:?}"));
     assert!(full.contains(" of about 61, ") && full.contains("/s, "), "{full}");
-    // Each line of the log begins where a line begins, and in the end there is nothing but blanks.
+    // Each log line starts in the first column, and the progress line is finally overwritten with blanks.
     let logged: Vec<&str> = told.split("\r\n").filter(|it| it.contains("level=")).collect();
     assert!(!logged.is_empty(), "{told:?}");
     for line in logged {

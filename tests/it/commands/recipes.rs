@@ -12,7 +12,7 @@ fn recipe(folder: &Folder, heading: &str) -> String {
     folder.write("o.toml", section.split_once("```toml").unwrap().1.split_once("```").unwrap().0)
 }
 
-/// The folder is all of PATH, so no real tool can run.
+/// Writes a mock program into the folder. The folder is the whole PATH, so no real tool can run.
 fn mock(folder: &Folder, name: &str, script: &str) {
     folder.write(name, &format!("#!/bin/sh\n{script}\n"));
     folder.set_mode(name, 0o700);
@@ -48,7 +48,7 @@ mod slow {
 
     #[test]
     fn each_cloud_recipe_keeps_publishing_after_its_token_rotates() {
-        // These servers ask for the token in the clear.
+        // Like the clouds' servers, this one asks for the token as a cleartext password.
         let mut guarded = Guarded::new("password");
         for (heading, tool, arguments) in [
             ("Amazon RDS", "aws", "'rds generate-db-auth-token '*--hostname*--port*--username*"),

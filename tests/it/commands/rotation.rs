@@ -12,7 +12,7 @@ use crate::world::{DEADLINE, OUTBOXD, World, database_env, init};
 /// A world on a server that asks the role `app` for its password.
 pub(super) struct Guarded {
     pub(super) world: World,
-    /// For `app`, without a password.
+    /// The URL for the role `app`, without a password.
     pub(super) url: String,
     queue: String,
     _server: Postgres,
@@ -102,7 +102,7 @@ fn the_listener_follows(guarded: &mut Guarded) {
         relay.wait_for_line("commits are heard on", DEADLINE);
         guarded.sees_published(&relay);
         rotate(guarded, &format!("{PASSWORD}-2"));
-        // The first may still be found by a drain that was under way.
+        // A drain that was already under way may publish the first event, so only the second proves that LISTEN works.
         guarded.sees_published(&relay);
         guarded.sees_published(&relay);
     }
@@ -149,7 +149,7 @@ fn a_url_file_is_read_again_on_reconnect_but_a_pipe_is_read_only_once() {
 mod slow {
     use super::*;
 
-    /// One server for all, because its start takes longer than they do.
+    /// The three cases share one server, because starting it takes longer than they do.
     #[test]
     fn a_running_relay_picks_up_a_rotated_database_password() {
         let mut guarded = Guarded::new("scram-sha-256");

@@ -6,7 +6,8 @@ use super::{ends, no_broker, no_database};
 use crate::harness::Output;
 use crate::world::{World, servers_env};
 
-/// One event of each kind: due since half an hour, too young, backing off, scheduled, and finished ones.
+/// Returns a world with events of each kind: due for half an hour, too young, backing off, scheduled, dead and
+/// finished.
 fn filled() -> World {
     let mut world = World::new();
     world.insert_with("x", "{}", "created_at", "now() - interval '30 minutes 30 seconds'");
@@ -81,7 +82,7 @@ fn status_with_json_prints_the_counts_the_backlog_and_the_state_of_both_servers(
     assert_eq!(status["broker"]["state"], "reachable");
     assert_eq!(status["broker"]["alarms"], "none");
     assert_eq!(status["warnings"].as_array().map(Vec::len), Some(1), "{status}");
-    // No beat is over yet.
+    // With this interval the event has not yet missed a poll, so there is no warning.
     let patient = [&world.env()[..], &[("OUTBOXD_INTERVAL", "1h")]].concat();
     assert_eq!(parsed(&ends(0, &["status", "--json"], &patient))["warnings"], json!([]));
 }

@@ -1,4 +1,4 @@
-//! Servers that cannot be reached, or that refuse us.
+//! Servers that cannot be reached, or that deny the login or a privilege.
 
 use std::net::TcpListener;
 
@@ -69,12 +69,12 @@ fn missing_vhost_permissions_exit_with_77_and_a_missing_write_permission_fails_t
     let id = world.insert(&queue, "{}");
     let environment = [("DATABASE_URL", world.database.url.clone()), ("AMQP_URL", url)];
     let environment = environment.each_ref().map(|(name, value)| (*name, value.as_str()));
-    // Without any right on the virtual host the broker refuses the connection.
+    // Without any permissions on the virtual host, the broker refuses the connection.
     let output = ends(77, &["once"], &environment);
     assert!(output.stderr.contains("the user's permissions"), "{output:?}");
     assert!(!world.row(id).attempted);
 
-    // With rights on other names it refuses the event.
+    // With permissions that match no exchange, the broker refuses only the event.
     rabbit.set_permissions("/", &user, ["^$", "^$", "^$"]);
     let output = ends(75, &["once"], &environment);
     assert_eq!(output.stdout, "claimed 1: failed 1\n", "{output:?}");
@@ -85,7 +85,7 @@ fn missing_vhost_permissions_exit_with_77_and_a_missing_write_permission_fails_t
     assert!(Broker::open(&rabbit.url()).drain_ready(&queue).is_empty());
 }
 
-/// A server where the role `app` must have the password `right`.
+/// Starts a server on which the role `app` needs the password `right`.
 fn guarded() -> (Postgres, Database) {
     let hba = ["host all app 127.0.0.1/32 scram-sha-256".to_owned()];
     let server = Postgres::start(&PostgresOptions { hba: hba.into(), ..PostgresOptions::default() });
@@ -135,7 +135,7 @@ fn a_role_without_privileges_exits_with_77_and_publishes_once_they_are_granted()
     assert!(ends(77, &["enqueue", "x"], &environment).stderr.contains("permission denied"));
     assert!(!world.row(id).attempted);
 
-    // What the message asks for is enough.
+    // The privileges that the error asks for are enough.
     world.sql("grant update on event_outbox to app");
     ends(0, &["once"], &environment);
     assert_eq!(world.row(id).status, "PUBLISHED");

@@ -11,7 +11,7 @@ use super::{RUN, amqp_url};
 use crate::harness::{Postgres, PostgresOptions, unique, wait_until};
 use crate::world::{DEADLINE, World, init};
 
-/// An outbox with this retention and so many events, and their queue.
+/// Returns a world with `retention = "0s"` and this many events, and the events' queue.
 fn deleting(events: i64) -> (World, String) {
     let mut world = World::new();
     let queue = world.queue();
@@ -118,7 +118,7 @@ mod slow {
     #[test]
     fn zero_retention_writes_at_most_200_bytes_of_wal_per_event() {
         const EVENTS: i64 = 3000;
-        // The log is the whole server's.
+        // The write-ahead log is shared by the whole server, so the test has its own server.
         let config = vec!["autovacuum = off".to_owned()];
         let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
         let mut world = World::on(server.database_from("outbox", init), amqp_url());

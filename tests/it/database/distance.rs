@@ -1,4 +1,5 @@
-//! What keeps the broker busy while a server is slow or far: settles in the background, and claims and windows that grow.
+//! The relay keeps the broker busy while a server is slow or far: it settles in the background, and grows claims and
+//! windows.
 
 use std::sync::mpsc;
 use std::time::Duration;
@@ -51,7 +52,7 @@ fn once_opens_only_one_database_session_for_a_few_events() {
 fn claims_grow_for_a_far_database_up_to_batch_rows() {
     let (mut world, proxy) = behind_a_proxy();
     proxy.delay(Direction::ToClient, Duration::from_millis(10));
-    // Events that end unsent, so that the broker's pace on a busy machine has no say.
+    // These events expire unsent, so that the broker's speed on a busy machine does not affect the claim size.
     world.insert_many("any", 5000);
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     (config.claim.batch_rows, config.claim.max_age) = (600, Some(Duration::from_secs(60)));
@@ -81,7 +82,7 @@ fn a_transaction_pre_opened_on_a_far_database_is_rolled_back_if_no_claim_uses_it
         );
         world.client.query_one(&sql, &[]).unwrap().get(0)
     };
-    // It takes a session that rests, and those are opened in the background. No claim is empty, so none rolls back.
+    // Pre-opening needs an idle session, which is opened in the background. No claim is empty, so no claim rolls back.
     wait_until("a transaction is opened ahead", DEADLINE * 2, || {
         world.insert_many(&queue, 40);
         assert_eq!(relay.tick_within(&Stop::new(), None, Some(40)).tally.published, 40);
@@ -127,7 +128,7 @@ mod slow {
             world.insert_many(&queue, 12_000);
             let _relay = world.start(&[&["--workers", "1", "--publish-timeout", "5s"], options].concat());
             world.wait_for_more_published_than(1000);
-            // What is on its way from now on stays unconfirmed.
+            // Messages in flight from now on stay unconfirmed, so their number shows the size of the window.
             proxy.swallow(Direction::ToClient, true);
             let sql = "select count(*) filter (where last_error like 'unconfirmed%'), count(*) = (select count(*) from event_outbox)
                 from (select last_error from event_outbox for share skip locked) as free";

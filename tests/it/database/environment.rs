@@ -1,4 +1,4 @@
-//! The address as psql's users know it: `PG*` variables and the password file stand for what the URL leaves out.
+//! As in psql, `PG*` variables and the password file supply the parts that the URL leaves out.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
@@ -9,7 +9,7 @@ use super::{RUN, amqp_url, goes_on};
 use crate::harness::{Output, Postgres, PostgresOptions, Proc, Proxy, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init};
 
-/// A server where `app` needs the password `right`.
+/// Starts a server on which the role `app` needs the password `right`.
 fn guarded_server() -> Postgres {
     let hba = ["all app 127.0.0.1/32 scram-sha-256", "all app ::1/128 scram-sha-256"];
     let hba =
@@ -25,7 +25,7 @@ fn world_on(server: &Postgres) -> World {
     world
 }
 
-/// A world on one such server, which the tests share that do not change the password.
+/// Returns a world on a password-protected server, which is shared by the tests that do not change the password.
 fn guarded() -> (&'static Postgres, World) {
     static SERVER: LazyLock<Postgres> = LazyLock::new(guarded_server);
     (&SERVER, world_on(&SERVER))
@@ -89,7 +89,7 @@ fn pg_variables_are_enough_to_connect_and_the_url_overrides_them() {
     enqueue(&[&all[..], &wrong[..], &[("DATABASE_URL", &of_the_url)]].concat(), 0);
     let pairs = format!("host=127.0.0.1 port={port} dbname={name} user=app password='right'");
     enqueue(&[("DATABASE_URL", pairs.as_str())], 0);
-    // Over the socket, whose folder is the host.
+    // This command connects over the Unix socket, whose folder is given as the host.
     let folder = server.folder().to_str().unwrap().to_owned();
     enqueue(&[&all[1..], &[("PGHOST", &folder)]].concat(), 0);
     assert_eq!(world.client.query_one("select count(*) from event_outbox", &[]).unwrap().get::<_, i64>(0), 5);
@@ -164,7 +164,7 @@ fn an_unsupported_pg_variable_is_named_in_the_error() {
 mod slow {
     use super::*;
 
-    /// `transaction_timeout` is among them from PostgreSQL 17 on, which `make matrix` runs.
+    /// The timeouts include `transaction_timeout` from PostgreSQL 17 on, which `make matrix` runs.
     #[test]
     fn commands_override_the_default_timeouts_of_the_database() {
         let mut world = World::new();

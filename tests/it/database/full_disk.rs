@@ -4,11 +4,11 @@ use crate::world::{DEADLINE, World};
 
 const EVENTS: i64 = 300;
 
-/// What a process sends before the table has taken an outcome.
+/// The number of events that a process sends before it has recorded its first outcome.
 const FIRST_ROWS: usize = 64;
 
-/// The server's own error for a full disk or memory. A real one needs a mount, which a test may not make.
-/// There is room for one row, the probe's.
+/// Makes updates fail with the server's SQLSTATE for a full disk or memory. A really full disk would need a mount,
+/// which a test may not make. Only the first update succeeds, which is the write probe's.
 fn fill(world: &mut World, code: &str) {
     let sql = format!(
         "create sequence room;

@@ -1,5 +1,5 @@
-//! Several servers in one address: standbys are passed over, a dead or silent one does not use up the time of the next,
-//! and a failover is followed.
+//! Several database hosts in one URL. Standbys are skipped, a dead or silent host does not use up the time of the next,
+//! and the relay follows a failover.
 
 use super::{RUN, amqp_url, goes_on, lines, port};
 use crate::harness::{Behaviour, Hostile, Postgres, PostgresOptions, Proc, Servers, free_port, wait_until};
@@ -15,13 +15,13 @@ fn the_relay_skips_a_standby_and_uses_it_after_its_promotion() {
     let mut primary = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(primary.database_from("outbox", init), amqp_url());
     let standby = primary.standby();
-    // The standby comes first, and must not be taken while it is one.
+    // The standby is first in the URL, and must not be used until it is promoted.
     world.database.url = list(&[standby.port(), primary.port()], &world.database.name);
     let queue = world.queue();
     world.insert(&queue, "{}");
     let mut relay = world.start(&[&RUN[..], &["-v"]].concat());
     world.wait_for_published_by(&relay, 1);
-    // The standby has it all.
+    // The test waits until the standby has replayed the update.
     let mut follower =
         postgres::Client::connect(&standby.url(&world.database.name), postgres::NoTls).unwrap();
     let published = "select count(*) from event_outbox where status = 'PUBLISHED'";
@@ -37,7 +37,7 @@ fn the_relay_skips_a_standby_and_uses_it_after_its_promotion() {
     let told = relay.output().1;
     assert!(told.contains(&of_standby) && told.contains("database does not allow writes"), "{line}\n{told}");
     assert!(!told.contains(&last), "{told}");
-    // A pause of 200 ms that doubles: no more than that many tries in the time until here.
+    // The pause starts at 200 ms and doubles, so there must be fewer than 12 attempts by now.
     assert!(lines(&relay, "msg=\"outage continues\"") < 12, "{relay}");
     follower.query_one("select pg_promote()", &[]).unwrap();
     relay.wait_for_line("the database is usable again after", DEADLINE);
@@ -102,7 +102,8 @@ fn a_read_only_primary_is_not_used_while_another_host_is_unreachable() {
 mod slow {
     use super::*;
 
-    /// It answers, and would even let itself be overruled, but an operator has closed it for writing.
+    /// The first server answers, and a session could override its read-only default, but an operator has set that on
+    /// purpose.
     #[test]
     fn the_relay_moves_to_the_next_host_if_its_server_becomes_read_only() {
         let server = Postgres::start(&PostgresOptions::default());
@@ -121,7 +122,7 @@ mod slow {
         let id = world.insert(&queue, "{}");
         admin.batch_execute("alter system set default_transaction_read_only = on").unwrap();
         admin.batch_execute("select pg_reload_conf()").unwrap();
-        // When its sessions have served their time.
+        // The relay moves once its sessions have reached the end of their lifetime.
         wait_until(&format!("it works on the second:\n{relay}"), DEADLINE * 2, || {
             (world.row(id).status == "PUBLISHED").then_some(())
         });

@@ -36,7 +36,7 @@ fn a_migration_waits_for_the_open_claim_and_not_for_the_next_one() {
         let mut world = World::new();
         let queue = world.queue();
         world.insert_many(&queue, EVENTS);
-        // Such a role may not use LOCK TABLE.
+        // A role with only column privileges may not use LOCK TABLE.
         let role = world.create_role(
             "select, update (status, published_at, last_retried_at, last_error, fail_count, available_at)",
         );

@@ -1,5 +1,5 @@
-//! How the database is reached, and what its faults do. In all of it nothing is lost, nothing is PUBLISHED that has not
-//! arrived, no attempt is counted, and the relay goes on by itself.
+//! Connecting to the database, and database faults. In every case no event is lost, every PUBLISHED event has arrived,
+//! no attempt is spent, and the relay recovers by itself.
 
 mod deleting;
 mod distance;
@@ -29,13 +29,13 @@ use postgres::Client;
 use crate::harness::{Direction, Proc, Proxy, Servers, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// How many events are in the middle of it; fewer than one window, so that all of them are in flight at once.
+/// The number of events in a test's batch. It is less than one window, so that all of them are in flight at once.
 const EVENTS: i64 = 60;
 
 /// Options of every relay here.
 const RUN: [&str; 4] = ["--interval", "200ms", "--min-age", "0s"];
 
-/// Ends the relay's sessions that are in a claim.
+/// This statement ends the relay's sessions that are in a claim.
 const TERMINATE_CLAIMS: &str = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
     where datname = current_database() and application_name = 'outboxd' and state <> 'idle'";
 
@@ -43,7 +43,7 @@ const TERMINATE_CLAIMS: &str = "select count(pg_terminate_backend(pid)) from pg_
 const CLAIMS: &str = "from pg_stat_activity \
     where datname = current_database() and application_name = 'outboxd' and backend_xid is not null";
 
-/// A relay with a batch on its way, and a proxy between it and the broker that holds the confirms, or the messages.
+/// A relay with a batch in flight, and a proxy in front of the broker that holds back the confirms or the messages.
 struct Batch {
     world: World,
     queue: String,
@@ -52,7 +52,7 @@ struct Batch {
 }
 
 impl Batch {
-    /// Everything is sent, and no confirm has come back.
+    /// Returns a batch whose events are all sent and none confirmed.
     fn unconfirmed(world: World, options: &[&str]) -> Batch {
         let batch = Batch::held(world, options, Direction::ToClient);
         wait_until(&format!("all are sent:\n{}", batch.relay), DEADLINE, || {
@@ -61,7 +61,7 @@ impl Batch {
         batch
     }
 
-    /// Everything is claimed, and nothing has reached the broker.
+    /// Returns a batch whose events are all claimed, while none has reached the broker.
     fn unsent(world: World, options: &[&str]) -> Batch {
         Batch::held(world, options, Direction::ToServer)
     }
@@ -84,12 +84,12 @@ impl Batch {
         Batch { world, queue, relay, broker }
     }
 
-    /// The process id of the session that holds the claim.
+    /// Returns the process id of the session that holds the claim.
     fn backend(&mut self) -> i32 {
         self.world.client.query_one(&format!("select pid {CLAIMS}"), &[]).unwrap().get(0)
     }
 
-    /// Waits until every event is PUBLISHED, and checks that each arrived, and that at most `twice` came again.
+    /// Waits until every event is PUBLISHED. Checks that each arrived, with at most `twice` duplicates in all.
     fn recovers(&mut self, twice: usize) {
         wait_until(&format!("all are published:\n{}", self.relay), DEADLINE * 2, || {
             (self.world.published() == EVENTS + 1).then_some(())
@@ -106,7 +106,7 @@ impl Batch {
     }
 }
 
-/// A further event is published.
+/// Writes another event, and waits until the relay has published it.
 fn goes_on(world: &mut World, queue: &str, relay: &Proc) {
     let id = world.insert(queue, "{}");
     wait_until(&format!("it goes on:\n{relay}"), DEADLINE * 2, || {
@@ -130,14 +130,14 @@ fn port(url: &str) -> u16 {
     url::Url::parse(url).unwrap().port().unwrap()
 }
 
-/// The URL of the same server through another port.
+/// Returns the URL with another port.
 fn with_port(url: &str, port: u16) -> String {
     let mut url = url::Url::parse(url).unwrap();
     url.set_port(Some(port)).unwrap();
     url.into()
 }
 
-/// A world whose relays speak to the shared database through a proxy; the test's own session does not.
+/// Returns a world whose relays reach the shared database through a proxy. The test's own session bypasses it.
 fn behind_a_proxy() -> (World, Proxy) {
     let mut world = World::new();
     let proxy = Proxy::to(port(&world.database.url));
@@ -145,7 +145,7 @@ fn behind_a_proxy() -> (World, Proxy) {
     (world, proxy)
 }
 
-/// The lines of a relay's log that hold this text.
+/// Counts the lines of the relay's log that contain this text.
 fn lines(relay: &Proc, text: &str) -> usize {
     relay.output().1.lines().filter(|line| line.contains(text)).count()
 }

@@ -1,13 +1,13 @@
-//! The relay's session or the relay itself ends in each phase of a batch. What the broker has confirmed is written all the
-//! same, so a lost session alone makes nothing come twice.
+//! The relay's database session, or the relay itself, ends in each phase of a batch. Confirmed events are still
+//! recorded, so a lost session alone causes no duplicate.
 
 use super::{Batch, EVENTS, RUN, TERMINATE_CLAIMS, amqp_url, goes_on, signal, wait_for_free_rows};
 use crate::harness::{Postgres, PostgresOptions, wait_until};
 use crate::world::{DEADLINE, World, init};
 
-/// A relay whose settle of a whole batch sleeps in a trigger.
+/// Returns a batch whose settle is sleeping in a trigger.
 fn settling(options: &[&str]) -> Batch {
-    // Created before the relay starts: an open claim would give way to it, as to any migration.
+    // The trigger is created before the relay starts, because an open claim would give way to it as to any migration.
     let slow = "create sequence calls minvalue 1 start 2;
         create function slow() returns trigger language plpgsql as $$
             begin
@@ -55,16 +55,16 @@ fn a_database_session_lost_during_the_settle_causes_no_duplicate() {
     batch.recovers(0);
 }
 
-/// One backend that dies takes all sessions with it: the server cannot know what it left in the shared memory.
+/// If one backend dies, PostgreSQL ends all sessions, because the shared memory may be corrupt.
 #[test]
 fn a_killed_postgres_backend_causes_no_loss_or_duplicate() {
-    // What was committed without it may be gone with the shared memory.
+    // Without `synchronous_commit`, the crash could lose committed transactions.
     let config = vec!["synchronous_commit = on".to_owned()];
     let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
     let world = World::on(server.database_from("outbox", init), amqp_url());
     let mut batch = Batch::unconfirmed(world, &[]);
     signal(batch.backend(), "KILL");
-    // For a moment after the death the others go on.
+    // The other sessions keep working for a moment after the backend dies.
     wait_until("the server has noticed", DEADLINE, || batch.world.client.batch_execute("select").err());
     batch.world.client = wait_until("the server is back", DEADLINE, || {
         postgres::Client::connect(&batch.world.database.url, postgres::NoTls).ok()
@@ -89,7 +89,7 @@ fn a_relay_killed_before_the_confirms_come_frees_its_rows_at_once() {
 fn a_relay_killed_while_it_settles_has_settled_all_or_nothing() {
     let Batch { mut world, queue, relay, broker: _broker } = settling(&[]);
     relay.kill();
-    // The server does not look at the connection while it sleeps; what it does is not committed by anyone.
+    // The sleeping backend does not notice the closed connection, so the test ends it. Its update is never committed.
     let ended: i64 = world.client.query_one(TERMINATE_CLAIMS, &[]).unwrap().get(0);
     assert_eq!((ended > 0, world.published()), (true, 1));
     let next = world.start(&RUN);
@@ -98,7 +98,7 @@ fn a_relay_killed_while_it_settles_has_settled_all_or_nothing() {
     goes_on(&mut world, &queue, &next);
 }
 
-/// Kills the relay, and lets another one finish; `twice` bounds what comes again.
+/// Kills the relay and lets another one finish the batch. `twice` is the maximum number of duplicates.
 fn taken_over(batch: Batch, twice: usize) {
     let Batch { mut world, queue, relay, broker } = batch;
     relay.kill();
@@ -117,7 +117,7 @@ fn taken_over(batch: Batch, twice: usize) {
 mod slow {
     use super::*;
 
-    /// In every phase; in the last ones nothing but the end of its grace ends it.
+    /// In the later phases, only the end of the grace period stops the relay.
     #[test]
     fn sigterm_ends_a_relay_within_its_grace_in_every_phase() {
         for phase in ["unsent", "unconfirmed", "settling"] {

@@ -1,5 +1,5 @@
-//! PgBouncer in transaction mode: each transaction may meet another session of the server, and what one of them was told
-//! is gone or somebody else's.
+//! PgBouncer in transaction mode. Each transaction may run on another server session, so session state is lost or leaks
+//! to other clients.
 
 use std::sync::LazyLock;
 
@@ -7,7 +7,7 @@ use super::{EVENTS, RUN, goes_on};
 use crate::harness::{Pooler, Servers};
 use crate::world::{DEADLINE, World, database_env};
 
-/// One pooler for the tests here; none of them breaks it.
+/// Returns the pooler that these tests share. None of them breaks it.
 fn pooler() -> &'static Pooler {
     static POOLER: LazyLock<Pooler> =
         LazyLock::new(|| Pooler::to(super::port(&Servers::shared().database().url), &[]));
@@ -72,7 +72,7 @@ fn a_pooler_with_one_server_connection_is_enough_for_a_relay() {
     assert_eq!(world.arrivals(&queue).len() as i64, 10 * EVENTS);
 }
 
-/// The zone and the limits are the transaction's, so nothing of them stays on the server's session.
+/// The relay sets the time zone and the timeouts for each transaction, not for the session.
 #[test]
 fn the_relay_leaves_no_settings_on_the_server_sessions_of_a_pooler() {
     let mut world = pooled();
@@ -92,7 +92,7 @@ fn the_relay_leaves_no_settings_on_the_server_sessions_of_a_pooler() {
     assert_eq!((row.get(0), row.get(1), row.get(2)), (Some("f"), Some("on"), Some("0")));
 }
 
-/// Its lock is a session's, and an index that is built beside writers cannot be built in a transaction.
+/// `init` takes a session-level lock, and builds indexes concurrently, which cannot be done in a transaction.
 #[test]
 fn init_refuses_to_run_through_a_pooler_and_says_to_connect_directly() {
     let database = Servers::shared().database();

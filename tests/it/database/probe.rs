@@ -1,4 +1,4 @@
-//! Nothing is sent from a table that could not record it.
+//! The write probe: no event is sent from a table that could not record it as published.
 
 use super::RUN;
 use super::refusing::refusals;
@@ -9,7 +9,7 @@ const NO_PARTITION: &str = "alter table event_outbox rename to unpublished;
     create table event_outbox (like unpublished including defaults) partition by list (status);
     alter table event_outbox attach partition unpublished for values in ('WAITING', 'FAILED', 'DEAD', 'EXPIRED', 'SKIPPED')";
 
-/// `once` and `check` exit with `code` and say `words`, and no event is sent or changed.
+/// Asserts that `once` and `check` exit with `code` and print `words`, and that no event is sent or changed.
 pub(super) fn assert_refused(world: &mut World, queue: &str, code: i32, words: &[&str]) {
     let waiting = world.count("WAITING");
     for command in ["once", "check"] {

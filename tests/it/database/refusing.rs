@@ -1,4 +1,4 @@
-//! A trigger or a constraint of the application's own that refuses what the relay writes into a row.
+//! An application's trigger or constraint rejects the relay's update of a row.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::world::{DEADLINE, World};
 /// These relays poll often, because the tests wait for many polls. No back-off ends within a test.
 const RUN: [&str; 6] = ["--interval", "20ms", "--min-age", "0s", "--backoff-base", "10m"];
 
-/// How the row of this id is refused: at once, at the commit, and only its end as PUBLISHED.
+/// Returns three ways to reject updates of this row: a trigger, a deferred trigger, and a check against PUBLISHED.
 pub(super) fn refusals(id: i64) -> [String; 3] {
     let raises = "create function refuse() returns trigger language plpgsql as $$
         begin raise exception 'not this one'; end $$;";
@@ -31,7 +31,7 @@ pub(super) fn refusals(id: i64) -> [String; 3] {
     ]
 }
 
-/// A trigger that keeps the row of this id as it is, without a word.
+/// Returns a trigger that silently skips every update of this row.
 fn keeps(id: i64) -> String {
     refusals(id)[0].replace("raise exception 'not this one'", "return null")
 }
@@ -39,7 +39,6 @@ fn keeps(id: i64) -> String {
 const MEND: &str = "drop function if exists refuse cascade; \
     alter table event_outbox drop constraint if exists \"not this one\"";
 
-/// Waits until this many events are PUBLISHED.
 #[test]
 fn a_row_whose_update_is_rejected_is_sent_once_and_blocks_no_other_row() {
     for refusal in 0..3 {
@@ -53,10 +52,10 @@ fn a_row_whose_update_is_rejected_is_sent_once_and_blocks_no_other_row() {
         world.sql(&refusals(bad)[refusal]);
         let mut relay = world.start(&RUN);
         world.wait_for_published_by(&relay, EVENTS);
-        // Whatever else became of its claim is written with it, not in a later one.
+        // The other outcomes of the same claim are written at once, not in a later claim.
         assert_eq!((world.row(nowhere).status.as_str(), world.row(nowhere).fail_count), ("FAILED", 1));
         assert_eq!(world.row(expired).status, "EXPIRED");
-        // Many beats later.
+        // The relay runs through many more polls.
         for _ in 0..5 {
             goes_on(&mut world, &queue, &relay);
         }
@@ -66,7 +65,7 @@ fn a_row_whose_update_is_rejected_is_sent_once_and_blocks_no_other_row() {
         assert!(line.contains("not this one") && line.contains(&format!("id={bad} ")), "{line}");
         assert!(line.contains("fix that, or the row"), "{line}");
         assert_eq!(lines(&relay, "outage"), 0, "{relay}");
-        // What is told is also in the row, if that takes it.
+        // The logged reason is also in `last_error`, if the table accepts that update.
         let noted = world.row(bad).last_error.is_some_and(|it| it.contains("not this one"));
         assert_eq!(noted, refusal == 2, "{:?}", world.row(bad));
 
@@ -93,7 +92,7 @@ fn a_confirmed_row_whose_update_is_rejected_does_not_block_its_ordering_key() {
     assert_eq!(world.arrivals(&queue), expected, "{relay}");
 }
 
-/// Nobody remembers the confirm then; the row does, if it takes a note.
+/// The new process does not know of the confirm. Only the note in `last_error`, if the table accepts it, records it.
 #[test]
 fn a_later_run_resends_a_row_whose_update_was_rejected_as_a_possible_duplicate() {
     let mut world = World::new();
@@ -130,7 +129,7 @@ fn a_row_whose_update_a_trigger_silently_skips_is_not_sent_again() {
     world.wait_for_published_by(&relay, 1 + 5);
 }
 
-/// Triggers that let the row of this id be written, but not as what it should become.
+/// Returns triggers that let the update of this row succeed, but keep its old status.
 fn twists(id: i64) -> [String; 2] {
     let does = ["return old", "new.status := old.status; return new"];
     does.map(|does| refusals(id)[0].replace("raise exception 'not this one'", does))
@@ -153,7 +152,7 @@ fn once_sends_a_row_whose_status_a_trigger_resets_once_and_counts_it_as_not_writ
 
 #[test]
 fn an_outcome_counts_as_written_only_if_the_updated_row_shows_it() {
-    // What a trigger keeps, and of which outcomes that makes something else.
+    // Each case is a trigger body, with the indexes of the outcomes below that it leaves unwritten.
     for (keeps, unwritten) in [
         ("return old", &[0, 1, 2, 3, 4][..]),
         ("new.status := old.status; return new", &[0, 1, 2, 3]),
@@ -214,7 +213,7 @@ fn once_reports_a_failure_that_a_trigger_keeps_from_being_written() {
     assert!(output.stderr.contains("an outcome cannot be written"), "{output:?}");
 }
 
-/// A trigger that counts how often it refuses.
+/// Returns a trigger that rejects updates of this row, and counts them in the sequence `tries`.
 fn counting(id: i64) -> String {
     let refusal = refusals(id)[0].replace("begin raise", "begin perform nextval('tries'); raise");
     format!("create sequence tries; {refusal}")
@@ -233,7 +232,7 @@ fn a_failure_that_the_table_rejects_is_not_retried_at_every_poll_and_blocks_its_
     for _ in 0..5 {
         goes_on(&mut world, &queue, &relay);
     }
-    // In the probe once or twice, with the others of its claim, and alone.
+    // The update is tried once or twice by the write probe, once with its claim, and once alone.
     let tries: i64 = world.client.query_one("select last_value from tries", &[]).unwrap().get(0);
     assert!((3..=4).contains(&tries), "{tries}: {relay}");
     assert_eq!(world.row(follower).status, "WAITING", "{relay}");
@@ -272,12 +271,12 @@ fn a_failure_that_the_table_rejects_does_not_delay_other_ordering_keys() {
         world.insert_with(&queue, "{}", "created_at, ordering_key", "'2020-01-01', 'k'");
     }
     world.sql(&refusals(bad)[0]);
-    // The next beat is an hour away.
+    // The next poll is an hour away.
     let relay = world.start(&["--interval", "1h", "--min-age", "0s", "--batch-rows", "10"]);
     world.wait_for_published_by(&relay, CHAIN);
 }
 
-/// The table takes what an operator writes into the row, and nothing of the relay's.
+/// The trigger accepts the update of `outboxd retry`, and rejects all updates of the relay.
 #[test]
 fn each_manual_retry_sends_the_event_once_even_if_the_table_rejects_the_relays_update() {
     let mut world = World::new();
@@ -297,13 +296,13 @@ fn each_manual_retry_sends_the_event_once_even_if_the_table_rejects_the_relays_u
         wait_until(&format!("it is sent again:\n{relay}"), DEADLINE, || {
             (world.broker.queue_len(&queue) >= arrived).then_some(())
         });
-        // Many beats later.
+        // The relay runs through many more polls.
         for _ in 0..5 {
             goes_on(&mut world, &queue, &relay);
         }
         assert_eq!(world.row(bad).status, "FAILED", "{relay}");
         assert_eq!(world.arrivals(&queue).len() as u32, arrived + 5, "{relay}");
-        // Another relay has marked it, and it was sent again since.
+        // This update imitates another relay that publishes the row, followed by another manual retry.
         let again =
             "update event_outbox set last_error = 're-sent by hand; was PUBLISHED later' where id = $1";
         world.client.execute(again, &[&bad]).unwrap();
@@ -312,7 +311,7 @@ fn each_manual_retry_sends_the_event_once_even_if_the_table_rejects_the_relays_u
     world.wait_for_published_by(&relay, 1 + 5 + 5);
 }
 
-/// A walk that meets many keys which others hold looks ahead, and must see what may be sent behind a confirmed row.
+/// A claim that meets many keys locked by other sessions looks ahead. It must find the event after a confirmed row.
 #[test]
 fn the_successor_of_an_unwritten_confirmed_row_is_found_behind_locked_keys() {
     const KEYS: i64 = 10;
@@ -323,7 +322,7 @@ fn the_successor_of_an_unwritten_confirmed_row_is_found_behind_locked_keys() {
     world.sql(&refusals(bad)[0]);
     let mut relay = world.start(&[&RUN[..], &["--batch-rows", "1"]].concat());
     relay.wait_for_line("a confirm cannot be written", DEADLINE);
-    // Two events of each key. None is due before the first of each is locked.
+    // Each key gets two events. None is due until the test has locked the first event of each key.
     let sql = "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key)
         select lpad(n::text, 26, '0'), $1, '{}', clock_timestamp() + interval '50 seconds', 'held ' || n % $2::bigint
         from generate_series(1, $2::bigint * 2) as n";
@@ -347,7 +346,7 @@ fn the_successor_of_an_unwritten_confirmed_row_is_found_behind_locked_keys() {
 mod slow {
     use super::*;
 
-    /// Each is what the relay itself takes for a server that is busy or away, were it not the row that says so.
+    /// Each of these SQLSTATEs would mean a busy or unreachable server, if a single row's trigger had not raised it.
     #[test]
     fn a_transient_sqlstate_raised_for_single_rows_is_not_treated_as_an_outage() {
         for code in ["08001", "40P01", "53300", "55P03", "57014", "58030"] {
@@ -382,7 +381,7 @@ mod slow {
             let bad = world.insert(&queue, "{}");
             world.insert_many(&queue, EVENTS);
             world.sql(&twists(bad)[twist]);
-            // In claims so small that a drain of all of them goes on for a while behind the row.
+            // The claims are small, so that the drain continues for a while after it has sent the row.
             let mut relay = world.start(&[&RUN[..], &["--batch-rows", "5"]].concat());
             world.wait_for_published_by(&relay, EVENTS);
             for _ in 0..5 {

@@ -1,4 +1,4 @@
-//! How far it reaches that the table refuses a row: in time, among its neighbours, in what is said and what is counted.
+//! The limits of a rejected update's effects: on time, on other rows, on the log and on the counts.
 
 use std::time::Duration;
 
@@ -17,7 +17,8 @@ fn once_counts_a_row_as_published_if_a_later_attempt_to_write_it_succeeds() {
     let mut world = World::new();
     let queue = world.queue();
     let bad = world.insert(&queue, "{}");
-    // Twice in the probe, with its claim, alone, and the note of that.
+    // The five rejected updates are two by the write probe, one with the claim, one alone, and the note in
+    // `last_error`.
     let refusal = refusals(bad)[0].replace(
         "begin raise exception 'not this one';",
         "begin if nextval('tries') <= 5 then raise exception 'not this one'; end if; return new;",
@@ -29,7 +30,7 @@ fn once_counts_a_row_as_published_if_a_later_attempt_to_write_it_succeeds() {
     assert_eq!(world.row(bad).status, "PUBLISHED");
 }
 
-/// The server takes no statement that changes rows in a WITH where there is such a rule.
+/// With such a rule, PostgreSQL rejects a data-modifying statement inside WITH.
 #[test]
 fn a_do_also_rule_on_the_table_does_not_prevent_publishing() {
     let mut world = World::new();
@@ -44,7 +45,7 @@ fn a_do_also_rule_on_the_table_does_not_prevent_publishing() {
     assert_eq!(world.row(id).status, "PUBLISHED", "{output:?}");
 }
 
-/// With such a rule the server does not say what it has written.
+/// With such a rule, PostgreSQL cannot return the rows that an update has written.
 #[test]
 fn a_do_instead_rule_is_reported_as_an_outage_and_not_blamed_on_a_row() {
     let mut world = World::new();
@@ -137,7 +138,7 @@ mod slow {
         const MANY: usize = 40;
         let mut world = World::new();
         let ids: Vec<i64> = (0..MANY).map(|_| world.insert("any", "{}")).collect();
-        // All of them together take longer than a settle has, and a row alone does not.
+        // Updating all rows takes longer than a settle may, but updating one row does not.
         let slow =
             refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
         world.sql(&slow.replace("(old.id = 0)", "(true)"));

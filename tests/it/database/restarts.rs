@@ -1,10 +1,10 @@
-//! A server that ends as an administrator can end it, with a batch on its way.
+//! PostgreSQL is shut down in each of its shutdown modes while a relay is running.
 
 use super::{Batch, RUN, amqp_url, goes_on};
 use crate::harness::{Postgres, PostgresOptions, Servers, wait_until};
 use crate::world::{DEADLINE, World, init};
 
-/// Ends the sessions that keep a server from ending, but for the relay's.
+/// This statement ends all sessions that would delay a shutdown, except the relay's.
 const TERMINATE_OTHERS: &str = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
     where application_name <> 'outboxd' and backend_type = 'client backend' and pid <> pg_backend_pid()";
 
@@ -37,7 +37,7 @@ fn an_immediate_postgres_restart_before_the_confirms_causes_no_loss_or_duplicate
 mod slow {
     use super::*;
 
-    /// A smart shutdown waits for every session, also for one at rest.
+    /// A smart shutdown waits for every session, even an idle one.
     #[test]
     fn an_idle_relay_does_not_block_a_smart_shutdown_of_postgres() {
         shuts_down_smartly(&RUN);
@@ -58,7 +58,7 @@ mod slow {
         world.client.query_one(TERMINATE_OTHERS, &[]).unwrap();
         let elsewhere = Servers::shared().database();
         world.client = elsewhere.connect();
-        // Waits for a minute at most.
+        // This call waits for a minute at most.
         server.stop_by("TERM");
         relay.wait_for_line("nothing is claimed and no attempt is spent", DEADLINE);
         server.restart();

@@ -1,4 +1,4 @@
-//! Settling meets locks, errors, and rows that someone else decided about meanwhile.
+//! A settle meets locks, errors, and rows that another session has changed since the claim.
 
 use super::{Batch, EVENTS, RUN, TERMINATE_CLAIMS, goes_on, lines};
 use crate::harness::wait_until;
@@ -28,7 +28,7 @@ fn a_settle_that_fails_with_a_transient_error_is_retried_without_duplicates() {
         assert_eq!(world.client.query_one(counted, &[]).unwrap().get::<_, i64>(0), 0, "{code}");
         goes_on(&mut world, &queue, &relay);
         assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1, "{code}");
-        // There is nothing to tell of it.
+        // An error that the retry overcomes is not logged.
         assert_eq!(lines(&relay, "SQLSTATE"), 0, "{relay}");
     }
 }
@@ -64,7 +64,7 @@ fn a_settle_does_not_overwrite_rows_that_another_session_finished_after_the_clai
     assert!(lines(&batch.relay, "level=error ") <= 1, "{}", batch.relay);
 }
 
-/// What a claim and a settle need they say themselves, whatever the defaults of the database or the role are.
+/// A claim and a settle set the options that they need, whatever the defaults of the database or the role are.
 #[test]
 fn the_relay_overrides_the_databases_default_isolation_read_only_mode_and_timeouts() {
     const MANY: i64 = 1_000;
@@ -101,7 +101,7 @@ fn the_relay_overrides_the_databases_default_isolation_read_only_mode_and_timeou
     assert_eq!(world.arrivals(&queue).len() as i64, MANY);
 }
 
-/// For that its limits are shorter, and constraints that would wait for the commit do not; but here they do.
+/// The per-row fallback shortens the timeouts and makes deferred constraints immediate. This trigger defers one again.
 #[test]
 fn deferred_triggers_run_with_the_normal_timeouts_after_the_per_row_fallback() {
     let mut world = World::new();

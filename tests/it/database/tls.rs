@@ -1,4 +1,4 @@
-//! TLS to the database: each `sslmode` asks for what libpq's does, and what is wrong is readable and without a secret.
+//! TLS to the database. Each `sslmode` behaves as in libpq, and errors are readable and contain no secret.
 
 use std::path::Path;
 use std::sync::LazyLock;
@@ -7,7 +7,7 @@ use super::amqp_url;
 use crate::harness::{Certificates, Identity, Output, Postgres, PostgresOptions, Proc, Servers};
 use crate::world::{DEADLINE, OUTBOXD, init, servers_env};
 
-/// A password that no output may hold.
+/// A password that must not appear in any output.
 const PASSWORD: &str = "s3cr3t-marker";
 
 struct Secured {
@@ -15,7 +15,7 @@ struct Secured {
     database: String,
 }
 
-/// A server that shows this certificate, takes `app` over TLS only, and `card` with a certificate of our authority only.
+/// Starts a server with this certificate. The role `app` needs TLS, and `card` needs a certificate from the test CA.
 fn secured(identity: &Identity) -> Secured {
     let config = ["ssl = on", "ssl_cert_file = '{folder}/s.pem'", "ssl_key_file = '{folder}/s.key'"];
     let ca = std::fs::read_to_string(Certificates::make().ca()).unwrap();
@@ -118,18 +118,18 @@ fn each_sslmode_verifies_the_database_server_as_libpq_does() {
         &format!("sslmode=verify-full&channel_binding=require&sslsni=0&{ca}"),
         0,
     );
-    // The authority is right and the name is not.
+    // This certificate is from the right CA, but for another host name.
     elsewhere().enqueue("app", "localhost", &format!("sslmode=verify-ca&{ca}"), 0);
     let output = elsewhere().enqueue("app", "localhost", &format!("sslmode=verify-full&{ca}"), 78);
     assert!(output.stderr.contains("mismatch"), "{output:?}");
-    // The name decides, not where it leads.
+    // The certificate is checked against the host name, not against `hostaddr`.
     elsewhere().enqueue(
         "app",
         "elsewhere.example",
         &format!("sslmode=verify-full&hostaddr=127.0.0.1&{ca}"),
         0,
     );
-    // Nobody whom the system trusts has signed it.
+    // No CA that the system trusts has signed the certificate.
     for parameters in ["sslmode=verify-full", "sslrootcert=system"] {
         right().enqueue("app", "localhost", parameters, 78);
     }
@@ -163,7 +163,7 @@ fn a_database_that_requires_a_client_certificate_accepts_only_a_trusted_one() {
         )
     };
     right().enqueue("card", "localhost", &showing(certificates.client()), 0);
-    // What the server says of it may be lost in the end of the connection.
+    // The server's TLS alert may be lost when it closes the connection, so either exit code is accepted.
     let output = right().try_enqueue("card", "localhost", &showing(certificates.stranger()));
     assert!([Some(78), Some(69)].contains(&output.code), "{output:?}");
     assert!(output.stderr.contains("sslcert"), "{output:?}");

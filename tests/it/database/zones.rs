@@ -6,14 +6,14 @@ use super::{EVENTS, RUN, amqp_url};
 use crate::harness::{Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
-/// The original's table.
+/// The original outbox table, whose timestamp columns have no time zone.
 const ZONELESS: &str = "create table event_outbox (
     id bigserial primary key, event_id varchar(26) not null unique, event_type varchar(100) not null,
     payload json not null, status varchar(20) not null default 'WAITING', created_at timestamp not null,
     last_retried_at timestamp, expired_at timestamp, fail_count integer not null default 0)";
 
-/// An outbox of zone-less times. The database's own zone is one, the relay's sessions have another by their options, and
-/// what the application writes is in neither.
+/// Returns a world whose outbox has no time zones. The database has one default zone, the relay's sessions get another
+/// from their options, and the application writes in a third.
 fn world() -> World {
     let mut world = World::on(Servers::shared().database(), amqp_url());
     let name = world.database.name.clone();
@@ -24,7 +24,7 @@ fn world() -> World {
     world
 }
 
-/// Writes an event as an application in this zone does; the times are SQL that is added to its clock.
+/// Writes an event as an application in this zone would. `age` and `life` are SQL intervals relative to its clock.
 fn write(world: &mut World, zone: &str, event_type: &str, age: &str, life: &str) -> i64 {
     let sql = format!(
         "insert into event_outbox (event_id, event_type, payload, created_at, expired_at)
@@ -39,7 +39,7 @@ fn status(world: &mut World, id: i64) -> String {
     world.row(id).status
 }
 
-/// How far a column is from now, in seconds, read by the clock of this zone.
+/// Returns the seconds from now to the column's time, read in this zone.
 fn distance(world: &mut World, zone: &str, column: &str, id: i64) -> f64 {
     let sql = format!(
         "select extract(epoch from {column} - (clock_timestamp() at time zone '{zone}'))::float8 \
@@ -52,7 +52,7 @@ fn now_s() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_secs()
 }
 
-/// One zone ahead of the relay's and one behind it, with and without summer time.
+/// These zones lie ahead of the relay's and behind it, with and without daylight saving time.
 const ZONES: [&str; 4] = ["Asia/Tokyo", "Europe/Berlin", "America/Los_Angeles", "UTC"];
 
 #[test]
@@ -68,7 +68,7 @@ fn event_age_and_expiry_are_computed_in_the_configured_time_zone() {
         let found = [due, young, alive, over].map(|id| status(&mut world, id));
         assert_eq!(found, ["PUBLISHED", "WAITING", "PUBLISHED", "EXPIRED"], "{zone}: {output:?}");
         for message in world.broker.drain_ready(&queue) {
-            // Its creation, as the moment that it was.
+            // The message's timestamp is the true moment of the event's creation.
             let age = now_s().abs_diff(message.timestamp.unwrap());
             assert!((290..400).contains(&age), "{zone}: {age} s");
             if let Some(expiration) = message.expiration {
@@ -82,7 +82,7 @@ fn event_age_and_expiry_are_computed_in_the_configured_time_zone() {
     }
 }
 
-/// Otherwise the test above proves nothing.
+/// This is the control for the test above: it shows that the zone matters.
 #[test]
 fn without_time_zone_the_zone_of_the_database_session_applies() {
     let mut world = world();
@@ -121,7 +121,7 @@ fn timestamps_are_written_in_the_configured_time_zone_and_backoffs_end_on_time()
     let status = world.outboxd(&["status", "--json", "--time-zone", zone]);
     assert!(status.stdout.contains("\"scheduled\":1"), "{status:?}");
 
-    // Refused, and due again after its back-off: `last_retried_at` has no zone, `available_at` has.
+    // This event fails, and is due again after its backoff. `last_retried_at` has no zone, but `available_at` has one.
     let missing = crate::harness::unique("missing");
     let refused = write(&mut world, zone, &missing, "5 minutes", "null");
     let options =
@@ -150,7 +150,7 @@ fn the_backlog_is_counted_in_the_applications_zone() {
     };
     let tokyo = shown("Asia/Tokyo");
     assert!(tokyo.contains("\"due\":1") && tokyo.contains("\"younger_than_min_age\":1"), "{tokyo}");
-    // There both are dated hours ahead, which counts as old enough.
+    // Read as UTC, both events are dated hours ahead, which counts as old enough.
     assert!(shown("UTC").contains("\"due\":2"));
 }
 

@@ -8,7 +8,7 @@ use super::rabbit::{Rabbit, RabbitOptions};
 
 const BROKERS_MAX: usize = 4;
 
-/// The brokers that no test has; `None` for one that is yet to be started.
+/// The brokers that no test is using. `None` stands for a broker that is not started yet.
 static FREE: LazyLock<Mutex<Vec<Option<Rabbit>>>> =
     LazyLock::new(|| Mutex::new((0..BROKERS_MAX).map(|_| None).collect()));
 static RETURNED: Condvar = Condvar::new();
@@ -25,7 +25,7 @@ pub fn breakable() -> Breakable {
 }
 
 impl Breakable {
-    /// Sets what it proposes to new connections; 0 for no heartbeats.
+    /// Sets the heartbeat interval that the broker proposes to new connections. 0 turns heartbeats off.
     pub fn proposing_heartbeat(self, seconds: u16) -> Breakable {
         self.eval(&format!("application:set_env(rabbit, heartbeat, {seconds})."));
         self
@@ -48,7 +48,7 @@ impl DerefMut for Breakable {
 
 impl Drop for Breakable {
     fn drop(&mut self) {
-        // A test that failed may have left it in any state.
+        // A test that failed may have left the broker in any state.
         let rabbit = self.0.take().filter(|_| !thread::panicking());
         FREE.lock().unwrap().push(rabbit);
         RETURNED.notify_one();

@@ -14,7 +14,7 @@ const ROUND: usize = 50_000;
 /// A connection with one channel. Every failure is a panic.
 pub struct Broker {
     channel: Channel,
-    /// Empty after a failure: closing the connection tells the failure's real cause.
+    /// This is `None` after a failure, because closing the connection reveals the failure's real cause.
     connection: RefCell<Option<Connection>>,
 }
 
@@ -41,7 +41,7 @@ pub struct Message {
 }
 
 impl Message {
-    /// The message id; a message without one is a failure.
+    /// Returns the message id. Panics if the message has none.
     pub fn id(&self) -> &str {
         self.message_id.as_deref().unwrap_or_else(|| panic!("a message without an id: {self:?}"))
     }
@@ -62,7 +62,7 @@ impl Broker {
         Broker { channel, connection: RefCell::new(Some(connection)) }
     }
 
-    /// What the broker says its version is.
+    /// Returns the version that the broker reports.
     pub fn version(&self) -> String {
         let connection = self.connection.borrow();
         match connection.as_ref().and_then(|it| it.server_properties().get("version")) {
@@ -115,7 +115,7 @@ impl Broker {
         let mut messages = Vec::with_capacity(count);
         while messages.len() < count {
             let round = ROUND.min(count - messages.len());
-            // The broker hands out no more than this, so nothing has to be given back.
+            // The prefetch limit stops the broker from delivering more, so nothing has to be requeued.
             self.check(queue, self.channel.qos(0, round as u16, false));
             let consumer = self.check(queue, self.channel.basic_consume(queue, ConsumerOptions::default()));
             let mut last = None;
@@ -130,10 +130,10 @@ impl Broker {
                 last = Some(delivery.clone());
                 messages.push(Message::from(delivery));
             }
-            // Cancelled before the acknowledgement, which would make the broker hand out more.
+            // The consumer is cancelled before the ack, which would make the broker deliver more.
             self.check(queue, consumer.cancel());
-            // The client's I/O thread ends the whole connection if the consumer is dropped before this
-            // last word has arrived, and it comes only after the answer to the cancellation.
+            // The client's I/O thread ends the whole connection if the consumer is dropped before `ClientCancelled` has
+            // arrived, which happens only after `cancel` returns.
             while let Ok(message) = consumer.receiver().recv_timeout(Duration::from_secs(5)) {
                 if matches!(message, ConsumerMessage::ClientCancelled) {
                     break;

@@ -9,13 +9,13 @@ use super::guard::Guard;
 use super::rabbit::RabbitOptions;
 use super::root::find_in_path;
 
-/// What every call needs, so that the machine's own configuration does not matter.
+/// The configuration for every `openssl` call, so that the machine's own configuration does not matter.
 const CONFIG: &str = "[req]\ndistinguished_name = name\nprompt = no\n[name]\nCN = unnamed\n";
 
 /// The password of the PKCS#12 files.
 pub const PKCS12_PASSWORD: &str = "pkcs12-password";
 
-/// Two authorities, and certificates that are right or wrong in one way each.
+/// Two CAs, with valid certificates and with certificates that each have one defect.
 pub struct Certificates {
     /// Removes the folder when the process ends for any reason.
     guard: Guard,
@@ -30,9 +30,9 @@ pub struct Certificates {
 
 /// A certificate with its key.
 pub struct Identity {
-    /// PEM.
+    /// The certificate's PEM file.
     pub certificate: PathBuf,
-    /// PEM, PKCS#8, without a password.
+    /// The key's file, in PEM and PKCS#8, without a password.
     pub key: PathBuf,
 }
 
@@ -51,32 +51,32 @@ impl Certificates {
         &self.authority.certificate
     }
 
-    /// An authority that has signed `stranger` only. Whoever trusts this one alone must refuse the servers.
+    /// Returns the CA that signed only `stranger`. A client that trusts only this CA must reject the servers.
     pub fn other_ca(&self) -> &Path {
         &self.other_authority.certificate
     }
 
-    /// For `localhost` and 127.0.0.1.
+    /// Returns a server certificate for `localhost` and 127.0.0.1.
     pub fn server(&self) -> &Identity {
         &self.server
     }
 
-    /// For `elsewhere.example` only.
+    /// Returns a server certificate for `elsewhere.example` only.
     pub fn wrong_name(&self) -> &Identity {
         &self.wrong_name
     }
 
-    /// For `localhost` and 127.0.0.1, but it ended yesterday.
+    /// Returns a server certificate for `localhost` and 127.0.0.1 that expired yesterday.
     pub fn expired(&self) -> &Identity {
         &self.expired
     }
 
-    /// For the client that calls itself `outboxd`.
+    /// Returns a client certificate with the common name `outboxd`.
     pub fn client(&self) -> &Identity {
         &self.client
     }
 
-    /// For a client with the same name, by the other authority.
+    /// Returns a client certificate with the same name, signed by the other CA.
     pub fn stranger(&self) -> &Identity {
         &self.stranger
     }
@@ -115,7 +115,7 @@ impl Identity {
         fs::read_to_string(&self.key).expect("a key")
     }
 
-    /// Both in one PKCS#12 file, with `PKCS12_PASSWORD`.
+    /// Returns the certificate and the key as one PKCS#12 file, protected by `PKCS12_PASSWORD`.
     pub fn pkcs12(&self) -> Vec<u8> {
         let password = format!("pass:{PKCS12_PASSWORD}");
         let mut command = Command::new("openssl");
@@ -175,7 +175,7 @@ impl Maker<'_> {
         identity
     }
 
-    /// The paths of a certificate to make, and its key.
+    /// Generates a key, and returns its path together with the path for its certificate.
     fn identity(&self, name: &str) -> Identity {
         let (certificate, key) = (self.path(&format!("{name}.pem")), self.path(&format!("{name}.key")));
         let mut command = Command::new("openssl");
@@ -213,7 +213,7 @@ mod tests {
         )
     }
 
-    /// What a verifier that trusts this authority says about a certificate.
+    /// Returns the result and the output of `openssl verify` for a certificate, with only this CA trusted.
     fn verify(ca: &Path, purpose: &str, identity: &Identity) -> (bool, String) {
         let ca = ca.to_str().unwrap();
         openssl(&["verify", "-CAfile", ca, "-purpose", purpose], &[&identity.certificate])

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use postgres::{Client, NoTls};
 
-/// Databases of one PostgreSQL server, ours or another's.
+/// The databases of one PostgreSQL server, which the tests may or may not have started.
 #[derive(Clone)]
 pub struct Cluster(Arc<Shared>);
 
@@ -110,7 +110,7 @@ impl Drop for Database {
     }
 }
 
-/// The server's own words; the client's error alone says only "db error".
+/// Returns the server's error message. The client's error alone says only "db error".
 pub fn describe(error: &postgres::Error) -> String {
     error
         .as_db_error()
@@ -126,7 +126,7 @@ fn with_database(url: &str, database: &str) -> String {
     format!("{}/{database}{parameters}", &address[..end])
 }
 
-/// A failed test must not make all later ones fail on the same lock.
+/// Locks the mutex even if it is poisoned, so that one failed test does not make all later ones fail.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -39,7 +39,7 @@ impl Guard {
             let folder = std::env::temp_dir().join(&mark);
             match fs::create_dir(&folder) {
                 Ok(()) => return Guard::start(mark, Some(folder), prefix.to_owned()),
-                // A folder of a process with our id, left behind by a crash of the machine.
+                // The folder is left from an earlier process with the same id, after a crash of the machine.
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
                 Err(error) => panic!("cannot create {}: {error}", folder.display()),
             }
@@ -109,7 +109,7 @@ fn script(mode: &str, mark: &str, folder: Option<&Path>, prefix: &str) -> Comman
     command
 }
 
-/// `outboxd-<process id>-<number>`.
+/// Returns a name of the form `outboxd-<process id>-<number>`.
 fn unique_name() -> String {
     static NUMBER: AtomicU32 = AtomicU32::new(1);
     format!("outboxd-{}-{}", std::process::id(), NUMBER.fetch_add(1, Ordering::Relaxed))

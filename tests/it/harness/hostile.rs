@@ -23,16 +23,16 @@ const CONNECTION: u16 = 10;
 const START: u16 = 10;
 const TUNE: u16 = 30;
 
-/// What a client sends first: the protocol's name and version.
+/// The length of the protocol header that a client sends first, in bytes.
 const HEADER: usize = 8;
 
 /// The pause after each byte of `Drip`.
 const DRIP: Duration = Duration::from_millis(700);
 
-/// A connection to a full backlog that takes this long is not going to be made.
+/// A connection attempt that takes this long shows that the listen backlog is full.
 const BACKLOG_FULL: Duration = Duration::from_millis(300);
 
-/// What the listener does with each connection. It takes what the client sends, but where it says otherwise.
+/// What the listener does with each connection. Unless stated otherwise, it reads whatever the client sends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Behaviour {
     /// Says nothing.
@@ -57,7 +57,7 @@ pub enum Behaviour {
 pub struct Hostile {
     port: u16,
     shared: Arc<Shared>,
-    /// Dropped to end the pauses.
+    /// Dropping this sender ends the listener's pauses.
     stop: Option<Sender<()>>,
     acceptor: Option<JoinHandle<()>>,
     /// The connections that fill the backlog.
@@ -110,7 +110,7 @@ impl Hostile {
         self.shared.lock().accepted
     }
 
-    /// What the clients have said so far.
+    /// Returns the bytes that the clients have sent so far.
     pub fn heard(&self) -> Vec<u8> {
         self.shared.lock().heard.clone()
     }
@@ -172,7 +172,7 @@ impl Shared {
         self.hear(stream, usize::MAX)
     }
 
-    /// Takes at least so many bytes, or all until the end.
+    /// Reads at least `least` bytes, or until the client closes the connection.
     fn hear(&self, mut stream: &TcpStream, least: usize) -> std::io::Result<()> {
         let (mut buffer, mut count) = ([0; 4096], 0);
         while count < least {
@@ -208,7 +208,7 @@ fn accept(shared: &Arc<Shared>) {
 
 fn listen(backlog: i32) -> std::io::Result<TcpListener> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    // As servers do: another one may take the port over at once.
+    // As with a real server, another listener may take over the port at once.
     socket.set_reuse_address(true)?;
     socket.bind(&SocketAddr::from((Ipv4Addr::LOCALHOST, 0)).into())?;
     socket.listen(backlog)?;
@@ -225,7 +225,7 @@ fn fill(address: SocketAddr) -> Vec<TcpStream> {
     streams
 }
 
-/// Connection.Start: the protocol's version, an empty table of properties, the ways to log in, the languages.
+/// Returns Connection.Start: the protocol version, an empty table of properties, the login mechanisms and the locales.
 fn start() -> Vec<u8> {
     let mut arguments = vec![0, 9];
     arguments.extend(0_u32.to_be_bytes());
@@ -236,7 +236,7 @@ fn start() -> Vec<u8> {
     method(START, &arguments)
 }
 
-/// Connection.Tune: the most channels, the largest frame, and the heartbeat in seconds, as RabbitMQ proposes them.
+/// Returns Connection.Tune with RabbitMQ's defaults for `channel_max`, `frame_max` and the heartbeat in seconds.
 fn tune() -> Vec<u8> {
     let arguments = [&2047_u16.to_be_bytes()[..], &131_072_u32.to_be_bytes(), &60_u16.to_be_bytes()];
     method(TUNE, &arguments.concat())
@@ -261,7 +261,7 @@ mod tests {
     const QUIET: Duration = Duration::from_millis(300);
     const AMQP: &[u8] = b"AMQP\x00\x00\x09\x01";
 
-    /// A client that has sent its header.
+    /// Returns a client connection that has sent the protocol header.
     fn client(hostile: &Hostile) -> TcpStream {
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, hostile.port())).unwrap();
         stream.set_read_timeout(Some(DEADLINE)).unwrap();
@@ -351,7 +351,7 @@ mod tests {
             wait_until("the connection is taken", DEADLINE, || (hostile.accepted() == 1).then_some(()));
             let port = hostile.port();
             drop(hostile);
-            // Whether it is a reset depends on what was on its way.
+            // Whether the connection ends with a reset depends on the bytes that were in flight.
             let end = stream.read_to_end(&mut Vec::new());
             assert!(!end.is_err_and(|error| error.kind() == ErrorKind::WouldBlock));
             let again = TcpStream::connect((Ipv4Addr::LOCALHOST, port));

@@ -65,7 +65,7 @@ pub struct Servers {
 enum Setup {
     /// The process's pair: given by the environment, or started with default options.
     Shared,
-    /// A pair of one's own.
+    /// A private pair, started with these options.
     Own(PostgresOptions, RabbitOptions),
 }
 
@@ -101,7 +101,7 @@ impl Servers {
             scope.spawn(|| servers.bus());
             scope.spawn(|| servers.store());
         });
-        // The threads only start them; a failure is told here.
+        // The threads only start the servers. A failure is reported here.
         servers.require_store();
         servers.require_bus();
         servers
@@ -112,7 +112,7 @@ impl Servers {
         self.require_store().cluster.database()
     }
 
-    /// A new database with what `prepare` has made, which gets a URL and is called once per template name.
+    /// Returns a new database, cloned from a template. `prepare` gets the template's URL, once per template name.
     pub fn database_from(&self, template: &str, prepare: fn(&str)) -> Database {
         self.require_store().cluster.database_from(template, prepare)
     }
@@ -127,11 +127,11 @@ impl Servers {
         Broker::open(self.amqp_url())
     }
 
-    /// What PostgreSQL and the broker say their versions are, such as `15.18` and `3.10.8`.
+    /// Returns the versions that PostgreSQL and the broker report, such as `15.18` and `3.10.8`.
     pub fn versions(&self) -> (String, String) {
         let row = self.database().connect().query_one("show server_version", &[]);
         let postgres: String = row.expect("a server knows its version").get(0);
-        // What follows says how it was packaged.
+        // The text after the number describes the packaging.
         let postgres = postgres.split(' ').next().unwrap_or_default().to_owned();
         (postgres, self.broker().version())
     }

@@ -16,7 +16,7 @@ use super::wait::wait_until;
 
 const DEADLINE: Duration = Duration::from_secs(180);
 
-/// After about so many seconds the nodes give up a silent peer, unless the variable of this name says otherwise.
+/// The nodes give up on a silent peer after about this many seconds, unless the variable of this name overrides it.
 const NET_TICKTIME: u32 = 10;
 
 /// Running nodes. They end on drop.
@@ -26,7 +26,7 @@ pub struct Nodes {
     mappers: Vec<Mapper>,
 }
 
-/// The way on which one node calls another.
+/// The proxied link on which one node connects to another.
 struct Link {
     ends: [usize; 2],
     proxy: Proxy,
@@ -41,7 +41,7 @@ struct Mapper {
 }
 
 impl Nodes {
-    /// Starts so many nodes and joins them. A single node is a plain broker.
+    /// Starts `count` nodes and joins them into a cluster. A single node is a plain broker.
     pub fn start(count: usize) -> Nodes {
         if count == 1 {
             return Nodes {
@@ -84,7 +84,7 @@ impl Nodes {
         nodes
     }
 
-    /// Cuts a node off from its peers until `heal`, and waits until it knows. Clients still reach it.
+    /// Cuts a node off from its peers until `heal`, and waits until the node has noticed. Clients still reach it.
     pub fn cut_off(&self, node: usize) {
         let links = || self.links.iter().filter(|link| link.ends.contains(&node));
         links().for_each(|link| link.proxy.refuse(true));
@@ -105,7 +105,7 @@ impl Nodes {
 
 fn wait_for(node: &Rabbit, condition: &str) {
     wait_until(&format!("{condition} on {}", node.node()), DEADLINE, || {
-        // Each look starts a program.
+        // The pause is long, because each check starts a program.
         thread::sleep(Duration::from_millis(300));
         node.try_eval(condition).ok().filter(|value| value == "true")
     });
@@ -130,7 +130,7 @@ impl Mapper {
     fn register(&self, node: &str, port: u16) -> io::Result<TcpStream> {
         let sized = |bytes: &[u8]| [&(bytes.len() as u16).to_be_bytes(), bytes].concat();
         let name = node.split('@').next().unwrap_or(node);
-        // A normal node, over TCP, from version 6 down to 5.
+        // These bytes mean a normal node, over TCP, with protocol versions 6 down to 5.
         let kind = [77, 0, 0, 6, 0, 5];
         let request = [&[120][..], &port.to_be_bytes(), &kind, &sized(name.as_bytes()), &sized(&[])].concat();
         let mut stream = TcpStream::connect((Ipv4Addr::LOCALHOST, self.port))?;

@@ -48,12 +48,12 @@ impl Pooler {
         started.unwrap_or_else(|message| panic!("{message}"))
     }
 
-    /// The URL of a database behind it.
+    /// Returns the URL that reaches a database through the pooler.
     pub fn url(&self, database: &str) -> String {
         format!("postgres://postgres@127.0.0.1:{}/{database}", self.port)
     }
 
-    /// What it has logged.
+    /// Returns the pooler's log.
     pub fn log(&self) -> String {
         std::fs::read_to_string(self.server.log_path()).unwrap_or_default()
     }

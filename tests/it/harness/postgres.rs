@@ -109,7 +109,7 @@ impl Postgres {
         self.cluster.database()
     }
 
-    /// A new database with what `prepare` has made once for this template name.
+    /// Returns a new database, cloned from a template that `prepare` fills once per template name.
     pub fn database_from(&self, template: &str, prepare: fn(&str)) -> Database {
         self.cluster.database_from(template, prepare)
     }
@@ -204,9 +204,9 @@ fn init(server: &Server, programs: &Programs, options: &PostgresOptions) -> Resu
         "max_connections = 300".to_owned(),
         "log_destination = 'stderr'".to_owned(),
         "logging_collector = off".to_owned(),
-        // The guard recognises the server's children by it.
+        // The guard recognises the server's child processes by this name.
         format!("cluster_name = '{}'", server.guard().mark()),
-        // Inside the folder, so that nothing stays in /dev/shm after a crash.
+        // Shared memory is mapped from files in the data folder, so that nothing stays in /dev/shm after a crash.
         "dynamic_shared_memory_type = mmap".to_owned(),
     ];
     if !options.durable {
@@ -245,7 +245,7 @@ fn copy(server: &Server, programs: &Programs, port: u16) -> Result<(), String> {
     server.guard().adopt(&mut backup);
     backup.args(["-h", "127.0.0.1", "-U", "postgres", "-R", "--no-sync", "-c", "fast", "-p"]);
     run(backup.arg(port.to_string()).arg("-D").arg(&data).current_dir(folder))?;
-    // The last line of a name counts; the copy has the other server's.
+    // The last line for a setting wins, so these override the lines copied from the primary.
     let own = [
         format!("unix_socket_directories = '{}'", folder.display()),
         format!("cluster_name = '{}'", server.guard().mark()),

@@ -19,7 +19,7 @@ pub struct Proc {
     stderr: Capture,
 }
 
-/// What a program left behind.
+/// The exit status and the output of a program that has ended.
 #[derive(Clone, Debug)]
 pub struct Output {
     /// The exit code, unless a signal ended the program.
@@ -37,7 +37,7 @@ impl Proc {
         Proc::spawn_onto(Stdio::piped(), program, arguments, environment)
     }
 
-    /// The same with a standard error that the test reads itself, or does not.
+    /// Like `spawn`, but standard error goes to `stderr`, which the test may read itself or leave unread.
     pub fn spawn_onto(
         stderr: Stdio,
         program: impl AsRef<Path>,
@@ -49,7 +49,7 @@ impl Proc {
         command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command
             .env("HOME", "/nonexistent")
-            // Keeps it from the settings of a package that is installed on this machine.
+            // This keeps the program from reading the settings of a package that is installed on this machine.
             .env("OUTBOXD_CONFIG", "/dev/null")
             .envs(environment.iter().copied())
             .args(arguments.iter().map(OsStr::new));
@@ -99,7 +99,7 @@ impl Proc {
     /// Panics when the program ends without it or the deadline passes.
     pub fn wait_for_line(&mut self, pattern: &str, deadline: Duration) -> String {
         let found = poll(deadline, || {
-            // Asked first, so that the last lines of a program that just ended are not missed.
+            // This is checked first, so that the last lines of a program that just ended are not missed.
             let ended = !self.is_running() && self.stdout.ended() && self.stderr.ended();
             let line = [&self.stdout, &self.stderr].into_iter().find_map(|output| output.line_with(pattern));
             match line {
@@ -131,7 +131,7 @@ impl Proc {
         }
     }
 
-    /// Kills the program with SIGKILL, and returns what it left behind.
+    /// Kills the program with SIGKILL, and returns its output.
     pub fn kill(mut self) -> Output {
         let _ = self.process.kill();
         let status = self.process.wait().unwrap_or_else(|error| panic!("cannot wait: {error}"));

@@ -18,16 +18,16 @@ use socket2::{Domain, SockRef, Socket, Type};
 
 use self::pipe::{CHUNK, Content, Faults, Pipe, Step};
 
-/// Small, so that a peer that sends into a stalled direction is stuck soon.
+/// The buffer is small, so that a peer that sends into a stalled direction blocks soon.
 const RECEIVE_BUFFER: usize = 256 * 1024;
 
-/// A server on loopback takes a connection at once, or is frozen.
+/// A server on loopback accepts a connection at once, unless it is frozen.
 const CONNECT_DEADLINE: Duration = Duration::from_secs(5);
 
-/// How long a write into a full window takes to notice that its connection is over.
+/// A write that is blocked by a full TCP window checks this often whether its connection has ended.
 const WRITE_POLL: Duration = Duration::from_millis(20);
 
-/// One of the two ways of a connection.
+/// One of the two directions of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Direction {
     ToServer,
@@ -49,7 +49,7 @@ struct Shared {
     target: SocketAddr,
     listener: TcpListener,
     state: Mutex<State>,
-    /// The sockets of a connection have been closed.
+    /// This is notified when the sockets of a connection have been closed.
     gone: Condvar,
 }
 
@@ -60,10 +60,10 @@ struct State {
     ended: bool,
     accepted: u64,
     bytes: [u64; 2],
-    /// The bytes that were read and forgotten, in both directions together.
+    /// The number of bytes that were read and discarded, in both directions together.
     swallowed: usize,
     live: HashMap<u64, Live>,
-    /// The connections whose sockets are open, which are a moment more than the live ones.
+    /// The connections whose sockets are open. A connection stays here for a moment after it has left `live`.
     open: HashSet<u64>,
 }
 
@@ -72,7 +72,7 @@ struct Live {
     pipes: [Pipe; 2],
 }
 
-/// The sockets of a connection, and how to wake those who wait for its state.
+/// The sockets of a connection, and the condition variables that wake its threads.
 struct Link {
     client: TcpStream,
     server: TcpStream,
@@ -83,7 +83,7 @@ impl Proxy {
     /// A proxy for the server that listens, or will listen, on this port of 127.0.0.1.
     pub fn to(port: u16) -> Proxy {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
-        // The connections inherit it.
+        // Accepted connections inherit this buffer size.
         SockRef::from(&listener).set_recv_buffer_size(RECEIVE_BUFFER).expect("a receive buffer");
         let own = listener.local_addr().expect("a bound socket has an address").port();
         let target = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
@@ -101,7 +101,7 @@ impl Proxy {
         self.port
     }
 
-    /// Holds everything back for this long, at the same throughput. It holds for what is on its way, too.
+    /// Delays all data by this long, without limiting throughput. It also applies to data that is already queued.
     pub fn delay(&self, direction: Direction, delay: Duration) {
         self.change(direction, |faults| faults.delay = delay);
     }
@@ -111,8 +111,8 @@ impl Proxy {
         self.change(direction, |faults| faults.jitter = jitter);
     }
 
-    /// Reads and forgets. The peers do not even learn of each other's end; they do when it is over.
-    /// In both directions it is a black hole.
+    /// Reads and discards data. A peer does not even learn that the other has closed, until the fault is turned off.
+    /// Swallowing in both directions makes a black hole.
     pub fn swallow(&self, direction: Direction, on: bool) {
         self.change(direction, |faults| faults.swallow = on);
     }
@@ -122,19 +122,19 @@ impl Proxy {
         self.change(direction, |faults| faults.stall = true);
     }
 
-    /// Limits each connection. Beyond what fits into `delay`, the sender feels it as a full window.
+    /// Limits the bandwidth of each connection. A sender that exceeds what fits into `delay` sees a full TCP window.
     pub fn bandwidth(&self, direction: Direction, bytes_per_second: u64) {
         self.change(direction, |faults| faults.bandwidth = Some(bytes_per_second.max(1)));
     }
 
-    /// Forwards at most so many bytes at once, with a pause after each piece.
+    /// Forwards at most `max_chunk_bytes` at once, with a pause after each piece.
     pub fn slice(&self, direction: Direction, max_chunk_bytes: usize, pause: Duration) {
         self.change(direction, |faults| faults.slice = Some((max_chunk_bytes.max(1), pause)));
     }
 
-    /// Resets one connection, once: the one that forwards the last of so many further bytes, counted over all
-    /// connections; with 0, the one that has the next byte to forward. The receiver still gets all of them, unless
-    /// its window is full.
+    /// Resets one connection, once, after `bytes` further bytes were forwarded over all connections together. The
+    /// connection that forwards the last of them is reset; with 0, the one that has the next byte to forward. The
+    /// receiver still gets all these bytes, unless its window is full.
     pub fn cut_after(&self, direction: Direction, bytes: u64) {
         self.change(direction, |faults| faults.cut_after = Some(bytes));
     }
@@ -144,17 +144,17 @@ impl Proxy {
         self.end_all(true);
     }
 
-    /// Closes every live connection on both sides as a process does that exits: whatever is on its way is lost.
+    /// Closes every live connection on both sides, as an exiting process does. Data in flight is lost.
     pub fn close(&self) {
         self.end_all(false);
     }
 
-    /// While it is on, new connections are reset at once.
+    /// While `on` is true, new connections are reset at once.
     pub fn refuse(&self, on: bool) {
         self.shared.lock().refuse = on;
     }
 
-    /// Ends all faults. What was held back goes out at once; what was swallowed is lost.
+    /// Ends all faults. Delayed data is forwarded at once, and swallowed data stays lost.
     pub fn heal(&self) {
         self.refuse(false);
         self.change(ToServer, |faults| *faults = Faults::default());
@@ -180,7 +180,7 @@ impl Proxy {
         let mut state = self.shared.lock();
         change(&mut state.faults[direction as usize]);
         for live in state.live.values_mut() {
-            // A pause that was due under the fault before is not due any more.
+            // A pause that the previous fault caused no longer applies.
             live.pipes[direction as usize].free_at = None;
             live.link.wake[direction as usize].notify_all();
         }
@@ -212,7 +212,7 @@ impl Drop for Proxy {
 }
 
 impl State {
-    /// What the writer has to do now; nothing when the connection is over.
+    /// Returns the writer's next step, or `None` if the connection has ended.
     fn step(&mut self, id: u64, direction: Direction) -> Option<Step> {
         let live = self.live.get_mut(&id)?;
         let index = direction as usize;
@@ -229,7 +229,7 @@ impl State {
                 if reset {
                     let _ = SockRef::from(socket).set_linger(Some(Duration::ZERO));
                 }
-                // It wakes the reader and sends nothing.
+                // This shutdown wakes the reading thread and sends nothing to the peer.
                 let _ = socket.shutdown(Shutdown::Read);
             }
             link.wake.iter().for_each(Condvar::notify_all);
@@ -281,7 +281,8 @@ impl Shared {
                 Content::Data(data, _) if swallow => state.swallowed += data.len(),
                 Content::Data(..) => live.push(direction, content),
                 Content::Close | Content::Reset => {
-                    // A writer may have been the first to be told of a reset; then only the socket's state tells.
+                    // The writing thread may have received the reset's error first. Then only the socket's state shows
+                    // the reset.
                     let reset = !live.pipes[direction.back() as usize].closed
                         && link.source(direction).peer_addr().is_err();
                     live.push(direction, if reset { Content::Reset } else { content });
@@ -341,7 +342,8 @@ impl Shared {
                 }
                 Err(error) if [ErrorKind::WouldBlock, ErrorKind::Interrupted].contains(&error.kind()) => {}
                 Err(_) => {
-                    // The news of the dead receiver travels the other way, through that way's faults.
+                    // The sender learns of the dead receiver through the opposite direction, subject to that
+                    // direction's faults.
                     if let Some(live) = state.live.get_mut(&id) {
                         live.push(direction.back(), Content::Reset);
                     }
@@ -388,7 +390,7 @@ fn accept(shared: &Arc<Shared>) {
     }
 }
 
-/// One connection, from its start to the closing of its sockets.
+/// Serves one connection, from its start to the closing of its sockets.
 fn serve(shared: &Shared, id: u64, client: TcpStream) {
     let server = prepare(&client).and_then(|()| connect(shared.target));
     let Ok(server) = server else {
@@ -399,7 +401,7 @@ fn serve(shared: &Shared, id: u64, client: TcpStream) {
     {
         let mut state = shared.lock();
         state.live.insert(id, Live { link: Arc::clone(&link), pipes: Default::default() });
-        // `reset` may have passed while we connected.
+        // `reset` may have been called while this thread was connecting.
         if state.ended || state.refuse {
             state.end(id, true);
         }
@@ -415,7 +417,7 @@ fn serve(shared: &Shared, id: u64, client: TcpStream) {
 
 fn connect(target: SocketAddr) -> io::Result<TcpStream> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
-    // Only before the connection can it limit the window.
+    // The buffer size limits the TCP window only if it is set before connecting.
     socket.set_recv_buffer_size(RECEIVE_BUFFER)?;
     socket.connect_timeout(&target.into(), CONNECT_DEADLINE)?;
     let stream = socket.into();

@@ -38,7 +38,7 @@ pub struct Rabbit {
     code_path: Vec<PathBuf>,
 }
 
-/// Each broker has its own of everything: a port mapper shared with others would outlive it.
+/// The ports of one broker. Each broker has its own port mapper too, because a shared one would outlive it.
 struct Ports {
     amqp: u16,
     distribution: u16,
@@ -103,8 +103,8 @@ impl Rabbit {
 
     fn run(&mut self) -> Result<(), Failure> {
         let mut command = self.command("rabbitmq-server");
-        // With this variable the script becomes the broker instead of waiting for it, so that the
-        // process we started is the broker itself. The argument stands in for what it then leaves out.
+        // With this variable the script executes the broker instead of waiting for it, so that the child process is the
+        // broker itself. The script then omits `-noinput`, so it is passed here.
         command.env("RABBITMQ_ALLOW_INPUT", "1").arg("-noinput");
         if !self.code_path.is_empty() {
             command
@@ -182,7 +182,7 @@ impl Rabbit {
         let cookie = fs::read_to_string(self.folder().join(".erlang.cookie")).unwrap_or_default();
         let mut command = self.root.command(folder.join("erl_call"));
         command.env("ERL_EPMD_PORT", self.ports.mapper.to_string());
-        // A name of its own: two callers with the default name would refuse each other.
+        // Each call needs its own node name, because two callers with the default name would refuse each other.
         command.args(["-h", &super::unique("caller"), "-c", &cookie, "-n", &self.node(), "-e"]);
         let output = feed(&mut command, expression);
         let output = output.unwrap_or_else(|error| panic!("cannot run erl_call: {error}"));
@@ -215,7 +215,7 @@ impl Rabbit {
         );
     }
 
-    /// The broker closes the user's channel over a message to this topic exchange that has another routing key.
+    /// Restricts the user to this routing key on the topic exchange. The broker closes the channel on any other key.
     pub fn allow_only_topic(&self, user: &str, exchange: &str, routing_key: &str) {
         self.administer(
             "rabbit_auth_backend_internal:set_topic_permissions",
@@ -269,12 +269,12 @@ impl Rabbit {
         self.server.stop("TERM", STOP_DEADLINE);
     }
 
-    /// Ends the broker as a crash does, with SIGKILL; but it may write down first which queues there are. It says that
-    /// a durable queue is declared up to 2 s before the last word of that is in its file (`disk_log` holds back the
-    /// decision of Mnesia's transaction), and one that is killed in between starts again without the queue. Every
-    /// event for it would rightly be refused then, which is no test of a crash. It must not be frozen.
+    /// Kills the broker with SIGKILL, as in a crash, after it has flushed its list of queues. RabbitMQ confirms a
+    /// durable queue up to 2 s before the queue is on disk (`disk_log` delays the commit of Mnesia's transaction). If
+    /// it is killed in between, it restarts without the queue and rightly returns every event for it, which would not
+    /// test a crash. The broker must not be frozen.
     pub fn kill(&mut self) {
-        // One that is down already has nothing to write.
+        // The error is ignored, because a broker that is already down has nothing to flush.
         let _ = self.try_eval("catch mnesia:sync_log().");
         self.server.kill();
     }
@@ -302,7 +302,7 @@ impl Rabbit {
         }
     }
 
-    /// One of RabbitMQ's scripts in a clean environment that says where everything of this broker is.
+    /// Returns a command for one of RabbitMQ's scripts, in a clean environment with this broker's paths and ports.
     fn command(&self, script: &str) -> Command {
         let folder = self.folder();
         let mut command = self.root.command(self.scripts.join(script));
@@ -314,9 +314,9 @@ impl Rabbit {
         command.env("RABBITMQ_ENABLED_PLUGINS_FILE", folder.join("enabled_plugins"));
         command.env("RABBITMQ_MNESIA_BASE", folder.join("mnesia"));
         command.env("RABBITMQ_LOG_BASE", folder.join("log"));
-        // Standard output only, without colours.
+        // The broker logs only to standard output, without colours.
         command.env("RABBITMQ_LOGS", "-").env("RABBITMQ_LOG", "-color");
-        // The machine's own settings are for the machine's own broker.
+        // The settings of a broker that is installed on this machine must not apply.
         command.env("RABBITMQ_CONF_ENV_FILE", "/dev/null");
         // The schedulers stay as they are: with one instead of one per core, boot time and throughput
         // were the same on a machine with two cores, and this is how brokers run elsewhere.
@@ -337,7 +337,7 @@ fn init(server: &Server, ports: &Ports, options: &RabbitOptions) -> io::Result<(
     }
     let mut config = vec![
         format!("listeners.tcp.1 = 127.0.0.1:{}", ports.amqp),
-        // The machine's disk is not the tests' business.
+        // The limit is low, so that a nearly full disk on this machine raises no alarm.
         "disk_free_limit.absolute = 50MB".to_owned(),
     ];
     config.extend(options.config.iter().cloned());

@@ -6,8 +6,8 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::{env, fs};
 
-/// Runs its arguments with the root's `/usr` in place of the machine's. Only these processes see it, under this one's
-/// id, and the mount is gone with the last of them. All else stays the machine's: users, `/proc`, `/tmp`, the network.
+/// This script runs its arguments with the root's `/usr` mounted over the machine's, keeping its process id. Only these
+/// processes see the mount, which ends with the last of them. Users, `/proc`, `/tmp` and the network stay shared.
 const WITH_OTHER_USR: &str = r#"mount --bind "$0/usr" /usr && exec "$@""#;
 
 /// Names a conda-forge prefix with the packages `postgresql` and `rabbitmq-server`.
@@ -66,7 +66,7 @@ impl Root {
         })
     }
 
-    /// The same, only below `parent`.
+    /// Like `find`, but searches only below `parent`.
     pub fn newest(&self, parent: &str, prefix: &str, suffix: &str, program: &str) -> Option<PathBuf> {
         let inside = match self {
             Root::Prefix(root) => root.join(parent.trim_start_matches("/usr/")),

@@ -57,7 +57,7 @@ impl Server {
     /// Starts the process and waits until its log has a line that contains `ready`.
     pub fn start(&mut self, mut command: Command, ready: &str) -> Result<(), Failure> {
         let log = self.open_log().map_err(|error| Failure::Other(format!("cannot open a log: {error}")))?;
-        // After a restart the line of the start before is in the log too.
+        // After a restart, the log also contains the `ready` line of the previous start.
         let start = log.metadata().map_or(0, |data| data.len() as usize);
         self.guard.adopt(&mut command);
         command.current_dir(self.folder()).stdin(Stdio::null());
@@ -105,7 +105,7 @@ impl Server {
             let _ = process.kill();
             let _ = process.wait();
         }
-        // Helpers and daemons, which do not all end with the main process.
+        // This kills helpers and daemons, which do not all end with the main process.
         self.guard.kill_all();
     }
 
@@ -130,7 +130,7 @@ impl Server {
 
 impl Drop for Server {
     fn drop(&mut self) {
-        // The guard knows how to end each server gently enough; then there is a process to reap.
+        // The guard stops each kind of server safely. After that, the child process must be reaped.
         self.guard.finish();
         if let Some(mut process) = self.process.take() {
             let _ = process.wait();

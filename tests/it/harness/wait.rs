@@ -11,7 +11,7 @@ pub fn wait_until<T>(what: &str, deadline: Duration, condition: impl FnMut() -> 
     poll(deadline, condition).unwrap_or_else(|| panic!("waited {deadline:?} in vain: {what}"))
 }
 
-/// The same, but it gives nothing when the deadline passes first.
+/// Like `wait_until`, but returns `None` if the deadline passes first.
 pub fn poll<T>(deadline: Duration, mut condition: impl FnMut() -> Option<T>) -> Option<T> {
     let start = Instant::now();
     // Most conditions hold soon, so the first polls are quick; a long wait must not eat a core.

@@ -1,4 +1,4 @@
-//! Names that resolve to nothing, to several addresses, or never; and each part of a URL against a real broker.
+//! Host names with no address, several addresses or a silent name server, and each part of the broker's URL.
 
 use std::fs;
 use std::io::ErrorKind;
@@ -10,7 +10,8 @@ use super::{IN_TIME, PASSWORD, address_of, assert_published, changed, hand_on, o
 use crate::harness::{Broker, Output, Proc, free_port, rabbit, unique};
 use crate::world::{OUTBOXD, World, database_env, servers_env, temp_path};
 
-/// Mounts two files over the system's, in a namespace that only the program sees, and becomes the program.
+/// The arguments of `unshare` that mount two files over `/etc/hosts` and `/etc/resolv.conf` in a private namespace, and
+/// then execute the program.
 const NAMESPACE: [&str; 6] = [
     "--map-root-user",
     "--mount",
@@ -20,7 +21,7 @@ const NAMESPACE: [&str; 6] = [
     "sh",
 ];
 
-/// A program's view of names: files that are gone with it.
+/// Temporary replacements for `/etc/hosts` and `/etc/resolv.conf`.
 struct Names {
     hosts: tempfile::TempPath,
     servers: tempfile::TempPath,
@@ -36,14 +37,14 @@ impl Names {
         Names { hosts: file(hosts), servers: file(servers) }
     }
 
-    /// Runs a program that sees these names.
+    /// Runs a program that resolves host names with these files.
     fn run(&self, program: &[&str], environment: &[(&str, &str)]) -> Output {
         let paths = [self.hosts.to_str().unwrap(), self.servers.to_str().unwrap()];
         Proc::run("unshare", &[&NAMESPACE[..], &paths, program].concat(), environment, IN_TIME)
     }
 }
 
-/// Publishes one event over the name `twofold`, whose first address is dead, and which has the broker at its second one.
+/// Publishes one event to the host `twofold`, whose first address is dead and whose second address is the broker's.
 fn check_second_address(first: &str, second: &str, port: u16, open_timeout: &str) {
     let names = Names::new(&format!("{first} twofold\n{second} twofold\n"), "");
     let order = names.run(&["getent", "ahosts", "twofold"], &[]);
@@ -64,7 +65,7 @@ fn check_second_address(first: &str, second: &str, port: u16, open_timeout: &str
 
 #[test]
 fn a_host_whose_first_address_refuses_is_reached_at_its_second() {
-    // Nobody listens at this port of the other family's loopback.
+    // Nothing listens on this port of the IPv6 loopback address.
     let port = free_port();
     let target = address_of(&World::new().amqp_url);
     hand_on(SocketAddr::from(([127, 0, 0, 1], port)), target);
@@ -144,7 +145,7 @@ fn a_broker_is_reached_at_an_ipv6_address() {
     once(&world.database.url, &format!("amqp://guest:guest@[::1]:{port}/%2F"), &[], 0);
     assert_published(&world.row(id));
     assert_eq!(world.arrivals(&queue).len(), 1);
-    // And where nobody listens, the address is named as one that can be copied.
+    // If nothing listens, the error shows the address in brackets, so that it can be copied into a URL.
     let nobody = free_port();
     let output = once(&world.database.url, &format!("amqp://app:{PASSWORD}@[::1]:{nobody}/%2F"), &[], 69);
     assert!(output.stderr.contains(&format!("broker [::1]:{nobody}/ failed")), "{output:?}");
@@ -166,7 +167,7 @@ fn the_heartbeat_comes_from_the_url_and_defaults_to_ten_seconds() {
         );
         let expected = format!("[{{{seconds}}}]");
         crate::harness::wait_until(&format!("a connection with heartbeat {seconds}"), IN_TIME, || {
-            // While it logs in, the connection is there with other values.
+            // During the login, the broker lists the connection with other values.
             (rabbit.eval(&ask) == expected).then_some(())
         });
     }
@@ -176,9 +177,9 @@ fn the_heartbeat_comes_from_the_url_and_defaults_to_ten_seconds() {
 mod slow {
     use super::*;
 
-    /// A socket of 127.0.0.2 that swallows everything, as long as the rest is held.
+    /// Returns an address on 127.0.0.2 that never answers a connection attempt, as long as the second value is kept.
     fn swallowing() -> (SocketAddr, impl Sized) {
-        // A backlog of one, full: further attempts are neither accepted nor refused.
+        // Once the listen backlog is full, further attempts are neither accepted nor refused.
         let full = Socket::new(Domain::IPV4, Type::STREAM, None).unwrap();
         full.bind(&SocketAddr::from(([127, 0, 0, 2], 0)).into()).unwrap();
         full.listen(0).unwrap();
@@ -191,7 +192,7 @@ mod slow {
         (address, (full, waiting))
     }
 
-    /// The database's client has a time limit for each address, and it must leave room for the next one.
+    /// The PostgreSQL client has a timeout for each address, which must leave time for the next address.
     #[test]
     fn a_database_whose_first_address_never_answers_is_reached_at_its_second() {
         let (address, _held) = swallowing();
@@ -218,8 +219,8 @@ mod slow {
 
     #[test]
     fn open_timeout_limits_the_wait_for_a_silent_name_server() {
-        // The port of name servers takes an administrator; for anyone else the step before is what can be tested.
-        // The address is this process's own, because other test processes may run on this machine.
+        // Only root can bind port 53. For other users, the test covers only a name server that is not listening. The
+        // address is derived from the process id, because other test processes may run on this machine.
         let [.., high, low] = std::process::id().to_be_bytes();
         let server = Ipv4Addr::new(127, 77, high, low);
         let silent = match UdpSocket::bind((server, 53)) {

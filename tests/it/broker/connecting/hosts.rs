@@ -10,7 +10,7 @@ use crate::harness::{Behaviour, Hostile, Proxy, free_port, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, World};
 
-/// A world whose URL names so many nodes.
+/// Returns a world whose broker URL names `N` nodes, and the proxies that act as these nodes.
 fn cluster<const N: usize>() -> (World, [Proxy; N]) {
     let mut world = World::new();
     let nodes = [(); N].map(|()| Proxy::to(address_of(&world.amqp_url).port()));
@@ -113,7 +113,7 @@ mod slow {
         }
     }
 
-    /// Each node's share of the time is shorter than the three seconds that the refusal takes.
+    /// Each node's share of `open_timeout` is shorter than the three seconds that the broker takes to refuse a login.
     #[test]
     fn a_failed_login_is_not_retried_on_other_nodes() {
         let mut world = World::new();

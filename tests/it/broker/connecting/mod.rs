@@ -1,5 +1,5 @@
-//! A connection to the broker that cannot be opened: it is given up in time, the error names the step and what can be
-//! done, no event pays for it, and a relay that runs recovers by itself.
+//! Failures to connect to the broker. The relay gives up in time, and its error names the step and the remedy. No event
+//! spends an attempt, and a running relay recovers by itself.
 
 mod addresses;
 mod hosts;
@@ -16,18 +16,18 @@ use url::Url;
 use crate::harness::{Behaviour, Hostile, Output, Proc, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, Row, World, servers_env};
 
-/// A password that no output may hold.
+/// A password that must not appear in any output.
 const PASSWORD: &str = "s3cr3t-marker";
 
 /// Options of a relay that gives up and tries again soon.
 const HASTY: [&str; 4] = ["--interval", "300ms", "--open-timeout", "2s"];
 
-/// Far more than an `open_timeout` of a few seconds, and far less than what the kernel, the resolver or a dripping peer
-/// would make of it.
+/// This deadline is far longer than an `open_timeout` of a few seconds. It is far shorter than an unbounded wait for
+/// the kernel, the resolver or a peer that sends one byte at a time.
 const IN_TIME: Duration = Duration::from_secs(30);
 
-/// How a broker does not answer, and the step that the error names. Some steps end by our own limit or by the client's,
-/// which is the same time; both name the step.
+/// Each way in which a broker can fail to answer, with the step that the error must name. Some steps can end by our
+/// timeout or by the client's, which are equally long, so either text is accepted.
 const WAYS: [(Behaviour, &[&str]); 7] = [
     (Behaviour::SynSwallowed, &["for its address to answer", "timed out"]),
     (Behaviour::Silent, &["for the broker's answer to the connection"]),
@@ -38,31 +38,31 @@ const WAYS: [(Behaviour, &[&str]); 7] = [
     (Behaviour::HangUp, &["closed"]),
 ];
 
-/// The URL with a part changed.
+/// Returns the URL after applying `change` to it.
 fn changed(url: &str, change: impl FnOnce(&mut Url)) -> String {
     let mut url = Url::parse(url).unwrap();
     change(&mut url);
     url.into()
 }
 
-/// The URL with another port.
+/// Returns the URL with another port.
 fn with_port(url: &str, port: u16) -> String {
     changed(url, |url| url.set_port(Some(port)).unwrap())
 }
 
-/// The URL with a host on loopback for each of these ports.
+/// Returns the URL with one loopback host for each of these ports.
 fn with_ports(url: &str, ports: &[u16]) -> String {
     let hosts: Vec<_> = ports.iter().map(|port| format!("127.0.0.1:{port}")).collect();
     changed(&with_port(url, 1), |url| url.set_host(Some("list")).unwrap()).replace("list:1", &hosts.join(","))
 }
 
-/// Where the broker of this URL listens.
+/// Returns the address on which the server of this URL listens.
 fn address_of(url: &str) -> SocketAddr {
     let url = Url::parse(url).unwrap();
     url.socket_addrs(|| Some(5672)).unwrap()[0]
 }
 
-/// Runs `once` with this broker, and expects the exit code, in time and without the password.
+/// Runs `once` with this broker. Expects it to exit in time with this code, and not to print the password.
 fn once(database_url: &str, amqp_url: &str, arguments: &[&str], code: i32) -> Output {
     let environment = servers_env(database_url, amqp_url);
     let arguments = [&["once", "-vv"], arguments].concat();
@@ -76,9 +76,9 @@ fn assert_discreet(told: &str) {
     assert!(!told.contains(PASSWORD), "{told}");
 }
 
-/// Takes connections at this address, and hands them on to `target` until the test process ends.
+/// Accepts connections at this address, and forwards them to `target` until the test process ends.
 fn hand_on(address: SocketAddr, target: SocketAddr) {
-    // A port that someone has just left may need a moment.
+    // A port that was just closed may take a moment to become free.
     let listener = wait_until("the port is free", DEADLINE, || TcpListener::bind(address).ok());
     thread::spawn(move || {
         for client in listener.incoming().map_while(Result::ok) {
@@ -94,7 +94,7 @@ fn hand_on(address: SocketAddr, target: SocketAddr) {
     });
 }
 
-/// What a row is that has been published without any refusal.
+/// Asserts that the row was published without any failure.
 fn assert_published(row: &Row) {
     let found = (row.status.as_str(), row.fail_count, row.published, row.last_error.as_deref());
     assert_eq!(found, ("PUBLISHED", 0, true, None), "{row:?}");
@@ -111,7 +111,7 @@ fn connecting_to_an_unresponsive_broker_fails_in_time_and_names_the_step() {
             scope.spawn(move || {
                 let hostile = Hostile::start(behaviour);
                 let url = hostile.url().replace("guest:guest@", &format!("app:{PASSWORD}@"));
-                // A server that answers must not have to beat the timeout.
+                // A server that answers gets a long timeout, so that its answer always comes first.
                 let answers = matches!(behaviour, Behaviour::Garbage | Behaviour::HangUp);
                 let timeout = if answers { "20s" } else { "3s" };
                 let output = once(database_url, &url, &["--open-timeout", timeout], 69);
@@ -119,7 +119,7 @@ fn connecting_to_an_unresponsive_broker_fails_in_time_and_names_the_step() {
                 let opening = format!("outboxd: connecting to broker 127.0.0.1:{}", hostile.port());
                 assert!(last.starts_with(&opening), "{behaviour:?}: {last}");
                 assert!(steps.iter().any(|step| last.contains(step)), "{behaviour:?}: {last}");
-                // Nobody has looked at them.
+                // No server has checked the credentials, so the error must not blame them.
                 assert!(!last.contains("password"), "{behaviour:?}: {last}");
             });
         }
@@ -128,7 +128,7 @@ fn connecting_to_an_unresponsive_broker_fails_in_time_and_names_the_step() {
     assert!(!before.attempted);
 }
 
-/// Text that is read as a frame names a size beyond all bounds.
+/// An HTTP response that is parsed as an AMQP frame declares a huge frame size.
 #[test]
 fn a_web_server_on_the_broker_port_causes_no_growth_in_memory_or_threads() {
     const MEMORY_MAX_KIB: u64 = 64 * 1024;
@@ -144,6 +144,6 @@ fn a_web_server_on_the_broker_port_causes_no_growth_in_memory_or_threads() {
     };
     let peak = value("VmHWM:");
     assert!(peak < MEMORY_MAX_KIB, "{peak} KiB");
-    // Those of one try, and the main ones.
+    // The limit allows for the main threads and for the threads of one connection attempt.
     wait_until("at most 8 threads are left", DEADLINE, || (value("Threads:") <= 8).then_some(()));
 }

@@ -1,5 +1,5 @@
-//! A broker that answers and refuses us: the reason is readable, holds no secret, and costs no event anything; and a
-//! relay that runs goes on once it has been fixed.
+//! The broker refuses the relay's login or permissions. The error is readable and contains no secret, no event is lost,
+//! and a running relay recovers once the cause is fixed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -8,7 +8,7 @@ use super::{PASSWORD, assert_discreet, assert_published, once};
 use crate::harness::{Broker, Direction, Proxy, rabbit, unique};
 use crate::world::{DEADLINE, World};
 
-/// A user with every right on the default virtual host.
+/// Adds a user with all permissions on the default virtual host, and returns its name.
 fn add_user(password: &str) -> String {
     let user = unique("app");
     rabbit().add_user(&user, password);
@@ -16,7 +16,7 @@ fn add_user(password: &str) -> String {
     user
 }
 
-/// A world whose relay is this user, and whose test is an administrator.
+/// Returns a world whose relay logs in as this user. The test's own connection is an administrator's.
 fn world_of(user: &str, vhost: &str) -> World {
     let mut world = World::new();
     world.broker = Broker::open(&rabbit().url());
@@ -59,7 +59,7 @@ fn events_of_a_user_without_permissions_fail_and_are_published_once_permitted() 
     let queue = world.queue();
     world.insert_many(&queue, 50);
     let output = once(&world.database.url, &world.amqp_url, &["--max-failures", "9"], 75);
-    // The broker speaks of the exchange, so it is the events' refusal: each fails once, with the reason.
+    // The broker's error names the exchange, so it counts against the events: each fails once, with that reason.
     let refused = format!("refused for user '{user}'");
     let sql = "select count(*) from event_outbox where status = 'FAILED' and fail_count = 1 \
         and position($1 in last_error) > 0 and last_error like '%403%'";

@@ -1,4 +1,4 @@
-//! Relays with different brokers on one table see each other.
+//! Relays that share a table but publish to different brokers detect each other.
 
 use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
@@ -8,7 +8,7 @@ use crate::harness::{Pooler, Proxy, rabbit, unique, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, World};
 
-/// A relay that keeps its sessions while it is held.
+/// Returns an idle relay, which keeps its database sessions open until it is dropped.
 fn resting(database_url: &str, amqp_url: &str) -> Relay {
     let mut relay = Relay::new(Config::new(database_url, amqp_url).unwrap());
     assert!(relay.tick(&Stop::new()).trouble.is_none());
@@ -36,7 +36,7 @@ fn relays_on_different_virtual_hosts_are_reported_by_the_log_the_page_and_check(
     });
     let told = world.outboxd(&["check"]);
     assert!(told.code == Some(78) && told.stdout.contains("only a part of the events"), "{told:?}");
-    // A table each is the way to do it.
+    // A separate table for each virtual host is the correct setup.
     for command in ["init", "check"] {
         assert_eq!(world.outboxd(&[command, "--table", "second"]).code, Some(0));
     }

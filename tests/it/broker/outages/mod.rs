@@ -1,6 +1,6 @@
-//! One fault at a time, from the broker's death to a slow link, each against the same promises: no event is lost, no
-//! attempt is counted, what comes twice is bounded by what was in flight, nothing is PUBLISHED that has not arrived,
-//! and the process ends up with the threads and descriptors that it had before.
+//! One fault at a time, from a killed broker to a slow link. Each test checks the same guarantees: no event is lost, no
+//! attempt is spent, only messages in flight are duplicated, every PUBLISHED event has arrived, and the process leaks
+//! no thread or file descriptor.
 
 mod network;
 mod resources;
@@ -13,8 +13,8 @@ use self::resources::Resources;
 use crate::harness::{Broker, Direction, Message, Proc, Proxy, Rabbit, Servers, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// Options of every relay here, besides its workers and its timeouts. Its claims hold many more events than
-/// are in flight at any time.
+/// The options of every relay in these tests, apart from workers and timeouts. A claim holds many more events than are
+/// in flight at any time.
 const RUN: [&str; 10] = [
     "--interval",
     "1s",
@@ -28,30 +28,30 @@ const RUN: [&str; 10] = [
     "2s",
 ];
 
-/// A relay that gives up soon on a confirm or a connection that does not come.
+/// The options of a relay with short timeouts for confirms and for connecting.
 const HASTY: [&str; 8] =
     ["--workers", "2", "--window", "16", "--publish-timeout", "2s", "--open-timeout", "3s"];
 
-/// The most messages that such a relay has in flight: one window for each worker.
+/// The maximum number of messages that a `HASTY` relay has in flight: one window for each worker.
 const IN_FLIGHT: usize = 32;
 
-/// More events than a claim has rows, so that each way that a relay works is warm afterwards.
+/// The warm-up has more events than one claim, so that the relay has opened all its sessions and threads afterwards.
 const WARM_UP: i64 = 600;
 
-/// How many events a drain has that is to be met in the middle.
+/// The number of events in a drain that a fault is to interrupt.
 const EVENTS: i64 = 6_000;
 
-/// The same where a proxy slows it down.
+/// The number of events in such a drain if a proxy slows it down.
 const SLOW_EVENTS: i64 = 3_000;
 
-/// What is told once when the broker cannot be used.
+/// The text that the relay logs once when a broker outage begins.
 const DOWN: &str = "nothing is claimed and no attempt is spent until that is over";
 
-/// What is told when it can be used again.
+/// The text that the relay logs when the outage ends.
 const UP: &str = "the broker is usable again after";
 
-/// What is wrong with a broker, until it is dropped. Made after the test's own connection, which would otherwise
-/// wait for ever in its drop when the test fails.
+/// A fault of the broker that lasts until this value is dropped. Create it after the test's own connection. Otherwise
+/// that connection's drop waits forever when the test fails.
 struct Fault<'a> {
     rabbit: &'a Rabbit,
     end: fn(&Rabbit),
@@ -80,7 +80,7 @@ impl Drop for Fault<'_> {
     }
 }
 
-/// A running relay that has shown that it works, and what it held then.
+/// A running relay that has published its warm-up events, with the threads and descriptors that it held then.
 struct Scene {
     world: World,
     queue: String,
@@ -91,13 +91,13 @@ struct Scene {
 }
 
 impl Scene {
-    /// A relay that speaks to the broker of this URL.
+    /// Starts a relay that connects to the broker of this URL.
     fn on(amqp_url: &str, options: &[&str]) -> Scene {
         Scene::in_world(World::with_broker(amqp_url), options)
     }
 
-    /// A relay that speaks to the shared broker through a proxy, with these parameters in its URL. The test's own
-    /// connection does not go through it.
+    /// Starts a relay that connects to the shared broker through a proxy, with these parameters in its URL. The test's
+    /// own connection bypasses the proxy.
     fn behind(proxy: &Proxy, parameters: &str, options: &[&str]) -> Scene {
         let mut world = World::new();
         world.amqp_url = format!("{}{parameters}", through(proxy, &world.amqp_url));
@@ -126,7 +126,7 @@ impl Scene {
         self.world.wait_for_more_published_than(before);
     }
 
-    /// Called when a fault has shown: it must have met the drain in the middle.
+    /// Asserts that the fault interrupted the drain before all events were published.
     fn was_in_the_middle(&mut self) {
         let published = self.world.published();
         assert!(published < self.inserted, "all were sent before the fault:\n{}", self.relay);
@@ -140,13 +140,13 @@ impl Scene {
         });
     }
 
-    /// Waits until what the lost connection needed is gone, although nobody answers: at least a thread for each of
-    /// the two workers and one for the client. A try to open another connection needs fewer.
+    /// Waits until the relay has ended the threads of the lost connection, although the broker does not answer. These
+    /// are at least one for each of the two workers and one for the client. An attempt to reconnect needs fewer.
     fn lets_go(&self) {
         Resources { threads: self.base.threads - 3, ..self.base }.return_to(&self.relay);
     }
 
-    /// Whatever is PUBLISHED at this moment has arrived.
+    /// Asserts that every event that is PUBLISHED at this moment has arrived in the queue.
     fn is_truthful(&mut self) {
         let sql = "select event_id::text from event_outbox where status = 'PUBLISHED'";
         let published = self.world.client.query(sql, &[]).unwrap();
@@ -156,7 +156,7 @@ impl Scene {
         assert_eq!(invented, 0, "so many are PUBLISHED and have not arrived:\n{}", self.relay);
     }
 
-    /// Waits until every event is PUBLISHED, and checks all the promises; `twice` bounds the duplicates.
+    /// Waits until every event is PUBLISHED, and checks all guarantees. `twice` is the maximum number of duplicates.
     fn recovers(&mut self, twice: usize) {
         self.world.wait_for_published_by(&self.relay, self.inserted);
         self.base.return_to(&self.relay);
@@ -177,13 +177,13 @@ impl Scene {
     }
 }
 
-/// A proxy in front of the shared broker.
+/// Returns a proxy in front of the shared broker.
 fn proxy() -> Proxy {
     Proxy::to(port(Servers::shared().amqp_url()))
 }
 
-/// A proxy in front of the shared broker whose confirms take long enough for a drain to be met in the middle, with
-/// all of its windows full.
+/// Returns a proxy in front of the shared broker that delays confirms, so that a fault can interrupt a drain while all
+/// its windows are full.
 fn slow_proxy() -> Proxy {
     let proxy = proxy();
     proxy.delay(Direction::ToClient, Duration::from_millis(20));
@@ -194,7 +194,7 @@ fn port(amqp_url: &str) -> u16 {
     url::Url::parse(amqp_url).unwrap().port().unwrap_or(5672)
 }
 
-/// The URL of the same broker through a proxy.
+/// Returns the URL that reaches the same broker through the proxy.
 fn through(proxy: &Proxy, amqp_url: &str) -> String {
     let mut url = url::Url::parse(amqp_url).unwrap();
     url.set_port(Some(proxy.port())).unwrap();
@@ -205,7 +205,7 @@ fn ids(messages: &[Message]) -> BTreeSet<&str> {
     messages.iter().map(Message::id).collect()
 }
 
-/// The lines of a relay's log that hold this text.
+/// Counts the lines of the relay's log that contain this text.
 fn lines(relay: &Proc, text: &str) -> usize {
     relay.output().1.lines().filter(|line| line.contains(text)).count()
 }

@@ -1,4 +1,4 @@
-//! A network that swallows, resets, delays and crawls, made by a proxy between the relay and a healthy broker.
+//! A proxy between the relay and a healthy broker drops, resets, delays and throttles the traffic.
 
 use std::time::{Duration, Instant};
 
@@ -10,10 +10,10 @@ use crate::harness::Direction::{ToClient, ToServer};
 use crate::harness::{Proxy, Servers, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// A relay for faults that no timeout has to find.
+/// The options of a relay for faults that it must detect without a timeout.
 const PATIENT: [&str; 6] = ["--workers", "2", "--window", "16", "--publish-timeout", "5m"];
 
-/// A relay that must not mistake a bad link for a dead one.
+/// The options of a relay that must not mistake a slow link for a dead one.
 const STEADY: [&str; 6] = ["--workers", "2", "--window", "16", "--publish-timeout", "6s"];
 
 #[test]
@@ -33,7 +33,7 @@ fn a_connection_reset_mid_drain_duplicates_only_messages_in_flight() {
     assert_eq!(proxy.accepted(), 2, "{}", scene.relay);
 }
 
-/// The settle is held, so that the connection ends between the last confirm and the commit.
+/// The test blocks the status update, so that the connection ends between the last confirm and the commit.
 #[test]
 fn a_connection_reset_after_the_last_confirm_causes_no_duplicate() {
     let proxy = proxy();
@@ -58,7 +58,7 @@ fn fragmented_frames_cause_no_duplicate_warning_or_reconnect() {
     is_not_noticed(&mut scene, &proxy);
 }
 
-/// Every event arrives once, no attempt was in doubt at any time, and the connection is still the first one.
+/// Asserts that every event arrived once and was never unconfirmed, and that the relay neither warned nor reconnected.
 fn is_not_noticed(scene: &mut Scene, proxy: &Proxy) {
     scene.recovers(0);
     let doubtful = "select count(*) from event_outbox where last_error is not null";
@@ -95,7 +95,7 @@ mod slow {
         scene.recovers(IN_FLIGHT);
     }
 
-    /// Nothing is sent that a deadline could be missed for, so only heartbeats can tell.
+    /// No message is in flight, so no confirm can time out and only heartbeats can reveal the fault.
     #[test]
     fn an_idle_relay_detects_a_dead_link_by_heartbeats_and_sends_no_duplicate() {
         let proxy = proxy();
@@ -169,14 +169,14 @@ mod slow {
         is_not_noticed(&mut scene, &proxy);
     }
 
-    /// What is in flight takes longer than `publish_timeout` to go through, and every message a small part of it.
+    /// The messages in flight together take longer than `publish_timeout`, but each takes only a small part of it.
     #[test]
     fn a_link_of_ten_kilobytes_per_second_causes_no_duplicate_warning_or_reconnect() {
         crawls_unnoticed(&STEADY, 2_400);
     }
 
-    /// Each worker waits longer than `publish_timeout` for its next confirm, since the others' messages go through
-    /// meanwhile; but the connection hears one twice a second.
+    /// Each worker waits longer than `publish_timeout` for its next confirm, because the other workers' messages use
+    /// the link meanwhile. The connection as a whole receives a confirm twice a second.
     #[test]
     fn a_slow_connection_does_not_time_out_while_any_worker_receives_confirms() {
         crawls_unnoticed(&["--workers", "8", "--window", "4", "--publish-timeout", "2s"], 4_000);
@@ -191,15 +191,15 @@ mod slow {
         let payload = format!("\"{}\"", "x".repeat(payload_bytes));
         let values = format!("select $1, $2 || n, $3 from generate_series(1, {IN_FLIGHT}) as n");
         let insert = format!("insert into event_outbox (event_type, event_id, payload) {values}");
-        // The rest of a ULID.
+        // The row number completes this prefix of a ULID.
         let prefix = &ulid::Ulid::generate().to_string()[..20];
         scene.world.client.execute(&insert, &[&scene.queue, &prefix, &payload]).unwrap();
         scene.inserted += IN_FLIGHT as i64;
         is_not_noticed(&mut scene, &proxy);
     }
 
-    /// The pauses double: 0.2 s, 0.4 s and so on up to 5 s. Seven tries take eleven seconds, and half of that would still
-    /// be a pace.
+    /// The pauses double: 0.2 s, 0.4 s and so on up to 5 s. Seven attempts take eleven seconds. The test requires only
+    /// half of that, which still proves a backoff.
     #[test]
     fn reconnects_to_a_dead_broker_back_off_and_the_outage_is_logged_once() {
         const TRIES: u64 = 7;
@@ -218,7 +218,7 @@ mod slow {
         assert!(start.elapsed() > Duration::from_millis(5_500), "{TRIES} tries in {:?}", start.elapsed());
         base.return_to(&relay);
         let told = relay.output().1;
-        // Whether a reset meets a read or a write is chance, and another reason.
+        // A reset hits a read or a write by chance, and the relay logs the change as "another reason".
         let lines =
             told.lines().filter(|line| !line.contains("level=debug ") && !line.contains("another reason"));
         assert_eq!(lines.count(), 2, "its start and its trouble: {told}");
@@ -226,7 +226,7 @@ mod slow {
             "select count(*) from event_outbox where status <> 'WAITING' or last_retried_at is not null";
         assert_eq!(world.client.query_one(touched, &[]).unwrap().get::<_, i64>(0), 0, "{relay}");
         dead.refuse(false);
-        // It does not wait for the next poll, which is an hour away.
+        // The relay reconnects without waiting for the next poll, which is an hour away.
         relay.wait_for_line(UP, DEADLINE);
         world.wait_for_published(10);
         assert_eq!(world.arrivals(&queue).len(), 10);

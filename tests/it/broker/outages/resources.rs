@@ -1,4 +1,4 @@
-//! What a process holds: a fault that leaves a thread or a descriptor behind ends a daemon after enough of them.
+//! Counts a process's threads and file descriptors. A daemon that leaks one with each fault would eventually die.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -15,13 +15,13 @@ pub struct Resources {
 }
 
 impl Resources {
-    /// What a process holds now.
+    /// Returns the process's current counts.
     pub fn of(process: &Proc) -> Resources {
         Resources { descriptors: entries(process, "fd").len(), threads: entries(process, "task").len() }
     }
 
-    /// What a process holds that has nothing to do: the least of some looks, since a thread that opened a
-    /// connection may be on its way out.
+    /// Returns the counts of an idle process. It takes the minimum of several samples, because a thread that opened a
+    /// connection may still be exiting.
     pub fn at_rest(process: &Proc) -> Resources {
         let mut least = Resources::of(process);
         for _ in 0..10 {
@@ -33,13 +33,14 @@ impl Resources {
         least
     }
 
-    /// Waits until a process holds no more than this.
+    /// Waits until the process has at most this many descriptors and threads.
     pub fn return_to(self, process: &Proc) {
         let start = std::time::Instant::now();
         wait_until(&format!("back to {self:?} from {}", describe(process)), DEADLINE, || {
             let now = Resources::of(process);
             let back = now.descriptors <= self.descriptors && now.threads <= self.threads;
-            // Said shortly before the wait fails, since what was there at its start says little.
+            // This fails just before the deadline, to show the current resources and not those from the start of the
+            // wait.
             if !back && start.elapsed() + Duration::from_secs(1) > DEADLINE {
                 panic!("still above {self:?}: {}\n{process}", describe(process));
             }
@@ -48,7 +49,7 @@ impl Resources {
     }
 }
 
-/// The names of the threads and the targets of the descriptors.
+/// Lists the names of the process's threads and the targets of its descriptors.
 fn describe(process: &Proc) -> String {
     let threads = entries(process, "task");
     let threads = threads.iter().filter_map(|path| fs::read_to_string(path.join("comm")).ok());

@@ -1,4 +1,4 @@
-//! One queue confirms nothing, and the events of the others go on.
+//! One queue confirms nothing, and the events for other queues are still published.
 //!
 //! These tests read no clock. A relay that waits for the silent queue resets its connection, so they count connections.
 
@@ -13,7 +13,7 @@ use crate::world::{DEADLINE, World, temp_path};
 
 const TIMEOUT: [&str; 2] = ["--publish-timeout", "2s"];
 
-/// More events than a channel may have unconfirmed, and than RabbitMQ takes for a queue before it blocks the connection.
+/// The backlog exceeds a channel's window, and the number of messages after which RabbitMQ blocks the connection.
 const BACKLOG: i64 = 3000;
 
 /// A world with a healthy queue, a silent one, and a proxy that counts the relay's connections.
@@ -148,7 +148,7 @@ fn paused_events_keep_their_order_and_expire_in_time() {
     let (healthy, silent) = (scene.healthy.clone(), scene.silent.clone());
     scene.insert(&silent, 300, "ordering_key", "'key-' || n % 3");
     let behind = scene.world.insert_with(&healthy, "{}", "created_at, ordering_key", "'2020-01-01', 'key-0'");
-    // With this interval, only the confirm of a test can start the poll that sends the backlog.
+    // With this interval, only the confirm of the relay's test message can start the poll that sends the backlog.
     assert_eq!(scene.world.outboxd(&["init", "--notify"]).code, Some(0));
     let mut relay = scene.world.start(&["--publish-timeout", "5s", "--interval", "1h", "--listen"]);
     relay.wait_for_line("confirms nothing", DEADLINE);
@@ -219,7 +219,7 @@ fn stage_1_leaves_the_events_of_a_silent_queue_to_the_relay() {
             Answer::Left(_) => left += 1,
             answer => assert!(matches!(answer, Answer::Unknown(_)), "{answer:?}"),
         }
-        // On a busy machine, the healthy queue's test may be confirmed after its answer.
+        // On a busy machine, stage 1 may answer before the healthy queue has confirmed its test message.
         let answer = publish(&scene.healthy);
         assert!(matches!(answer, Answer::Published | Answer::Unknown(_) | Answer::Left(_)), "{answer:?}");
     }

@@ -1,4 +1,4 @@
-//! A broker that wants to know its clients by their certificates.
+//! A broker that requires client certificates.
 
 use std::fs;
 
@@ -11,7 +11,7 @@ fn the_client_certificate_of_the_url_is_presented_to_the_broker() {
     let certificates = Certificates::make();
     let parameters = trusting(certificates.ca()) + &showing(certificates.client());
     check_delivery(&url("amqps", "localhost", listeners().strict, &parameters));
-    // Where none is wanted it does no harm.
+    // The certificate does no harm on a listener that requires none.
     check_delivery(&url("amqps", "localhost", listeners().tls, &parameters));
 }
 
@@ -61,7 +61,7 @@ mod slow {
         let file = rabbit.folder().join("enabled_plugins");
         fs::write(&file, "[rabbitmq_auth_mechanism_ssl].\n").unwrap();
         rabbit.eval(&format!("rabbit_plugins:ensure(\"{}\").", file.display()));
-        // The certificate's common name.
+        // The user's name is the certificate's common name.
         rabbit.add_user("outboxd", "not used");
         rabbit.set_permissions("/", "outboxd", [".*", ".*", ".*"]);
         let mut world = World::with_broker(&rabbit.url());
@@ -78,7 +78,8 @@ mod slow {
         assert_eq!(output.code, Some(0), "{output:?}");
         assert_published(&world.row(id));
         assert_eq!(world.arrivals(&queue).len(), 1);
-        // It is that user who came, and without rights it is refused by name.
+        // Without permissions the login fails with this user's name, which proves that the relay logged in as that
+        // user.
         rabbit.ctl(&["clear_permissions", "outboxd"]);
         let output = Proc::run(OUTBOXD, &["once"], &environment, DEADLINE);
         assert_eq!(output.code, Some(77), "{output:?}");

@@ -1,5 +1,5 @@
-//! TLS to the broker: it works with an own CA and with client certificates, it always verifies, and what is wrong is
-//! readable, bounded, and without a secret.
+//! TLS to the broker works with a private CA and with client certificates, and always verifies the server. Errors are
+//! readable, come in time, and contain no secret.
 
 mod clients;
 mod slow;
@@ -16,26 +16,26 @@ use crate::world::{DEADLINE, OUTBOXD, Row, World, servers_env, temp_path};
 
 const USER: &str = "tls-app";
 
-/// A password that no output may hold.
+/// A password that must not appear in any output.
 const PASSWORD: &str = "s3cr3t-marker";
 
-/// Far more than an `open_timeout` of six seconds.
+/// This deadline is far longer than an `open_timeout` of six seconds.
 const IN_TIME: Duration = Duration::from_secs(30);
 
-/// A broker with one listener in the clear and several with TLS, each with its own certificate and demands.
+/// A broker with one plain listener and several TLS listeners, each with its own certificate and client requirements.
 struct Listeners {
     rabbit: &'static Rabbit,
-    /// Shows a certificate for `localhost` and 127.0.0.1, and takes any client.
+    /// This port presents a certificate for `localhost` and 127.0.0.1, and accepts any client.
     tls: u16,
-    /// Shows one for `elsewhere.example`.
+    /// This port presents a certificate for `elsewhere.example`.
     elsewhere: u16,
-    /// Shows one that has expired.
+    /// This port presents an expired certificate.
     expired: u16,
-    /// Takes only clients with a certificate by our authority.
+    /// This port accepts only clients with a certificate from the test CA.
     strict: u16,
 }
 
-/// The listeners of all tests here. They are added to the shared broker, which saves the start of another.
+/// Returns the listeners for these tests. They are added to the shared broker, which saves starting another.
 fn listeners() -> &'static Listeners {
     static LISTENERS: LazyLock<Listeners> = LazyLock::new(|| {
         let (rabbit, certificates) = (rabbit(), Certificates::make());
@@ -61,32 +61,32 @@ fn listeners() -> &'static Listeners {
     &LISTENERS
 }
 
-/// A URL for `USER`, with parameters.
+/// Returns a URL for `USER` with these parameters.
 fn url(scheme: &str, host: &str, port: u16, parameters: &str) -> String {
     format!("{scheme}://{USER}:{PASSWORD}@{host}:{port}/%2F?{parameters}")
 }
 
-/// The parameter that trusts this authority.
+/// Returns the URL parameter that trusts this CA.
 fn trusting(ca: &Path) -> String {
     format!("cacertfile={}", ca.display())
 }
 
-/// The parameters that show this certificate.
+/// Returns the URL parameters that present this client certificate.
 fn showing(identity: &Identity) -> String {
     format!("&certfile={}&keyfile={}", identity.certificate.display(), identity.key.display())
 }
 
-/// A world on the broker with TLS, whose test speaks to it in the clear.
+/// Returns a world on the TLS broker. The test's own connection does not use TLS.
 fn world() -> World {
     let mut world = World::new();
     world.broker = Broker::open(&listeners().rabbit.url());
     world
 }
 
-/// Runs `once` with this URL, and expects the exit code in time, and no password.
+/// Runs `once` with this URL. Expects it to exit in time with this code, and not to print the password.
 fn once(database_url: &str, amqp_url: &str, code: i32) -> Output {
     let environment = servers_env(database_url, amqp_url);
-    // Short only where it may have to pass.
+    // The timeout is short only where the test may have to wait for it.
     let timeout = if code == 69 { "6s" } else { "20s" };
     let output = Proc::run(OUTBOXD, &["once", "-vv", "--open-timeout", timeout], &environment, IN_TIME);
     let told = format!("{}{}", output.stdout, output.stderr);
@@ -95,7 +95,7 @@ fn once(database_url: &str, amqp_url: &str, code: i32) -> Output {
     output
 }
 
-/// One event goes over this URL, and arrives.
+/// Publishes one event with this URL, and expects it to arrive.
 fn check_delivery(amqp_url: &str) {
     let mut world = world();
     let queue = world.queue();
@@ -110,7 +110,7 @@ fn assert_published(row: &Row) {
     assert_eq!(found, ("PUBLISHED", 0, true, None), "{row:?}");
 }
 
-/// Each of these URLs must end with its code and words, and nothing happens to the event that is due.
+/// Expects `once` to fail for each URL with its exit code and words, and to leave the due event unchanged.
 fn check_refusals(cases: &[(String, i32, &[&str])]) {
     let mut world = World::new();
     let id = world.insert("x", "{}");
@@ -167,7 +167,7 @@ fn an_untrusted_mismatched_or_expired_certificate_exits_with_78_and_gives_advice
     let case = |port: u16, parameters: &str| url("amqps", "localhost", port, parameters);
     check_refusals(&[
         (case(listeners.tls, &trusting(certificates.other_ca())), 78, &[check, "certificate verify failed"]),
-        // The system does not trust it either.
+        // The system's CAs do not include the test CA either.
         (case(listeners.tls, ""), 78, &[check, "certificate verify failed"]),
         (case(listeners.elsewhere, &ca), 78, &[check, "ostname mismatch"]),
         (case(listeners.tls, &(ca.clone() + "&server_name_indication=other.example")), 78, &[check]),

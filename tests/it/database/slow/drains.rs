@@ -5,14 +5,14 @@ use std::collections::BTreeSet;
 use crate::harness::{Message, Postgres, PostgresOptions, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, World, init};
 
-/// How many events a drain has that is to be met in the middle.
+/// The number of events in a drain that a fault is to interrupt.
 const EVENTS: i64 = 4_000;
 
-/// Options of a relay whose drain takes long and has few messages in flight, with claims that hold many more. A
-/// relay that forgets the confirms of a lost claim sends far more than a window twice.
+/// The options of a relay with a long drain, few messages in flight, and much larger claims. If it forgot the confirms
+/// of a lost claim, it would send far more duplicates than one window.
 const RUN: [&str; 8] = ["--interval", "200ms", "--workers", "2", "--window", "2", "--batch-rows", "1000"];
 
-/// The most messages that such a relay has in flight.
+/// The maximum number of messages that this relay has in flight.
 const IN_FLIGHT: usize = 4;
 
 const TERMINATE: &str = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
@@ -39,7 +39,7 @@ fn a_database_session_lost_while_idle_is_replaced_without_a_warning() {
     assert_eq!(world.broker.drain_ready(&queue).len(), 4);
 }
 
-/// The rows of a lost claim are due again. What the broker has confirmed meanwhile must be written all the same.
+/// The rows of a lost claim are due again. The events that the broker has confirmed must still be recorded.
 #[test]
 fn confirms_are_recorded_even_if_the_session_of_their_claim_is_terminated() {
     let (mut world, queue, relay) = draining();
@@ -64,7 +64,7 @@ fn a_database_that_is_killed_in_a_drain_loses_nothing() {
 }
 
 fn is_ended_in_a_drain(end: fn(&mut Postgres)) {
-    // A crash may take commits with it that were not flushed, and their events are sent again.
+    // A crash may lose commits that were not flushed, and their events would be sent again.
     let config = ["synchronous_commit = on".to_owned(), "full_page_writes = on".to_owned()];
     let options = PostgresOptions { config: config.into(), ..PostgresOptions::default() };
     let mut server = Postgres::start(&options);
@@ -81,7 +81,7 @@ fn is_ended_in_a_drain(end: fn(&mut Postgres)) {
     all_arrive(&mut world, &relay, &queue, IN_FLIGHT);
 }
 
-/// DDL waits for the open claims, and what comes after it waits behind it.
+/// DDL waits for the open claims, and later claims wait behind the DDL.
 #[test]
 fn ddl_during_a_drain_succeeds_and_the_drain_completes() {
     let (mut world, queue, relay) = draining();
@@ -113,7 +113,7 @@ fn is_draining(world: &mut World) {
     assert!(world.published() < EVENTS, "all were sent before the fault");
 }
 
-/// Waits for more to be PUBLISHED, unless all are.
+/// Waits until more events are PUBLISHED, unless all already are.
 fn goes_on(world: &mut World) {
     let before = world.published();
     wait_until("it goes on", DEADLINE, || {
@@ -122,10 +122,10 @@ fn goes_on(world: &mut World) {
     });
 }
 
-/// Waits until every event is PUBLISHED, and checks that each arrived, that at most `twice` came more than once,
-/// and that no attempt was counted.
+/// Waits until every event is PUBLISHED. Checks that each arrived, with at most `twice` duplicates in all, and that no
+/// attempt was spent.
 fn all_arrive(world: &mut World, relay: &Proc, queue: &str, twice: usize) {
-    // However slow the machine is: only a drain that stands still has failed.
+    // There is no overall deadline. However slow the machine is, the test fails only if the drain makes no progress.
     while world.published() < EVENTS {
         goes_on(world);
     }

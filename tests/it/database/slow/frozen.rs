@@ -1,11 +1,11 @@
-//! A relay that is frozen in the middle of a batch loses it to another one, and what it does when it wakes up changes
-//! nothing that was decided since.
+//! A relay that is frozen in the middle of a batch loses the batch to another relay. When it resumes, it overwrites
+//! nothing that was written meanwhile.
 
 use crate::database::{Batch, EVENTS, RUN, goes_on, wait_for_free_rows};
 use crate::harness::{Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
-/// What can be seen of every row.
+/// Returns every row of the outbox as text.
 fn rows(world: &mut World) -> Vec<String> {
     let sql = "select row(outbox.*)::text from event_outbox as outbox order by id";
     world.client.query(sql, &[]).unwrap().iter().map(|row| row.get(0)).collect()
@@ -24,7 +24,7 @@ fn a_frozen_relay_loses_its_rows_and_its_late_writes_change_nothing() {
     let other = Proc::run(OUTBOXD, &["once", "--min-age", "0s"], &environment, DEADLINE);
     assert!(other.stdout.contains(&format!("claimed {0}: published {0}", EVENTS - 1)), "{other:?}");
     let before = rows(world);
-    // One that is new, and must not be lost in what the woken one believes.
+    // The resumed relay must still publish new events, despite its stale claim.
     batch.relay.signal("CONT");
     batch.broker.heal();
     goes_on(world, &batch.queue, &batch.relay);
@@ -32,11 +32,11 @@ fn a_frozen_relay_loses_its_rows_and_its_late_writes_change_nothing() {
     let after = rows(world);
     assert_eq!(after[..before.len()], before[..], "{}", batch.relay);
     assert_eq!((world.count("SKIPPED"), world.published()), (1, EVENTS + 2));
-    // Sent by both relays, but for the one that was skipped, and the new ones.
+    // Both relays sent each event, except the skipped one and the two new ones.
     assert_eq!(world.arrivals(&batch.queue).len() as i64, EVENTS + (EVENTS - 1) + 2);
 }
 
-/// The same before anything was sent: what the woken relay still has in hand must not leave any more.
+/// This relay is frozen early in its claim. When it resumes, it must stop sending the events that it still holds.
 #[test]
 fn a_relay_frozen_before_it_sends_does_not_send_what_others_have_sent_meanwhile() {
     const MANY: i64 = 5_000;
@@ -45,7 +45,7 @@ fn a_relay_frozen_before_it_sends_does_not_send_what_others_have_sent_meanwhile(
     world.insert_many(&queue, MANY);
     let options = ["--claim-max-idle", "5s", "--window", "1", "--workers", "1", "--batch-rows", "2000"];
     let mut relay = world.start(&[&RUN[..], &options].concat());
-    // The first claim is on its way: many of its events are not sent.
+    // The first claim has begun, and many of its events are not yet sent.
     wait_until("it sends", DEADLINE, || (world.broker.queue_len(&queue) > 10).then_some(()));
     relay.signal("STOP");
     wait_for_free_rows(&mut world.client);
@@ -55,7 +55,7 @@ fn a_relay_frozen_before_it_sends_does_not_send_what_others_have_sent_meanwhile(
     relay.signal("CONT");
     goes_on(&mut world, &queue, &relay);
     let late = i64::from(world.broker.queue_len(&queue)) - sent - 1;
-    // It notices with its next sign of life on the claim, of which there is one each second.
+    // The relay notices the lost claim at its next keep-alive statement, which it runs once a second.
     assert!(late < 300, "{late} were sent late:\n{relay}");
     assert_eq!(world.published(), MANY + 1);
 }

@@ -1,5 +1,5 @@
-//! A database that is there and does not answer: a network that swallows everything, a frozen backend, a commit that
-//! waits for a standby. Every call has its deadline, and what is known by then is written afterwards.
+//! A database that is up but does not answer: a network that drops everything, a frozen backend, or a commit that waits
+//! for a standby. Every call has a deadline, and the known outcomes are written afterwards.
 
 use std::thread;
 
@@ -7,7 +7,7 @@ use crate::database::{Batch, EVENTS, amqp_url, behind_a_proxy, goes_on, signal, 
 use crate::harness::{Direction, Postgres, PostgresOptions, wait_until};
 use crate::world::{DEADLINE, World, init};
 
-/// These wait for most of their time, so they do it together.
+/// These cases mostly wait, so they run in parallel.
 #[test]
 fn a_dead_link_to_the_database_is_detected_and_causes_no_loss_or_duplicate() {
     together(&[
@@ -35,7 +35,7 @@ fn together(cases: &[fn()]) {
     });
 }
 
-/// What the relay says of a call that was not answered in time.
+/// The text that the relay logs if a database call times out.
 const UNANSWERED: &str = "did not answer within";
 
 fn a_black_hole_in_a_claim_is_noticed_and_the_server_frees_the_rows_by_itself() {
@@ -43,12 +43,12 @@ fn a_black_hole_in_a_claim_is_noticed_and_the_server_frees_the_rows_by_itself() 
     let mut batch = Batch::unconfirmed(world, &["--claim-max-idle", "5s"]);
     database.swallow(Direction::ToServer, true);
     database.swallow(Direction::ToClient, true);
-    // The server knows nothing of the network; it only hears nothing.
+    // The server does not see the network fault, so only its idle timeout ends the claim.
     wait_for_free_rows(&mut batch.world.client);
     batch.broker.heal();
     batch.relay.wait_for_line(UNANSWERED, DEADLINE);
     database.heal();
-    // What was begun meanwhile has lost its first words, which a real network would send again.
+    // Connections opened during the fault have lost their first bytes, which a real network would retransmit.
     database.reset();
     batch.recovers(0);
 }
@@ -60,7 +60,7 @@ fn a_commit_whose_answer_is_lost_is_no_lost_event_and_no_second_one() {
     batch.broker.heal();
     batch.relay.wait_for_line(UNANSWERED, DEADLINE);
     database.heal();
-    // What was begun meanwhile has lost its first words, which a real network would send again.
+    // Connections opened during the fault have lost their first bytes, which a real network would retransmit.
     database.reset();
     batch.recovers(0);
 }
@@ -94,7 +94,7 @@ fn a_backend_frozen_at_rest_is_left_and_another_one_used() {
     let (_server, mut world) = own();
     let queue = world.queue();
     world.insert(&queue, "{}");
-    // The beat is long, so that the session is caught at rest.
+    // The poll interval is long, so that the session is idle when the test freezes it.
     let mut relay = world.start(&["--interval", "3s", "--min-age", "0s"]);
     relay.wait_for_line("claimed=1 published=1", DEADLINE);
     let idle = "select pid from pg_stat_activity where application_name = 'outboxd' and state = 'idle'";
@@ -113,7 +113,7 @@ fn a_backend_frozen_in_a_claim_holds_its_rows_and_nothing_else() {
     signal(frozen, "STOP");
     batch.broker.heal();
     batch.relay.wait_for_line(UNANSWERED, DEADLINE);
-    // Others are sent, although the confirms of those behind the frozen backend cannot be written yet.
+    // New events are published, although the confirms for the rows that the frozen backend locks cannot be written yet.
     goes_on(&mut batch.world, &batch.queue, &batch.relay);
     assert_eq!(batch.world.published(), 2);
     assert_eq!(batch.world.arrivals(&batch.queue).len() as i64, EVENTS + 1);
@@ -134,7 +134,7 @@ fn a_frozen_backend_does_not_keep_the_relay_from_ending() {
     let ended = relay.wait(DEADLINE);
     assert!(told.elapsed().as_secs() < 12, "{:?}", told.elapsed());
     assert!([Some(0), Some(75)].contains(&ended.code), "{ended:?}");
-    // Killed or continued: the rows are due again.
+    // Once the backend continues, it ends the claim, and its rows are due again.
     signal(frozen, "CONT");
     wait_for_free_rows(&mut world.client);
     let missing = EVENTS + 1 - world.published();

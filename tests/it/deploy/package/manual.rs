@@ -39,7 +39,7 @@ pub(super) fn verify(share: &Path) {
     }
 }
 
-/// What bash offers for the last of these words.
+/// Returns the completions that bash offers for the last of these words.
 fn completed(share: &Path, words: &[&str]) -> String {
     let script = r#". "$0"; COMP_WORDS=(outboxd "$@"); COMP_CWORD=$#
         _outboxd outboxd "${COMP_WORDS[-1]}" "${COMP_WORDS[-2]}"; printf '%s\n' "${COMPREPLY[@]}""#;

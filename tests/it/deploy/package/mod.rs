@@ -1,4 +1,4 @@
-//! The Debian package: what is in it, that it installs into a scratch root, and that what it installs works.
+//! The Debian package: its contents, its installation into a scratch root, and the installed files.
 
 mod manual;
 
@@ -12,7 +12,7 @@ use crate::world::{OUTBOXD, World};
 
 const CONFIGURATION: &str = "/etc/outboxd/outboxd.toml";
 
-/// What it installs, with the modes. The rest is the manual.
+/// The files that the package installs, with their modes. All other files belong to the manual.
 const FILES: [(&str, &str); 14] = [
     ("-rw-r-----", CONFIGURATION),
     ("-rwxr-xr-x", "/usr/bin/outboxd"),
@@ -30,7 +30,7 @@ const FILES: [(&str, &str); 14] = [
     ("drwxr-x---", "/etc/outboxd/"),
 ];
 
-/// A package of the binary under test, and a folder that is gone with it.
+/// A package of the binary under test, in a temporary folder.
 struct Package {
     folder: tempfile::TempDir,
     path: String,
@@ -40,7 +40,7 @@ impl Package {
     fn build() -> Package {
         let folder = tempfile::tempdir().unwrap();
         let binary = folder.path().join("outboxd");
-        // The debugging information would be nearly all of it.
+        // The binary is stripped, because debug information would be nearly all of the package.
         succeeds(Command::new("strip").args([OUTBOXD, "-o"]).arg(&binary));
         let manual = Path::new(OUTBOXD).with_file_name("examples").join("manual");
         assert!(manual.is_file(), "{} is not built; run: cargo build --examples", manual.display());
@@ -60,7 +60,7 @@ impl Package {
         succeeds(Command::new("dpkg-deb").arg(what).arg(&self.path).args(further))
     }
 
-    /// Extracts it; the root.
+    /// Extracts the package, and returns the root of its files.
     fn extract(&self) -> PathBuf {
         let root = self.folder.path().join("extracted");
         self.deb(&["-x", root.to_str().unwrap()]);
@@ -73,7 +73,7 @@ fn output(command: &mut Command) -> Output {
     command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"))
 }
 
-/// What a program prints that must succeed.
+/// Runs a program that must succeed, and returns its standard output.
 fn succeeds(command: &mut Command) -> String {
     let output = output(command);
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
@@ -90,7 +90,7 @@ fn architecture() -> String {
     succeeds(Command::new("dpkg").arg("--print-architecture")).trim_end().into()
 }
 
-/// Every line of it that is commented out can be used as it is.
+/// Every commented-out setting in the example file must be valid when it is uncommented.
 #[test]
 fn the_example_config_is_valid_both_as_shipped_and_with_all_examples_uncommented() {
     let world = World::new();
@@ -104,7 +104,7 @@ fn the_example_config_is_valid_both_as_shipped_and_with_all_examples_uncommented
     let all = lines.collect::<Vec<_>>().join("\n");
     assert!(all.contains("\n[[route]]\n"), "{all}");
     world.configure(&all);
-    // The environment has other addresses, and wins.
+    // The URLs in the environment override those of the example.
     world.once(&["--dry-run"], 0);
 }
 
@@ -162,7 +162,7 @@ mod slow {
         for file in ["var/lib/dpkg/status", "var/lib/dpkg/available"] {
             fs::write(root.join(file), "").unwrap();
         }
-        // Only root may install; who is not is root of a namespace of its own.
+        // Only root may install, so other users run dpkg as root of a user namespace.
         let is_root = succeeds(Command::new("id").arg("-u")) == "0\n";
         let dpkg = |arguments: &[&str]| {
             let mut command = Command::new(if is_root { "dpkg" } else { "unshare" });

@@ -1,4 +1,4 @@
-//! What systemd sees of a relay that it starts, and the units that it starts it by.
+//! The relay's notifications to systemd, and its unit files.
 
 pub mod units;
 
@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use crate::harness::{Direction, Proc, free_port, unique};
 use crate::world::{DEADLINE, OUTBOXD, World, database_env, temp_path};
 
-/// Longer than any relay is silent that is not stuck, with the shortest watchdog below.
+/// With the short watchdog interval below, a relay that sends nothing for this long is stuck.
 const SILENCE: Duration = Duration::from_secs(5);
 
-/// In place of systemd.
+/// A notification socket that stands in for systemd.
 struct Manager {
     socket: UnixDatagram,
     name: String,
@@ -20,21 +20,21 @@ struct Manager {
 }
 
 impl Manager {
-    /// One that listens in the file system.
+    /// Returns a manager that listens on a socket in the file system.
     fn new() -> Manager {
         let path = temp_path();
         let socket = UnixDatagram::bind(&path).unwrap();
         Manager { socket, name: path.to_str().unwrap().into(), _file: Some(path) }
     }
 
-    /// One that listens at a name of its own.
+    /// Returns a manager that listens on an abstract socket.
     fn abstract_one() -> Manager {
         let name = unique("outboxd-notify");
         let address = SocketAddr::from_abstract_name(&name).unwrap();
         Manager { socket: UnixDatagram::bind_addr(&address).unwrap(), name: format!("@{name}"), _file: None }
     }
 
-    /// Starts a relay that tells this one.
+    /// Starts a relay that sends its notifications to this manager.
     fn start(&self, world: &World, arguments: &[&str], further: &[(&str, &str)]) -> Proc {
         let told = [("NOTIFY_SOCKET", self.name.as_str()), ("WATCHDOG_USEC", "400000")];
         let urls = world.env();
@@ -42,7 +42,7 @@ impl Manager {
         Proc::spawn(OUTBOXD, &arguments, &[&told[..], &urls, further].concat())
     }
 
-    /// The next message, if there is one in this time.
+    /// Returns the next message, if one arrives within `limit`.
     fn next_within(&self, limit: Duration) -> Option<String> {
         self.socket.set_read_timeout(Some(limit)).unwrap();
         let mut buffer = [0; 8192];
@@ -50,7 +50,7 @@ impl Manager {
         Some(String::from_utf8(buffer[..length].to_vec()).unwrap())
     }
 
-    /// All messages up to the first one with this text, which is the last of them.
+    /// Returns all messages up to and including the first one that contains this text.
     fn until(&self, text: &str) -> Vec<String> {
         let mut messages = Vec::new();
         let start = Instant::now();
@@ -72,7 +72,7 @@ fn a_relay_notifies_systemd_of_ready_watchdog_while_idle_and_stopping() {
     let world = World::new();
     let mut relay = manager.start(&world, &["--interval", "1h"], &[]);
     let first = manager.next_within(DEADLINE).unwrap();
-    // What both servers may make it wait for together, in microseconds.
+    // The relay asks for a watchdog timeout, in microseconds, that covers its longest waits for both servers together.
     assert_eq!(first, "READY=1\nSTATUS=started\nWATCHDOG_USEC=180000000");
     for _ in 0..3 {
         manager.until("WATCHDOG=1");
@@ -122,7 +122,7 @@ mod slow {
         world.amqp_url = format!("amqp://{}", silent.local_addr().unwrap());
         let mut relay = manager.start(&world, &["--interval", "200ms", "--open-timeout", "5m"], &[]);
         manager.until("READY=1");
-        // The loop itself waits for the broker's greeting, as it would for whatever else it was stuck in.
+        // The main loop is waiting for the broker's greeting, which stands in for any other way of being stuck.
         let start = Instant::now();
         while let Some(message) = manager.next_within(SILENCE) {
             assert!(start.elapsed() < DEADLINE, "{message} while nothing goes on:\n{relay}");
@@ -147,7 +147,7 @@ mod slow {
         let began = Instant::now();
         let messages =
             manager.until("STATUS=200 published since the start; last poll: claimed 200: published 200");
-        // One for each fifth of a second, but for what a busy machine takes.
+        // The relay pings five times a second. The test expects only one a second, to allow for a busy machine.
         let expected = began.elapsed().as_secs().max(1);
         assert!(signs_of_life(&messages) as u64 >= expected, "{expected} expected: {messages:?}");
         relay.signal("TERM");

@@ -7,7 +7,7 @@ use std::process::Command;
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
 
-/// The services come first.
+/// The unit files. The services come first, because `verify` takes the first four.
 const UNITS: [&str; 6] = [
     "outboxd.service",
     "outboxd-once.service",
@@ -28,20 +28,20 @@ fn analyze(arguments: &[&str]) -> String {
     said
 }
 
-/// Expects the units in a folder to be sound, and to leave the relay little to do harm with, when they start this binary.
+/// Expects the units in a folder to pass `systemd-analyze verify` and `security`, when they start this binary.
 pub fn verify(units: &Path, binary: &Path) {
     let folder = tempfile::tempdir().unwrap();
     let paths = UNITS.map(|name| {
         let unit = fs::read_to_string(units.join(name)).unwrap();
         let path = folder.path().join(name);
-        // Where the package puts it there may be none.
+        // The binary may not exist at the path where the package installs it.
         fs::write(&path, unit.replace("/usr/bin/outboxd", binary.to_str().unwrap())).unwrap();
         path.to_str().unwrap().replace("@.", "@shop.")
     });
     let said = analyze(&[&["verify", "--man=no"][..], &paths.each_ref().map(String::as_str)].concat());
     assert!(!said.contains("outboxd"), "{said}");
     for service in &paths[..4] {
-        // In tenths.
+        // The threshold is in tenths, so the exposure level may be at most 1.3.
         let said = analyze(&["security", "--offline=true", "--threshold=13", service]);
         assert!(said.contains("exposure level"), "{said}");
     }
@@ -89,7 +89,7 @@ fn the_exec_start_line_of_each_service_is_a_valid_command() {
 mod slow {
     use super::*;
 
-    /// At the largest settings, and while one connection is ended and another one opened.
+    /// The test uses the largest settings, and counts threads while connections are being replaced.
     #[test]
     fn the_relay_needs_fewer_threads_than_its_unit_allows() {
         let mut world = World::new();
@@ -117,7 +117,7 @@ mod slow {
             });
         }
         assert!(most > 32, "{most}");
-        // A margin for what takes longer to end on a slower machine.
+        // The margin allows for threads that take longer to exit on a slower machine.
         assert!(most * 3 / 2 <= allowed, "{most} of {allowed}");
     }
 }

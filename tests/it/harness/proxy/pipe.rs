@@ -1,18 +1,18 @@
-//! One direction of a connection: what waits in it, and what is to be done next under the faults of the moment.
+//! One direction of a connection: its queued data, and the next step under the current faults.
 //!
-//! No sockets, no threads, no clock of its own.
+//! This file uses no sockets, threads or clock.
 
 use std::collections::VecDeque;
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::time::{Duration, Instant};
 
-/// The most bytes that one read takes, and what a direction without latency holds.
+/// The maximum number of bytes in one read, and the capacity of a direction without latency.
 pub const CHUNK: usize = 64 * 1024;
 
-/// The most bytes of one direction of a connection that wait for their time.
+/// The maximum number of delayed bytes in one direction of a connection.
 const QUEUE_MAX: usize = 64 * 1024 * 1024;
 
-/// What is wrong with one direction.
+/// The faults that are set on one direction.
 #[derive(Clone, Copy, Default)]
 pub struct Faults {
     pub delay: Duration,
@@ -30,7 +30,7 @@ pub struct Pipe {
     queue: VecDeque<Item>,
     /// The bytes in the queue.
     queued: usize,
-    /// Not before this time may more be written.
+    /// Nothing more may be written before this time.
     pub free_at: Option<Instant>,
     /// Whether the end has been forwarded.
     pub closed: bool,
@@ -38,7 +38,7 @@ pub struct Pipe {
 
 struct Item {
     since: Instant,
-    /// Which part of the jitter is this one's, from 0 to 1.
+    /// The fraction of the jitter that applies to this item, from 0 to 1.
     share: f64,
     content: Content,
 }
@@ -54,7 +54,7 @@ pub enum Content {
 
 /// What a writer does next.
 pub enum Step {
-    /// Wait for a change, for so long at most.
+    /// Wait for a change, at most for this long.
     Wait(Option<Duration>),
     Forward(Vec<u8>),
     /// Forward these, then reset the connection.
@@ -64,11 +64,11 @@ pub enum Step {
 }
 
 impl Pipe {
-    /// Puts something behind what waits already.
+    /// Appends an item to the queue.
     pub fn push(&mut self, content: Content, now: Instant) {
         match &content {
             Content::Data(data, _) => self.queued += data.len(),
-            // A dead receiver fails every write, but it is dead once.
+            // A dead receiver fails every write, but one queued reset is enough.
             Content::Reset if matches!(self.queue.back(), Some(Item { content: Content::Reset, .. })) => {
                 return;
             }
@@ -79,12 +79,12 @@ impl Pipe {
         self.queue.push_back(Item { since: now, share, content });
     }
 
-    /// Whether more may be read.
+    /// Returns true if this direction has room for the reader to read more.
     pub fn has_room(&self, faults: &Faults) -> bool {
         !faults.stall && self.queued < faults.room()
     }
 
-    /// What the writer has to do now. It takes out what it gives.
+    /// Returns the writer's next step, and removes that step's data from the queue.
     pub fn step(&mut self, faults: &mut Faults, now: Instant) -> Step {
         loop {
             let Some(item) = self.queue.front_mut().filter(|_| !faults.stall) else {
@@ -127,28 +127,28 @@ impl Pipe {
 }
 
 impl Faults {
-    /// How many bytes a direction may hold before it stops reading.
+    /// Returns the number of bytes that a direction may hold before it stops reading.
     fn room(&self) -> usize {
         let delay = self.delay + self.jitter;
         match self.bandwidth {
             _ if delay.is_zero() => CHUNK,
             None => QUEUE_MAX,
-            // What a link with this bandwidth and latency holds.
+            // This is the number of bytes in flight on a link with this bandwidth and latency.
             Some(bandwidth) => CHUNK.saturating_add((bandwidth as f64 * delay.as_secs_f64()) as usize),
         }
         .min(QUEUE_MAX)
     }
 
-    /// How many of so many bytes may go out at once.
+    /// Returns how many of `bytes` may be forwarded at once.
     fn piece(&self, bytes: usize) -> usize {
-        // At a limited bandwidth, twenty pieces a second.
+        // A limited bandwidth is spread over twenty pieces a second.
         let paced = self.bandwidth.map_or(usize::MAX, |bandwidth| (bandwidth as usize / 20).max(1));
         let sliced = self.slice.map_or(usize::MAX, |(bytes, _)| bytes);
         let cut = self.cut_after.map_or(usize::MAX, |bytes| usize::try_from(bytes).unwrap_or(usize::MAX));
         bytes.min(paced).min(sliced).min(cut)
     }
 
-    /// How long to wait after a piece.
+    /// Returns the pause after forwarding a piece of this size.
     fn pause(&self, bytes: usize) -> Option<Duration> {
         let paced = self.bandwidth.map(|bandwidth| Duration::from_secs_f64(bytes as f64 / bandwidth as f64));
         paced.max(self.slice.map(|(_, pause)| pause))

@@ -1,4 +1,4 @@
-//! Each fault does what it says, in front of a server that echoes.
+//! Tests of each fault of the proxy, in front of an echo server.
 
 use crossbeam_channel::Receiver;
 
@@ -7,7 +7,7 @@ use super::*;
 
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// Long enough for bytes that are on their way to arrive, where a test says that none do.
+/// A test that expects no bytes waits this long, so that bytes in flight would have arrived.
 const QUIET: Duration = Duration::from_millis(300);
 
 /// How a connection ended, on the server's side.
@@ -27,13 +27,13 @@ impl World {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let proxy = Proxy::to(listener.local_addr().unwrap().port());
         let (sender, ended) = crossbeam_channel::unbounded();
-        // It lives as long as the test process does, and costs nothing while nobody connects.
+        // The echo thread lives as long as the test process, and costs nothing while nobody connects.
         thread::spawn(move || {
             for mut stream in listener.incoming().flatten() {
                 let sender = sender.clone();
                 thread::spawn(move || {
                     let (mut received, mut buffer) = (Vec::new(), vec![0; CHUNK]);
-                    // A write may be the first to be told of a reset, while bytes are left to read.
+                    // A write may be the first call to see a reset, while bytes are still left to read.
                     let mut failed = None;
                     let error = loop {
                         match stream.read(&mut buffer) {
@@ -92,7 +92,7 @@ fn take(stream: &mut TcpStream, count: usize) -> Vec<u8> {
     answer
 }
 
-/// How the connection ends, on the client's side.
+/// Reads until the connection ends. Returns the number of bytes read, and the error, if any.
 fn end(stream: &mut TcpStream) -> (usize, Option<ErrorKind>) {
     let mut rest = Vec::new();
     let error = stream.read_to_end(&mut rest).err().map(|error| error.kind());
@@ -229,7 +229,7 @@ fn a_bandwidth_limit_slows_the_transfer_and_blocks_the_sender() {
     world.proxy.bandwidth(ToServer, 100_000);
     let begin = Instant::now();
     assert!(echo(&mut stream, &pattern(50_000)) == pattern(50_000));
-    // The last piece is not waited for.
+    // The echo does not wait for the pause after the last piece, so it takes a little under 500 ms.
     assert!(begin.elapsed() >= Duration::from_millis(440), "{:?}", begin.elapsed());
     world.proxy.bandwidth(ToServer, 1);
     stream.set_write_timeout(Some(QUIET)).unwrap();
@@ -249,11 +249,11 @@ fn a_sliced_direction_pauses_after_each_piece() {
 #[test]
 fn cut_after_resets_one_connection_after_exactly_the_given_number_of_bytes() {
     let world = World::new();
-    // No more than the receiver's window takes at once: a reset throws away what was not sent yet.
+    // The sizes fit in the receiver's window, because a reset discards the bytes that were not sent yet.
     for bytes in [1, 37, 99, 20_000] {
         let mut stream = world.connect();
         world.proxy.cut_after(ToServer, bytes as u64);
-        // The rest meets a connection that is gone.
+        // This write may fail, because the connection is reset before its end.
         let _ = stream.write_all(&pattern(300_000));
         let _ = end(&mut stream);
         let ended = world.ended();
@@ -357,7 +357,7 @@ fn dropping_the_proxy_ends_its_connections_under_any_fault_and_frees_its_port() 
     let (port, shared) = (world.proxy.port(), Arc::downgrade(&world.proxy.shared));
     drop(world.proxy);
     assert_eq!(end(&mut stream), (0, Some(ErrorKind::ConnectionReset)));
-    // Each thread holds it.
+    // Each of the proxy's threads holds a reference to `shared`.
     wait_until("the proxy's threads are gone", DEADLINE, || (shared.strong_count() == 0).then_some(()));
     let again = TcpStream::connect((Ipv4Addr::LOCALHOST, port));
     assert_eq!(again.unwrap_err().kind(), ErrorKind::ConnectionRefused);

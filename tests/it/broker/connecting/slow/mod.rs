@@ -23,7 +23,7 @@ fn recovers(behaviour: Behaviour) {
     world.amqp_url = with_port(&world.amqp_url, hostile.port());
     let mut relay = world.start(&HASTY);
     relay.wait_for_line("nothing is claimed and no attempt is spent until that is over", DEADLINE);
-    // It tries again, and says no more about it. Who swallows everything cannot count.
+    // The relay retries without logging again. A server that drops SYN packets cannot count the attempts.
     if behaviour != Behaviour::SynSwallowed {
         wait_until("another try", DEADLINE, || (hostile.accepted() > 2).then_some(()));
     }
@@ -35,7 +35,7 @@ fn recovers(behaviour: Behaviour) {
     assert_published(&world.row(id));
     assert_eq!(world.arrivals(&queue), [before.event_id], "{behaviour:?}");
     let (_, log) = relay.output();
-    // One that is left in the middle of its login cannot know why, and says that too.
+    // If the server goes away in the middle of a login, the relay cannot know why, and logs a second error.
     let told = if behaviour == Behaviour::StallAfterStart { 2 } else { 1 };
     assert!(
         (1..=told).contains(&log.matches("level=error msg=\"outage began").count()),

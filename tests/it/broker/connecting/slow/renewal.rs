@@ -1,4 +1,4 @@
-//! A session whose password has a lifetime is replaced before that ends, whatever the relay is doing.
+//! A broker connection whose password has a lifetime is replaced before the password expires, whether busy or idle.
 
 use std::fs;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use outboxd::relay::{Answer, Relay, Stage1, Stop};
 use crate::harness::{Direction, Proxy, wait_until};
 use crate::world::{DEADLINE, World, temp_path};
 
-/// No beat comes while a test runs.
+/// The interval is so long that no further poll starts during a test.
 const SHORT_LIVED: [&str; 4] = ["--amqp-password-lifetime", "4s", "--interval", "1h"];
 
 fn counted() -> (World, Proxy) {
@@ -63,7 +63,7 @@ fn stage_1_keeps_its_connection_until_the_password_expires_if_renewal_fails() {
     wait_until("the session is closed", DEADLINE, || (proxy.live() == 0).then_some(()));
 }
 
-/// The password command hangs until the test lets it go, which is after a tick has published.
+/// The password command hangs until the test releases it, which happens after a tick has published.
 #[test]
 fn a_slow_password_command_delays_no_event() {
     let (mut world, proxy) = counted();

@@ -1,4 +1,4 @@
-//! A broker that is killed, stopped, frozen, or blocks.
+//! The broker is killed, stopped or frozen, or it blocks publishers.
 
 use std::thread;
 use std::time::Duration;
@@ -7,12 +7,12 @@ use crate::broker::outages::{DOWN, EVENTS, Fault, HASTY, IN_FLIGHT, RUN, Scene, 
 use crate::harness::{Broker, Proc, Rabbit, breakable};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-/// Closes every connection, as an operator does. The test's own goes with it.
+/// This Erlang expression closes every connection, as an operator would. It closes the test's own connection too.
 const CLOSE_ALL: &str =
     "[rabbit_networking:close_connection(P, \"bye\") || P <- rabbit_networking:connections()].";
 
-/// A relay that waits long for confirms and must end soon nevertheless, and the most that its end may take on a busy
-/// machine.
+/// The options of a relay that waits long for confirms but must still stop soon. `GRACE_MAX` is the longest that its
+/// stop may take on a busy machine.
 const PATIENT: [&str; 8] = ["--workers", "2", "--window", "16", "--publish-timeout", "5m", "--grace", "4s"];
 const GRACE_MAX: Duration = Duration::from_secs(20);
 
@@ -24,11 +24,11 @@ fn a_broker_killed_mid_drain_duplicates_only_messages_in_flight_and_logs_little(
     rabbit.kill();
     let before = scene.relay.output().1.lines().count();
     scene.relay.wait_for_line(DOWN, DEADLINE);
-    // It takes seconds, in which a relay has tried many times.
+    // The restart takes seconds, during which the relay tries many times to connect.
     rabbit.restart();
     scene.relay.wait_for_line(UP, DEADLINE);
     let log = scene.relay.output().1;
-    // While it starts it may refuse in several ways.
+    // A starting broker may refuse connections in several ways, each logged as "another reason".
     let beside = ["level=debug ", " claimed=", "another reason"];
     let told = log.lines().skip(before).filter(|line| !beside.iter().any(|it| line.contains(it)));
     let told = told.count();
@@ -62,7 +62,7 @@ fn a_connection_that_is_closed_by_an_operator_is_opened_again() {
     scene.recovers(3 * IN_FLIGHT);
 }
 
-/// Its node goes on without it. The broker says goodbye or resets, whichever comes first.
+/// The Erlang node keeps running. The broker closes or resets the connection, whichever comes first.
 #[test]
 fn stop_app_on_the_broker_mid_drain_duplicates_only_messages_in_flight() {
     let rabbit = breakable();
@@ -77,7 +77,7 @@ fn stop_app_on_the_broker_mid_drain_duplicates_only_messages_in_flight() {
     scene.recovers(IN_FLIGHT);
 }
 
-/// Long enough for the relay to fail to open another connection, whose threads must not stay behind.
+/// The freeze lasts until the relay has failed to open another connection, whose threads must not leak.
 #[test]
 fn a_long_broker_freeze_duplicates_only_messages_in_flight() {
     let rabbit = breakable();
@@ -129,10 +129,10 @@ fn sigterm_ends_a_relay_within_its_grace_while_the_broker_blocks() {
     }
 }
 
-/// It ends in order, and a relay after it sends the rest.
+/// Asserts that the relay stops cleanly after SIGTERM, and that the next relay sends the remaining events.
 fn ends_within_its_grace(scene: Scene, fault: Fault<'_>) {
     let Scene { mut world, queue, mut relay, base, inserted, arrived } = scene;
-    // Ends before the world does, should an assertion fail.
+    // The rebinding makes the fault end before `world` is dropped, if an assertion fails.
     let fault = fault;
     relay.signal("TERM");
     let ended = relay.wait(GRACE_MAX);
@@ -148,7 +148,7 @@ fn ends_within_its_grace(scene: Scene, fault: Fault<'_>) {
     scene.recovers(IN_FLIGHT);
 }
 
-/// The session has proven itself, and is not told of the alarm before it publishes again: a window may go out.
+/// The connection has already published, and learns of the alarm only at its next publish, so one window may be sent.
 #[test]
 fn a_memory_alarm_while_idle_duplicates_at_most_a_window_and_is_logged_once() {
     let rabbit = breakable().proposing_heartbeat(0);
@@ -173,7 +173,7 @@ fn a_memory_alarm_mid_drain_duplicates_only_messages_in_flight_and_is_logged_onc
     scene.recovers(IN_FLIGHT);
 }
 
-/// While the broker blocks, rows and threads are free, and what may have been sent is bounded.
+/// Asserts that a blocked relay locks no rows, leaks no threads, and has left only a window of events unconfirmed.
 fn is_blocked(scene: &mut Scene, at_most: i64) {
     let line = scene.relay.wait_for_line("error=\"the broker blocks publishers (", DEADLINE);
     assert!(line.contains("level=error ") && line.contains("memory"), "{line}");
@@ -186,7 +186,7 @@ fn is_blocked(scene: &mut Scene, at_most: i64) {
     assert!(doubtful <= IN_FLIGHT as i64, "{doubtful} may have been sent:\n{}", scene.relay);
     scene.base.return_to(&scene.relay);
     scene.is_truthful();
-    // Several beats later it has not been told again.
+    // Several polls later, the relay has not logged the alarm again.
     let told = || {
         lines(&scene.relay, "level=error ")
             + lines(&scene.relay, "level=warn ")
@@ -225,13 +225,13 @@ fn a_memory_alarm_before_the_first_publish_lets_at_most_one_event_be_sent() {
     let mut relay = world.start(&[&RUN[..], &HASTY].concat());
     relay.wait_for_line("error=\"the broker blocks publishers (", DEADLINE);
     assert_eq!(world.count("WAITING"), 500);
-    // Only the one that went ahead was sent.
+    // The relay has sent at most the one event that goes ahead of the batch.
     let tried = "select count(*) from event_outbox where last_retried_at is not null";
     let tried: i64 = world.client.query_one(tried, &[]).unwrap().get(0);
     assert!(tried <= 1, "{tried} were tried:\n{relay}");
 
     let environment = world.env();
-    // Whether it gives up by itself, or has no time to.
+    // `once` reports the alarm whether `publish_timeout` or `max_duration` ends the run.
     for bound in [["--publish-timeout", "1s"], ["--max-duration", "1s"]] {
         let arguments = [&["once", "--grace", "2s"], &bound[..]].concat();
         let once = Proc::run(OUTBOXD, &arguments, &environment, DEADLINE);
@@ -251,7 +251,7 @@ fn a_memory_alarm_before_the_first_publish_lets_at_most_one_event_be_sent() {
     assert!(ids(&arrived).len() == 500 && arrived.len() <= 502, "{} messages:\n{relay}", arrived.len());
 }
 
-/// A connection that has published nothing is not told of an alarm, but who watches cron's exit codes wants to be.
+/// RabbitMQ reports an alarm only to connections that publish, but an operator who watches cron's exit codes needs it.
 #[test]
 fn once_reports_a_memory_alarm_even_if_no_event_is_due() {
     let rabbit = breakable();

@@ -1,4 +1,4 @@
-//! The broker asks an HTTP service for permissions. Its "deny" is an event's failure; its outage is not.
+//! The broker asks an HTTP service for permissions. A "deny" fails the event, but an outage of the service does not.
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
@@ -7,7 +7,7 @@ use std::thread;
 
 use super::{assert_all, narrow, world};
 
-/// The question that is not answered with "allow", and the status of its answer.
+/// The service denies the requests that contain this text, and answers them with this HTTP status.
 static REFUSED: Mutex<(&str, u16)> = Mutex::new(("", 0));
 
 /// Starts the service, which knows only the user `remote`, and has the broker use it.
@@ -40,7 +40,7 @@ fn an_outage_of_the_auth_backend_spends_no_attempt() {
     start_backend();
     let mut world = world();
     world.amqp_url = world.amqp_url.replace("guest:", "remote:");
-    // With this name the broker cuts its text before it names the backend.
+    // With a name this long, the broker truncates its error text before the part that names the backend.
     let long = "x".repeat(200);
     world.broker.declare_exchange(&long, crate::harness::ExchangeType::Fanout);
     let cases = [

@@ -1,4 +1,4 @@
-//! Events that would end the whole connection if the client were left to itself.
+//! Events that would close the whole connection if the relay did not guard against them.
 
 use super::{
     FRAME_MAX, TLS_PORT, exchange, narrow, routes, saying, states, surplus, user_for_topic, wait_with, world,
@@ -7,10 +7,10 @@ use super::{
 use crate::harness::{Broker, Certificates, ExchangeType, Proc, unique};
 use crate::world::World;
 
-/// Options of a relay that comes back soon, and where an event in doubt stays back long.
+/// The options of a relay that polls often and backs off for an hour after a failure.
 const RUN: [&str; 6] = ["--interval", "200ms", "--backoff-base", "1h", "--backoff-max", "1h"];
 
-/// Waits until all the innocent are published, and checks that the guilty one alone is not, and says why.
+/// Waits until the `innocent` events are published. Checks that only the `guilty` event is held back, with a reason.
 fn check(world: &mut World, relay: &mut Proc, guilty: i64, innocent: i64) {
     wait_with(relay, "the innocent are published", || world.published() == innocent);
     wait_with(relay, "the guilty one stays back", || world.row(guilty).backs_off);
@@ -22,7 +22,7 @@ fn check(world: &mut World, relay: &mut Proc, guilty: i64, innocent: i64) {
     assert!(relay.is_running());
 }
 
-/// The broker has agreed to smaller frames than ours could be, and ends a connection over a larger one.
+/// This broker negotiates a small `frame_max`, and closes a connection that sends a larger frame.
 #[test]
 fn an_event_whose_headers_exceed_frame_max_is_dead_at_once() {
     let mut world = world();
@@ -31,7 +31,7 @@ fn an_event_whose_headers_exceed_frame_max_is_dead_at_once() {
     let headers = format!("'2020-01-01', jsonb_build_object('h', repeat('v', {}))", FRAME_MAX + 1000);
     let guilty = world.insert_with(&queue, "{}", "created_at, headers", &headers);
     world.insert_many(&queue, 300);
-    // Every size around the limit, with a body of several frames.
+    // These events cover every header size near the limit, each with a body of several frames.
     let near = world.queue();
     let sql = "insert into event_outbox (event_id, event_type, payload, created_at, headers) \
         select n, $1, repeat('x', 20000), '2020-01-01', jsonb_build_object('h', repeat('v', $2 - n)) \
@@ -80,14 +80,15 @@ fn a_refused_message_keeps_the_connection_and_duplicates_at_most_two_windows() {
     }
 }
 
-/// The broker's reason names the key and is cut at 255 bytes, here inside a letter, which its client cannot read.
+/// The broker's error names the routing key and is cut at 255 bytes, here inside a character. The client cannot parse
+/// it.
 #[test]
 fn a_broker_error_cut_inside_a_utf8_character_fails_no_other_event() {
     let mut world = world();
     let topics = exchange(&world, ExchangeType::Topic);
     world.configure(&routes(&[&topics]));
     world.insert_many(&topics, 300);
-    // After 34 bytes of "ACCESS_REFUSED - access to topic '".
+    // In the broker's error, the key follows the 34 bytes of "ACCESS_REFUSED - access to topic '".
     let key = format!("'2020-01-01', '{}{}'", "x", "é".repeat(127));
     let guilty = world.insert_with(&topics, "{}", "created_at, routing_key", &key);
     world.insert_many(&topics, 300);
@@ -97,7 +98,7 @@ fn a_broker_error_cut_inside_a_utf8_character_fails_no_other_event() {
     surplus(&world, &topics, 600);
 }
 
-/// The same for a missing exchange, whose name is as long as we let it be: here the virtual host's name is cut.
+/// The missing exchange has the longest name that the relay allows, so the error is cut inside the virtual host's name.
 #[test]
 fn a_missing_exchange_error_cut_inside_a_utf8_character_fails_no_other_event() {
     let vhost = unique("é") + &"é".repeat(30);

@@ -1,4 +1,4 @@
-//! The broker's limits and settings that are no event's fault.
+//! Limits and settings of the broker that no event is to blame for.
 
 use super::{assert_all, channel_exceptions, narrow, world, writer};
 use crate::harness::wait_until;
@@ -13,7 +13,7 @@ fn a_connection_or_channel_limit_exits_with_69_and_is_named_in_the_error() {
         ("max-connections", 0, "2", "connection limit (0)"),
         ("max-channels", 1, "2", "allowed user limit of"),
         ("max-channels", 99, "17", "channel_max"),
-        // Enough for the workers, but not to ask for the exchange.
+        // These limits allow the workers' channels, but not the channel that checks whether the exchange exists.
         ("max-channels", 2, "2", "allowed user limit of"),
         ("max-channels", 99, "16", "channel_max"),
     ];
@@ -50,6 +50,6 @@ fn a_forbidden_default_exchange_does_not_close_a_channel_for_every_event() {
     world.insert_many("t", 200);
     world.once(&[], 75);
     assert_all(&mut world, "t", "FAILED", 1, 200);
-    // Each claim tries it again, on each worker's channel.
+    // Each claim tries the exchange again, once on each worker's channel.
     assert!(channel_exceptions(&user) <= 10, "{}", channel_exceptions(&user));
 }

@@ -1,5 +1,5 @@
-//! Events that the broker refuses, among many that it takes: only the guilty ones pay, their neighbours arrive in the
-//! same drain or soon after, what arrives twice is bounded, and connections, memory and time are too.
+//! The broker refuses some events among many that it accepts. Only the refused events fail, and the others arrive in
+//! the same drain or soon after. Duplicates, connections, memory and time are all bounded.
 
 mod auth_backend;
 mod connection_errors;
@@ -14,16 +14,16 @@ use std::{fs, thread};
 use crate::harness::{Broker, Certificates, ExchangeType, Proc, Rabbit, free_port, unique};
 use crate::world::{DEADLINE, World};
 
-/// The most bytes of a message that this broker takes.
+/// The largest message that this broker accepts, in bytes.
 const MESSAGE_MAX: usize = 65_536;
 
-/// The largest frame that it agrees to; its default is 131,072.
+/// The broker's `frame_max`, in bytes. RabbitMQ's default is 131,072.
 const FRAME_MAX: usize = 8_192;
 
-/// Where it speaks TLS.
+/// The broker's TLS port.
 static TLS_PORT: LazyLock<u16> = LazyLock::new(free_port);
 
-/// A broker with narrow limits, for all tests here; none of them breaks it.
+/// Returns a broker with low limits. All tests in this module share it, because none of them breaks it.
 fn narrow() -> &'static Rabbit {
     static NARROW: LazyLock<Rabbit> = LazyLock::new(|| {
         let mut options = Certificates::make().server().rabbit_options(*TLS_PORT);
@@ -39,12 +39,12 @@ fn narrow() -> &'static Rabbit {
     &NARROW
 }
 
-/// A world on that broker.
+/// Returns a world on the broker with low limits.
 fn world() -> World {
     World::with_broker(&narrow().url())
 }
 
-/// A queue with an exchange of the same name in front, for the event type of the same name.
+/// Declares an exchange and a bound queue. Returns the name that they share, which is also the binding key.
 fn exchange(world: &World, kind: ExchangeType) -> String {
     let name = unique("exchange");
     world.broker.declare_queue(&name, &[]);
@@ -53,7 +53,7 @@ fn exchange(world: &World, kind: ExchangeType) -> String {
     name
 }
 
-/// A new user who may write to what this pattern names, and its URL.
+/// Adds a user who may write to the exchanges that match this pattern. Returns the user's name and URL.
 fn writer(pattern: &str) -> (String, String) {
     let user = unique("user");
     narrow().add_user(&user, "secret");
@@ -62,20 +62,20 @@ fn writer(pattern: &str) -> (String, String) {
     (user, url)
 }
 
-/// A user who may use no topic on this exchange but `allowed`.
+/// Adds a user who may publish to this exchange only with the routing key `allowed`. Returns the user's URL.
 fn user_for_topic(exchange: &str, allowed: &str) -> String {
     let (user, url) = writer(".*");
     narrow().allow_only_topic(&user, exchange, allowed);
     url
 }
 
-/// A route that sends each of these types to the exchange of the same name.
+/// Returns routes that send each of these event types to the exchange of the same name.
 fn routes(names: &[&str]) -> String {
     let route = |name: &&str| format!("[[route]]\nevent_type = \"{name}\"\nexchange = \"{name}\"\n");
     names.iter().map(route).collect()
 }
 
-/// How many rows of a type have which status and fail count.
+/// Counts the rows of this event type by status and fail count.
 fn states(world: &mut World, event_type: &str) -> Vec<(String, i32, i64)> {
     let sql = "select status::text, fail_count::integer, count(*) from event_outbox where event_type = $1 \
         group by 1, 2 order by 1, 2";
@@ -83,13 +83,13 @@ fn states(world: &mut World, event_type: &str) -> Vec<(String, i32, i64)> {
     rows.iter().map(|row| (row.get(0), row.get(1), row.get(2))).collect()
 }
 
-/// That all rows of this type have this status and fail count.
+/// Asserts that there are `count` rows of this event type, all with this status and fail count.
 fn assert_all(world: &mut World, event_type: &str, status: &str, fail_count: i32, count: i64) {
     let found = states(world, event_type);
     assert_eq!(found, [(status.to_owned(), fail_count, count)], "status, fail_count, count");
 }
 
-/// How many rows of a type give all these reasons.
+/// Counts the rows of this event type whose `last_error` contains all these texts.
 fn saying(world: &mut World, event_type: &str, reasons: &[&str]) -> i64 {
     let sql = "select last_error from event_outbox where event_type = $1 and last_error is not null";
     let rows = world.client.query(sql, &[&event_type]).unwrap();
@@ -97,7 +97,7 @@ fn saying(world: &mut World, event_type: &str, reasons: &[&str]) -> i64 {
     rows.iter().filter(|row| said(row.get(0))).count() as i64
 }
 
-/// That `count` events arrived in the queue, and returns how many messages are more than that.
+/// Asserts that `count` distinct events arrived in the queue, and returns the number of duplicates.
 fn surplus(world: &World, queue: &str, count: usize) -> usize {
     let arrived = Broker::open(&narrow().url()).drain_ready(queue);
     let ids: BTreeSet<&str> = arrived.iter().map(|message| message.id()).collect();
@@ -105,7 +105,7 @@ fn surplus(world: &World, queue: &str, count: usize) -> usize {
     arrived.len() - count
 }
 
-/// Waits for a condition, and shows what the relay has said when it does not come.
+/// Waits for a condition, and shows the relay's output if the deadline passes.
 fn wait_with(relay: &Proc, what: &str, mut condition: impl FnMut() -> bool) {
     let begun = Instant::now();
     while !condition() {
@@ -114,12 +114,12 @@ fn wait_with(relay: &Proc, what: &str, mut condition: impl FnMut() -> bool) {
     }
 }
 
-/// Waits until nothing is due or on its way: every row has been tried.
+/// Waits until every row has been tried, so that none is WAITING.
 fn wait_for_verdicts(world: &mut World, relay: &Proc) {
     wait_with(relay, "each has its outcome", || world.count("WAITING") == 0);
 }
 
-/// The most memory that a process has had so far, in bytes.
+/// Returns the peak resident memory of the process, in bytes.
 fn peak_memory(relay: &Proc) -> u64 {
     let text = fs::read_to_string(format!("/proc/{}/status", relay.id())).unwrap();
     let values: BTreeMap<&str, &str> = text.lines().filter_map(|line| line.split_once(':')).collect();
@@ -127,7 +127,7 @@ fn peak_memory(relay: &Proc) -> u64 {
     kib * 1024
 }
 
-/// How many channels the broker has closed over what this user published: each costs at most what was in flight.
+/// Counts the channels of this user that the broker closed with an error. Each can duplicate the messages in flight.
 fn channel_exceptions(user: &str) -> usize {
     let log = fs::read(narrow().log_path()).unwrap();
     String::from_utf8_lossy(&log)
@@ -207,7 +207,7 @@ fn deleting_an_exchange_mid_drain_duplicates_at_most_a_window_per_closed_channel
     );
     assert!(!relay.output().1.contains("connection was lost"), "{relay}");
     let bound = WINDOW * channel_exceptions(&user);
-    // What was in flight may arrive again, or fail although it had arrived unconfirmed.
+    // An event in flight may arrive twice, or may fail although it arrived without a confirm.
     let arrived = world.arrivals(&lost);
     let invented = "select from event_outbox where status = 'PUBLISHED' and event_type = $1 and event_id::text <> all($2)";
     assert!(world.client.query(invented, &[&lost, &arrived]).unwrap().is_empty(), "{relay}");

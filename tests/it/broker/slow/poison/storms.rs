@@ -1,4 +1,4 @@
-//! Thousands of guilty events among innocent ones.
+//! Thousands of events that the broker refuses, among events that it accepts.
 
 use std::time::{Duration, Instant};
 
@@ -12,7 +12,7 @@ use crate::world::DEADLINE;
 /// Options of a relay that tries each event once.
 const ONCE_EACH: [&str; 6] = ["--interval", "200ms", "--backoff-base", "1h", "--backoff-max", "1h"];
 
-/// What a relay may need at most, whatever it is fed with here: the payloads of two batches are a small part of it.
+/// The relay's memory limit in these tests, in bytes. The payloads of two batches are a small part of it.
 const MEMORY_MAX: u64 = 64 * 1024 * 1024;
 
 #[test]
@@ -38,11 +38,11 @@ fn ten_thousand_events_without_an_exchange_fail_on_one_connection_with_little_me
     assert_eq!(proxy.accepted(), 1, "connections:\n{relay}");
     let peak = peak_memory(&relay);
     assert!(peak < MEMORY_MAX, "{peak} bytes");
-    // Far more than it takes; a probe of some ms for each would take longer.
+    // The run takes far less than this, but would take longer if the relay checked the exchange for each event.
     assert!(lasted < Duration::from_secs(45), "{lasted:?}");
 }
 
-/// Nothing tells beforehand that a topic is refused, so each of these closes a channel; and no exchange is to blame.
+/// The relay cannot check a topic permission in advance, so each denied event closes a channel. The exchange is fine.
 #[test]
 fn hundreds_of_events_that_each_close_a_channel_fail_no_other_event() {
     let mut world = world();
@@ -115,7 +115,7 @@ fn mass_nacks_make_no_event_dead_and_all_are_published_once_the_queue_has_room()
     wait_until("the healthy ones are published", DEADLINE, || {
         (states(&mut world, &healthy) == [("PUBLISHED".to_owned(), 0, 1_000)]).then_some(())
     });
-    // Tried again and again, at most once per back-off.
+    // The nacked events are retried repeatedly, at most once per backoff.
     let tries = "select count(*) from event_outbox where status = 'FAILED' and fail_count = 0 \
         and last_error like '%nacked by the broker%' and last_retried_at > created_at + interval '1 hour'";
     wait_until("all that found no room wait", DEADLINE, || {
@@ -123,7 +123,7 @@ fn mass_nacks_make_no_event_dead_and_all_are_published_once_the_queue_has_room()
         (waiting > 900 && world.count("WAITING") == 0).then_some(())
     });
     assert_eq!(world.count("DEAD"), 0, "{relay}");
-    // A consumer comes.
+    // The test now consumes from the full queue, which makes room.
     let mut arrived = Vec::new();
     wait_until("all are published", DEADLINE, || {
         arrived.extend(world.arrivals(&full));

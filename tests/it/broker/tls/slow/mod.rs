@@ -20,7 +20,7 @@ fn a_url_scheme_that_does_not_match_the_port_exits_with_69_in_time() {
         (url("amqps", "localhost", garbage.port(), &ca), 69, &[opening, "is it a port for TLS?"]),
         (url("amqps", "localhost", gone.port(), &ca), 69, &[opening, "is it a port for TLS?"]),
         (url("amqps", "localhost", silent.port(), &ca), 69, &[opening, "open_timeout 6s", "broker's answer"]),
-        // And the other way round.
+        // This is the opposite mistake: a plain URL with a TLS port.
         (url("amqp", "localhost", listeners().tls, "heartbeat=5"), 69, &[opening, "needs amqps://"]),
     ]);
 }

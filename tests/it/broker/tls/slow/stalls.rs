@@ -1,4 +1,4 @@
-//! A connection with TLS that stops moving: the limits hold as they do without.
+//! A TLS connection that stalls is subject to the same timeouts as a plain one.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -9,11 +9,11 @@ use crate::world::{DEADLINE, World};
 
 const EVENTS: i64 = 2_000;
 
-/// The most messages in flight, and in doubt when a connection is given up.
+/// The maximum number of messages in flight, and so of unconfirmed messages when a connection is given up.
 const IN_FLIGHT: usize = 200;
 
-/// A relay in the middle of a drain over a proxy. Its payloads fill every buffer once nothing moves, and no heartbeat
-/// comes to its help.
+/// Starts a relay behind a proxy, and stalls the proxy in the middle of a drain. The payloads then fill every buffer,
+/// and heartbeats are off, so they cannot reveal the stall.
 fn draining(arguments: &[&str]) -> (World, Proxy, String, Proc) {
     let mut world = world();
     let queue = world.queue();
@@ -21,7 +21,7 @@ fn draining(arguments: &[&str]) -> (World, Proxy, String, Proc) {
     let sql = "update event_outbox set payload = repeat('payload ', 2500)";
     world.client.execute(sql, &[]).unwrap();
     let proxy = Proxy::to(listeners().tls);
-    // Slow enough to be met on its way.
+    // The link is slow enough for the stall to interrupt the drain.
     proxy.bandwidth(Direction::ToServer, 8_000_000);
     let parameters = trusting(Certificates::make().ca()) + "&heartbeat=0";
     world.amqp_url = url("amqps", "127.0.0.1", proxy.port(), &parameters);
@@ -64,7 +64,7 @@ fn sigterm_ends_a_relay_within_its_grace_while_a_connection_with_tls_stalls() {
     assert_eq!((ended.code, ended.signal), (Some(0), None), "{ended:?}");
     assert_eq!(world.published() + world.count("WAITING"), EVENTS);
     proxy.heal();
-    // The rest goes as if nothing had been.
+    // The next run publishes the remaining events normally.
     world.once(&[], 0);
     check_arrivals(&world, &queue);
 }
