@@ -49,7 +49,7 @@ fn check_detects_a_pooler_and_reports_it_as_ok() {
     told.ends(0).is("pooler", "ok", &["one is in between", "--listen", "init --print"]).is(
         "plan",
         "ok",
-        &["goes along"],
+        &["query uses the index"],
     );
     // This pooler silently drops the startup parameter `options`.
     let pooler =

@@ -99,7 +99,7 @@ fn check_reports_every_item_as_ok_and_exits_with_0_on_a_healthy_setup() {
         ("status", "every status"),
         ("indexes", "all are there"),
         ("settle", "no trigger, rule or policy"),
-        ("plan", "goes along the index event_outbox_unfinished"),
+        ("plan", "query uses the index event_outbox_unfinished"),
         ("broker", "accepts the login as guest, without TLS"),
         ("broker_version", &format!("RabbitMQ {rabbit}; outboxd is tested on")),
         ("alarms", "none"),

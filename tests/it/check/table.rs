@@ -46,7 +46,7 @@ fn check_warns_of_a_status_that_a_constraint_rejects_and_of_missing_indexes() {
     let found = told.about("indexes");
     assert_eq!(found.len(), 2, "{found:?}");
     assert!(found.iter().all(|it| it.0 == "warning" && it.2 == "run outboxd init"), "{found:?}");
-    told.is("plan", "ok", &["goes along"]);
+    told.is("plan", "ok", &["query uses the index"]);
 }
 
 #[test]
@@ -81,7 +81,7 @@ fn check_warns_if_the_claim_query_would_scan_a_large_table() {
     Told::of(&world, &[]).ends(0).is("plan", "warning", &["may read all", "MiB", "outboxd init"]);
     let output = world.outboxd(&["init"]);
     assert_eq!(output.code, Some(0), "{output:?}");
-    Told::of(&world, &[]).ends(0).is("plan", "ok", &["goes along"]);
+    Told::of(&world, &[]).ends(0).is("plan", "ok", &["query uses the index"]);
 }
 
 #[test]
@@ -98,7 +98,7 @@ fn check_and_a_dry_run_change_no_row() {
 }
 
 /// The text of the finding if no trigger, rule or policy applies to the relay's updates.
-const UNSEEN: &str = "no trigger, rule or policy sees what the relay writes";
+const UNSEEN: &str = "no trigger, rule or policy affects the relay's status updates";
 
 #[test]
 fn check_warns_of_row_update_triggers_on_child_tables() {
@@ -117,7 +117,7 @@ fn check_warns_of_row_update_triggers_on_child_tables() {
     Told::of(&world, &[]).ends(0).is(
         "settle",
         "warning",
-        &["trigger touch on \"Older\" runs at each settle"],
+        &["trigger touch on \"Older\" runs at each status update by the relay"],
     );
 }
 
@@ -203,7 +203,11 @@ mod slow {
         let told = || Told::by(&[], &servers_env(&url, &amqp_url));
         told().ends(0).is("settle", "ok", &[UNSEEN]);
         world.sql("alter table event_outbox enable row level security");
-        told().ends(0).is("settle", "warning", &["policy own decides about each settle; if it refuses one"]);
+        told().ends(0).is(
+            "settle",
+            "warning",
+            &["policy own applies to each status update by the relay; if it refuses one"],
+        );
         // The table's owner and superusers bypass row security.
         Told::of(&world, &[]).is("settle", "ok", &[UNSEEN]);
         let sql = "alter policy own on event_outbox using (true);
@@ -235,20 +239,20 @@ mod slow {
         for (sql, words) in [
             (
                 "create trigger \"Touch\" before update on event_outbox for each row execute function pass()",
-                "trigger \"Touch\" runs at each settle; if it refuses one, that event is sent again -> nothing, where it",
+                "trigger \"Touch\" runs at each status update by the relay; if it refuses one, that event is sent again -> if it never refuses",
             ),
             (
                 "create constraint trigger late after update of payload, status on event_outbox
                  deferrable initially deferred for each row execute function pass()",
-                "trigger late runs at each settle",
+                "trigger late runs at each status update by the relay",
             ),
             (
                 "create rule kept as on update to event_outbox where old.id < 0 do also nothing",
-                "rule kept changes each settle",
+                "rule kept changes each status update by the relay",
             ),
         ] {
             world.sql(sql);
-            Told::of(&world, &[]).ends(0).is("settle", "warning", &[words, "nothing, where it"]);
+            Told::of(&world, &[]).ends(0).is("settle", "warning", &[words, "if it never refuses"]);
             let fix =
             "drop trigger if exists \"Touch\" on event_outbox; drop trigger if exists late on event_outbox;
             drop rule if exists kept on event_outbox";

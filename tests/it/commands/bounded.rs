@@ -151,8 +151,8 @@ mod slow {
         world.sql(sql);
         let ended = start(&world, &["--max-duration", "4s", "--grace", "1s"]).wait(DEADLINE);
         assert_eq!(ended.code, Some(69), "{ended:?}");
-        let expected = "outboxd: still not done 1s (grace) after --max-duration: a server does not answer, or the table (a \
-            trigger of its own, a lock) takes long to hold what became of events; what was in flight is due again\n";
+        let expected = "outboxd: still not done 1s (grace) after --max-duration: a server does not answer, or a trigger \
+            or lock on the table delays the status updates. Events that were in flight will be sent again\n";
         assert!(ended.stderr.ends_with(expected), "{ended:?}");
     }
 }

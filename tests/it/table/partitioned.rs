@@ -257,7 +257,7 @@ mod slow {
             (
                 "create function pass() returns trigger language plpgsql as 'begin return new; end';
                 create trigger stamp before insert on event_outbox for each row execute function pass()",
-                "trigger stamp runs at each settle",
+                "trigger stamp runs at each status update by the relay",
             ),
         ] {
             world.sql(change);
