@@ -60,10 +60,10 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> 
 fn read_samples(config: &Settings, dry_run: &mut DryRun) -> Vec<Sample> {
     let mut samples = Vec::new();
     for source in &dry_run.idle_sources {
-        let (found, findings) =
-            sample(config, source).unwrap_or_else(|error| (None, vec![Finding::of("source", &error)]));
-        samples.extend(found);
-        dry_run.findings.extend(findings);
+        match sample(config, source, &mut dry_run.findings) {
+            Ok(found) => samples.extend(found),
+            Err(error) => dry_run.findings.push(Finding::of("source", &error)),
+        }
     }
     samples
 }

@@ -78,11 +78,13 @@ pub(crate) fn preview(
 }
 
 /// Returns the event that the source's newest row would become if it were pending, with the name of that row's table. Of a
-/// source with several tables, it takes the first table that has a row. The findings say why a row could not be read.
+/// source with several tables, it takes the first table that has a row. If that row cannot be read, a warning is added
+/// to `findings`.
 pub(crate) fn sample(
     outbox: &mut Outbox,
     source: &Source,
-) -> Result<(Option<(TableName, Row)>, Vec<Finding>)> {
+    findings: &mut Vec<Finding>,
+) -> Result<Option<(TableName, Row)>> {
     let (mut found, mut has_tried) = (None, false);
     let surveys = each_table(outbox, std::slice::from_ref(source), true, |pooled, table, _| {
         // Without an index, looking for the newest row reads the whole table. So it is not repeated for each tenant.
@@ -102,7 +104,8 @@ pub(crate) fn sample(
     })?;
     let as_warning =
         |it: Finding| Finding::warning("source", format!("no sample: {}", it.text), SAMPLE_REMEDY);
-    Ok((found, surveys.into_iter().flat_map(|it| it.findings).map(as_warning).collect()))
+    findings.extend(surveys.into_iter().flat_map(|it| it.findings).map(as_warning));
+    Ok(found)
 }
 
 fn reversed(order_by: &str) -> String {

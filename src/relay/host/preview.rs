@@ -110,17 +110,21 @@ pub(crate) struct Sample {
     pub(crate) message: Option<Message>,
 }
 
-/// Returns a sample for the source, unless it has no row at all. The findings say why a row could not be read.
-pub(crate) fn sample(config: &Settings, source: &Source) -> Result<(Option<Sample>, Vec<Finding>)> {
-    let (found, findings) = source::sample(&mut Outbox::with(config), source)?;
-    let sample = found.map(|(table, mut row)| {
+/// Returns a sample for the source, unless it has no row at all. If the row cannot be read, a warning is added to
+/// `findings`.
+pub(crate) fn sample(
+    config: &Settings,
+    source: &Source,
+    findings: &mut Vec<Finding>,
+) -> Result<Option<Sample>> {
+    let found = source::sample(&mut Outbox::with(config), source, findings)?;
+    Ok(found.map(|(table, mut row)| {
         // An old row may have expired since it was sent, and its message is wanted all the same.
         row.event.over_max_age = false;
         row.event.expires_in = row.event.expires_in.filter(|left| !left.is_zero());
         let (event, message) = previewed(row, config);
         Sample { table, event, message }
-    });
-    Ok((sample, findings))
+    }))
 }
 
 /// Runs [`preview_with`], and passes each listed event to `show`, with its message if it would be published. The
