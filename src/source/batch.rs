@@ -88,7 +88,7 @@ impl SourceBatch {
         table: &SourceTable,
     ) -> Tried<Vec<RowOutcome>> {
         if !client.value::<bool>(&table.sql(source::LOCK_MOVER), values![])? {
-            return Err(Fault::Busy);
+            return Err(Fault::OtherRelay);
         }
         let outcomes = self.examine(client, table, row_lock(table))?;
         let (mut rows, mut sent_before) = (Vec::new(), Vec::new());

@@ -23,46 +23,52 @@ const COUNTED_MAX: usize = 100_000;
 /// Listing the rows of other keys reads all pending rows of the busy ones, so it gets about a tenth of the time.
 const THROTTLE: Throttle = Throttle::new(10, Duration::from_secs(1));
 
-#[derive(Default)]
 pub(super) struct BusyKeys {
-    pub(super) hashes: Vec<i64>,
-    /// The number of waiting events that have these keys.
-    pub(super) events: usize,
+    throttle: Throttle,
+    /// This is set while turns leave busy keys out.
+    left_out_since: Option<Instant>,
 }
 
-pub(super) struct BusyKeySearch(Throttle);
-
-impl Default for BusyKeySearch {
+impl Default for BusyKeys {
     fn default() -> Self {
-        Self(THROTTLE)
+        Self { throttle: THROTTLE, left_out_since: None }
     }
 }
 
-impl BusyKeySearch {
-    /// Returns the keys that the next turns should leave out. There are none while the drain has room.
-    pub(super) fn find(&mut self, pooled: &mut PooledSession, flow: &Flow) -> Result<BusyKeys> {
-        if flow.has_room() || !self.0.is_due() {
-            return Ok(BusyKeys::default());
+impl BusyKeys {
+    /// Returns the hashes of the keys that the next turns should leave out, and makes `flow` ignore their waiting events.
+    /// There are no such keys while the drain has room.
+    pub(super) fn leave_out(&mut self, pooled: &mut PooledSession, flow: &Flow) -> Result<Vec<i64>> {
+        if flow.has_room() || !self.throttle.is_due() {
+            return Ok(Vec::new());
         }
         let began = Instant::now();
-        let found = count(pooled, flow.unsettled().min(COUNTED_MAX));
-        self.0.ran(began.elapsed());
+        let found = find(pooled, flow.unsettled().min(COUNTED_MAX));
+        self.throttle.ran(began.elapsed());
         // If the outbox is locked, for example, the next turn reports that.
-        found.or_else(|fault| fault.outage().map(|_| BusyKeys::default()))
+        let (hashes, events) = found.or_else(|fault| fault.outage().map(|_| (Vec::new(), 0)))?;
+        flow.ignore(events);
+        self.left_out_since = (!hashes.is_empty()).then_some(began);
+        Ok(hashes)
     }
 
-    /// Records turns that have left out busy keys. Their time was not wasted if they moved many rows.
-    pub(super) fn went_past(&mut self, rows_moved: usize, took: Duration) {
-        self.0.ran(if rows_moved < BUSY_MIN { took } else { Duration::ZERO });
+    /// Ends what [`BusyKeys::leave_out`] began. The turns since then have moved `rows` rows.
+    pub(super) fn take_back(&mut self, flow: &Flow, rows: usize) {
+        flow.ignore(0);
+        if let Some(since) = self.left_out_since.take() {
+            // The time of turns that moved many rows was well spent, and earns no long pause.
+            self.throttle.ran(if rows < BUSY_MIN { since.elapsed() } else { Duration::ZERO });
+        }
     }
 }
 
-fn count(pooled: &mut PooledSession, newest: usize) -> Tried<BusyKeys> {
+/// Returns the hashes of the busy keys among the `newest` unfinished events, and how many of those events have such a key.
+fn find(pooled: &mut PooledSession, newest: usize) -> Tried<(Vec<i64>, usize)> {
     let statement = pooled.statements.of(source::BUSY_KEYS);
     transaction::run(pooled, Access::Scan, move |client| {
         client.batch_execute(session::BY_INDEX)?;
         let row = client.row(&statement, values![newest = bigint(newest), busy_min = bigint(BUSY_MIN)])?;
         let events = usize::try_from(row.try_get::<_, i64>("events")?).unwrap_or_default();
-        Ok(BusyKeys { hashes: row.try_get("hashes")?, events })
+        Ok((row.try_get("hashes")?, events))
     })
 }

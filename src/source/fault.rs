@@ -17,7 +17,7 @@ pub(super) enum Fault {
     /// A row cannot be moved, and the server does not say which.
     SomeRow(Error),
     /// Another relay is moving rows of this table.
-    Busy,
+    OtherRelay,
     /// The source or the outbox is locked, as during a migration.
     Locked(Error),
     /// No row can be moved, because of a problem with the table, the settings or the server.
@@ -27,14 +27,14 @@ pub(super) enum Fault {
 }
 
 impl Fault {
-    /// Returns the error to report for this source, or `None` if another relay is merely busy with it.
+    /// Returns the error to report for this source, or `None` if another relay is moving its rows.
     ///
     /// # Errors
     /// Fails if the session is unusable, which affects all sources.
     pub(super) fn outage(self) -> Result<Option<Error>, Error> {
         match self {
             Self::Session(error) => Err(error),
-            Self::Busy => Ok(None),
+            Self::OtherRelay => Ok(None),
             Self::Rows(rows) => Ok(rows.into_iter().next().map(|(_, error)| error)),
             Self::SomeRow(error) | Self::Locked(error) | Self::Table(error) => Ok(Some(error)),
         }

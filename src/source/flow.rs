@@ -78,7 +78,7 @@ impl<'a> Flow<'a> {
     }
 
     /// Stops counting `events` events of busy keys, until the next call. An earlier timeout says nothing about that room.
-    pub(super) fn leave_out(&self, events: usize) {
+    pub(super) fn ignore(&self, events: usize) {
         self.of_busy_keys.set(events);
         self.has_timed_out.set(self.has_timed_out.get() && events == 0);
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use super::batch_size::BatchSize;
-use super::busy_keys::BusyKeySearch;
+use super::busy_keys::BusyKeys;
 use super::describe::describe;
 use super::expressions;
 use super::fault::{Fault, Tried};
@@ -15,7 +15,7 @@ use super::flow::Flow;
 use super::held::Held;
 use super::state::TableState;
 use super::table::{SourceTable, are_idle};
-use super::turn::{LISTED_MAX, Moved, TURN_MAX, Turn, TurnEnd, TurnLimits};
+use super::turn::{LISTED_MAX, Moved, Turn, TurnEnd, TurnLimits};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::error::finding::Finding;
@@ -36,7 +36,7 @@ pub(crate) struct Mover {
     tables: BTreeMap<TableId, TableMemory>,
     /// The tables that wait for their turn. The queue is filled again only when it is empty, so no table is left out.
     queue: VecDeque<(TableId, SourceTable)>,
-    busy_keys: BusyKeySearch,
+    busy_keys: BusyKeys,
 }
 
 /// All that the mover remembers of a table from one turn to the next.
@@ -69,9 +69,9 @@ impl Mover {
             if self.queue.is_empty() {
                 self.fill_queue(&mut pooled, tables)?;
             }
-            let (moved_before, turns_began) = (moved.rows, Instant::now());
-            let busy = self.busy_keys.find(&mut pooled, flow)?;
-            flow.leave_out(busy.events);
+            // If a few ordering keys have used up the drain's room, these turns move the rows of all other keys.
+            let busy_keys = self.busy_keys.leave_out(&mut pooled, flow)?;
+            let moved_before = moved.rows;
             while let Some((id, table)) = self.queue.pop_front() {
                 let mut limits = self.limits_of_next_turn(rows_max - moved.rows);
                 let memory = self.tables.entry(id).or_default();
@@ -79,19 +79,17 @@ impl Mover {
                     if !flow.wait_for_room() {
                         continue;
                     }
-                    limits.without_keys = &busy.hashes;
+                    limits.without_keys = &busy_keys;
                 }
                 memory.take_turn(&mut pooled, &table, limits, &mut moved, flow)?;
                 if !goes_on(&moved) {
                     break;
                 }
             }
-            flow.leave_out(0);
+            self.busy_keys.take_back(flow, moved.rows - moved_before);
             outbox.pool.idle.push(pooled);
-            if !busy.hashes.is_empty() {
-                self.busy_keys.went_past(moved.rows - moved_before, turns_began.elapsed());
-            }
-            let found_nothing = moved.rows == moved_before && busy.hashes.is_empty();
+            // Turns that have left keys out cannot tell that no row can be moved.
+            let found_nothing = moved.rows == moved_before && busy_keys.is_empty();
             if found_nothing || !self.has_more() || !goes_on(&moved) {
                 return Ok(moved);
             }
@@ -153,7 +151,6 @@ impl Mover {
         let rows_left = rows_left.min(LISTED_MAX);
         TurnLimits {
             rows: (rows_left / (self.queue.len() + 1)).max(TURN_ROWS_MIN).min(rows_left),
-            time: if self.tables.len() > 1 { TURN_MAX } else { MOVING_MAX },
             without_keys: &[],
         }
     }
@@ -181,6 +178,8 @@ impl TableMemory {
         flow.report(moved.rows);
         self.state = match result {
             Ok(state) => state,
+            // Reading past a long backlog of busy keys may time out. The next ordinary turn reports any real fault.
+            Err(Fault::Table(_)) if !limits.without_keys.is_empty() => TableState::Backlog,
             Err(fault) => {
                 if moved.rows > moved_before {
                     // The table has worked since any earlier lock or outage, so this fault is a new one.
@@ -212,6 +211,7 @@ impl TableMemory {
             self.warnings = turn.warnings()?;
         }
         let may_move_held_rows = starts_over && self.held.start_over();
+        // The rows of keys that this turn has left out are still pending.
         let has_more = end == TurnEnd::Limit || may_move_held_rows || !limits.without_keys.is_empty();
         Ok(if has_more { TableState::Backlog } else { TableState::CaughtUp })
     }

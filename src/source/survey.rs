@@ -13,7 +13,7 @@ use super::held::{Held, PendingRow};
 use super::table::{SourceTable, are_idle};
 use super::tokens::{joined, sort_items, tokens};
 use super::transaction::Access;
-use super::turn::{Moved, TURN_MAX, Turn, TurnLimits};
+use super::turn::{Moved, Turn, TurnLimits};
 use super::{done, expressions, index};
 use crate::config::{Source, TableName};
 use crate::error::finding::Finding;
@@ -214,7 +214,7 @@ impl Survey {
         let (batch_size, moved) = (&mut BatchSize::default(), &mut Moved::default());
         let mut turn =
             Turn { pooled, table: &table, held: &mut held, batch_size, moved, dry_run: Some(&mut rows) };
-        let limits = TurnLimits { rows: TRIED_ROWS, time: TURN_MAX, without_keys: &[] };
+        let limits = TurnLimits { rows: TRIED_ROWS, without_keys: &[] };
         let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
         // Rows are counted also while an expression fails, as they pile up then.
         let mut count = |further: &[(&str, &str)]| {

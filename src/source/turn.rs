@@ -22,8 +22,8 @@ use crate::outbox::sql::{Run, bigint, columns, source, values};
 /// A turn lists at most this many rows. Each takes about 100 bytes of memory.
 pub(super) const LISTED_MAX: usize = 40_000;
 
-/// A turn for which other tables wait ends after this time.
-pub(super) const TURN_MAX: Duration = Duration::from_secs(2);
+/// A turn ends after this time, because other tables or other ordering keys may be waiting.
+const TURN_MAX: Duration = Duration::from_secs(2);
 
 /// A turn may always last this many times as long as it took to list its rows, so that a slow scan is not repeated often.
 const LIST_FACTOR: u32 = 10;
@@ -41,8 +41,6 @@ pub(crate) struct Moved {
 pub(super) struct TurnLimits<'a> {
     /// The turn ends when it has moved this many rows.
     pub(super) rows: usize,
-    /// The turn ends after this time.
-    pub(super) time: Duration,
     /// The turn does not list rows whose ordering keys have these hashes.
     pub(super) without_keys: &'a [i64],
 }
@@ -87,7 +85,7 @@ impl Turn<'_> {
             self.run_step_by_step(SourceBatch { rows: Vec::new(), rows_max: 0 })?;
         }
         let listing = began.elapsed();
-        let until = Instant::now() + limits.time.max(listing * LIST_FACTOR);
+        let until = Instant::now() + TURN_MAX.max(listing * LIST_FACTOR);
         let (mut rest, mut errors) = (listed.as_slice(), ErrorsAhead::default());
         while !rest.is_empty() {
             let outcomes = self.run_batch(rest, goal - self.moved.rows, batch_time(listing), &mut errors)?;
@@ -163,6 +161,7 @@ impl Turn<'_> {
                 true => batch.move_in_one_statement(self.pooled, self.table),
                 false => self.run_step_by_step(batch),
             };
+            // After any failure, the next try goes step by step.
             self.batch_size.is_step_by_step = true;
             match result {
                 Ok(outcomes) => {
@@ -172,7 +171,6 @@ impl Turn<'_> {
                 }
                 // The batch has probably run into the statement timeout.
                 Err(Fault::Table(_)) if size > 1 && began.elapsed() > time_max => self.batch_size.rows = 1,
-                // The next try goes step by step, and so finds out more.
                 Err(Fault::Table(_) | Fault::SomeRow(_)) if is_one_statement => {}
                 Err(Fault::Rows(rows)) => errors.by_version.extend(rows),
                 // The server does not say which row is wrong, so the expressions are tried on each.

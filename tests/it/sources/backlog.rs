@@ -82,6 +82,23 @@ mod slow {
         );
     }
 
+    /// With small batches the drain makes room again and again, so the mover never waits long enough to give up.
+    #[test]
+    fn another_key_passes_a_busy_key_whose_backlog_is_moved_steadily() {
+        let mut app = App::new(&[]);
+        app.sql(
+            "insert into app (key, body) select 'one', '' from generate_series(1, 30000);
+             insert into app (key, body) values ('two', 'urgent')",
+        );
+        let proxy = app.proxy_broker();
+        proxy.delay(Direction::ToClient, Duration::from_millis(2));
+        let relay = app.start(&["--interval", "5s", "--batch-rows", "200"]);
+        wait_until(&format!("the other key's row is moved:\n{relay}"), DEADLINE, || {
+            (app.number("select count(*) from app where key = 'two' and sent") == 1).then_some(())
+        });
+        assert!(app.pending() > 0);
+    }
+
     #[test]
     fn a_role_that_may_have_one_session_moves_a_backlog() {
         let mut app = App::new(&[]);
