@@ -2,7 +2,7 @@
 //!
 //! A name proposes a line. Where the rows contradict the name, the line is left open.
 
-use super::column::{Coverage, FIRST_REAL_TIME, MARKS, SourceColumn, WORDS};
+use super::column::{Coverage, FIRST_REAL_TIME, MARKS, SourceColumn, WORDS, joined};
 use super::line::Line;
 use super::roles::Roles;
 use super::{content, order, progress};
@@ -39,6 +39,8 @@ impl Guess {
 pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -> Guess {
     let plain = |key, column: Option<&SourceColumn>| column.map(|it| Line::filled(key, it.value()));
     let (mut ordering_key, mut headers) = (roles.ordering_key.map(ordering_key), content::headers(roles));
+    let unless_null = |line: Option<Line>| line.map(|line| open_if_always_null(line, roles));
+    (ordering_key, headers) = (unless_null(ordering_key), unless_null(headers));
     if has_tenants {
         // Tenants share one outbox. Their keys must not hold each other back, and consumers must tell them apart.
         ordering_key = ordering_key.map(|it| it.map(|sql| format!("{{schema}} || '/' || {sql}")));
@@ -58,7 +60,7 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
     ];
     let mut lines = Vec::from(progress::pending_and_done(roles, coverage));
     lines.extend([content::event_type(roles), content::payload(roles)]);
-    lines.extend(optional.into_iter().flatten());
+    lines.extend(optional.into_iter().filter_map(unless_null));
 
     let is_used =
         |column: &SourceColumn| lines.iter().filter_map(|it| it.sql.as_ref()).any(|sql| reads(sql, column));
@@ -79,6 +81,17 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         is_empty: has_no_values && !matches!(coverage, Coverage::Unread(_)),
         lines,
     }
+}
+
+/// Leaves a line open if all columns that it reads are null in every row, because only their names speak for them.
+fn open_if_always_null(line: Line, roles: &Roles<'_>) -> Line {
+    let Some(sql) = &line.sql else { return line };
+    let read = Vec::from_iter(roles.columns.iter().filter(|it| reads(sql, it)));
+    if read.is_empty() || !read.iter().all(|it| it.is_always_null()) {
+        return line;
+    }
+    let why = format!("{} is null in every row", joined(&read, |it| it.name.clone(), " and "));
+    Line::open(line.key, why, [sql.clone()])
 }
 
 /// Returns whether the SQL has the column's name as a whole word.

@@ -220,13 +220,19 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     let mut pending = Line::open("pending", why.clone(), []);
     let mut done = Line::open("done", why, []);
     let also_set = String::from_iter(marks.iter().map(|it| format!(", {}", it.set())));
+    let has_marked_rows = marks.iter().any(|it| is_ever_set(it, &it.all_values()));
+    let mut has_status_for_done = false;
     for column in &statuses {
         let values = status::candidates(column);
-        pending = pending.offering(values.pending.into_iter().filter_map(|it| column.equals(it)));
+        // If rows are marked as sent although no status says so, the sent rows still have their first status.
+        if !(has_marked_rows && values.done.is_empty()) {
+            pending = pending.offering(values.pending.into_iter().filter_map(|it| column.equals(it)));
+        }
         pending = pending.remarking(remark_on_only_value(column));
+        has_status_for_done |= !values.done.is_empty();
         done = done.offering(values.done.into_iter().filter_map(|it| Some(column.equals(it)? + &also_set)));
     }
-    if statuses.is_empty() {
+    if !has_status_for_done {
         done = done.offering(marks.iter().map(|it| it.set()));
     }
     let conditions =

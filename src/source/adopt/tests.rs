@@ -274,6 +274,18 @@ fn a_line_is_open_where_the_values_contradict_the_name() {
             "# jsonb_strip_nulls(jsonb_build_object('traceparent', nullif(traceparent, '')))",
         ),
         ("routing_key text = a null", "routing_key", "routing_key"),
+        ("aggregate_id text = null / null", "ordering_key", "# aggregate_id"),
+        ("available_at timestamptz = null / null", "available_at", "# available_at"),
+        (
+            "status text default:NEW = NEW NEW FAILED, sent_at timestamptz = past past null",
+            "pending",
+            "# sent_at is null",
+        ),
+        (
+            "status text default:NEW = NEW NEW FAILED, sent_at timestamptz = past past null",
+            "done",
+            "# sent_at = now()",
+        ),
         ("routing_key text = '' a", "routing_key", "nullif(routing_key::text, '')"),
         ("exchange text = '' a, routing_key text = ''", "routing_key", "routing_key"),
         ("type text, topic text", "routing_key", "# topic"),
