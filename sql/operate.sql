@@ -66,7 +66,7 @@ from page
 case
     when last_error is null then false
     when $error_reason is null then strpos(lower(last_error collate "C"), lower($error collate "C")) > 0
-    else strpos(last_error collate "C", $error) > 0 or $error_reason = coalesce(
+    else strpos(last_error collate "C", $error) > 0 or strpos(last_error collate "C", $error_reason) > 0 or $error_reason = coalesce(
         (
             select known.reason
             from unnest($marks, $mark_reasons) with ordinality as known (mark, reason, place)

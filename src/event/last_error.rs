@@ -219,7 +219,7 @@ pub(crate) fn reason_named(wanted: &str) -> Option<Reason> {
 /// every `NO_ROUTE`.
 pub(crate) fn matches(text: &str, wanted: &str) -> bool {
     match reason_named(wanted) {
-        Some(named) => reason(text) == named || text.contains(wanted),
+        Some(named) => reason(text) == named || text.contains(wanted) || text.contains(named.as_str()),
         None => text.to_ascii_lowercase().contains(&wanted.to_ascii_lowercase()),
     }
 }
@@ -275,6 +275,7 @@ mod tests {
             ("NO_ROUTE (312)", "route", false),
             ("its row cannot be read: the stored value is damaged", "invalid", true),
             ("invalid expiration (406)", "invalid", true),
+            ("invalid expiration (406)", "Invalid", true),
         ] {
             assert_eq!(matches(text, wanted), expected, "{wanted} in {text}");
         }
