@@ -54,7 +54,8 @@ fn in_type(route: &RouteEntry) -> Option<Mistake> {
 fn is_list(pattern: &str) -> bool {
     let mut dots = pattern.split(',').map(|part| part.matches('.').count());
     let (Some(first), Some(second)) = (dots.next(), dots.next()) else { return false };
-    let names_assembly = pattern.starts_with(char::is_uppercase) && first > second;
+    let names_assembly =
+        pattern.starts_with(char::is_uppercase) && first > 0 && (first > second || pattern.contains(", "));
     !names_assembly
 }
 
@@ -98,8 +99,13 @@ fn dollar_sign(route: &RouteEntry) -> Option<Mistake> {
     for (key, text) in [("routing_key", route.routing_key.0.as_str()), ("headers", &headers), ("body", body)]
     {
         for name in ["event_type", "ordering_key", "event_id"] {
+            // A body such as {"$event_id": "{event_id}"} shows that its author knows the placeholder.
+            let is_placeholder_too =
+                text.replace(&format!("${{{name}}}"), "").contains(&format!("{{{name}}}"));
             let spellings = [format!("${{{name}}}"), format!("${name}")];
-            if let Some(typed) = spellings.iter().find(|it| text.contains(*it)) {
+            if let Some(typed) =
+                spellings.iter().find(|it| text.contains(*it)).filter(|_| !is_placeholder_too)
+            {
                 let what = format!("has {typed} in its {key}, so a literal $ is sent");
                 return Some((what, format!("write {{{name}}}")));
             }
@@ -136,6 +142,7 @@ mod tests {
             ("shop.Order$Paid", "x", "$SYS.a#b", None),
             ("shop.Closed$", "x", "k", None),
             ("Shop.Orders.Paid, Shop.Contracts, Version=1.0.0.0", "Shop.Orders:Paid", "k", None),
+            ("Shop.OrderPaid, Shop.Contracts", "x", "$event_id.{event_id}", None),
             ("a", "amq.fanout", "#", None),
         ] {
             let route = RouteEntry {
