@@ -16,12 +16,12 @@ mod ledger;
 mod setting;
 
 #[test]
-fn each_known_defect_still_applies_to_the_code() {
+fn the_patch_of_each_known_defect_still_applies_to_the_source() {
     assert!(!defects::patched().is_empty());
 }
 
 #[test]
-fn the_ledger_gives_back_what_was_put_in() {
+fn the_ledger_reads_back_the_entries_that_were_appended() {
     use ledger::{End, Entry, Fault, Ledger, Life, Outcome};
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("ledger");

@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn an_all_clear_is_wrong_where_published_events_are_deleted() {
+    fn a_clean_audit_is_a_violation_if_the_table_deletes_published_events() {
         for (code, expected) in [(Some(78), ""), (Some(0), "I14")] {
             let (consumer, inbox_began, missing, not_known, handled) = Default::default();
             let audits = vec![Audit { consumer, inbox_began, missing, not_known, handled, code }];
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_exact_audit_is_taken() {
+    fn an_audit_with_a_wrong_event_count_or_exit_code_is_a_violation() {
         assert_eq!(broken(&["lost", "dropped"], 1, 1, 75), "");
         assert_eq!(broken(&["lost", "dropped", "early"], 0, 1, 75), "");
         for other in ["handled", "purged", "waiting", "nobody's"] {

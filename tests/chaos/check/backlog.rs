@@ -62,14 +62,14 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_that_outlasts_its_fault_for_long_is_found() {
+    fn a_backlog_that_remains_long_after_its_fault_is_a_violation() {
         assert_eq!(late(Fate::Kept, &[(900, 2000)]), "I17");
         assert_eq!(late(Fate::Kept, &[(900, 2000), (25_000, 26_000)]), "I17");
         assert_eq!(late(Fate::Kept, &[(900, 11_000)]), "");
     }
 
     #[test]
-    fn another_fault_and_events_that_are_not_its_backlog_are_no_violation() {
+    fn a_backlog_is_no_violation_if_another_fault_delays_it_or_its_events_are_unrelated() {
         assert_eq!(late(Fate::Kept, &[(900, 2000), (15_000, 16_000)]), "");
         assert_eq!(late(Fate::Kept, &[(900, 2000), (1500, 25_000)]), "");
         assert_eq!(late(Fate::Kept, &[(100, 200)]), "");

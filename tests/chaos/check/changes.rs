@@ -66,7 +66,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_written_by_who_has_it_is_taken() {
+    fn legitimate_status_and_count_changes_are_no_violation() {
         let mut noted = event("a", Fate::Refused).failed(1).failed(1);
         noted.changes[2].last_error = Some("unconfirmed x1: gone".into());
         let mut busy = event("a", Fate::Refused).failed(5).failed(5);
@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn each_wrong_change_is_found() {
+    fn a_counted_outage_or_a_stale_write_is_a_violation() {
         let cases = [
             ("I7", event("a", Fate::Kept).failed(1)),
             ("I7", event("a", Fate::Nobody).failed(1).published()),

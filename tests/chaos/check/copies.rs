@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_within_the_bounds_are_taken() {
+    fn duplicates_within_the_bounds_are_no_violation() {
         let reset = || fault("BrokerRoadReset", 1050, 1060);
         assert_eq!(broken(vec![kept()], vec![]), "");
         assert_eq!(broken(vec![twice("a")], vec![reset()]), "");
@@ -166,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn copies_beyond_the_bounds_are_found() {
+    fn duplicates_beyond_the_bounds_are_a_violation() {
         assert_eq!(broken(vec![kept().arrived(2)], vec![]), "I3");
         // Noted, and no fault was there to cause it: the bound of all faults is none.
         assert_eq!(broken(vec![twice("a")], vec![]), "I3");

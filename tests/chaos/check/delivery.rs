@@ -156,7 +156,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_as_it_should_be_is_taken() {
+    fn correct_deliveries_and_statuses_are_no_violation() {
         let cases = [
             event("a", Fate::Kept).published().arrived(1),
             event("a", Fate::Kept).published().arrived(1).arrived(2),
@@ -180,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn each_broken_promise_is_found() {
+    fn lost_invented_altered_and_stuck_events_are_violations() {
         let mut other = event("a", Fate::Kept).published().arrived(1);
         other.receipts[0].1.sha256 = "other".into();
         let mut unexplained = event("a", Fate::Refused).failed(1);
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_is_published_while_its_queue_is_silent_is_found() {
+    fn an_event_marked_published_while_its_queue_is_silent_is_a_violation() {
         for (from, to, expected) in [(900, 1200, "I5"), (900, 1050, ""), (1050, 1200, "")] {
             let mut stalled = event("a", Fate::Kept).published();
             stalled.attempt.queue = crate::setting::STALLING.into();

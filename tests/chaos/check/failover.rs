@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_late_or_missing_publish_is_found() {
+    fn a_late_or_missing_publish_after_a_failover_is_a_violation() {
         let cases = [
             ("Kill", Some(3_000), ""),
             ("Kill", Some(3_001), "I13"),

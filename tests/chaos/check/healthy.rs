@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn after_the_onset_most_healthy_events_must_hardly_wait() {
+    fn the_median_wait_of_healthy_events_must_be_short_once_the_relays_know_of_the_silence() {
         assert_eq!(broken(thirty(ONSET, 1_000), None), "");
         assert_eq!(broken(thirty(ONSET, 1_001), None), "I18");
         let mut one_is_late = thirty(ONSET, 50);
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn another_fault_excuses_the_waits_from_its_start_until_its_backlog_is_gone() {
+    fn waits_caused_by_another_fault_or_its_backlog_are_no_violation() {
         let late = || vec![waiting(1, 500, 15_000)];
         assert_eq!(broken(late(), Some((FROM + 5_000, FROM + 6_000))), "");
         assert_eq!(broken(late(), Some((FROM - 6_000, FROM - 5_000))), "");

@@ -25,7 +25,7 @@ mod tests {
     use crate::ledger::Fate;
 
     #[test]
-    fn a_row_that_is_not_moved_exactly_once_in_one_transaction_is_found() {
+    fn a_source_row_not_moved_exactly_once_in_one_transaction_is_a_violation() {
         let cases: [(&[(&str, i64)], &str); 5] = [
             (&[("DONE", 2), ("INSERT", 2)], ""),
             (&[], "I16"),

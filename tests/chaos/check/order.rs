@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn what_keeps_the_order_is_taken() {
+    fn arrivals_in_key_order_are_no_violation() {
         let cases = [
             vec![kept("a", 1).arrived(1), kept("b", 2).arrived(2), kept("c", 3).arrived(5)],
             // A copy may come at any time after the first.
@@ -131,14 +131,14 @@ mod tests {
     }
 
     #[test]
-    fn the_order_is_that_of_the_commits() {
+    fn arrivals_are_judged_by_commit_order_and_not_by_row_id() {
         let mut overtaken = kept("a", 1).arrived(1);
         overtaken.changes[0].commit_us = 1;
         assert_eq!(broken(arrivals, vec![overtaken, kept("b", 2).arrived(2)]), "I6");
     }
 
     #[test]
-    fn each_broken_order_is_found() {
+    fn an_event_that_overtakes_an_earlier_one_of_its_key_is_a_violation() {
         let cases = [
             vec![kept("a", 1).arrived(2), kept("b", 2).arrived(1)],
             // The copy of b comes in order, and does not make up for the first.

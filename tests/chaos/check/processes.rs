@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn processes_that_keep_within_their_bounds_are_taken() {
+    fn processes_within_their_limits_are_no_violation() {
         assert_eq!(broken(|_| ()), "");
         let ends = [
             (0, End::Killed),
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn each_process_beyond_its_bounds_is_found() {
+    fn leaks_bad_exits_large_logs_and_too_many_reconnects_are_violations() {
         assert_eq!(broken(|facts| facts.samples[3].threads += 7), "I9");
         assert_eq!(broken(|facts| facts.samples[3].files += 15), "I9");
         assert_eq!(broken(|facts| facts.samples[3].files += 12), "");

@@ -58,7 +58,7 @@ mod tests {
     }
 
     #[test]
-    fn a_relay_that_never_comes_back_is_found() {
+    fn a_relay_that_publishes_nothing_after_the_faults_is_a_violation() {
         assert_eq!(verdict(judge, &facts()), "");
         let mut stuck = facts();
         stuck.published.insert(name(1), vec![1000, 1900]);
@@ -66,7 +66,7 @@ mod tests {
     }
 
     #[test]
-    fn it_is_timed_by_who_was_struck_and_from_when_the_servers_were_there() {
+    fn recovery_is_timed_from_the_end_of_overlapping_faults_to_the_struck_relays_next_publish() {
         let mut facts = facts();
         facts.faults =
             vec![fault("BrokerKill", None, 1100, 1150), fault("BrokerRoadSlow", Some(2), 1140, 1160)];

@@ -228,7 +228,7 @@ mod tests {
     use crate::ledger::{Fate, Fault};
 
     #[test]
-    fn a_run_is_told_in_numbers() {
+    fn the_report_counts_events_and_faults_and_says_what_a_run_did_not_cover() {
         let mut facts = Facts::default();
         let events = [
             event("a", Fate::Kept).row(1, "k").published().arrived(1).arrived(3),
@@ -270,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_without_faults_or_order_proves_too_little() {
+    fn a_run_without_faults_or_ordered_events_is_reported_as_insufficient() {
         assert!(Report::default().too_little(1).is_some());
         let report = Report { faults: [("Once".to_owned(), vec![Some(1)])].into(), ..Report::default() };
         assert!(Report { unlocked: [1, 1], moved: 1, unhandled: 1, ..report }.too_little(1).is_some());

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_long_wait_beside_a_migration_is_found_unless_another_fault_holds_the_locks() {
+    fn a_long_wait_during_a_migration_is_a_violation_unless_another_fault_holds_the_locks() {
         for (wait, other, expected) in [
             (4000, "Once", "I15"),
             (4000, "BrokerAlarm", ""),

@@ -50,7 +50,7 @@ fn a_row_with_a_blank_destination_follows_its_route_in_every_command() {
 }
 
 #[test]
-fn a_route_does_not_accept_the_loss_of_a_row_that_names_the_default_exchange() {
+fn an_unroutable_row_that_names_the_default_exchange_fails_even_if_its_route_accepts_loss() {
     let (mut world, _, _) = subscribed();
     let (existing, missing) = (world.queue(), unique("missing"));
     let (delivered, returned) = (insert(&mut world, "", &existing), insert(&mut world, "", &missing));

@@ -13,7 +13,7 @@ fn state(world: &World, id: i64) -> Value {
 }
 
 #[test]
-fn once_says_that_an_event_is_dated_a_little_ahead_and_holds_others() {
+fn once_reports_an_event_dated_slightly_ahead_and_the_event_held_back_behind_it() {
     let mut world = World::new();
     let queue = world.queue();
     for at in ["now()", "now() + '59 s'", "now()"] {
@@ -26,7 +26,7 @@ fn once_says_that_an_event_is_dated_a_little_ahead_and_holds_others() {
 
 /// Until summer time ends, the server reads all that is written into such columns as an hour later.
 #[test]
-fn in_the_repeated_hour_events_leave_back_off_and_are_tried_once_per_drain() {
+fn events_are_sent_and_back_off_correctly_in_the_repeated_hour_of_autumn() {
     let mut world = World::new();
     // A zone whose summer time ends in half an hour.
     let sql = "select format('AAA0BBB,%s,%s/%s', (day + 180) % 365, day, to_char(at, 'HH24:MI')) \

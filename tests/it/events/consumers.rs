@@ -31,7 +31,7 @@ fn printed(world: &World, command: &[&str], code: i32) -> String {
 }
 
 #[test]
-fn relay_stage_1_replay_and_show_make_the_same_message() {
+fn the_relay_stage_1_replay_and_show_build_the_same_message_from_a_route() {
     let mut world = World::new();
     let (queue, key) = (world.queue(), "\", \"x\": \"{payload}\\\n");
     let routes = route(&queue, OPTIONS);
@@ -116,7 +116,7 @@ fn a_routing_key_can_hold_the_event_id() {
 }
 
 #[test]
-fn a_wrong_option_is_an_error_at_the_start() {
+fn an_invalid_route_header_or_body_is_a_configuration_error() {
     let world = World::new();
     let cases = [
         ("headers = { a = '{eventid}' }", "unknown placeholder {eventid}"),
@@ -133,7 +133,7 @@ fn a_wrong_option_is_an_error_at_the_start() {
 }
 
 #[test]
-fn a_config_refuses_the_options_that_it_would_lose() {
+fn config_from_given_rejects_routes_with_headers_or_a_body() {
     let urls = [("database_url", "postgres://h/d"), ("amqp_url", "amqp://h")].map(|(name, value)| Given {
         name: name.into(),
         value: value.into(),
@@ -144,7 +144,7 @@ fn a_config_refuses_the_options_that_it_would_lose() {
 }
 
 #[test]
-fn every_recipe_of_the_manual_loads() {
+fn every_toml_example_on_the_consumers_page_is_a_valid_configuration() {
     for block in include_str!("../../../docs/consumers.md").split("```toml").skip(1) {
         let builder = Config::new("postgres://h/d", "amqp://h").unwrap().builder();
         builder.toml(block.split("```").next().unwrap()).unwrap().build().unwrap();

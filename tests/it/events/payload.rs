@@ -34,7 +34,7 @@ fn text_of(length: usize) -> String {
 }
 
 #[test]
-fn text_arrives_byte_for_byte() {
+fn a_text_payload_arrives_byte_for_byte() {
     let mut world = World::new();
     let queue = world.queue();
     let payloads =
@@ -76,7 +76,7 @@ fn a_jsonb_column_is_sent_as_postgresql_writes_it() {
 }
 
 #[test]
-fn a_bytea_column_may_hold_any_bytes() {
+fn a_bytea_payload_arrives_byte_for_byte() {
     let mut world = World::new();
     alter_payload(&mut world, "bytea", "convert_to(payload, 'UTF8')");
     let queue = world.queue();
@@ -108,7 +108,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn payloads_of_every_size_around_a_frame_arrive_whole() {
+    fn payloads_just_below_and_above_the_frame_size_arrive_whole() {
         let mut world = World::new();
         let queue = world.queue();
         let sizes = [

@@ -32,7 +32,7 @@ fn bodies(world: &World, queue: &str) -> Vec<String> {
 }
 
 #[test]
-fn an_event_is_not_put_off_for_the_one_that_had_its_row() {
+fn a_new_event_is_not_deferred_because_of_the_old_event_with_its_row_id() {
     let mut world = World::new();
     let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
     world.sql(REFUSE);
@@ -43,7 +43,7 @@ fn an_event_is_not_put_off_for_the_one_that_had_its_row() {
 }
 
 #[test]
-fn stage_1_sends_another_event_in_the_row_and_not_the_same_one_twice() {
+fn stage_1_sends_a_new_event_with_a_reused_row_id_but_does_not_resend_the_old_one() {
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), Stage1::start(config(&world)).unwrap());
     let publish = || stage1.publish_now(&["1"], DEADLINE).remove(0);
@@ -58,7 +58,7 @@ fn stage_1_sends_another_event_in_the_row_and_not_the_same_one_twice() {
 
 /// As in a failover to an older copy.
 #[test]
-fn the_confirm_of_a_lost_claim_marks_no_other_event() {
+fn a_confirm_from_a_lost_claim_does_not_mark_a_new_event_with_the_same_row_id() {
     let mut world = World::new();
     let queue = world.queue();
     let mut url = url::Url::parse(&world.amqp_url).unwrap();
@@ -87,7 +87,7 @@ fn the_confirm_of_a_lost_claim_marks_no_other_event() {
 }
 
 #[test]
-fn one_event_id_in_rows_that_do_not_fit_into_one_claim_does_not_hang_stage_1() {
+fn stage_1_does_not_hang_on_duplicate_event_ids_that_exceed_batch_bytes() {
     let mut world = World::new();
     let queue = world.queue();
     let twins = format!(
@@ -106,7 +106,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_refused_confirm_marks_its_own_event_and_no_other() {
+    fn a_status_update_that_the_table_rejected_is_retried_only_on_the_same_event() {
         for (event_id, created_at, sent) in [
             ("2", "2020-01-01", &["old", "new"][..]),
             ("1", "2020-01-01 00:00:00.000001", &["old", "new"]),
@@ -127,7 +127,7 @@ mod slow {
     }
 
     #[test]
-    fn events_with_one_id_and_time_are_told_apart_by_destination_and_without_a_time_by_payload() {
+    fn events_with_a_reused_id_are_told_apart_by_destination_or_payload() {
         for (created_at, routing_key) in [("null", "null"), ("'2020-01-01'", "$1::text")] {
             let mut world = World::new();
             let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));

@@ -31,7 +31,7 @@ fn without_any_route_an_event_goes_to_the_queue_named_after_its_type() {
 }
 
 #[test]
-fn exchange_and_routing_key_say_where_events_go_that_no_route_names() {
+fn the_exchange_and_routing_key_settings_apply_to_events_without_a_route() {
     let mut world = World::new();
     let (queue, exchange) = (world.queue(), unique("exchange"));
     world.broker.declare_exchange(&exchange, ExchangeType::Topic);
@@ -103,7 +103,7 @@ fn a_route_fills_its_routing_key_from_the_event() {
 }
 
 #[test]
-fn the_content_type_is_the_routes() {
+fn a_route_sets_the_content_type_of_its_messages() {
     let mut world = World::new();
     let (queue, binary) = (world.queue(), unique("binary"));
     world.configure(&format!(
@@ -119,7 +119,7 @@ fn the_content_type_is_the_routes() {
 }
 
 #[test]
-fn a_row_overrides_exchange_and_routing_key_each_by_itself() {
+fn a_row_can_override_the_exchange_and_the_routing_key_separately() {
     let mut world = World::new();
     let (queue, routed, own) = (world.queue(), unique("routed"), unique("own"));
     for exchange in [&routed, &own] {
@@ -145,7 +145,7 @@ fn a_row_overrides_exchange_and_routing_key_each_by_itself() {
 }
 
 #[test]
-fn a_message_carries_what_the_contract_says_and_nothing_else() {
+fn a_message_has_only_the_documented_properties() {
     let mut world = World::new();
     let queue = world.queue();
     let created = "to_timestamp(1700000000.999)";
@@ -211,7 +211,7 @@ fn headers_arrive_with_their_json_types() {
 }
 
 #[test]
-fn headers_that_are_empty_or_a_json_null_are_no_headers() {
+fn an_empty_or_null_headers_column_sends_no_headers() {
     for headers in ["{}", "null"] {
         assert!(headers_sent(headers).is_empty(), "{headers}");
     }
@@ -229,7 +229,7 @@ fn a_cc_header_sends_the_message_to_further_queues() {
 }
 
 #[test]
-fn an_event_that_expires_takes_its_remaining_life_along() {
+fn the_time_left_until_expired_at_becomes_the_message_expiration() {
     let mut world = World::new();
     let queue = world.queue();
     for expired_at in

@@ -42,7 +42,7 @@ fn ended(world: &mut World) -> Vec<i64> {
 }
 
 #[test]
-fn a_good_text_that_the_server_cuts_within_a_character_is_no_fault() {
+fn valid_text_that_postgresql_truncates_within_a_character_does_not_fail_the_event() {
     let mut world = world_in("SQL_ASCII");
     let queue = world.queue();
     odd(&mut world, &queue, "ordering_key = 'x' || repeat('é', 150)");
@@ -65,7 +65,7 @@ fn stage_1_says_which_event_cannot_be_read() {
 }
 
 #[test]
-fn a_reason_with_letters_that_the_database_lacks_is_written_with_escapes() {
+fn characters_that_the_database_encoding_lacks_are_escaped_in_last_error() {
     let mut world = world_in("LATIN1");
     let id = world.insert("any", "{}");
     world.once(&["--routing-key", "日本"], 75);
@@ -74,7 +74,7 @@ fn a_reason_with_letters_that_the_database_lacks_is_written_with_escapes() {
 }
 
 #[test]
-fn an_unreadable_last_error_makes_a_possible_duplicate() {
+fn an_event_with_an_unreadable_last_error_is_sent_as_a_possible_duplicate() {
     let mut world = world_in("WIN1252");
     let queue = world.queue();
     world.sql("alter table event_outbox alter last_error set storage external");
@@ -87,7 +87,7 @@ fn an_unreadable_last_error_makes_a_possible_duplicate() {
 }
 
 #[test]
-fn a_damaged_value_that_forbids_updates_is_not_blamed_on_a_trigger() {
+fn an_update_that_fails_on_a_corrupt_value_advises_deleting_the_row() {
     let mut world = World::new();
     let sql = "alter table event_outbox drop event_id, add event_id text unique;
         alter table event_outbox alter event_id set storage external";
@@ -103,7 +103,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn bytes_without_a_utf8_form_end_their_row_alone_in_any_column() {
+    fn invalid_utf8_in_any_column_makes_only_that_row_dead() {
         for encoding in ["SQL_ASCII", "WIN1252"] {
             let mut world = world_in(encoding);
             let queue = world.queue();
@@ -125,7 +125,7 @@ mod slow {
     }
 
     #[test]
-    fn a_damaged_key_ends_its_row_and_stops_no_other() {
+    fn a_corrupt_ordering_key_does_not_stop_other_rows() {
         let mut world = World::new();
         let queue = world.queue();
         world.sql(
@@ -141,7 +141,7 @@ mod slow {
     }
 
     #[test]
-    fn a_damaged_value_ends_its_row_and_holds_only_its_key() {
+    fn a_corrupt_payload_or_header_makes_its_row_dead_and_blocks_only_its_key() {
         let mut world = World::new();
         let queue = world.queue();
         let long = "(select string_agg(md5(n::text), '') from generate_series(1, 500) as n)";

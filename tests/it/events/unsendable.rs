@@ -155,7 +155,7 @@ fn headers_that_no_message_can_carry_are_dead_at_once() {
 }
 
 #[test]
-fn a_payload_above_payload_max_fails_and_goes_after_the_limit_is_raised() {
+fn a_payload_above_payload_max_fails_and_is_sent_after_the_limit_is_raised() {
     let mut world = World::new();
     let queue = world.queue();
     let rows = [
@@ -181,7 +181,7 @@ fn a_payload_of_exactly_payload_max_is_sent() {
 }
 
 #[test]
-fn an_event_without_a_value_for_its_template_fails() {
+fn an_event_fails_if_it_cannot_fill_the_routing_key_template() {
     let mut world = World::new();
     let (queue, keyed) = (world.queue(), unique("keyed"));
     world.configure(&format!(
@@ -208,7 +208,7 @@ fn a_payload_that_is_null_is_dead_at_once() {
 }
 
 #[test]
-fn refusals_by_the_broker_and_by_us_leave_one_line_each() {
+fn each_event_rejected_by_the_broker_or_the_relay_is_logged_once() {
     let mut world = World::new();
     let (queue, nowhere, missing) = (world.queue(), unique("nowhere"), unique("missing"));
     let rows = [

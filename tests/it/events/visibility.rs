@@ -69,7 +69,7 @@ fn an_event_that_commits_after_later_ones_were_sent_is_sent_by_the_next_run() {
 }
 
 #[test]
-fn a_running_relay_sends_what_commits_behind_its_back() {
+fn a_running_relay_sends_an_event_that_commits_after_later_ones_were_sent() {
     let mut world = World::new();
     let queue = world.queue();
     let mut relay = world.start(&["--interval", "50ms", "--min-age", "0s"]);

@@ -42,7 +42,7 @@ fn known() -> BTreeSet<String> {
 }
 
 #[test]
-fn alerts_and_dashboard_name_only_metrics_that_there_are() {
+fn the_alerts_and_the_dashboard_use_only_existing_metrics() {
     let known = known();
     for path in [ALERTS, DASHBOARD] {
         let named = named(&fs::read_to_string(path).unwrap());
@@ -60,7 +60,7 @@ mod slow {
 
     /// A relay whose beat is an hour is not late after ten minutes, and is after three hours.
     #[test]
-    fn the_alerts_about_time_know_the_beat() {
+    fn the_lag_alerts_allow_for_the_poll_interval() {
         let series = [
             ("OutboxdNoSuccess", "outboxd_last_success_timestamp_seconds", "0+0x300"),
             ("OutboxdLagging", "outboxd_oldest_due_age_seconds", "0+60x300"),
@@ -95,7 +95,7 @@ mod slow {
     }
 
     #[test]
-    fn the_alerts_are_rules_and_fire_when_they_should() {
+    fn every_alert_is_valid_and_fires_only_when_its_condition_holds() {
         promtool(&["check", "rules", ALERTS], "");
         let quiet = "  - interval: 1m\n    input_series:\n      \
             - {series: outboxd_build_info, values: '1+0x90'}\n      \

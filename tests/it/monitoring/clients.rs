@@ -32,7 +32,7 @@ fn connect(addr: SocketAddr) -> TcpStream {
 }
 
 #[test]
-fn each_request_gets_the_status_that_it_deserves() {
+fn valid_and_malformed_http_requests_get_the_right_status_code() {
     let world = World::new();
     let (_relay, addr) = shown(&world, &[]);
     wait_for_status(addr, "/readyz", 200);
@@ -75,7 +75,7 @@ fn each_request_gets_the_status_that_it_deserves() {
 }
 
 #[test]
-fn two_hundred_silent_connections_keep_nobody_waiting() {
+fn two_hundred_idle_http_connections_delay_neither_events_nor_other_clients() {
     let mut world = World::new();
     let queue = world.queue();
     let (relay, addr) = shown(&world, &[]);
@@ -86,7 +86,7 @@ fn two_hundred_silent_connections_keep_nobody_waiting() {
 }
 
 #[test]
-fn slow_and_endless_requests_keep_nobody_waiting() {
+fn slow_and_endless_http_requests_delay_neither_events_nor_other_clients() {
     let mut world = World::new();
     let queue = world.queue();
     let (relay, addr) = shown(&world, &[]);
@@ -123,7 +123,7 @@ fn slow_and_endless_requests_keep_nobody_waiting() {
 }
 
 #[test]
-fn a_client_that_does_not_read_its_answer_keeps_nobody_waiting_and_is_cut_off() {
+fn an_http_client_that_does_not_read_delays_nobody_and_is_disconnected() {
     let mut world = World::new();
     let queue = world.queue();
     let (relay, addr) = shown(&world, &[]);
@@ -150,7 +150,7 @@ fn a_client_that_does_not_read_its_answer_keeps_nobody_waiting_and_is_cut_off() 
 }
 
 #[test]
-fn an_address_that_is_taken_or_not_ours_ends_the_relay_with_a_word() {
+fn an_unusable_metrics_addr_makes_the_relay_exit_and_a_public_one_logs_a_warning() {
     let world = World::new();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap().to_string();

@@ -25,7 +25,7 @@ fn is_healthy_at(relay: &Proc, host: &str) -> bool {
 }
 
 #[test]
-fn both_families_are_served_whatever_bindv6only_says() {
+fn ipv4_and_ipv6_are_both_served_whatever_bindv6only_is() {
     for bindv6only in [0, 1] {
         let mut relay = start(&format!("echo {bindv6only} >/proc/sys/net/ipv6/bindv6only"));
         assert_eq!(address(&mut relay).to_string(), "[::]:9790");

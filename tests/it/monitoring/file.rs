@@ -35,7 +35,7 @@ fn read(path: &Path) -> BTreeMap<String, f64> {
 }
 
 #[test]
-fn a_run_leaves_what_it_did_and_what_is_left() {
+fn once_writes_its_results_and_the_backlog_to_the_metrics_file() {
     let mut world = World::new();
     let (queue, folder) = (world.queue(), Folder::new());
     world.insert_many(&queue, 3);
@@ -66,7 +66,7 @@ fn a_run_leaves_what_it_did_and_what_is_left() {
 }
 
 #[test]
-fn a_run_that_fails_leaves_that_and_keeps_when_one_last_succeeded() {
+fn a_failed_once_records_the_failure_and_keeps_the_last_success_time() {
     let world = World::new();
     let folder = Folder::new();
     let (path, file) = (folder.file(), folder.file().to_str().unwrap().to_owned());
@@ -89,7 +89,7 @@ fn a_run_that_fails_leaves_that_and_keeps_when_one_last_succeeded() {
 }
 
 #[test]
-fn a_file_that_cannot_be_written_is_said_and_changes_nothing_else() {
+fn an_unwritable_metrics_file_is_logged_and_does_not_fail_the_run() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
@@ -102,7 +102,7 @@ fn a_file_that_cannot_be_written_is_said_and_changes_nothing_else() {
 }
 
 #[test]
-fn a_reader_never_sees_half_a_file() {
+fn a_reader_never_sees_a_partly_written_metrics_file() {
     let world = World::new();
     let folder = Folder::new();
     let (path, file) = (folder.file(), folder.file().to_str().unwrap().to_owned());
@@ -133,7 +133,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_relay_that_runs_writes_all_that_it_knows() {
+    fn a_running_relay_writes_the_metrics_file_without_process_metrics() {
         let mut world = World::new();
         let (queue, folder) = (world.queue(), Folder::new());
         world.insert(&queue, "{}");

@@ -7,7 +7,7 @@ use crate::harness::{Postgres, PostgresOptions, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, World, init};
 
 #[test]
-fn a_relay_that_has_ticked_is_ready_and_alive() {
+fn a_relay_with_working_servers_is_ready_and_alive() {
     let world = World::new();
     let (_relay, addr) = shown(&world, &[]);
     assert_eq!(wait_for_status(addr, "/readyz", 200), "ok\n");
@@ -30,7 +30,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_broker_that_blocks_is_no_readiness_as_soon_as_it_says_so() {
+    fn a_broker_memory_alarm_fails_readiness_but_not_liveness() {
         let rabbit = breakable();
         let mut world = World::with_broker(&rabbit.url());
         let queue = world.queue();
@@ -51,7 +51,7 @@ mod slow {
 
     /// Between beats that are an hour apart, too.
     #[test]
-    fn a_broker_that_goes_and_comes_shows_at_once_in_readiness_and_never_in_liveness() {
+    fn a_broker_outage_fails_readiness_at_once_but_not_liveness() {
         let rabbit = breakable();
         let world = World::with_broker(&rabbit.url());
         let (_relay, addr) = shown_with(&world, &["--interval", "1h"]);
@@ -71,7 +71,7 @@ mod slow {
     }
 
     #[test]
-    fn what_the_database_does_shows_in_readiness_and_never_in_liveness() {
+    fn a_database_outage_fails_readiness_but_not_liveness() {
         let mut postgres = Postgres::start(&PostgresOptions::default());
         let world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
         let (relay, addr) = shown(&world, &[]);

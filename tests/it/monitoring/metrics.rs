@@ -5,7 +5,7 @@ use crate::harness::{AmqpValue, wait_until};
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn what_becomes_of_events_is_counted_by_outcome_and_reason() {
+fn metrics_count_events_by_outcome_and_reason() {
     let mut world = World::new();
     let (queue, full) = (world.queue(), crate::harness::unique("full"));
     let limits = [
@@ -62,7 +62,7 @@ fn what_becomes_of_events_is_counted_by_outcome_and_reason() {
 }
 
 #[test]
-fn the_text_is_what_promtool_and_its_server_expect() {
+fn the_metrics_response_passes_promtool_and_has_the_prometheus_content_type() {
     let world = World::new();
     let (_relay, addr) = shown(&world, &[]);
     wait_for_samples(addr, &[("outboxd_events{status=\"dead\"}", 0.0)]);
@@ -79,7 +79,7 @@ fn the_text_is_what_promtool_and_its_server_expect() {
 }
 
 #[test]
-fn the_backlog_is_told_by_what_it_waits_for() {
+fn backlog_metrics_count_events_by_status_and_by_reason_for_waiting() {
     let mut world = World::new();
     let hour = "now() - interval '1 hour'";
     world.insert_with("x", "{}", "status, fail_count", "'DEAD', 3");
@@ -135,7 +135,7 @@ fn the_age_of_the_oldest_due_event_is_by_the_database_clock() {
 
 /// Each back-off begins anew when it is due, so that age stays at nothing.
 #[test]
-fn the_age_of_the_oldest_refused_event_goes_on_while_it_backs_off() {
+fn the_age_of_the_oldest_refused_event_includes_its_back_off() {
     let mut world = World::new();
     let columns = "created_at, status, fail_count, available_at";
     let later = "now() + interval '1 hour'";
@@ -154,7 +154,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn figures_are_right_while_twenty_thousand_events_are_drained() {
+    fn metrics_stay_consistent_while_twenty_thousand_events_are_published() {
         let mut world = World::new();
         let queue = world.queue();
         let count = 20_000.0;

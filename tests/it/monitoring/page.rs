@@ -10,7 +10,7 @@ use crate::world::{DEADLINE, World, database_env};
 const EVIL: &str = "<script>alert('x')</script>";
 
 #[test]
-fn people_see_what_is_wrong_and_what_to_do() {
+fn the_page_shows_dead_events_and_blocked_keys_with_escaped_text_and_remedies() {
     let mut world = World::new();
     let queue = world.queue();
     let columns = "created_at, ordering_key, status, fail_count, last_error";
@@ -61,7 +61,7 @@ fn people_see_what_is_wrong_and_what_to_do() {
 }
 
 #[test]
-fn too_many_blocked_keys_are_a_lower_bound_on_the_page_in_the_metrics_and_in_check() {
+fn over_5000_blocked_keys_show_as_a_lower_bound_on_the_page_in_metrics_and_in_check() {
     let mut world = World::new();
     world.insert_many("x", 5_100);
     world.sql("update event_outbox set ordering_key = 'k' || lpad(id::text, 4, '0'), status = 'DEAD'");
@@ -82,7 +82,7 @@ fn too_many_blocked_keys_are_a_lower_bound_on_the_page_in_the_metrics_and_in_che
 
 /// What it says to type does what it says.
 #[test]
-fn the_commands_on_the_page_work() {
+fn the_skip_command_on_the_page_unblocks_its_key_when_pasted_into_a_shell() {
     let mut world = World::new();
     let queue = world.queue();
     let columns = "created_at, ordering_key, status, fail_count, last_error";
@@ -108,7 +108,7 @@ fn the_commands_on_the_page_work() {
 
 /// It is not due, not failed, and sent again by whoever claims it once this relay has ended.
 #[test]
-fn a_confirm_that_the_table_refuses_is_said_until_it_is_written() {
+fn a_confirmed_event_that_cannot_be_marked_shows_on_the_page_until_it_is_marked() {
     let mut world = World::new();
     let queue = world.queue();
     let id = world.insert(&queue, "{}");
@@ -130,7 +130,7 @@ fn a_confirm_that_the_table_refuses_is_said_until_it_is_written() {
 
 /// Regular reads of the table are 30 s apart, so they alone could not show all three changes within one `DEADLINE`.
 #[test]
-fn the_page_counts_again_after_events_change_and_lists_each_once() {
+fn the_page_updates_its_counts_soon_after_events_change_and_lists_each_event_once() {
     let mut world = World::new();
     let (_relay, addr) = shown(&world, &["--backoff-base", "1ms"]);
     wait_for_samples(addr, &[("outboxd_events{status=\"dead\"}", 0.0)]);

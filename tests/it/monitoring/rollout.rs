@@ -66,7 +66,7 @@ fn a_missing_write_permission_keeps_a_new_relay_unready() {
 }
 
 #[test]
-fn the_test_of_the_write_permission_delivers_no_message() {
+fn the_write_permission_check_delivers_no_message() {
     let world = World::new();
     let queue = route_to_exchange(&world);
     assert_eq!(world.outboxd(&["check", "--config", world.config_path()]).code, Some(0));
@@ -76,7 +76,7 @@ fn the_test_of_the_write_permission_delivers_no_message() {
 }
 
 #[test]
-fn a_row_with_its_own_exchange_is_sent_and_its_confirm_makes_refusals_count() {
+fn refusals_count_as_failures_once_an_event_with_its_own_exchange_is_confirmed() {
     let mut world = World::new();
     let own = route_to_exchange(&world);
     world.configure(&format!("exchange = \"{}\"\n", unique("odrers")));
@@ -90,7 +90,7 @@ fn a_row_with_its_own_exchange_is_sent_and_its_confirm_makes_refusals_count() {
 }
 
 #[test]
-fn one_broken_route_among_several_and_once_spend_attempts() {
+fn a_missing_exchange_counts_as_a_failure_in_once_or_if_another_route_works() {
     let mut world = World::new();
     let (queue, missing) = (world.queue(), unique("odrers"));
     let broken = format!("[[route]]\nevent_type = \"paid\"\nexchange = \"{missing}\"\n");

@@ -13,7 +13,7 @@ const PAYLOAD: &str = "payload-marker";
 const PATHS: [&str; 5] = ["/", "/metrics", "/healthz", "/readyz", "/nothing"];
 
 #[test]
-fn passwords_are_not_shown_whatever_is_in_trouble() {
+fn no_output_shows_a_password_while_both_servers_are_unreachable() {
     let (database, broker) = (free_port(), free_port());
     let database = format!("postgres://app:{PASSWORD}@127.0.0.1:{database}/app?application_name={PASSWORD}");
     let broker = format!("amqp://app:{PASSWORD}@127.0.0.1:{broker}/%2F");
@@ -52,7 +52,7 @@ fn passwords_are_not_shown_whatever_is_in_trouble() {
 }
 
 #[test]
-fn payloads_are_not_shown_whatever_becomes_of_them() {
+fn no_http_response_shows_the_payload_of_a_dead_event() {
     let mut world = World::new();
     let payload = format!("{{\"{PAYLOAD}\": \"{}\"}}", "x".repeat(2000));
     world.insert("nobody.asks", &format!("{{\"{PAYLOAD}\": 1}}"));

@@ -47,7 +47,7 @@ impl Log for Everything {
 
 /// The database's client has a line for each, at level info.
 #[test]
-fn what_a_trigger_says_by_the_way_is_not_in_the_log_of_a_host() {
+fn a_payload_in_a_trigger_warning_does_not_reach_the_applications_log() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, PAYLOAD);
@@ -68,7 +68,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn what_a_trigger_dies_of_is_told_without_the_payload() {
+    fn a_trigger_error_is_reported_without_the_payload() {
         let inside = [
             ("perform new.payload::integer", "a value has not the form that its type takes"),
             ("perform ('12' || length(new.payload) || new.payload)::json", "SQLSTATE 22P02"),

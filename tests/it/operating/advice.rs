@@ -11,7 +11,7 @@ fn warnings(world: &World) -> Vec<String> {
 }
 
 #[test]
-fn times_without_a_zone_are_warned_of_until_their_zone_is_named() {
+fn timestamp_columns_without_a_zone_cause_a_warning_until_time_zone_is_set() {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     let sql = format!(
         "alter database {} set timezone = 'America/New_York';
@@ -47,7 +47,7 @@ fn times_without_a_zone_are_warned_of_until_their_zone_is_named() {
 }
 
 #[test]
-fn an_index_that_is_missing_unusable_or_another_is_named() {
+fn status_warns_of_a_missing_invalid_or_different_index() {
     let mut world = World::new();
     assert_eq!(warnings(&world), [""; 0]);
     world.sql("drop index event_outbox_held");
@@ -69,7 +69,7 @@ fn an_index_that_is_missing_unusable_or_another_is_named() {
 }
 
 #[test]
-fn a_status_that_only_skip_writes_may_be_missing() {
+fn init_only_warns_if_the_status_column_rejects_skipped() {
     let mut world = World::new();
     let sql = "alter table event_outbox drop constraint event_outbox_status_is_known,
          add constraint \"my check\" check (status in ('WAITING', 'FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED'))";
@@ -82,7 +82,7 @@ fn a_status_that_only_skip_writes_may_be_missing() {
 }
 
 #[test]
-fn an_older_table_gets_its_autovacuum_too() {
+fn init_adds_autovacuum_parameters_only_to_a_table_that_has_none() {
     let mut world = World::new();
     let options = |world: &mut World| -> Option<String> {
         let sql = "select reloptions::text from pg_class where oid = 'event_outbox'::regclass";

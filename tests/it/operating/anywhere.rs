@@ -42,7 +42,7 @@ const ROWS: [&str; 3] = [
 ];
 
 #[test]
-fn quoted_names_and_ids_beyond_32_bits() {
+fn commands_work_with_a_quoted_table_name_and_ids_beyond_32_bits() {
     let mut world = World::new();
     let table = r#""odd.schema"."it's ""quoted""""#;
     says(&world, &["init", "--table", table]);
@@ -61,7 +61,7 @@ fn quoted_names_and_ids_beyond_32_bits() {
 }
 
 #[test]
-fn another_zone_changes_no_age() {
+fn commands_compute_the_same_ages_in_any_time_zone() {
     let mut world = World::new();
     let sql = format!("alter database {} set timezone = 'Pacific/Auckland'", world.database.name);
     world.sql(&sql);
@@ -82,7 +82,7 @@ fn another_zone_changes_no_age() {
 }
 
 #[test]
-fn an_original_table_with_loose_columns_and_an_enum() {
+fn commands_work_on_a_table_with_nullable_columns_and_an_enum_status() {
     let database = Servers::shared().database();
     let mut world = World::on(database, Servers::shared().amqp_url());
     let sql =

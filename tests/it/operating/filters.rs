@@ -9,7 +9,7 @@ use super::{
 use crate::world::World;
 
 #[test]
-fn each_filter_finds_its_events() {
+fn each_list_filter_selects_exactly_the_matching_events() {
     let mut world = World::new();
     let order = world.insert_with("order.paid", "{}", WAITING.0, WAITING.1);
     let odd = world.insert_with("order_paid%", "{}", WAITING.0, "now() - interval '3 days'");
@@ -88,7 +88,7 @@ fn a_filter_that_excludes_every_event_is_named_with_a_remedy() {
 }
 
 #[test]
-fn a_key_in_place_of_an_id_is_pointed_to_its_flag() {
+fn an_ordering_key_given_as_an_id_gets_a_hint_to_use_the_key_flag() {
     let mut world = World::new();
     write_keyed(&mut world, "order-1", DEAD);
     write_keyed(&mut world, "order-2", PUBLISHED);
@@ -100,7 +100,7 @@ fn a_key_in_place_of_an_id_is_pointed_to_its_flag() {
 }
 
 #[test]
-fn a_long_list_goes_on_after_the_last_event() {
+fn list_pages_through_all_events_with_the_after_flag() {
     let mut world = World::new();
     world.insert_many("x", 250);
     let mut seen = Vec::new();
@@ -122,7 +122,7 @@ fn a_long_list_goes_on_after_the_last_event() {
 }
 
 #[test]
-fn few_events_among_many_are_found_page_by_page() {
+fn list_finds_a_few_matching_events_among_thousands() {
     let mut world = World::new();
     world.insert_many("x", 6_000);
     let first = write(&mut world, DEAD);
@@ -136,7 +136,7 @@ fn few_events_among_many_are_found_page_by_page() {
 }
 
 #[test]
-fn a_list_tells_people_and_programs_what_matters_and_never_a_payload() {
+fn list_prints_the_main_columns_as_text_or_json_and_never_the_payload() {
     let mut world = World::new();
     let error = "'line\nbreak \x1b[31m and more'";
     let values = format!("'DEAD', 3, {error}, now() - interval '1 hour', 'order-7'");
@@ -165,7 +165,7 @@ fn a_list_tells_people_and_programs_what_matters_and_never_a_payload() {
 }
 
 #[test]
-fn a_named_event_that_is_left_says_why_and_what_to_add() {
+fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
     let mut world = World::new();
     let [published, expired, skipped, waiting, dead] =
         [PUBLISHED, EXPIRED, SKIPPED, WAITING, DEAD].map(|kind| write(&mut world, kind).to_string());
@@ -211,7 +211,7 @@ fn a_named_event_that_is_left_says_why_and_what_to_add() {
 }
 
 #[test]
-fn a_command_that_changes_something_asks_which_events() {
+fn missing_or_invalid_filters_exit_with_64_and_change_nothing() {
     let mut world = World::new();
     for kind in [DEAD, FAILED, WAITING, PUBLISHED] {
         write(&mut world, kind);
@@ -252,7 +252,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_list_may_begin_with_the_newest() {
+    fn list_newest_returns_events_in_descending_id_order() {
         let mut world = World::new();
         world.insert_many("x", 7_000);
         let ids = listed(&world, &["--limit", "7000"]);

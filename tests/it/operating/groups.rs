@@ -65,7 +65,7 @@ fn events_are_grouped_by_status_type_and_cause_whatever_their_routing_key() {
 }
 
 #[test]
-fn the_printed_commands_take_exactly_their_events_whatever_the_texts_hold() {
+fn the_retry_commands_printed_by_status_select_their_group_despite_special_characters() {
     let mut world = World::new();
     let long_type = "long".repeat(100);
     let mut dead =
@@ -85,7 +85,7 @@ fn the_printed_commands_take_exactly_their_events_whatever_the_texts_hold() {
 }
 
 #[test]
-fn a_reason_that_is_part_of_another_or_missing_shares_its_group() {
+fn errors_that_no_filter_can_separate_share_one_group() {
     let mut world = World::new();
     let expected = [
         refused(&mut world, "DEAD", "a", &[Some("full"), Some("not full"), Some("not full")]),
@@ -95,7 +95,7 @@ fn a_reason_that_is_part_of_another_or_missing_shares_its_group() {
 }
 
 #[test]
-fn json_counts_events_past_their_deadline_and_no_retried_ones() {
+fn status_json_groups_count_events_past_their_deadline_and_omit_retried_ones() {
     let mut world = World::new();
     let [retried, late, _] = [DEAD; 3].map(|kind| write(&mut world, kind));
     says(&world, &["retry", &retried.to_string()]);

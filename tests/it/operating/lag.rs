@@ -11,7 +11,7 @@ fn lag(world: &World) -> (u64, bool) {
 }
 
 #[test]
-fn the_events_behind_a_retried_one_are_due_since_the_retry() {
+fn the_lag_of_events_behind_a_retried_one_counts_from_the_retry() {
     let mut world = World::new();
     for kind in [DEAD, WAITING, WAITING] {
         write_keyed(&mut world, "k", kind);
@@ -30,7 +30,7 @@ fn the_events_behind_a_retried_one_are_due_since_the_retry() {
 }
 
 #[test]
-fn a_key_that_was_never_blocked_lags_beside_one_that_was_just_released() {
+fn status_reports_the_lag_of_a_slow_key_but_not_of_a_just_unblocked_one() {
     let mut world = World::new();
     write_keyed(&mut world, "released", DEAD);
     write_keyed(&mut world, "released", ("created_at", "now() - interval '2 hours'"));
@@ -46,7 +46,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_large_blocked_backlog_has_lower_bounds_and_hides_no_new_event() {
+    fn status_gives_a_lower_bound_for_a_huge_blocked_key_and_still_counts_a_due_event() {
         let mut world = World::new();
         write_keyed(&mut world, "k", PUBLISHED);
         write_keyed(&mut world, "k", DEAD);

@@ -22,7 +22,7 @@ fn dead(rows: &[(i64, &str)]) -> World {
 }
 
 #[test]
-fn every_command_reaches_the_smallest_and_the_largest_id() {
+fn every_command_handles_the_smallest_and_the_largest_row_id() {
     let ids = [i64::MIN, -48, 0, 1, i64::MAX];
     let mut world = dead(&ids.map(|id| (id, "e")));
     assert_eq!(listed(&world, &[]), ids);
@@ -44,7 +44,7 @@ fn every_command_reaches_the_smallest_and_the_largest_id() {
 }
 
 #[test]
-fn retry_and_skip_take_ids_as_show_does() {
+fn retry_and_skip_resolve_row_ids_and_event_ids_as_show_does() {
     let mut world = dead(&[(1, "a"), (2, "b"), (3, "c"), (4, "3"), (5, "900"), (6, "f")]);
     let before = contents(&mut world);
     for command in ["retry", "skip"] {
@@ -67,7 +67,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_name_that_fits_two_events_is_refused_and_each_can_be_named() {
+    fn an_ambiguous_id_is_rejected_until_it_has_a_row_or_event_prefix() {
         let mut world =
             dead(&[(-1, "900"), (1, "-1"), (2, "1"), (3, "3"), (4, "4"), (5, "4"), (6, "event:x")]);
         let before = contents(&mut world);

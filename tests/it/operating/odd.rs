@@ -108,7 +108,7 @@ mod slow {
     }
 
     #[test]
-    fn bytes_that_are_not_utf8_fail_no_command() {
+    fn every_command_works_on_rows_with_invalid_utf8() {
         for encoding in ["SQL_ASCII", "WIN1252"] {
             let mut world = encoded(encoding);
             for column in TEXTS {
@@ -137,7 +137,7 @@ mod slow {
     }
 
     #[test]
-    fn a_damaged_value_fails_no_command() {
+    fn every_command_works_on_rows_with_corrupt_values() {
         let mut world = World::new();
         let columns = [&TEXTS[1..], &["headers"]].concat();
         let sql = "create extension pg_surgery;

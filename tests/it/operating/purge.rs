@@ -18,7 +18,7 @@ fn statuses(world: &mut World) -> Vec<String> {
 }
 
 #[test]
-fn finished_events_go_and_no_others() {
+fn purge_deletes_old_finished_events_and_dead_ones_only_on_request() {
     let mut world = World::new();
     for kind in [WAITING, FAILED, SCHEDULED, DEAD, PUBLISHED, EXPIRED, SKIPPED] {
         write(&mut world, kind);
@@ -44,7 +44,7 @@ fn finished_events_go_and_no_others() {
 }
 
 #[test]
-fn age_counts_from_the_end_and_not_from_the_beginning() {
+fn purge_counts_age_from_when_an_event_ended_and_not_from_its_creation() {
     let mut world = World::new();
     let cases = [
         ("'PUBLISHED', null, null, null, now() - interval '2 days'", true),
@@ -80,7 +80,7 @@ fn age_counts_from_the_end_and_not_from_the_beginning() {
 }
 
 #[test]
-fn what_is_given_up_or_expires_late_is_kept_for_its_time() {
+fn purge_keeps_an_old_event_that_was_skipped_or_expired_just_now() {
     let mut world = World::new();
     let skipped = world.insert_with("x", "{}", "created_at", "now() - interval '60 days'");
     let columns = "created_at, expired_at";
@@ -94,7 +94,7 @@ fn what_is_given_up_or_expires_late_is_kept_for_its_time() {
 }
 
 #[test]
-fn a_purge_takes_filters_a_limit_and_the_setting() {
+fn purge_obeys_filters_a_limit_and_the_retention_setting() {
     let mut world = World::new();
     world.insert_many("a.b", 3_500);
     world.insert_many("c", 10);
@@ -113,7 +113,7 @@ fn a_purge_takes_filters_a_limit_and_the_setting() {
 }
 
 #[test]
-fn a_walk_passes_young_rows_and_ends_behind_a_page_of_them() {
+fn purge_finds_old_rows_behind_young_ones_and_keeps_the_young() {
     let mut world = World::new();
     let old = |world: &mut World, count| {
         world.insert_many("old", count);
@@ -132,7 +132,7 @@ fn a_walk_passes_young_rows_and_ends_behind_a_page_of_them() {
 }
 
 #[test]
-fn a_row_that_someone_holds_is_left() {
+fn purge_leaves_a_locked_row_and_reports_it() {
     let mut world = World::new();
     let (held, free) = (write(&mut world, SKIPPED), write(&mut world, SKIPPED));
     let relay = sending(&world, held);
@@ -170,7 +170,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn three_purges_beside_a_writer_and_a_relay_disturb_nobody() {
+    fn three_concurrent_purges_beside_a_writer_and_a_relay_cause_no_error_or_loss() {
         let mut world = World::new();
         let queue = world.queue();
         world.insert_many("old", 20_000);

@@ -7,7 +7,7 @@ use crate::world::World;
 const HEADER: &str = "x-outboxd-possible-duplicate";
 
 #[test]
-fn published_events_are_sent_again_and_say_that_they_may_be_duplicates() {
+fn retried_published_events_are_sent_again_as_possible_duplicates() {
     let mut world = World::new();
     let queue = world.queue();
     let ids: Vec<i64> = (0..3).map(|_| world.insert(&queue, "{}")).collect();
@@ -45,7 +45,7 @@ fn published_events_are_sent_again_and_say_that_they_may_be_duplicates() {
 }
 
 #[test]
-fn a_window_has_both_ends_and_lies_in_the_past() {
+fn retrying_published_events_by_time_needs_since_and_a_fixed_until_in_the_past() {
     let mut world = World::new();
     let id = write(&mut world, PUBLISHED);
     let before = contents(&mut world);
@@ -78,7 +78,7 @@ fn moment(world: &mut World) -> String {
 }
 
 #[test]
-fn an_event_that_was_refused_is_sent_again_without_that_header() {
+fn a_retried_dead_event_is_a_possible_duplicate_only_if_it_was_unconfirmed() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_with(&queue, "{}", "status, last_error", "'DEAD', '312 NO_ROUTE'");
@@ -92,7 +92,7 @@ fn an_event_that_was_refused_is_sent_again_without_that_header() {
 }
 
 #[test]
-fn nothing_published_is_sent_again_unasked() {
+fn retry_resends_a_published_event_only_with_status_published_and_an_id_or_time_range() {
     let mut world = World::new();
     let id = write(&mut world, PUBLISHED);
     let before = contents(&mut world);

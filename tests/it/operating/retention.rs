@@ -5,7 +5,7 @@ use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn run_purges_what_is_old_enough_and_goes_on_relaying() {
+fn run_purges_finished_events_older_than_retention_and_keeps_publishing() {
     let mut world = World::new();
     let queue = world.queue();
     let kept = [DEAD, FAILED, SCHEDULED].map(|kind| write(&mut world, kind));
@@ -23,7 +23,7 @@ fn run_purges_what_is_old_enough_and_goes_on_relaying() {
 }
 
 #[test]
-fn without_the_setting_nothing_is_purged() {
+fn run_purges_nothing_without_retention() {
     let mut world = World::new();
     let queue = world.queue();
     let old = write(&mut world, PUBLISHED);
@@ -44,7 +44,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_large_purge_spans_beats_and_delays_no_event() {
+    fn a_large_purge_spans_several_polls_and_lets_a_new_event_through() {
         let mut world = World::new();
         let queue = world.queue();
         world.insert_many("old", 5_000);

@@ -12,7 +12,7 @@ const FRESH: &str =
     "status = 'FAILED' and fail_count = 0 and available_at <= clock_timestamp() and published_at is null";
 
 #[test]
-fn dead_events_and_those_that_back_off_are_due_again_once() {
+fn retry_all_makes_dead_and_backing_off_events_due_and_a_repeat_changes_nothing() {
     let mut world = World::new();
     let (dead, failed) = (write(&mut world, DEAD), write(&mut world, FAILED));
     let others: Vec<i64> = [WAITING, SCHEDULED, EXPIRED, PUBLISHED, SKIPPED]
@@ -42,7 +42,7 @@ fn dead_events_and_those_that_back_off_are_due_again_once() {
 }
 
 #[test]
-fn a_skip_is_undone_only_by_id_or_by_status() {
+fn retry_undoes_a_skip_only_by_id_or_with_status_skipped() {
     let mut world = World::new();
     let queue = world.queue();
     let [named, other] = [(); 2].map(|()| world.insert_with(&queue, "{}", DEAD.0, DEAD.1));
@@ -77,7 +77,7 @@ fn a_dry_run_changes_nothing_and_says_what_it_would_do() {
 }
 
 #[test]
-fn a_limit_is_kept_across_batches() {
+fn retry_stops_at_a_limit_that_spans_several_batches() {
     let mut world = World::new();
     let first = write(&mut world, DEAD);
     world.insert_many("x", 2_500);
@@ -89,7 +89,7 @@ fn a_limit_is_kept_across_batches() {
 }
 
 #[test]
-fn expired_events_need_a_new_deadline() {
+fn retrying_an_expired_event_needs_a_new_deadline_or_none() {
     let mut world = World::new();
     let (expired, other) = (write(&mut world, EXPIRED), write(&mut world, EXPIRED));
     let refused = ends(&world, 64, &["retry", "--status", "expired"]);
@@ -110,7 +110,7 @@ fn expired_events_need_a_new_deadline() {
 }
 
 #[test]
-fn a_dead_event_whose_deadline_has_passed_is_left_unless_it_gets_another() {
+fn retry_leaves_a_dead_event_past_its_deadline_unless_the_deadline_is_changed() {
     let mut world = World::new();
     let columns = "status, fail_count, expired_at";
     let over = world.insert_with("x", "{}", columns, "'DEAD', 3, now() - interval '1 minute'");
@@ -125,7 +125,7 @@ fn a_dead_event_whose_deadline_has_passed_is_left_unless_it_gets_another() {
 }
 
 #[test]
-fn a_rate_spreads_due_times_in_id_order_and_starves_no_new_event() {
+fn retry_with_a_rate_spreads_due_times_in_id_order_and_delays_no_new_event() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 2_500);
@@ -152,7 +152,7 @@ fn a_rate_spreads_due_times_in_id_order_and_starves_no_new_event() {
 }
 
 #[test]
-fn an_event_on_its_way_is_left_to_its_relay() {
+fn retry_leaves_an_event_that_a_relay_is_sending() {
     let mut world = World::new();
     let (held, free) = (write(&mut world, FAILED), write(&mut world, FAILED));
     let before = contents(&mut world);
@@ -171,7 +171,7 @@ fn an_event_on_its_way_is_left_to_its_relay() {
 }
 
 #[test]
-fn neither_max_age_nor_min_age_concerns_what_was_just_retried() {
+fn a_just_retried_event_is_sent_regardless_of_max_age_and_min_age() {
     let mut world = World::new();
     let queue = world.queue();
     let id = world.insert_with(&queue, "{}", DEAD.0, DEAD.1);
@@ -186,7 +186,7 @@ fn neither_max_age_nor_min_age_concerns_what_was_just_retried() {
 }
 
 #[test]
-fn what_is_spread_is_scheduled_and_does_not_back_off() {
+fn an_event_delayed_by_retry_rate_shows_as_scheduled_and_not_as_backing_off() {
     let mut world = World::new();
     write(&mut world, DEAD);
     let last = write(&mut world, DEAD);

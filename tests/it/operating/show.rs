@@ -22,7 +22,7 @@ fn state(world: &World, id: i64, part: &str) -> String {
 }
 
 #[test]
-fn every_event_says_why_it_is_or_is_not_due() {
+fn show_explains_why_an_event_is_or_is_not_due() {
     let mut world = World::new();
     let cases = [
         (WAITING, "due", "due now"),
@@ -49,7 +49,7 @@ fn every_event_says_why_it_is_or_is_not_due() {
 }
 
 #[test]
-fn an_event_that_is_being_sent_says_so() {
+fn show_reports_a_locked_event_as_being_sent() {
     let mut world = World::new();
     let (head, follower) = (write_keyed(&mut world, "k", WAITING), write_keyed(&mut world, "k", WAITING));
     assert_eq!(state(&world, follower, "due now"), "due");
@@ -63,7 +63,7 @@ fn an_event_that_is_being_sent_says_so() {
 }
 
 #[test]
-fn a_follower_names_what_holds_it_back() {
+fn show_names_the_event_that_holds_a_later_one_back() {
     let mut world = World::new();
     for (key, head, part) in [
         ("a", DEAD, "(DEAD), which is dead and holds its key back"),
@@ -84,7 +84,7 @@ fn a_follower_names_what_holds_it_back() {
 }
 
 #[test]
-fn everything_but_the_payload_is_shown() {
+fn show_prints_every_column_but_the_payload_only_on_request() {
     let mut world = World::new();
     let columns = "ordering_key, headers, exchange, routing_key, created_at, expired_at, status, fail_count, last_error";
     let values = "'order-7', '{\"trace\": [1, true]}', 'own', 'key.7', '2024-02-03 04:05:06+00', 'infinity', 'DEAD', 3, 'why'";
@@ -123,7 +123,7 @@ fn everything_but_the_payload_is_shown() {
 }
 
 #[test]
-fn the_route_is_that_of_the_configuration_or_says_what_is_wrong() {
+fn show_prints_the_configured_route_or_why_the_event_cannot_be_routed() {
     let mut world = World::new();
     world.configure(
         "[[route]]\nevent_type = \"order.*\"\nexchange = \"orders\"\nrouting_key = \"{event_type}.{ordering_key}\"\nunroutable = \"accept\"",
@@ -142,7 +142,7 @@ fn the_route_is_that_of_the_configuration_or_says_what_is_wrong() {
 }
 
 #[test]
-fn an_event_that_is_not_there_is_code_66() {
+fn show_exits_with_66_for_an_unknown_event() {
     let world = World::new();
     for id in ["4711", "01JD0000000000000000000000", "99999999999999999999"] {
         let missing = ends(&world, 66, &["show", id]);

@@ -9,7 +9,7 @@ use super::{
 use crate::world::World;
 
 #[test]
-fn unfinished_events_are_skipped_and_no_others() {
+fn skip_all_changes_waiting_failed_and_dead_events_and_no_others() {
     let mut world = World::new();
     let unfinished = [DEAD, FAILED, WAITING, SCHEDULED].map(|kind| write(&mut world, kind));
     let finished = [PUBLISHED, EXPIRED].map(|kind| write(&mut world, kind));
@@ -34,7 +34,7 @@ fn unfinished_events_are_skipped_and_no_others() {
 }
 
 #[test]
-fn without_a_reason_the_last_error_stays_behind_a_word_of_it() {
+fn skip_without_a_reason_keeps_the_old_error_in_last_error() {
     let mut world = World::new();
     let id = write(&mut world, DEAD);
     says(&world, &["skip", "--id", &id.to_string()]);
@@ -42,7 +42,7 @@ fn without_a_reason_the_last_error_stays_behind_a_word_of_it() {
 }
 
 #[test]
-fn skipping_a_head_lets_its_followers_go() {
+fn skip_head_unblocks_the_later_events_of_the_key() {
     let mut world = World::new();
     let done = write_keyed(&mut world, "order-7", PUBLISHED);
     let head = write_keyed(&mut world, "order-7", DEAD);
@@ -67,7 +67,7 @@ fn skipping_a_head_lets_its_followers_go() {
 }
 
 #[test]
-fn a_head_is_skipped_once_and_healthy_events_never() {
+fn skip_head_changes_nothing_if_the_key_is_not_blocked() {
     let mut world = World::new();
     for (key, kind) in [("dead", DEAD), ("failed", FAILED), ("scheduled", SCHEDULED)] {
         let head = write_keyed(&mut world, key, kind);
@@ -90,7 +90,7 @@ fn a_head_is_skipped_once_and_healthy_events_never() {
 }
 
 #[test]
-fn a_head_that_is_not_meant_is_left() {
+fn skip_head_leaves_a_first_event_that_does_not_match_the_other_filters() {
     let mut world = World::new();
     let head = write_keyed(&mut world, "k", FAILED);
     let dead = write_keyed(&mut world, "k", DEAD);
@@ -108,7 +108,7 @@ fn a_head_that_is_not_meant_is_left() {
 }
 
 #[test]
-fn an_event_on_its_way_is_left_to_its_relay() {
+fn skip_leaves_an_event_that_a_relay_is_sending() {
     let mut world = World::new();
     let id = write_keyed(&mut world, "k", WAITING);
     let mut relay = sending(&world, id);
@@ -119,7 +119,7 @@ fn an_event_on_its_way_is_left_to_its_relay() {
 }
 
 #[test]
-fn an_event_that_the_table_keeps_as_it_is_is_not_taken_for_one_on_its_way() {
+fn a_change_that_a_trigger_cancels_is_reported_as_kept_and_not_as_being_sent() {
     let mut world = World::new();
     let id = write(&mut world, DEAD).to_string();
     let sql = "create function keeps() returns trigger language plpgsql as 'begin return null; end';

@@ -8,7 +8,7 @@ use crate::harness::{Postgres, Proc, Servers};
 use crate::world::{DEADLINE, OUTBOXD, init, servers_env};
 
 #[test]
-fn a_session_with_only_a_snapshot_is_a_possible_cause_and_a_writer_is_certain() {
+fn an_unprivileged_role_sees_an_old_writer_as_a_certain_and_a_reader_as_a_possible_vacuum_blocker() {
     // Snapshots depend on the transactions of all databases.
     let server = Postgres::start(&Default::default());
     let database = server.database_from("outbox", init);

@@ -9,7 +9,7 @@ use crate::harness::{Proxy, wait_until};
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn what_a_relay_is_sending_is_neither_waited_for_nor_changed() {
+fn retry_and_skip_neither_wait_for_nor_change_an_event_in_flight() {
     let mut world = World::new();
     let mut url = Url::parse(&world.amqp_url).unwrap();
     let proxy = Proxy::to(url.port().unwrap());

@@ -15,7 +15,7 @@ fn outbox(url: &str) -> Outbox {
 }
 
 #[test]
-fn blocked_keys_are_listed_with_what_blocks_them() {
+fn status_lists_each_blocked_key_with_the_event_that_blocks_it() {
     let mut world = World::new();
     write(&mut world, DEAD);
     write_keyed(&mut world, "dead", PUBLISHED);
@@ -64,7 +64,7 @@ fn blocked_keys_are_listed_with_what_blocks_them() {
 }
 
 #[test]
-fn a_quiet_table_has_no_warnings() {
+fn status_of_a_healthy_table_has_no_warnings() {
     let mut world = World::new();
     write_keyed(&mut world, "k", ("created_at", "now()"));
     let text = says(&world, &["status"]);
@@ -75,7 +75,7 @@ fn a_quiet_table_has_no_warnings() {
 }
 
 #[test]
-fn what_is_counted_has_bounds() {
+fn status_counts_at_most_5000_blocked_keys_and_1000_events_behind_each() {
     let mut world = World::new();
     world.insert_many("x", 1_200);
     world.client.execute("update event_outbox set ordering_key = 'deep'", &[]).unwrap();
@@ -104,7 +104,7 @@ fn many_dead_events_without_a_key_leave_the_count_of_blocked_keys_exact() {
 }
 
 #[test]
-fn many_scheduled_events_hide_no_dead_one() {
+fn status_finds_a_key_blocked_by_a_dead_event_among_many_scheduled_ones() {
     let mut world = World::new();
     world.insert_many("x", 5_500);
     let spread = "update event_outbox set ordering_key = 'a' || id, available_at = now() + interval '1 hour'";
@@ -118,7 +118,7 @@ fn many_scheduled_events_hide_no_dead_one() {
 }
 
 #[test]
-fn a_dead_event_blocks_nobody_where_it_is_not_to() {
+fn commands_do_not_treat_a_dead_event_as_blocking_with_on_dead_skip() {
     let mut world = World::new();
     write_keyed(&mut world, "a", DEAD);
     let follower = write_keyed(&mut world, "a", WAITING);
@@ -135,7 +135,7 @@ fn a_dead_event_blocks_nobody_where_it_is_not_to() {
 }
 
 #[test]
-fn a_snapshot_that_holds_vacuum_back_is_named() {
+fn old_snapshots_lists_a_session_that_holds_vacuum_back() {
     let world = World::new();
     let mut holder = world.database.connect();
     let sql = "set application_name = 'a report'; begin isolation level repeatable read; select count(*) from event_outbox";
@@ -155,7 +155,7 @@ fn a_snapshot_that_holds_vacuum_back_is_named() {
 }
 
 #[test]
-fn what_a_role_may_not_see_is_not_left_out() {
+fn old_snapshots_lists_a_session_whose_details_the_role_may_not_see() {
     let mut world = World::new();
     let role = world.create_role("select");
     let mut holder = world.database.connect();
@@ -175,7 +175,7 @@ fn what_a_role_may_not_see_is_not_left_out() {
 }
 
 #[test]
-fn an_idle_writer_is_named_and_not_the_query_beside_it() {
+fn old_snapshots_lists_an_idle_writer_and_not_the_newer_reader_beside_it() {
     // Snapshots depend on the transactions of all databases.
     let server = crate::harness::Postgres::start(&Default::default());
     let database = server.database_from("outbox", crate::world::init);

@@ -65,7 +65,7 @@ fn once(database_url: &str, amqp_url: &str) -> Output {
 }
 
 #[test]
-fn events_larger_than_the_bytes_of_a_batch_or_a_window_go_one_by_one() {
+fn events_larger_than_batch_bytes_or_window_bytes_are_still_sent() {
     let mut world = World::new();
     let queue = world.queue();
     for length in [3000, 1, 1024, 5000, 1025, 10, 200_000] {
@@ -76,7 +76,7 @@ fn events_larger_than_the_bytes_of_a_batch_or_a_window_go_one_by_one() {
 }
 
 #[test]
-fn one_run_takes_as_many_claims_as_it_needs() {
+fn once_sends_a_backlog_of_many_batches_and_continues_past_refused_events() {
     let mut world = World::new();
     let (queue, nowhere) = (world.queue(), unique("nowhere"));
     world.insert_many(&queue, 1_200);
@@ -90,7 +90,7 @@ fn one_run_takes_as_many_claims_as_it_needs() {
 }
 
 #[test]
-fn events_written_while_it_drains_are_sent_by_the_same_run() {
+fn events_written_during_a_drain_are_sent_by_the_same_drain() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 30);
@@ -107,7 +107,7 @@ fn events_written_while_it_drains_are_sent_by_the_same_run() {
 }
 
 #[test]
-fn rows_that_are_gone_when_they_are_settled_are_counted_and_no_error() {
+fn rows_that_a_trigger_deletes_on_publishing_are_counted_as_gone_and_cause_no_error() {
     let mut world = World::new();
     let (queue, kept) = (world.queue(), world.queue());
     // A claim locks its rows, so only what runs within the settle itself can take them away: some applications
@@ -143,7 +143,7 @@ mod slow {
     }
 
     #[test]
-    fn every_bound_may_be_as_small_as_it_gets_or_larger_than_the_batch() {
+    fn every_event_arrives_once_with_extreme_batch_window_and_worker_settings() {
         for bounds in [
             &["--batch-rows", "1"][..],
             &["--window", "1", "--workers", "1"],

@@ -30,7 +30,7 @@ pub fn receipt() -> Receipt {
 
 /// What an operator wants sent is not done by what was sent before. That shows in the row only until someone tries it.
 #[test]
-fn a_late_confirm_is_of_the_sending_that_it_came_for() {
+fn a_late_confirm_does_not_mark_an_event_that_was_retried_or_attempted_since() {
     let mut world = World::new();
     let queue = world.queue();
     let ids: Vec<i64> = (0..5).map(|_| world.insert(&queue, "{}")).collect();
@@ -61,7 +61,7 @@ fn a_late_confirm_is_of_the_sending_that_it_came_for() {
 }
 
 #[test]
-fn a_row_that_refuses_its_confirm_does_not_keep_others_from_theirs() {
+fn a_row_that_rejects_its_late_confirm_does_not_keep_other_rows_from_being_marked() {
     let mut world = World::new();
     let queue = world.queue();
     let ids: Vec<i64> = (0..3).map(|_| world.insert(&queue, "{}")).collect();
@@ -82,7 +82,7 @@ fn a_row_that_refuses_its_confirm_does_not_keep_others_from_theirs() {
 }
 
 #[test]
-fn a_row_that_waits_for_someone_keeps_the_others_of_its_kind_waiting_for_a_moment_only() {
+fn a_row_whose_update_waits_for_a_lock_delays_other_late_confirms_only_briefly() {
     const MANY: i64 = 100;
     let mut world = World::new();
     let queue = world.queue();
@@ -135,7 +135,7 @@ mod slow {
     }
 
     #[test]
-    fn what_has_failed_is_tried_again_although_writers_never_stop() {
+    fn a_failed_event_is_retried_although_writers_never_stop() {
         let mut world = World::new();
         let (queue, missing) = (world.queue(), unique("missing"));
         let id = world.insert(&missing, "{}");
@@ -169,7 +169,7 @@ mod slow {
 
     /// The table's trigger makes the backlog last for minutes. The beat is far away, so only the busy drain can find the new events.
     #[test]
-    fn new_events_pass_a_backlog_unless_their_key_is_in_it() {
+    fn new_events_overtake_a_backlog_unless_their_key_is_in_it() {
         for key in ["null", "'old ' || n % 7", "'old ' || n / 3"] {
             let mut world = World::new();
             let queue = world.queue();

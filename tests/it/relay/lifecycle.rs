@@ -39,7 +39,7 @@ fn a_stop_does_not_wait_for_a_broker_that_is_slow_to_connect() {
 }
 
 #[test]
-fn the_first_tick_is_at_the_start() {
+fn a_relay_polls_immediately_at_startup() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 3);
@@ -49,7 +49,7 @@ fn the_first_tick_is_at_the_start() {
 }
 
 #[test]
-fn an_idle_relay_ends_at_once_when_it_is_told_to() {
+fn an_idle_relay_exits_at_once_on_sigterm_or_sigint() {
     for signal in ["TERM", "INT"] {
         let mut world = World::new();
         let queue = world.queue();
@@ -65,7 +65,7 @@ fn an_idle_relay_ends_at_once_when_it_is_told_to() {
 }
 
 #[test]
-fn sigterm_in_the_middle_of_a_drain_hands_the_rest_back() {
+fn sigterm_during_a_drain_leaves_the_unsent_events_waiting() {
     is_ended_in_the_middle_by("TERM");
 }
 
@@ -92,7 +92,7 @@ fn is_ended_in_the_middle_by(signal: &str) {
 }
 
 #[test]
-fn once_is_ended_by_sigterm_like_run() {
+fn sigterm_stops_once_cleanly_with_exit_code_75() {
     let (mut world, queue, _proxy) = backlog();
     let environment = world.env();
     let mut once = Proc::spawn(OUTBOXD, &[&["once", "--grace", GRACE.0], &SLOW[..]].concat(), &environment);
@@ -126,7 +126,7 @@ fn sigterm_ends_a_relay_within_its_grace_while_the_table_is_locked() {
 }
 
 #[test]
-fn a_second_signal_ends_it_at_once() {
+fn a_second_signal_makes_the_relay_exit_at_once() {
     for (signal, code) in [("TERM", 143), ("INT", 130)] {
         let mut world = World::new();
         let (queue, proxy) = (world.queue(), world.proxy_broker());
@@ -148,7 +148,7 @@ fn a_second_signal_ends_it_at_once() {
 
 /// The process dies without a word; the server frees the rows of its claims, and nothing is lost.
 #[test]
-fn sigkill_in_the_middle_of_a_drain_costs_at_most_what_was_claimed() {
+fn sigkill_during_a_drain_loses_nothing_and_duplicates_only_claimed_events() {
     // Two claims can be open, of 100 rows each.
     const CLAIMED_MAX: usize = 200;
     let (mut world, queue, proxy) = backlog();
@@ -258,7 +258,7 @@ mod slow {
     }
 
     #[test]
-    fn new_events_are_picked_up_at_the_beats_and_not_between() {
+    fn new_events_are_sent_only_once_per_poll_interval() {
         const EVENTS: u32 = 6;
         const INTERVAL: Duration = Duration::from_millis(400);
         let mut world = World::new();
@@ -280,7 +280,7 @@ mod slow {
     }
 
     #[test]
-    fn sigint_in_the_middle_of_a_drain_hands_the_rest_back() {
+    fn sigint_during_a_drain_leaves_the_unsent_events_waiting() {
         is_ended_in_the_middle_by("INT");
     }
 }

@@ -48,7 +48,7 @@ fn flag(entry: &str) -> Option<String> {
 }
 
 #[test]
-fn flags_and_variables_are_there() {
+fn every_released_flag_and_variable_still_exists() {
     let mut found = BTreeSet::new();
     for command in COMMANDS {
         let help = run(&[command, "--help"], &[]).stdout;
@@ -60,7 +60,7 @@ fn flags_and_variables_are_there() {
 }
 
 #[test]
-fn exit_codes_without_a_server_are_the_same() {
+fn released_exit_codes_that_need_no_server_are_unchanged() {
     let urls = [("DATABASE_URL", "postgres://u@127.0.0.1:1/d"), ("AMQP_URL", "amqp://127.0.0.1:1")];
     let short = [("OUTBOXD_OPEN_TIMEOUT", "1s"), ("OUTBOXD_GRACE", "1s")];
     let down = [urls, short].concat();
@@ -176,7 +176,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn fields_metrics_and_exit_codes_with_servers_are_there() {
+    fn released_json_fields_metrics_and_exit_codes_are_unchanged_with_real_servers() {
         let mut shown = Shown { world: world(), found: BTreeSet::new() };
         shown.tell("status without a table", &["status"]);
         shown.tell("init", &["init"]);

@@ -8,12 +8,12 @@ use super::scene::{Scene, works_on_an_original_table_after_init};
 use crate::world::OUTBOXD;
 
 #[test]
-fn the_table_of_the_first_release_opens_whole_as_it_is() {
+fn the_table_of_the_first_release_works_without_init() {
     Scene::restored(&RELEASES[0]).opens_whole();
 }
 
 #[test]
-fn an_original_table_is_left_alone_until_init_and_then_opens_whole() {
+fn an_original_table_is_untouched_before_init_and_works_after_it() {
     works_on_an_original_table_after_init(Path::new(OUTBOXD));
 }
 
@@ -37,14 +37,14 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_table_of_each_later_release_opens_whole_as_it_is() {
+    fn the_table_of_each_later_release_works_without_init() {
         for release in &table_formats()[1..] {
             Scene::restored(release).opens_whole();
         }
     }
 
     #[test]
-    fn the_table_of_each_release_opens_whole_after_init() {
+    fn the_table_of_each_release_works_after_init() {
         for release in &table_formats() {
             Scene::restored(release).after_init().opens_whole();
         }

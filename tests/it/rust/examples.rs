@@ -49,7 +49,7 @@ fn arrived(world: &World, queue: &str, events: &[(String, String)]) -> Vec<Messa
 }
 
 #[test]
-fn embed_sends_what_is_committed_and_nothing_else() {
+fn the_embed_example_sends_only_committed_events() {
     let mut world = world();
     let output = run(&world, "embed", "");
     let events = events(&mut world);
@@ -72,7 +72,7 @@ fn embed_sends_what_is_committed_and_nothing_else() {
 }
 
 #[test]
-fn background_sends_each_line_and_ends_with_its_input() {
+fn the_background_example_sends_each_input_line_and_exits_at_end_of_input() {
     let mut world = world();
     let output = run(&world, "background", "first\nsecond\n");
     let events = events(&mut world);
@@ -84,7 +84,7 @@ fn background_sends_each_line_and_ends_with_its_input() {
 }
 
 #[test]
-fn consumer_handles_once_what_comes_twice() {
+fn the_consumer_example_handles_each_duplicated_event_once() {
     let mut world = world();
     let output = run(&world, "consumer", "");
     let events = events(&mut world);
@@ -160,14 +160,14 @@ mod slow {
 
     /// The first command of the README. It asserts what it shows, so its exit code says whether all of it was true.
     #[test]
-    fn the_demo_runs_to_its_end() {
+    fn the_demo_succeeds_and_removes_its_servers() {
         let output = Proc::run(example("demo"), &[], &[], DEADLINE * 2);
         assert_eq!(output.code, Some(0), "{output:?}");
         assert!(output.stdout.contains("Both servers and their data are gone."), "{output:?}");
     }
 
     #[test]
-    fn the_demos_servers_have_what_the_examples_need_and_end_when_told() {
+    fn the_demo_servers_have_the_examples_tables_and_queues_and_stop_cleanly() {
         let mut demo = Demo::start();
         let config = Config::new(&demo.database_url, &demo.amqp_url).unwrap();
         let mut client = Client::connect(&demo.database_url, NoTls).unwrap();

@@ -74,7 +74,7 @@ fn init_and_the_preview_use_the_table_and_the_routes_of_the_settings() {
 
 /// Follows the example "A relay in the background" of `docs/rust.md`.
 #[test]
-fn an_event_that_is_awaited_after_the_nudge_is_published_when_the_relay_has_stopped() {
+fn an_event_awaited_through_the_observer_is_marked_published_after_stop() {
     let mut world = World::new();
     let queue = world.queue();
     let mut config = config(&world);

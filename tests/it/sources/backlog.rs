@@ -6,7 +6,7 @@ use super::{App, DEADLINE, RUN, TABLE};
 use crate::harness::{Direction, wait_until};
 
 #[test]
-fn ordinary_rows_are_appended_and_marked_by_one_statement_for_each_bounded_batch() {
+fn source_rows_are_moved_with_one_statement_per_batch() {
     let mut app = App::new(&[("done", "sent = true, extra = statement_timestamp()")]);
     app.sql("insert into app (body) select repeat('x', 1000) from generate_series(1, 300)");
     app.once(&["--batch-bytes", "64KiB"], 0);
@@ -18,7 +18,7 @@ fn ordinary_rows_are_appended_and_marked_by_one_statement_for_each_bounded_batch
 }
 
 #[test]
-fn a_batch_computes_no_payloads_beyond_its_bytes() {
+fn payloads_beyond_batch_bytes_are_not_computed_twice() {
     let mut app = App::new(&[("payload", "repeat('x', 70000) || nextval('computed')")]);
     app.sql("create sequence computed; insert into app (body) select null from generate_series(1, 20)");
     app.once(&["--batch-bytes", "64KiB"], 0);
@@ -26,7 +26,7 @@ fn a_batch_computes_no_payloads_beyond_its_bytes() {
 }
 
 #[test]
-fn a_table_with_a_rule_is_moved() {
+fn rows_are_moved_from_a_source_table_with_an_update_rule() {
     let mut app = App::new(&[]);
     app.sql(
         "create rule noted as on update to app do also notify marked; insert into app (body) values ('a')",
@@ -100,7 +100,7 @@ mod slow {
     }
 
     #[test]
-    fn a_role_that_may_have_one_session_moves_a_backlog() {
+    fn a_source_backlog_is_moved_with_a_connection_limit_of_one() {
         let mut app = App::new(&[]);
         let role = app.create_role("all");
         app.sql(&format!(
@@ -114,7 +114,7 @@ mod slow {
     }
 
     #[test]
-    fn a_slow_move_is_published_as_it_goes_and_a_late_lock_does_not_end_it() {
+    fn a_slow_source_is_published_batch_by_batch_and_survives_a_brief_table_lock() {
         let mut app = App::new(&[("payload", "body || pg_sleep(0.05)")]);
         app.sql("insert into app (body) select '' from generate_series(1, 160)");
         let relay = app.start(&["--interval", "1h", "--batch-rows", "10"]);

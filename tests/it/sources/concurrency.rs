@@ -26,7 +26,7 @@ fn a_locked_row_is_not_overtaken_and_holds_back_no_other_key() {
 }
 
 #[test]
-fn each_row_becomes_one_event_in_order_despite_kills_and_updates() {
+fn each_source_row_becomes_one_event_in_order_despite_killed_relays_and_updates() {
     let mut app = App::new(&[("payload", "id")]);
     // Both partitions have the same ctids.
     app.sql(&format!(
@@ -116,7 +116,7 @@ mod slow {
 
     /// All commits that notify queue for one lock of the server. Here a commit keeps it while it waits for a standby.
     #[test]
-    fn a_commit_that_notifies_waits_for_the_applications_commits() {
+    fn moving_rows_waits_for_the_notify_lock_of_a_slow_commit_without_failing() {
         let config = vec!["synchronous_commit = local".to_owned()];
         let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
         let mut app =

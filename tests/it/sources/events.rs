@@ -9,7 +9,7 @@ use super::{App, says};
 use crate::harness::Pooler;
 
 #[test]
-fn expressions_reach_the_server_as_they_are_written() {
+fn source_expressions_reach_postgresql_unchanged() {
     let mut app = App::new(&[
         ("pending", "not sent and body like '%' -- $rows"),
         ("done", "sent = true -- {table}"),
@@ -30,7 +30,7 @@ fn expressions_reach_the_server_as_they_are_written() {
 }
 
 #[test]
-fn headers_that_are_an_empty_list_or_a_json_null_mean_none() {
+fn an_empty_list_or_json_null_in_source_headers_means_no_headers() {
     let mut app = App::new(&[("headers", "extra")]);
     app.sql(
         "insert into app (key, body, extra) values ('k', 'a', '[]'), ('k', 'b', 'null'), ('k', 'c', '{}')",
@@ -59,7 +59,7 @@ fn rows_of_one_transaction_that_tie_in_order_by_arrive_in_the_order_of_their_sta
 }
 
 #[test]
-fn bytes_that_are_not_text_are_sent_after_the_advised_alter() {
+fn a_binary_source_payload_is_sent_after_running_the_suggested_alter_table() {
     let mut app = App::new(&[]);
     app.sql(
         "alter table app alter body type bytea using null; insert into app (body) values ('é'), ('\\xff00')",
@@ -72,7 +72,7 @@ fn bytes_that_are_not_text_are_sent_after_the_advised_alter() {
 }
 
 #[test]
-fn a_large_object_is_sent_instead_of_its_number() {
+fn a_large_object_payload_is_sent_as_its_content_and_not_its_oid() {
     let mut app = App::new(&[]);
     app.sql(
         "alter table app alter body type oid using null;
@@ -83,7 +83,7 @@ fn a_large_object_is_sent_instead_of_its_number() {
 }
 
 #[test]
-fn the_default_id_belongs_to_one_version_of_one_row() {
+fn the_default_event_id_differs_for_each_row_and_each_version_of_a_row() {
     let mut app = App::new(&[]);
     app.sql("alter table app drop id; insert into app (body) values ('same'), ('same')");
     app.configure(&app.source(&[("order_by", "body")]));
@@ -100,7 +100,7 @@ fn the_default_id_belongs_to_one_version_of_one_row() {
 }
 
 #[test]
-fn an_id_too_long_for_an_old_outbox_gives_the_alter() {
+fn an_event_id_too_long_for_the_outbox_is_reported_with_the_alter_table_that_fixes_it() {
     let mut app = App::new(&[("event_id", "md5(body)::uuid")]);
     app.sql("alter table event_outbox alter event_id type varchar(26), alter payload type jsonb using null; insert into app (body) values ('1')");
     says(&app.once(&[], 75).stderr, &["alter event_id type text"]);
@@ -110,7 +110,7 @@ fn an_id_too_long_for_an_old_outbox_gives_the_alter() {
 }
 
 #[test]
-fn a_row_set_back_is_sent_again_and_another_row_with_its_id_is_not() {
+fn a_row_reset_to_pending_is_sent_again_but_another_row_with_its_event_id_is_not() {
     let mut app = App::new(&[("event_id", "extra")]);
     app.sql("insert into app (body) values ('first'), ('second')");
     says(&app.once(&[], 75).stderr, &["id = '2'", "a different event"]);
@@ -126,7 +126,7 @@ fn a_row_set_back_is_sent_again_and_another_row_with_its_id_is_not() {
 }
 
 #[test]
-fn a_taken_id_is_noticed_also_if_the_outbox_has_no_unique_index_on_it() {
+fn a_duplicate_event_id_is_detected_even_without_a_unique_index() {
     let mut app = App::new(&[("event_id", "extra")]);
     app.sql(
         "alter table event_outbox drop constraint event_outbox_event_id_key;
@@ -137,7 +137,7 @@ fn a_taken_id_is_noticed_also_if_the_outbox_has_no_unique_index_on_it() {
 }
 
 #[test]
-fn once_moves_no_more_than_its_limit_and_a_dry_run_nothing() {
+fn once_moves_at_most_max_events_rows_and_a_dry_run_moves_none() {
     let mut app = App::new(&[("done", "delete")]);
     app.sql("insert into app (body) select n from generate_series(1, 150) as n");
     says(&app.once(&["--dry-run"], 0).stdout, &["publish ", &app.queue, "the first 100 of 150"]);
@@ -150,7 +150,7 @@ fn once_moves_no_more_than_its_limit_and_a_dry_run_nothing() {
 }
 
 #[test]
-fn nothing_is_moved_without_a_broker() {
+fn no_source_row_is_moved_while_the_broker_is_unreachable() {
     let mut app = App::new(&[]);
     app.sql("insert into app (body) values ('a')");
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
@@ -160,7 +160,7 @@ fn nothing_is_moved_without_a_broker() {
 }
 
 #[test]
-fn a_host_moves_rows_through_a_transaction_pooler() {
+fn an_embedded_relay_moves_rows_through_a_transaction_pooler() {
     let mut app = App::new(&[]);
     app.sql("insert into app (body) values ('1'), ('x'), ('3')");
     let pooler = Pooler::to(app.database.url.parse::<postgres::Config>().unwrap().get_ports()[0], &[]);
@@ -185,7 +185,7 @@ mod slow {
     use crate::world::{World, init};
 
     #[test]
-    fn a_standby_that_missed_a_move_gives_the_row_the_same_id_and_another_row_in_its_place_another() {
+    fn after_a_failover_a_replicated_row_keeps_its_event_id_and_a_new_row_gets_another() {
         let primary = Postgres::start(&PostgresOptions::default());
         let amqp_url = World::new().amqp_url;
         let mut app = App::on(World::on(primary.database_from("outbox", init), &amqp_url), &[]);

@@ -18,7 +18,7 @@ fn app_with_recipe(heading: &str) -> App {
 }
 
 #[test]
-fn a_body_is_made_of_columns() {
+fn the_manuals_recipe_builds_a_json_body_from_columns() {
     let mut app = app_with_recipe("### A body made of columns");
     app.sql(r#"insert into outbox (type, payload, created_at) values ('paid', '{"order": 7}', '2026-01-02 04:04:05+01')"#);
     app.once(&[], 0);

@@ -51,7 +51,7 @@ impl App {
 }
 
 #[test]
-fn the_count_is_unknown_while_one_tenant_cannot_be_counted() {
+fn the_pending_count_is_unknown_while_one_tenants_table_is_broken() {
     let mut app = App::new(&[("table", "t_*.app"), ("created_at", "now()")]);
     app.tenants(&["t_1", "t_2"]);
     assert_eq!(app.status()["pending"], 2);
@@ -75,7 +75,7 @@ fn the_count_is_unknown_while_one_tenant_cannot_be_counted() {
 }
 
 #[test]
-fn rows_that_row_security_hides_are_not_counted_as_none() {
+fn status_gives_no_pending_count_if_row_security_hides_rows() {
     let mut app = App::new(&[]);
     app.sql("insert into app (body) values ('a'); alter table app enable row level security");
     app.only_read();
@@ -83,7 +83,7 @@ fn rows_that_row_security_hides_are_not_counted_as_none() {
 }
 
 #[test]
-fn status_predicts_what_done_does_for_a_role_that_may_only_read() {
+fn status_warns_of_a_faulty_done_expression_even_for_a_read_only_role() {
     let mut app = App::new(&[]);
     app.sql(
         "alter table app add state text not null default 'new' constraint states check (state in ('new', 'out')),
@@ -114,7 +114,7 @@ fn status_predicts_what_done_does_for_a_role_that_may_only_read() {
 }
 
 #[test]
-fn status_runs_no_trigger_and_trusts_one_that_may_finish_what_done_begins() {
+fn status_runs_no_trigger_and_omits_the_done_warning_if_a_trigger_may_mark_the_row() {
     let mut app = App::new(&[("done", "extra = 'out'")]);
     let trigger = |body: &str| {
         format!(
@@ -134,7 +134,7 @@ fn status_runs_no_trigger_and_trusts_one_that_may_finish_what_done_begins() {
 }
 
 #[test]
-fn check_stops_asking_once_the_printed_index_is_created() {
+fn check_stops_warning_once_the_suggested_source_index_is_created() {
     let mut app = App::new(&[]);
     app.sql(
         "create table paused (key text);
@@ -184,7 +184,7 @@ fn check_stops_asking_once_the_printed_index_is_created() {
 }
 
 #[test]
-fn a_problem_of_many_tenants_is_one_finding_whose_remedy_serves_all() {
+fn check_reports_a_problem_of_many_tenants_once_with_one_remedy_for_all() {
     let mut app =
         App::new(&[("table", "t_*.app"), ("pending", "not sent and body not like {schema} || '%'")]);
     let schemas = ["t_1", "t_10", "t_2", r#""t_O'Neil-%s""#, "t_indexed"];
@@ -219,7 +219,7 @@ fn stuck_rows_of_many_tenants_are_one_warning() {
 }
 
 #[test]
-fn an_error_in_an_expression_names_its_key_and_the_missing_quotes() {
+fn a_faulty_source_expression_is_reported_with_its_setting_and_a_quoting_hint() {
     let mut app = App::new(&[]);
     app.sql(r#"alter table app add "CreatedAt" timestamptz, add "order" int"#);
     for (key, sql, remedy) in [

@@ -42,7 +42,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn any_expression_may_fail_on_one_row() {
+    fn an_expression_that_fails_on_one_row_holds_back_only_that_rows_key() {
         let mut app = App::new(&[]);
         let event_type = format!("case extra when '1' then '{}' end", app.queue);
         app.sql("select lo_from_bytea(1, '')");
@@ -81,7 +81,7 @@ mod slow {
     }
 
     #[test]
-    fn a_trigger_may_skip_undo_or_refuse_the_update() {
+    fn a_trigger_that_skips_undoes_or_rejects_done_holds_back_only_that_rows_key() {
         let mut app = App::new(&[]);
         for (trigger, body, why) in [
             ("trigger t before update on app", "", "skips `done`"),

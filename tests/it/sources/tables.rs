@@ -10,7 +10,7 @@ fn tenant(app: &mut App, schema: &str, rows: usize) {
 }
 
 #[test]
-fn tenants_are_found_without_a_restart_and_fail_alone() {
+fn new_tenant_tables_are_found_without_a_restart_and_a_broken_one_stops_no_other() {
     let mut app = App::new(&[("table", "t_*.app"), ("payload", "{schema} || body")]);
     for schema in ["t_1", "tx"] {
         tenant(&mut app, schema, 1);
@@ -30,7 +30,7 @@ fn tenants_are_found_without_a_restart_and_fail_alone() {
 }
 
 #[test]
-fn the_log_names_a_wrong_expression_by_its_key_and_once_for_all_tenants() {
+fn a_faulty_source_expression_is_logged_once_for_all_tenants() {
     let mut app = App::new(&[("table", "t_*.app"), ("event_type", "paid")]);
     for number in 0..5 {
         tenant(&mut app, &format!("t_{number}"), 1);
@@ -50,7 +50,7 @@ fn one_tenants_backlog_does_not_make_another_wait() {
 }
 
 #[test]
-fn once_serves_the_other_sources_and_exits_with_the_outage() {
+fn once_serves_the_working_sources_and_exits_with_78_for_a_broken_one() {
     let mut app = App::new(&[]);
     for (change, why) in [
         (("table", "gone"), "does not exist"),
@@ -80,7 +80,7 @@ fn row_security_that_hides_rows_is_an_outage() {
 }
 
 #[test]
-fn an_expiry_time_is_not_taken_for_a_rows_age() {
+fn status_does_not_compute_a_source_rows_age_from_an_expiry_column() {
     let mut app = App::new(&[]);
     app.sql(
         "alter table app add expires timestamptz not null default now() + '1 day',
@@ -91,7 +91,7 @@ fn an_expiry_time_is_not_taken_for_a_rows_age() {
 }
 
 #[test]
-fn a_row_is_marked_that_moves_between_partitions_with_different_column_layouts() {
+fn done_can_move_a_row_between_partitions_with_different_column_layouts() {
     let mut app = App::new(&[]);
     app.sql(
         "alter table app rename to app_pending;
@@ -106,7 +106,7 @@ fn a_row_is_marked_that_moves_between_partitions_with_different_column_layouts()
 }
 
 #[test]
-fn deleting_is_refused_only_once_it_cascades_to_another_source_through_a_third_table() {
+fn done_delete_is_rejected_only_if_it_cascades_through_a_third_table_to_another_source() {
     let mut app = App::new(&[]);
     app.configure(&(app.source(&[("done", "delete")]) + &app.source(&[("table", "hooks")])));
     app.sql(
@@ -128,7 +128,7 @@ fn deleting_is_refused_only_once_it_cascades_to_another_source_through_a_third_t
 }
 
 #[test]
-fn deleting_is_refused_where_it_would_cascade_to_pending_rows() {
+fn done_delete_is_rejected_if_it_would_cascade_to_pending_rows() {
     let mut app = App::new(&[("done", "delete")]);
     app.sql("alter table app add parent int references app on delete cascade");
     app.sql("insert into app (body, parent) values ('first', null), ('second', 1)");
@@ -137,7 +137,7 @@ fn deleting_is_refused_where_it_would_cascade_to_pending_rows() {
 }
 
 #[test]
-fn under_a_policy_rows_are_marked_without_a_scan_of_the_table() {
+fn under_row_security_rows_are_marked_without_a_sequential_scan() {
     let rows_read = "sent = true, extra = pg_stat_get_xact_tuples_returned('app'::regclass)";
     let mut app = App::new(&[("done", rows_read)]);
     let role = app.create_role("all");
@@ -159,7 +159,7 @@ fn under_a_policy_rows_are_marked_without_a_scan_of_the_table() {
 }
 
 #[test]
-fn an_outbox_that_cannot_draw_ids_is_an_outage_and_no_fault_of_a_row() {
+fn a_broken_outbox_sequence_is_reported_as_an_outage_and_not_as_a_bad_row() {
     let mut app = App::new(&[]);
     app.sql("insert into app (body) select 'old' from generate_series(1, 50)");
     app.once(&[], 0);
@@ -179,7 +179,7 @@ fn an_outbox_that_cannot_draw_ids_is_an_outage_and_no_fault_of_a_row() {
 }
 
 #[test]
-fn a_row_whose_event_the_outbox_rejects_is_not_to_be_marked_as_done() {
+fn a_row_that_the_outbox_rejects_is_reported_without_advice_to_mark_it_done() {
     let mut app = App::new(&[]);
     app.sql(
         "alter table event_outbox add constraint short check (length(payload) < 5);

@@ -8,7 +8,7 @@ use crate::harness::{Pooler, Proc, Servers};
 use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 #[test]
-fn behind_a_session_pooler_init_names_print() {
+fn behind_a_session_pooler_init_advises_init_print() {
     let mut world = World::new();
     let port = url::Url::parse(&world.database.url).unwrap().port().unwrap();
     for more in ["", "ignore_startup_parameters = options"] {
@@ -24,7 +24,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn init_names_the_transaction_that_it_waits_for_and_lets_writers_pass() {
+    fn init_names_the_transaction_that_it_waits_for_and_does_not_block_writers() {
         for (lack, report) in [
             ("drop index event_outbox_keys", "begin isolation level repeatable read"),
             ("alter table event_outbox drop last_error", "begin; table event_outbox"),
@@ -52,7 +52,7 @@ mod slow {
     }
 
     #[test]
-    fn functions_that_a_migration_tool_reformatted_are_current() {
+    fn init_accepts_functions_that_a_migration_tool_reformatted() {
         let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
         let sql = world.outboxd(&["init", "--print", "--notify"]).stdout;
         let bare = Vec::from_iter(sql.lines().filter(|it| !it.trim().starts_with("--"))).join("\n");

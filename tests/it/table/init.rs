@@ -34,7 +34,7 @@ const SESSIONS: &str = "select count(*) from pg_stat_activity \
     where datname = current_database() and application_name = 'outboxd'";
 
 #[test]
-fn the_table_is_created_and_a_second_run_changes_nothing() {
+fn init_creates_the_table_and_a_second_init_changes_nothing() {
     let database = Servers::shared().database();
     let first = init(&database, &[], 0);
     assert_eq!(first.stdout, "table event_outbox is created\n", "{first:?}");
@@ -46,7 +46,7 @@ fn the_table_is_created_and_a_second_run_changes_nothing() {
 }
 
 #[test]
-fn eight_inits_at_once_all_succeed_and_one_of_them_creates() {
+fn eight_concurrent_inits_all_succeed_and_only_one_creates_the_table() {
     let database = Servers::shared().database();
     let environment = database_env(&database.url);
     let (mut client, mut other) = (database.connect(), database.connect());
@@ -102,7 +102,7 @@ fn a_missing_index_is_built_while_a_relay_runs_and_an_application_writes() {
 }
 
 #[test]
-fn the_printed_sql_makes_the_table_that_init_makes() {
+fn the_sql_from_init_print_creates_the_same_table_as_init() {
     for (table, schema, name) in [
         ("event_outbox", "public", "event_outbox"),
         ("app.\"my.$body$$do$\"", "app", "my.$body$$do$"),
@@ -131,7 +131,7 @@ fn the_printed_sql_makes_the_table_that_init_makes() {
 }
 
 #[test]
-fn an_original_table_keeps_all_it_had_and_gets_what_it_lacks() {
+fn init_adds_the_missing_columns_to_an_original_table_and_keeps_its_rows_and_constraints() {
     let database = Servers::shared().database();
     let mut client = database.connect();
     client.batch_execute(ORIGINAL).unwrap();
@@ -157,7 +157,7 @@ fn an_original_table_keeps_all_it_had_and_gets_what_it_lacks() {
 
 /// Adding a CHECK together with its column would have the table looked through while nobody may read it.
 #[test]
-fn readers_and_writers_go_on_while_init_looks_through_an_original_table() {
+fn init_blocks_no_reader_or_writer_while_it_validates_a_constraint() {
     let database = Servers::shared().database();
     let mut client = database.connect();
     client.batch_execute(ORIGINAL).unwrap();
@@ -277,7 +277,7 @@ fn an_init_that_was_killed_is_finished_by_the_next_one() {
 }
 
 #[test]
-fn another_relation_with_the_indexs_name_is_named() {
+fn init_reports_another_relation_that_has_the_name_of_its_index() {
     for other in [
         "create table event_outbox_unfinished (x int)",
         "create table other (x int); create index event_outbox_unfinished on other (x)",
@@ -292,7 +292,7 @@ fn another_relation_with_the_indexs_name_is_named() {
 }
 
 #[test]
-fn a_table_that_is_no_outbox_is_refused_with_what_is_wrong_and_left_as_it_is() {
+fn init_rejects_an_incompatible_table_with_the_reason_and_does_not_change_it() {
     let cases = [
         ("drop column payload", "it has no column payload"),
         (
@@ -324,7 +324,7 @@ fn a_table_that_is_no_outbox_is_refused_with_what_is_wrong_and_left_as_it_is() {
 }
 
 #[test]
-fn a_view_is_no_table_to_complete() {
+fn init_rejects_a_view() {
     let database = Servers::shared().database();
     let view = "create view event_outbox as select 1::bigint as id, ''::text as event_id, ''::text as event_type, \
         ''::text as payload, ''::text as status, now() as created_at, now() as last_retried_at, \
@@ -335,7 +335,7 @@ fn a_view_is_no_table_to_complete() {
 }
 
 #[test]
-fn a_role_that_may_not_create_is_told_so() {
+fn init_exits_with_77_if_the_role_lacks_the_create_privilege() {
     let database = Servers::shared().database();
     let url = format!("{}?options=-crole%3Dpg_read_all_data", database.url);
     let refused = outboxd_on(&url, &["init"]);
@@ -384,7 +384,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn any_name_that_postgresql_takes_is_taken() {
+    fn init_and_the_relay_accept_any_table_name_that_postgresql_accepts() {
         let odd = "My Schema";
         let longest = format!("{}x", "é".repeat(31));
         let cases = [

@@ -15,7 +15,7 @@ fn printed_sql_works_under_any_search_path() {
 }
 
 #[test]
-fn a_role_that_may_not_read_the_sequence_is_told_and_sees_the_symptom() {
+fn without_access_to_the_sequence_init_says_so_and_check_infers_a_lag_from_the_rows() {
     let mut world = World::new();
     let name = world.database.name.clone();
     let sql = format!(
@@ -35,7 +35,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_sequence_that_is_behind_is_advanced_and_never_set_back() {
+    fn init_advances_a_sequence_that_is_behind_and_never_sets_it_back() {
         let unowned = "create sequence ids increment 10; alter table event_outbox alter id drop identity;
             alter table event_outbox alter id set default nextval('ids')";
         let domain = "create sequence ids; create domain drawn as bigint default nextval('ids');
@@ -63,7 +63,7 @@ mod slow {
     }
 
     #[test]
-    fn a_function_that_is_missing_or_names_the_table_wrongly_is_mended() {
+    fn init_repairs_an_append_function_that_is_missing_or_names_the_wrong_table() {
         let mut world = World::new();
         let sql = "select pg_get_functiondef('outbox_append'::regproc)";
         let right: String = world.client.query_one(sql, &[]).unwrap().get(0);
@@ -79,7 +79,7 @@ mod slow {
     }
 
     #[test]
-    fn a_sequence_is_not_advanced_to_its_end() {
+    fn init_warns_instead_of_advancing_a_sequence_to_its_maximum() {
         let narrow = "create sequence ids; alter table event_outbox alter id drop identity;
         alter table event_outbox alter id type integer, alter id set default nextval('ids')";
         for (setup, id) in [("", i64::MAX), ("", i64::MAX - 1000), (narrow, i32::MAX.into())] {

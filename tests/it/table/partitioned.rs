@@ -80,7 +80,7 @@ fn init_finds_values_in_partitions_that_are_too_long_for_an_index() {
 }
 
 #[test]
-fn the_commands_and_a_source_work_on_the_layout() {
+fn the_commands_and_a_source_work_on_the_manuals_partitioned_table() {
     let mut world = world_of(layout());
     init(&world, 0);
     let (queue, other) = (world.queue(), world.queue());
@@ -116,7 +116,7 @@ fn the_commands_and_a_source_work_on_the_layout() {
 }
 
 #[test]
-fn stage_1_answers_for_the_newest_event_of_an_id() {
+fn stage_1_answers_for_the_newest_row_if_an_event_id_occurs_twice() {
     let mut world = world_of(layout());
     init(&world, 0);
     let sql = "select outbox_append('t', '1', event_id => 'twice');
@@ -172,7 +172,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn init_and_its_printed_sql_complete_every_layout() {
+    fn init_and_its_printed_sql_complete_list_hash_and_range_partitioned_tables() {
         let long = "x".repeat(52);
         let range = format!(
             r#"range (created_at); alter table event_outbox add primary key (id, created_at), alter status type varchar(9);
@@ -205,7 +205,7 @@ mod slow {
     }
 
     #[test]
-    fn init_lets_writers_pass_goes_on_after_an_interruption_and_attaches_an_equal_index() {
+    fn init_on_partitions_blocks_no_writer_resumes_after_an_interruption_and_reuses_an_index() {
         let mut world = world_of(&partitioned_by(HASH));
         let own = "create index own on b (id) with (fillfactor = 80) where status in ('WAITING', 'FAILED')";
         world.sql(own);
@@ -235,7 +235,7 @@ mod slow {
     }
 
     #[test]
-    fn check_looks_at_the_partitions() {
+    fn check_reports_problems_of_individual_partitions() {
         let mut world = world_of(layout());
         init(&world, 0);
         let large = "insert into event_outbox (event_id, event_type, payload, status)
@@ -280,7 +280,7 @@ mod slow {
     }
 
     #[test]
-    fn a_later_partition_inherits_the_indexes_and_gets_its_parameters_from_the_owner() {
+    fn a_new_partition_inherits_the_indexes_and_gets_storage_parameters_from_the_owners_init() {
         let mut world = world_of(layout());
         assert_eq!(init(&world, 0), COMPLETED);
         let sql = "create table later (like event_outbox including constraints, check (status = 'PUBLISHED'));

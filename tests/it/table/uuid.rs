@@ -11,7 +11,7 @@ use crate::world::{DEADLINE, World};
 const UUID: &str = "01234567-89ab-4def-8123-456789abcdef";
 
 #[test]
-fn a_uuid_names_an_event_from_the_append_to_the_inbox() {
+fn a_uuid_works_as_event_id_in_append_stage_1_the_commands_and_the_inbox() {
     let mut world = World::new();
     let queue = world.queue();
     world
@@ -37,7 +37,7 @@ fn a_uuid_names_an_event_from_the_append_to_the_inbox() {
 }
 
 #[test]
-fn on_a_narrow_column_the_error_gives_the_alter() {
+fn a_uuid_too_long_for_event_id_is_reported_with_the_alter_table_that_fixes_it() {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     world.database.connect().batch_execute(include_str!("../../released/0.1.0/table-v1.sql")).unwrap();
     world.sql("truncate event_outbox; alter table event_outbox alter event_type type varchar(9)");

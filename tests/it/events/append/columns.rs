@@ -10,7 +10,7 @@ use crate::world::World;
 const PAYLOAD: &str = "{ \"é\": [1.50, \"\\\\\"] }";
 
 #[test]
-fn a_column_that_was_changed_since_init_says_what_to_do() {
+fn append_advises_init_after_a_column_type_was_changed() {
     let mut world = World::new();
     let sql = "alter table event_outbox alter column payload type jsonb using payload::jsonb";
     world.sql(sql);
@@ -20,7 +20,7 @@ fn a_column_that_was_changed_since_init_says_what_to_do() {
 }
 
 #[test]
-fn enums_times_without_zone_and_json_headers_are_fine() {
+fn append_works_with_enum_timestamp_and_json_columns() {
     let mut world = World::new();
     let sql = "
         create type state as enum ('WAITING', 'FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED', 'SKIPPED');
@@ -45,7 +45,7 @@ fn enums_times_without_zone_and_json_headers_are_fine() {
 }
 
 #[test]
-fn the_search_path_finds_the_function_and_does_not_mislead_it() {
+fn outbox_append_writes_to_its_own_schema_whatever_the_search_path() {
     let mut world = World::new();
     let sql = "create schema app; create schema decoy; create table decoy.event_outbox (id int)";
     world.sql(sql);
@@ -62,7 +62,7 @@ fn the_search_path_finds_the_function_and_does_not_mislead_it() {
 }
 
 #[test]
-fn insert_and_execute_are_all_that_a_role_needs() {
+fn a_role_can_append_with_only_the_insert_and_execute_privileges() {
     let mut world = World::new();
     let role = crate::harness::unique("writer").replace('-', "_");
     let signature = "outbox_append(text, text, text, jsonb, interval, interval, text, text, text)";
@@ -97,7 +97,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn every_type_of_payload_is_written_and_relayed() {
+    fn events_are_appended_and_published_with_every_payload_column_type() {
         for (kind, using) in [
             ("text", "payload"),
             ("varchar(200)", "payload"),
@@ -121,7 +121,7 @@ mod slow {
     }
 
     #[test]
-    fn tables_of_any_name_have_a_function_of_theirs() {
+    fn a_table_of_any_name_gets_its_own_append_function() {
         let mut world = World::new();
         let queue = world.queue();
         let longest = "é".repeat(31);

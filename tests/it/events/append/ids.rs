@@ -10,7 +10,7 @@ use ulid::Ulid;
 use crate::world::World;
 
 #[test]
-fn ids_rise_within_a_process_whichever_thread_appends() {
+fn event_ids_increase_in_each_thread_and_are_unique_across_threads() {
     let world = World::new();
     let per_thread: Vec<Vec<String>> = thread::scope(|scope| {
         let threads: Vec<_> = (0..4)
@@ -37,7 +37,7 @@ fn ids_rise_within_a_process_whichever_thread_appends() {
 }
 
 #[test]
-fn ids_from_sql_are_ulids_of_their_moment_and_none_comes_twice() {
+fn event_ids_from_sql_are_unique_ulids_with_the_current_time() {
     let mut world = World::new();
     let millis = || SystemTime::now().duration_since(UNIX_EPOCH).unwrap().as_millis() as u64;
     let before = millis();

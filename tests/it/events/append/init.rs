@@ -15,7 +15,7 @@ fn definition(client: &mut Client) -> String {
 }
 
 #[test]
-fn a_missing_or_older_function_is_replaced_and_one_that_is_right_is_not() {
+fn init_replaces_the_append_function_only_if_it_is_missing_or_outdated() {
     let mut world = World::new();
     let right = definition(&mut world.client);
     assert_eq!(world.outboxd(&["init"]).stdout, "table event_outbox is complete already\n");
@@ -30,7 +30,7 @@ fn a_missing_or_older_function_is_replaced_and_one_that_is_right_is_not() {
 }
 
 #[test]
-fn the_function_lives_where_the_table_does() {
+fn init_creates_the_append_function_in_the_schema_of_the_table() {
     let mut world = World::new();
     world.sql("create schema app; alter table event_outbox set schema app");
     let url = format!("{}?options=-csearch_path%3Dpublic,app", world.database.url);
@@ -43,7 +43,7 @@ fn the_function_lives_where_the_table_does() {
 }
 
 #[test]
-fn somebody_elses_function_of_that_name_is_left_alone() {
+fn init_does_not_replace_an_unrelated_function_named_outbox_append() {
     let database = Servers::shared().database();
     let mut client = database.connect();
     let theirs = format!("create function {SIGNATURE} returns text language sql as $$ select 'mine' $$");
@@ -72,7 +72,7 @@ fn first_release() -> World {
 }
 
 #[test]
-fn an_earlier_install_works_with_a_warning_until_its_owner_runs_init() {
+fn the_first_releases_schema_allows_plain_appends_and_init_adds_ordered_ones() {
     let mut world = first_release();
     let said = complaints(&world);
     assert!(
@@ -108,7 +108,7 @@ fn an_upgrade_keeps_a_function_that_was_made_security_definer() {
 }
 
 #[test]
-fn every_function_follows_a_renamed_schema() {
+fn init_updates_the_append_functions_after_their_schema_was_renamed() {
     let mut world = World::new();
     world.sql("alter schema public rename to app");
     let made = world.outboxd(&["init", "--table", "app.event_outbox"]);

@@ -35,7 +35,7 @@ fn append_one(client: &mut Client, event: &NewEvent) -> String {
 }
 
 #[test]
-fn a_rollback_leaves_nothing_and_a_commit_is_relayed() {
+fn an_appended_event_is_published_after_a_commit_and_gone_after_a_rollback() {
     let mut world = World::new();
     let queue = world.queue();
     let mut tx = world.client.transaction().unwrap();
@@ -56,7 +56,7 @@ fn a_rollback_leaves_nothing_and_a_commit_is_relayed() {
 }
 
 #[test]
-fn every_property_arrives_as_it_was_given() {
+fn every_field_of_an_appended_event_reaches_the_message_or_the_row() {
     let mut world = World::new();
     let (queue, exchange) = (world.queue(), crate::harness::unique("exchange"));
     world.broker.declare_exchange(&exchange, amiquip::ExchangeType::Direct);
@@ -89,7 +89,7 @@ fn every_property_arrives_as_it_was_given() {
 }
 
 #[test]
-fn a_new_event_with_nothing_set_is_an_empty_object_that_is_due() {
+fn a_default_event_is_stored_as_waiting_with_an_empty_json_object() {
     let mut world = World::new();
     let id = append_one(&mut world.client, &NewEvent::new("ping"));
     let all = "event_id, event_type, payload, status, fail_count, ordering_key, headers, exchange, routing_key, \
@@ -100,7 +100,7 @@ fn a_new_event_with_nothing_set_is_an_empty_object_that_is_due() {
 }
 
 #[test]
-fn times_are_the_databases_and_a_moment_is_what_it_says() {
+fn delays_and_due_times_are_stored_exactly_across_daylight_saving_changes() {
     let mut world = World::new();
     let hour = Duration::from_secs(3600);
     world.sql("set time zone 'Europe/Berlin'");
@@ -121,7 +121,7 @@ fn times_are_the_databases_and_a_moment_is_what_it_says() {
 }
 
 #[test]
-fn a_batch_is_in_the_order_of_its_rows_and_ids() {
+fn append_all_writes_rows_and_ids_in_the_order_given() {
     const MANY: usize = 12_345;
     let mut world = World::new();
     let events: Vec<_> = (0..MANY).map(|n| NewEvent::new("t").payload(json!({ "n": n }))).collect();
@@ -138,7 +138,7 @@ fn a_batch_is_in_the_order_of_its_rows_and_ids() {
 }
 
 #[test]
-fn a_transaction_pooler_in_between_is_fine() {
+fn append_works_through_a_transaction_pooler() {
     let mut world = World::new();
     let port = url::Url::parse(&Servers::shared().database().url).unwrap().port().unwrap();
     let pooler = Pooler::to(port, &["default_pool_size = 2"]);

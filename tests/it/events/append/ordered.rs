@@ -29,7 +29,7 @@ fn wait_for_a_blocked_writer(client: &mut Client) {
 }
 
 #[test]
-fn a_second_writer_draws_its_id_only_after_the_first_has_committed() {
+fn a_second_ordered_append_to_a_key_waits_until_the_first_has_committed() {
     let mut world = World::new();
     let queue = world.queue();
     let (mut one, mut other) = (world.database.connect(), world.database.connect());
@@ -55,7 +55,7 @@ fn a_second_writer_draws_its_id_only_after_the_first_has_committed() {
 }
 
 #[test]
-fn only_ordered_writers_of_the_same_key_and_table_wait() {
+fn an_ordered_append_blocks_only_ordered_appends_to_the_same_key_and_table() {
     let mut world = World::new();
     let table = r#""it's $name$".event_outbox"#;
     assert_eq!(world.outboxd(&["init", "--table", table]).code, Some(0));
@@ -80,7 +80,7 @@ fn only_ordered_writers_of_the_same_key_and_table_wait() {
 }
 
 #[test]
-fn one_call_locks_its_keys_in_order_and_two_calls_can_deadlock() {
+fn one_call_locks_its_keys_in_sorted_order_but_separate_calls_can_deadlock() {
     let mut world = World::new();
     let (mut one, mut other) = (world.database.connect(), world.database.connect());
     one.batch_execute("set deadlock_timeout = '10ms'").unwrap();
@@ -101,7 +101,7 @@ fn one_call_locks_its_keys_in_order_and_two_calls_can_deadlock() {
 }
 
 #[test]
-fn the_printed_function_passes_on_every_argument() {
+fn the_ordered_function_from_init_print_stores_every_argument() {
     let mut world = World::new();
     let printed = world.outboxd(&["init", "--print"]).stdout;
     let sql = format!(

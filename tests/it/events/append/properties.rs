@@ -42,7 +42,7 @@ fn reserved_headers_arrive_as_properties_and_others_as_headers() {
 }
 
 #[test]
-fn sql_rust_and_the_relay_refuse_a_value_for_the_same_reason() {
+fn sql_rust_and_the_relay_reject_an_invalid_property_with_the_same_reason() {
     let mut world = World::new();
     let (number, text) = ("is not a whole number from 0 to 255", "is not a string of at most 255 bytes");
     let direct = "asks for direct reply-to, which does not work through a relay; name a queue";
@@ -72,7 +72,7 @@ fn sql_rust_and_the_relay_refuse_a_value_for_the_same_reason() {
 }
 
 #[test]
-fn the_longest_properties_count_towards_the_frame() {
+fn message_properties_count_towards_the_frame_size_limit() {
     let mut world = World::new();
     let (queue, long) = (world.queue(), "x".repeat(255));
     let event = NewEvent::new(&long).routing_key(&queue).priority(255).correlation_id(&long).reply_to(&long);
@@ -90,7 +90,7 @@ fn the_longest_properties_count_towards_the_frame() {
 
 /// A return is matched by the headers that were sent, and the reserved ones are not among them.
 #[test]
-fn of_two_rows_with_one_id_only_the_returned_one_fails() {
+fn of_two_rows_with_the_same_event_id_only_the_unroutable_one_fails() {
     let mut world = World::new();
     let (queue, exchange) = (world.queue(), unique("twins"));
     world.broker.declare_exchange(&exchange, ExchangeType::Direct);
@@ -108,7 +108,7 @@ fn of_two_rows_with_one_id_only_the_returned_one_fails() {
 }
 
 #[test]
-fn only_a_bytea_table_takes_any_bytes() {
+fn a_binary_payload_needs_a_bytea_column_and_arrives_unchanged() {
     let mut world = World::new();
     let (queue, bytes) = (world.queue(), Vec::from_iter(0..=u8::MAX));
     let event = NewEvent::new(&queue).binary_payload(&bytes[..]).ordering_key("k").ordered();

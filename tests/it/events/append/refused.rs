@@ -13,7 +13,7 @@ fn long(length: usize) -> String {
 }
 
 #[test]
-fn the_library_refuses_it_before_it_asks_the_server() {
+fn the_library_rejects_an_invalid_event_without_aborting_the_transaction() {
     let mut world = World::new();
     let new = || NewEvent::new("t");
     let cases = [
@@ -44,7 +44,7 @@ fn the_library_refuses_it_before_it_asks_the_server() {
 }
 
 #[test]
-fn the_function_refuses_it_and_names_the_argument() {
+fn outbox_append_rejects_an_invalid_argument_and_names_it() {
     let mut world = World::new();
     let cases = [
         ("'', '{}'", "event_type is empty"),
@@ -77,7 +77,7 @@ fn the_function_refuses_it_and_names_the_argument() {
 }
 
 #[test]
-fn what_the_table_does_not_take_says_so_without_the_payload() {
+fn an_insert_that_the_table_rejects_is_reported_without_the_payload() {
     let mut world = World::new();
     let sql = "alter table event_outbox alter column payload type json using payload::json";
     world.sql(sql);
@@ -102,7 +102,7 @@ fn what_the_table_does_not_take_says_so_without_the_payload() {
 }
 
 #[test]
-fn a_missing_function_is_said_with_its_remedy() {
+fn append_advises_init_if_the_function_is_missing() {
     let mut world = World::new();
     let drop = "drop function outbox_append(text, text, text, jsonb, interval, interval, text, text, text)";
     world.sql(drop);
@@ -116,7 +116,7 @@ fn a_missing_function_is_said_with_its_remedy() {
 }
 
 #[test]
-fn what_fails_inside_a_function_says_what_to_do_and_nothing_of_the_payload() {
+fn an_error_in_a_trigger_or_function_gives_advice_and_omits_the_payload() {
     let mut world = World::new();
     let sql = "create function look() returns trigger language plpgsql as $$
             begin perform to_tsquery(new.payload || ' ' || new.payload); return new; end $$;

@@ -6,7 +6,7 @@ use super::rows;
 use crate::world::World;
 
 #[test]
-fn all_arguments_have_names_and_all_but_two_may_be_left_out() {
+fn outbox_append_takes_named_arguments_and_requires_only_type_and_payload() {
     let mut world = World::new();
     let sql = "
         begin;
@@ -32,7 +32,7 @@ fn all_arguments_have_names_and_all_but_two_may_be_left_out() {
 }
 
 #[test]
-fn times_are_those_of_the_call_and_not_of_the_transaction() {
+fn created_at_is_the_time_of_the_call_and_not_of_the_transaction_start() {
     let mut world = World::new();
     let mut tx = world.client.transaction().unwrap();
     tx.execute("select pg_sleep(0.05)", &[]).unwrap();
@@ -42,7 +42,7 @@ fn times_are_those_of_the_call_and_not_of_the_transaction() {
 }
 
 #[test]
-fn a_rollback_leaves_nothing() {
+fn a_rolled_back_outbox_append_leaves_no_row() {
     let mut world = World::new();
     world.sql("begin; select outbox_append('t', '{}'); rollback");
     assert_eq!(rows(&mut world.client, "id").len(), 0);

@@ -9,7 +9,7 @@ use crate::harness::Servers;
 use crate::world::{World, init};
 
 #[test]
-fn any_isolation_will_do_and_what_writes_nothing_says_so() {
+fn append_works_at_any_isolation_level_and_explains_a_read_only_or_aborted_transaction() {
     let mut world = World::new();
     for level in [IsolationLevel::ReadCommitted, IsolationLevel::RepeatableRead, IsolationLevel::Serializable]
     {
@@ -31,7 +31,7 @@ fn any_isolation_will_do_and_what_writes_nothing_says_so() {
 
 /// What is not a fault of the events costs only the savepoint around it.
 #[test]
-fn a_savepoint_takes_back_what_the_table_refused() {
+fn a_savepoint_keeps_the_transaction_usable_after_a_rejected_append() {
     let mut world = World::new();
     let mut tx = world.client.transaction().unwrap();
     let id = append(&mut tx, &NewEvent::new("t")).unwrap();
@@ -46,7 +46,7 @@ fn a_savepoint_takes_back_what_the_table_refused() {
 }
 
 #[test]
-fn a_database_without_an_encoding_takes_every_text() {
+fn a_sql_ascii_database_accepts_non_ascii_text() {
     let database = Servers::shared().database();
     let ascii = format!("{}_ascii", database.name);
     let mut admin = database.connect();

@@ -16,7 +16,7 @@ fn nested(depth: usize) -> String {
 }
 
 #[test]
-fn a_life_that_is_over_before_it_begins_is_refused() {
+fn an_event_that_would_expire_before_it_is_due_is_rejected() {
     let mut world = World::new();
     let second = Duration::from_secs(1);
     let cases = [
@@ -65,7 +65,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_function_and_the_library_draw_the_same_line_and_the_relay_sends_what_is_within() {
+    fn sql_and_rust_have_the_same_header_limits_and_the_relay_sends_all_accepted_headers() {
         let long = |length: usize| "x".repeat(length);
         let many = |item: &str, count: usize| format!("[{}]", vec![item; count].join(","));
         // For each, what is just within, and what is just beyond.

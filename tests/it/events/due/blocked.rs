@@ -21,7 +21,7 @@ fn blocked(keys: usize) -> (World, String) {
 }
 
 #[test]
-fn forty_new_events_cost_less_than_a_few_searches_of_the_whole_table() {
+fn forty_new_events_beside_blocked_keys_read_less_than_four_full_searches() {
     let (mut world, queue) = blocked(30_000);
     let (_, one_search) = share_read(&mut world, |world| world.once(&["--min-age", "0s"], 0));
     let (_, forty_events) = share_read(&mut world, |world| {
@@ -38,7 +38,7 @@ fn forty_new_events_cost_less_than_a_few_searches_of_the_whole_table() {
 }
 
 #[test]
-fn what_nothing_announces_is_found_behind_the_new_ids() {
+fn a_relay_finds_late_commits_and_unblocked_keys_below_the_newest_id() {
     let (mut world, queue) = blocked(6000);
     let mut writer = world.database.connect();
     let mut late = writer.transaction().unwrap();

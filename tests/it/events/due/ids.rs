@@ -9,7 +9,7 @@ use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn ids_below_one_are_sent_in_their_order_like_any_other() {
+fn rows_with_negative_zero_or_extreme_ids_are_sent_in_id_order() {
     let mut world = World::new();
     let queue = world.queue();
     let mut expected = Vec::new();
@@ -28,7 +28,7 @@ fn ids_below_one_are_sent_in_their_order_like_any_other() {
 }
 
 #[test]
-fn an_index_finds_an_event_by_its_id_whatever_text_type_that_is() {
+fn a_claim_by_event_id_uses_the_index_for_every_text_column_type() {
     for kind in ["char(26)", "varchar(26)", "text", "bpchar"] {
         let mut world = World::new();
         world.insert_many("t", 3000);

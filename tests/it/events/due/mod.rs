@@ -55,7 +55,7 @@ fn check_beside(world: &mut World, scheduled: usize, arguments: &[&str], code: i
 }
 
 #[test]
-fn a_waiting_event_is_due_from_min_age_on() {
+fn a_waiting_event_is_due_once_it_is_as_old_as_min_age() {
     let cases = [
         sent("exactly as old as min_age", "'WAITING', 0, clock_timestamp() - interval '1 hour', null, null"),
         unsent("younger", "'WAITING', 0, clock_timestamp() - interval '57 minutes', null, null", "WAITING"),
@@ -91,7 +91,7 @@ fn a_failed_event_is_due_when_its_back_off_is_over_whatever_its_age() {
 }
 
 #[test]
-fn a_scheduled_event_waits_for_its_time() {
+fn a_scheduled_event_is_not_sent_before_available_at() {
     let cases = [
         sent("time reached", "'WAITING', 0, clock_timestamp() - interval '1 hour', clock_timestamp(), null"),
         unsent(
@@ -109,7 +109,7 @@ fn a_scheduled_event_waits_for_its_time() {
 }
 
 #[test]
-fn an_event_whose_deadline_passed_is_expired_unsent_whatever_it_waited_for() {
+fn an_event_past_its_deadline_expires_unsent_even_if_it_is_not_due() {
     let cases = [
         unsent(
             "old",
@@ -139,7 +139,7 @@ fn an_event_whose_deadline_passed_is_expired_unsent_whatever_it_waited_for() {
 }
 
 #[test]
-fn a_deadline_ahead_or_at_infinity_does_not_keep_an_event_back() {
+fn an_event_with_a_future_or_infinite_deadline_is_sent() {
     let cases = [
         sent("an hour ahead", "'WAITING', 0, '2020-01-01', null, clock_timestamp() + interval '1 hour'"),
         sent("at infinity", "'WAITING', 0, '2020-01-01', null, 'infinity'"),
@@ -150,7 +150,7 @@ fn a_deadline_ahead_or_at_infinity_does_not_keep_an_event_back() {
 }
 
 #[test]
-fn max_age_ends_waiting_events_only() {
+fn max_age_expires_waiting_events_but_not_failed_ones() {
     let cases = [
         unsent("over", "'WAITING', 0, clock_timestamp() - interval '1 hour', null, null", "EXPIRED"),
         unsent("old but scheduled", "'WAITING', 0, '2020-01-01', 'infinity', null", "WAITING"),
@@ -162,7 +162,7 @@ fn max_age_ends_waiting_events_only() {
 }
 
 #[test]
-fn a_failed_event_at_a_limit_lowered_since_is_dead_unsent() {
+fn a_failed_event_becomes_dead_unsent_after_max_failures_was_lowered() {
     let cases = [
         unsent("at the limit", "'FAILED', 2, '2020-01-01', null, null", "DEAD"),
         unsent("above it", "'FAILED', 7, '2020-01-01', null, null", "DEAD"),
@@ -179,7 +179,7 @@ fn a_failed_event_at_a_limit_lowered_since_is_dead_unsent() {
 }
 
 #[test]
-fn finished_rows_and_foreign_statuses_are_never_touched() {
+fn finished_and_dead_rows_and_unknown_statuses_are_never_changed() {
     let mut world = World::new();
     world.sql("alter table event_outbox drop constraint event_outbox_status_is_known");
     let queue = world.queue();
@@ -213,7 +213,7 @@ fn one_worker_with_a_window_of_one_sends_in_the_order_of_ids() {
 }
 
 #[test]
-fn ids_use_all_their_64_bits() {
+fn rows_with_ids_beyond_32_bits_are_published() {
     let mut world = World::new();
     let queue = world.queue();
     let mut ids = Vec::new();
@@ -230,7 +230,7 @@ fn ids_use_all_their_64_bits() {
 }
 
 #[test]
-fn odd_creation_times_hold_no_event_back_and_are_sent_when_a_message_can_carry_them() {
+fn events_with_extreme_created_at_are_sent_with_a_timestamp_only_if_amqp_can_hold_it() {
     let mut world = World::new();
     let queue = world.queue();
     let mut timestamps = Vec::new();
@@ -313,7 +313,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn they_hold_for_a_table_whose_times_are_without_time_zone_too() {
+    fn due_rules_and_timestamps_hold_for_columns_without_time_zone() {
         for zone in ["Asia/Kathmandu", "America/St_Johns"] {
             let mut world = World::new();
             world.sql(
@@ -326,7 +326,7 @@ mod slow {
     }
 
     #[test]
-    fn without_max_age_no_event_is_too_old() {
+    fn a_very_old_event_is_sent_if_max_age_is_not_set() {
         let cases = [sent("old", "'WAITING', 0, '1999-01-01', null, null")];
         check(&mut World::new(), &[], 0, &cases);
     }

@@ -65,7 +65,7 @@ fn a_scheduled_event_holds_its_key_back_until_it_is_due() {
 }
 
 #[test]
-fn back_offs_are_void_after_the_clock_was_set_back_and_end_at_a_lower_limit() {
+fn a_back_off_is_ignored_after_the_clock_was_set_back_or_max_failures_was_lowered() {
     let mut world = World::new();
     let queue = world.queue();
     schedule(&mut world, &queue, 1000, "status", "'WAITING'");
@@ -82,7 +82,7 @@ fn back_offs_are_void_after_the_clock_was_set_back_and_end_at_a_lower_limit() {
 }
 
 #[test]
-fn a_table_without_the_indexes_works_and_its_owner_adds_them() {
+fn a_table_without_the_due_indexes_works_and_init_by_its_owner_adds_them() {
     let mut world = World::new();
     let queue = world.queue();
     world.sql("drop index event_outbox_due, event_outbox_expiring");
@@ -103,7 +103,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn keys_and_failures_read_few_pages_whatever_the_statistics_say() {
+    fn keyed_and_failing_events_read_few_pages_despite_stale_statistics() {
         let (mut world, queue) = analysed();
         schedule(&mut world, &queue, 30_000, "ordering_key", "n");
         for event_type in [&*queue, &queue, &queue, "no queue takes it"] {
@@ -114,7 +114,7 @@ mod slow {
     }
 
     #[test]
-    fn a_poll_reads_few_pages_whatever_the_statistics_say() {
+    fn a_poll_reads_few_pages_with_stale_or_fresh_statistics() {
         let (mut world, queue) = analysed();
         schedule(&mut world, &queue, 25_000, "ordering_key, expired_at", "n, now() + interval '1 year'");
         schedule(&mut world, &queue, 25_000, "status, fail_count, last_retried_at", "'FAILED', 1, now()");
@@ -142,7 +142,7 @@ mod slow {
     }
 
     #[test]
-    fn a_running_relay_notices_that_many_events_are_scheduled_now() {
+    fn a_running_relay_still_reads_few_pages_after_many_events_become_scheduled() {
         let (mut world, queue) = analysed();
         schedule(&mut world, &queue, 20_000, "status", "'SKIPPED'");
         let ((), share) = share_read(&mut world, |world| {
@@ -159,7 +159,7 @@ mod slow {
     }
 
     #[test]
-    fn more_due_events_than_a_claim_looks_up_are_all_found() {
+    fn all_due_events_are_found_even_if_they_exceed_the_lookup_limit_of_a_claim() {
         let mut world = World::new();
         schedule(&mut world, "any", 18_000, "status", "'WAITING'");
         // They end unsent, which is quick. Their times run against their ids.

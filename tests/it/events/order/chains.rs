@@ -9,7 +9,7 @@ use crate::world::{DEADLINE, World};
 
 /// Keys are compared by their bytes, and are no text of SQL or of an array.
 #[test]
-fn odd_keys_are_keys_of_their_own() {
+fn unusual_and_similar_ordering_keys_stay_distinct() {
     let long = "é".repeat(512);
     let other = format!("{}e", "é".repeat(511));
     let odd: [&str; 30] = [
@@ -37,7 +37,7 @@ fn odd_keys_are_keys_of_their_own() {
 
 /// A database whose own collation takes texts for equal that are not the same.
 #[test]
-fn keys_that_a_collation_takes_for_equal_are_different_keys() {
+fn keys_that_are_equal_only_by_collation_stay_distinct() {
     let mut world = World::new();
     let queue = world.queue();
     let ignorant =
@@ -54,7 +54,7 @@ fn keys_that_a_collation_takes_for_equal_are_different_keys() {
 
 /// The byte bound cuts chains, and leaves keys out that a claim was asked for.
 #[test]
-fn chains_of_large_events_keep_their_order_within_the_byte_bound() {
+fn large_events_keep_their_order_when_batch_bytes_limits_the_claims() {
     let mut world = World::new();
     let queue = world.queue();
     let keys: Vec<String> = (0..90).map(|n| format!("key {}", n % 9)).collect();
@@ -76,7 +76,7 @@ mod slow {
 
     /// The chain comes first in the table, and pays a round trip per event.
     #[test]
-    fn events_without_a_key_do_not_wait_for_a_long_chain() {
+    fn events_without_a_key_do_not_wait_for_a_key_with_many_events() {
         let (mut world, proxy, queue) = behind_proxy();
         proxy.delay(Direction::ToClient, Duration::from_millis(2));
         let chain = insert_chain(&mut world.client, &queue, Some("k"), 1000);
@@ -95,7 +95,7 @@ mod slow {
     }
 
     #[test]
-    fn sigterm_in_a_long_chain_hands_the_rest_back_in_order() {
+    fn sigterm_leaves_the_unsent_events_of_a_key_waiting_and_in_order() {
         const EVENTS: i64 = 600;
         let (mut world, proxy, queue) = behind_proxy();
         proxy.delay(Direction::ToClient, Duration::from_millis(20));
@@ -121,7 +121,7 @@ mod slow {
     }
 
     #[test]
-    fn many_keys_keep_their_order_interleaved_and_one_after_the_other() {
+    fn many_keys_keep_their_order_whether_their_rows_are_interleaved_or_grouped() {
         for grouped in [false, true] {
             let mut world = World::new();
             let queue = world.queue();
@@ -137,7 +137,7 @@ mod slow {
     }
 
     #[test]
-    fn a_chain_longer_than_a_batch_leaves_in_one_run() {
+    fn a_key_with_more_events_than_a_batch_is_published_in_one_run() {
         for batch in ["1", "2", "7", "10000"] {
             let mut world = World::new();
             let queue = world.queue();

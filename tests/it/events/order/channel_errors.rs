@@ -19,7 +19,7 @@ fn internal(world: &World) -> (Connection, String) {
 }
 
 #[test]
-fn chains_keep_their_order_beside_events_that_close_the_channel() {
+fn keys_keep_their_order_when_other_events_close_the_channel() {
     let mut world = World::new();
     let queue = world.queue();
     let (connection, internal) = internal(&world);

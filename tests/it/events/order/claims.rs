@@ -93,7 +93,7 @@ impl Gate {
 }
 
 #[test]
-fn a_predecessor_that_is_published_after_the_lock_frees_its_follower() {
+fn a_claim_takes_an_event_whose_predecessor_is_published_during_the_claim() {
     let mut gate = Gate::new();
     let look = gate.claim(|other, [first, _]| {
         set(other, &[first], "status = 'PUBLISHED'");
@@ -104,7 +104,7 @@ fn a_predecessor_that_is_published_after_the_lock_frees_its_follower() {
 }
 
 #[test]
-fn a_predecessor_that_fails_after_the_lock_holds_its_follower_back() {
+fn a_claim_omits_an_event_whose_predecessor_fails_during_the_claim() {
     for change in [
         "status = 'FAILED', available_at = clock_timestamp() + interval '1 hour'",
         "status = 'FAILED', available_at = null, last_retried_at = clock_timestamp()",
@@ -123,7 +123,7 @@ fn a_predecessor_that_fails_after_the_lock_holds_its_follower_back() {
 }
 
 #[test]
-fn a_predecessor_whose_holder_vanishes_after_the_lock_goes_first() {
+fn a_claim_omits_an_event_whose_predecessor_is_unlocked_unsent_during_the_claim() {
     let mut gate = Gate::new();
     let look = gate.claim(|other, _| other.batch_execute("rollback").unwrap());
     let [first, second] = gate.ids;
@@ -140,7 +140,7 @@ fn a_predecessor_whose_holder_vanishes_after_the_lock_goes_first() {
 
 /// In the snapshot of the statement that took the lock, there is nothing before the follower.
 #[test]
-fn a_predecessor_that_comes_up_after_the_lock_goes_first() {
+fn a_claim_omits_an_event_whose_predecessor_becomes_unfinished_during_the_claim() {
     let mut gate = Gate::new();
     let [first, second] = gate.ids;
     gate.other.batch_execute("rollback").unwrap();
@@ -193,7 +193,7 @@ const DEAD: usize = 9;
 /// The rule, against its statement in plain words, over many tables: of each key the beginning of its unfinished
 /// events, as far as each of them is free and due; of those without a key, each that is.
 #[test]
-fn a_claim_takes_of_each_key_the_beginning_that_is_free_and_due() {
+fn a_claim_takes_the_events_of_each_key_up_to_the_first_that_is_locked_or_not_due() {
     let mut dice = Dice(4);
     let mut world = World::new();
     let mut other = world.database.connect();
@@ -256,7 +256,7 @@ fn a_claim_takes_of_each_key_the_beginning_that_is_free_and_due() {
 /// However small its bounds are, a relay that keeps all its claims open never gets an event of a key without all those
 /// before it, by the walk or by key.
 #[test]
-fn claims_that_are_open_together_never_jump_over_each_other() {
+fn concurrent_claims_never_take_events_of_the_same_key() {
     let mut dice = Dice(7);
     let mut world = World::new();
     let keys: Vec<String> = (0..200).map(|_| format!("k{}", dice.below(7))).collect();

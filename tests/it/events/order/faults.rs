@@ -86,7 +86,7 @@ impl Scene {
 }
 
 #[test]
-fn a_connection_that_is_reset_again_and_again_changes_no_order() {
+fn repeated_connection_resets_keep_the_order() {
     let mut scene = Scene::new(&[]);
     for _ in 0..FAULTS {
         scene.goes_on();
@@ -100,7 +100,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn confirms_that_are_lost_change_no_order() {
+    fn lost_confirms_keep_the_order() {
         let mut scene = Scene::new(&["--publish-timeout", "3s"]);
         for _ in 0..2 {
             scene.loses(Direction::ToClient);
@@ -109,7 +109,7 @@ mod slow {
     }
 
     #[test]
-    fn messages_that_are_lost_are_sent_before_their_followers() {
+    fn a_lost_message_is_sent_again_before_later_events_of_its_key() {
         let mut scene = Scene::new(&["--publish-timeout", "3s"]);
         for _ in 0..2 {
             scene.loses(Direction::ToServer);
@@ -119,7 +119,7 @@ mod slow {
 
     /// Another relay takes its rows over, and sends them all. When it wakes up it must not go on where it stood.
     #[test]
-    fn a_relay_that_wakes_up_does_not_go_on_with_a_chain_that_it_lost() {
+    fn a_resumed_relay_sends_no_more_events_from_a_claim_that_it_lost() {
         let mut scene = Scene::new(&["--claim-max-idle", "5s"]);
         scene.goes_on();
         scene.relay.signal("STOP");
@@ -149,7 +149,7 @@ mod slow {
     }
 
     #[test]
-    fn claims_that_are_lost_change_no_order() {
+    fn terminated_database_sessions_keep_the_order() {
         let mut scene = Scene::new(&[]);
         let terminate = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
         where datname = current_database() and application_name = 'outboxd'";

@@ -61,7 +61,7 @@ impl Scene {
 }
 
 #[test]
-fn followers_of_a_locked_event_are_left_alone() {
+fn a_locked_event_holds_back_the_later_events_of_its_key() {
     for locked in 0..3 {
         let mut scene = Scene::simple();
         let mut other = scene.world.database.connect();
@@ -133,7 +133,7 @@ fn a_dead_event_blocks_its_key_until_an_operator_decides() {
 }
 
 #[test]
-fn a_dead_event_is_passed_over_where_the_operator_chose_so() {
+fn a_dead_event_does_not_block_its_key_with_on_dead_skip() {
     let mut scene = Scene::simple();
     let chain = scene.chain.clone();
     set(&mut scene.world.client, &[chain[0], chain[3]], "status = 'DEAD', fail_count = 3");
@@ -157,7 +157,7 @@ fn a_dead_event_in_the_middle_holds_back_only_those_behind_it() {
 
 /// It becomes DEAD under the relay's hands. One run goes on behind it if it may.
 #[test]
-fn an_event_that_can_never_be_sent_blocks_its_key_or_is_passed_over() {
+fn an_unsendable_event_blocks_its_key_unless_on_dead_is_skip() {
     let too_long = format!("event_type = '{}'", "t".repeat(300));
     for (on_dead, sent) in [("block", 2), ("skip", 4)] {
         let mut scene = Scene::simple();
@@ -182,7 +182,7 @@ fn an_event_that_can_never_be_sent_blocks_its_key_or_is_passed_over() {
 }
 
 #[test]
-fn a_failed_event_at_a_limit_lowered_since_dies_and_blocks_or_is_passed_over() {
+fn an_event_made_dead_by_a_lower_max_failures_blocks_its_key_unless_on_dead_is_skip() {
     for (on_dead, sent) in [("block", 0), ("skip", 4)] {
         let mut scene = Scene::simple();
         let chain = scene.chain.clone();
@@ -203,7 +203,7 @@ fn a_failed_event_at_a_limit_lowered_since_dies_and_blocks_or_is_passed_over() {
 
 /// It is ended under its lock, and those behind it leave in the same run.
 #[test]
-fn an_event_whose_time_is_over_is_expired_and_frees_its_key() {
+fn an_event_past_its_deadline_expires_and_unblocks_its_key() {
     let mut world = World::new();
     let queue = world.queue();
     for (change, argument) in [
@@ -235,7 +235,7 @@ fn an_event_whose_time_is_over_is_expired_and_frees_its_key() {
 
 /// Another relay has it: it is unfinished until that relay has marked it.
 #[test]
-fn an_expired_event_in_other_hands_holds_its_key_back() {
+fn an_event_past_its_deadline_holds_its_key_back_while_another_session_locks_it() {
     let mut scene = Scene::simple();
     let head = scene.chain[0];
     set(&mut scene.world.client, &[head], "expired_at = clock_timestamp()");
@@ -250,7 +250,7 @@ fn an_expired_event_in_other_hands_holds_its_key_back() {
 }
 
 #[test]
-fn a_refused_event_holds_its_followers_back_until_it_went_through() {
+fn an_unroutable_event_holds_its_key_back_until_it_is_published() {
     let world = World::new();
     let road = Road::new(&world);
     let mut scene = Scene::new(world, &road.queue, &road.event_type);
@@ -278,7 +278,7 @@ fn a_refused_event_holds_its_followers_back_until_it_went_through() {
 
 /// With a running relay, through back-offs of its own.
 #[test]
-fn the_whole_chain_leaves_in_order_once_the_road_is_open_again() {
+fn all_events_of_a_key_are_published_in_order_once_their_queue_is_bound_again() {
     let mut world = World::new();
     let road = Road::new(&world);
     road.close(&world.broker);
@@ -310,7 +310,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_nacked_event_holds_its_followers_back() {
+    fn a_nacked_event_holds_back_the_later_events_of_its_key() {
         let world = World::new();
         let full = unique("full");
         let room = [

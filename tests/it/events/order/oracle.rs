@@ -153,7 +153,7 @@ fn arrived(text: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_oracle_takes_what_keeps_the_promises() {
+fn the_oracle_accepts_arrivals_that_keep_the_guarantees() {
     let done = ("k", "PUBLISHED");
     let cases: &[(Rows<'_>, &str)] = &[
         (&[], ""),
@@ -176,7 +176,7 @@ fn the_oracle_takes_what_keeps_the_promises() {
 }
 
 #[test]
-fn the_oracle_finds_each_broken_promise() {
+fn the_oracle_reports_lost_invented_and_misordered_events() {
     let done = ("k", "PUBLISHED");
     let cases: &[(Rows<'_>, &str, &str)] = &[
         (&[done], "", "lost"),

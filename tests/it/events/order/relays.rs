@@ -60,7 +60,7 @@ impl Standing {
 }
 
 #[test]
-fn a_relay_does_not_jump_over_what_another_has_in_flight() {
+fn a_relay_does_not_overtake_events_that_another_relay_has_in_flight() {
     let mut standing = Standing::new();
     let chain = insert_chain(&mut standing.world.client, &standing.queue, Some("k"), 6);
     standing.has_in_flight(&chain[..2]);
@@ -75,7 +75,7 @@ fn insert_uncommitted(client: &mut Client, event_type: &str) -> i64 {
 }
 
 #[test]
-fn an_event_that_commits_late_goes_alone_while_another_relay_has_later_ones_in_flight() {
+fn only_the_late_committed_event_is_sent_while_another_relay_has_its_key_in_flight() {
     let mut standing = Standing::new();
     let mut writer = standing.world.database.connect();
     let late = insert_uncommitted(&mut writer, &standing.queue);
@@ -90,7 +90,7 @@ fn an_event_that_commits_late_goes_alone_while_another_relay_has_later_ones_in_f
 
 /// The late one does not go through: whoever comes later waits for it, and who is in flight already does not.
 #[test]
-fn a_late_event_that_fails_holds_back_those_that_are_not_in_flight() {
+fn a_failed_event_that_commits_late_holds_back_the_events_not_yet_in_flight() {
     let mut standing = Standing::new();
     let mut writer = standing.world.database.connect();
     let late = insert_uncommitted(&mut writer, &standing.queue);
@@ -116,7 +116,7 @@ fn a_late_event_that_fails_holds_back_those_that_are_not_in_flight() {
 /// A relay has locked an event that it may not send, beside one that it sends: another relay has the one before it. That
 /// one goes on along the key, finds the event locked, and comes to its end. Now it falls to the first.
 #[test]
-fn what_a_relay_kept_from_another_is_sent_in_the_same_tick() {
+fn events_locked_behind_another_relays_event_are_sent_in_the_same_tick_once_it_commits() {
     let (mut world, proxy, queue) = behind_proxy();
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     config.broker.publish_timeout = DEADLINE;
@@ -148,7 +148,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_re_driven_event_goes_alone_while_another_relay_has_its_followers_in_flight() {
+    fn only_the_requeued_event_is_sent_while_another_relay_has_its_key_in_flight() {
         for first in ["SKIPPED", "PUBLISHED"] {
             let mut standing = Standing::new();
             let client = &mut standing.world.client;

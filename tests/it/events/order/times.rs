@@ -7,7 +7,7 @@ use crate::harness::{Direction, wait_until};
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn events_refused_together_do_not_come_back_together() {
+fn events_that_fail_together_get_different_back_offs() {
     let mut world = World::new();
     let road = Road::new(&world);
     road.close(&world.broker);
@@ -34,7 +34,7 @@ mod slow {
 
     /// A back-off of a millisecond is over before the drain is: an event is tried once per drain all the same.
     #[test]
-    fn a_drain_does_not_spin_on_a_back_off_of_a_millisecond() {
+    fn a_drain_tries_an_event_only_once_even_with_a_back_off_of_a_millisecond() {
         let mut world = World::new();
         let road = Road::new(&world);
         road.close(&world.broker);

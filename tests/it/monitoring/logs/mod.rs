@@ -42,7 +42,7 @@ fn once(world: &World, arguments: &[&str], further: &[(&str, &str)]) -> Vec<Stri
 }
 
 #[test]
-fn a_daemon_that_works_is_silent_but_for_start_stop_and_one_summary() {
+fn a_healthy_relay_logs_only_its_start_one_summary_and_its_stop() {
     let mut world = World::new();
     let queue = world.queue();
     let mut relay = run(&world, &[]);
@@ -73,7 +73,7 @@ fn a_daemon_that_works_is_silent_but_for_start_stop_and_one_summary() {
 }
 
 #[test]
-fn repeated_refusals_are_one_line_each_time_and_a_number() {
+fn repeated_refusals_are_logged_as_one_line_and_a_count() {
     const EVENTS: i64 = 1500;
     let mut world = World::new();
     let (nobody, other) = (unique("nobody"), unique("other"));
@@ -99,7 +99,7 @@ fn repeated_refusals_are_one_line_each_time_and_a_number() {
 type Way<'a> = (Vec<&'a str>, Vec<(&'a str, &'a str)>);
 
 #[test]
-fn json_holds_the_same_by_flag_variable_and_file() {
+fn json_logging_can_be_set_by_flag_variable_or_file() {
     let mut world = World::new();
     let nobody = unique("nobody");
     world.insert_many(&nobody, 3);
@@ -129,7 +129,7 @@ fn json_holds_the_same_by_flag_variable_and_file() {
 }
 
 #[test]
-fn what_ends_a_command_is_in_the_format_too() {
+fn a_fatal_error_is_logged_as_json_too() {
     let world = World::new();
     let nowhere = format!("amqp://127.0.0.1:{}", free_port());
     for (arguments, code, words) in [
@@ -154,7 +154,7 @@ fn what_ends_a_command_is_in_the_format_too() {
 }
 
 #[test]
-fn a_format_that_is_none_is_an_error_of_every_command() {
+fn an_unknown_log_format_is_an_error_in_every_command() {
     for command in [&["init"][..], &["init", "--print"], &["status"], &["once"], &["list"], &["show", "1"]] {
         let output = Proc::run(
             OUTBOXD,
@@ -168,7 +168,7 @@ fn a_format_that_is_none_is_an_error_of_every_command() {
 }
 
 #[test]
-fn the_level_is_that_of_the_flag_then_of_rust_log() {
+fn the_verbose_flag_takes_precedence_over_rust_log() {
     let mut world = World::new();
     world.insert(&unique("nobody"), "{}");
     let refused = |lines: &[String]| lines.iter().any(|line| line.contains("msg=\"event refused\""));
@@ -187,7 +187,7 @@ fn the_level_is_that_of_the_flag_then_of_rust_log() {
 }
 
 #[test]
-fn the_journal_gets_priorities_and_keeps_the_time_itself() {
+fn log_lines_for_journald_have_a_priority_and_no_timestamp() {
     use std::fs::File;
     use std::io::Read;
     use std::os::fd::OwnedFd;
@@ -222,7 +222,7 @@ fn the_journal_gets_priorities_and_keeps_the_time_itself() {
 }
 
 #[test]
-fn a_relay_says_once_what_it_waits_for() {
+fn a_relay_logs_only_once_that_events_wait_for_min_age() {
     let mut world = World::new();
     let queue = world.queue();
     world.outboxd(&["enqueue", &queue]);

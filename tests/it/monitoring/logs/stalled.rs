@@ -27,7 +27,7 @@ fn full() -> (UnixStream, Stdio) {
 }
 
 #[test]
-fn a_log_that_nobody_reads_holds_nothing_up_and_is_told_short() {
+fn an_unread_log_does_not_block_publishing_and_dropped_lines_are_counted() {
     const EVENTS: i64 = 4000;
     let mut world = World::new();
     let proxy = Proxy::to(url::Url::parse(&world.amqp_url).unwrap().port().unwrap());
@@ -72,7 +72,7 @@ fn a_log_that_nobody_reads_holds_nothing_up_and_is_told_short() {
 }
 
 #[test]
-fn a_relay_ends_although_nobody_reads_its_log() {
+fn a_relay_exits_on_sigterm_although_nobody_reads_its_log() {
     let mut world = World::new();
     let queue = world.queue();
     let (_reader, stderr) = full();
@@ -88,7 +88,7 @@ fn a_relay_ends_although_nobody_reads_its_log() {
 }
 
 #[test]
-fn a_command_ends_with_its_code_although_nobody_reads_why() {
+fn a_failing_command_exits_with_its_code_although_nobody_reads_stderr() {
     let world = World::new();
     let (_reader, stderr) = full();
     let file = temp_path();

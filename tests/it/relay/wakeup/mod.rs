@@ -46,7 +46,7 @@ fn terminate_others(world: &mut World) {
 }
 
 #[test]
-fn a_commit_wakes_the_relay_and_min_age_is_zero_then() {
+fn a_commit_wakes_a_listening_relay_and_min_age_defaults_to_zero() {
     let mut world = world();
     let queue = world.queue();
     let mut relay = world.start(&WOKEN);
@@ -60,7 +60,7 @@ fn a_commit_wakes_the_relay_and_min_age_is_zero_then() {
 }
 
 #[test]
-fn what_is_rolled_back_wakes_nobody_and_min_age_may_be_set_all_the_same() {
+fn a_listening_relay_obeys_an_explicit_min_age_and_sends_no_rolled_back_event() {
     let mut world = world();
     let queue = world.queue();
     let mut relay = world.start(&[&WOKEN[..], &["--min-age", "1h"]].concat());
@@ -76,7 +76,7 @@ fn what_is_rolled_back_wakes_nobody_and_min_age_may_be_set_all_the_same() {
 }
 
 #[test]
-fn without_the_trigger_a_notify_of_the_application_will_do_and_the_log_says_what_is_missing() {
+fn without_the_trigger_the_relay_advises_init_notify_and_wakes_on_a_manual_notify() {
     let mut world = World::new();
     let queue = world.queue();
     let mut relay = world.start(&WOKEN);
@@ -116,7 +116,7 @@ fn postgres_port(url: &str) -> u16 {
 }
 
 #[test]
-fn listen_url_leads_around_the_pooler() {
+fn listen_url_receives_notifications_when_the_database_is_behind_a_pooler() {
     let mut world = world();
     let queue = world.queue();
     let direct = world.database.url.clone();
@@ -130,7 +130,7 @@ fn listen_url_leads_around_the_pooler() {
 }
 
 #[test]
-fn a_relay_that_listens_stops_at_once_and_one_in_a_host_with_its_own_loop_is_woken() {
+fn wake_up_nudges_an_applications_own_loop_and_stops_promptly() {
     let mut world = world();
     let queue = world.queue();
     let config = Config::new(&world.database.url, &world.amqp_url).unwrap().listening();
@@ -151,7 +151,7 @@ fn a_relay_that_listens_stops_at_once_and_one_in_a_host_with_its_own_loop_is_wok
 }
 
 #[test]
-fn init_notify_may_run_again_is_printed_and_leaves_a_foreign_function_alone() {
+fn init_notify_is_idempotent_matches_its_printed_sql_and_keeps_an_unrelated_function() {
     let mut world = World::new();
     let says = |arguments: &[&str], code: i32| {
         let output = world.outboxd(arguments);

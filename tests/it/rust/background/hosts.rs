@@ -54,7 +54,7 @@ fn relays_and_stage_1_of_one_process_share_a_table_and_nothing_is_sent_twice() {
 }
 
 #[test]
-fn a_nudge_while_it_works_is_heard_when_it_is_done() {
+fn a_nudge_during_a_tick_starts_another_tick_afterwards() {
     let mut world = World::new();
     let queue = world.queue();
     let (tell, told) = mpsc::channel();
@@ -76,7 +76,7 @@ fn a_nudge_while_it_works_is_heard_when_it_is_done() {
 }
 
 #[test]
-fn a_panic_in_any_place_is_told_and_costs_no_event() {
+fn an_observer_panic_at_any_point_is_reported_and_loses_no_event() {
     let mut world = World::new();
     let proxy = world.proxy_broker();
     let queue = world.queue();
@@ -117,7 +117,7 @@ fn a_panic_in_any_place_is_told_and_costs_no_event() {
 }
 
 #[test]
-fn stage_1_does_not_mind_a_thread_of_an_async_runtime() {
+fn stage_1_works_inside_an_async_runtime() {
     let mut world = World::new();
     let queue = world.queue();
     let id = world.insert(&queue, "{}");

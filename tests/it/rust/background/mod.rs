@@ -34,7 +34,7 @@ fn free(world: &mut World) -> i64 {
 }
 
 #[test]
-fn a_nudge_is_enough_to_have_an_event_sent() {
+fn a_nudge_sends_an_event_before_the_next_poll() {
     let mut world = World::new();
     let queue = world.queue();
     let handle = Relay::start(config(&world)).unwrap();
@@ -47,7 +47,7 @@ fn a_nudge_is_enough_to_have_an_event_sent() {
 }
 
 #[test]
-fn several_relays_in_one_process_do_not_know_of_each_other() {
+fn two_relays_in_one_process_serve_their_own_databases_independently() {
     let mut worlds = [World::new(), World::new()];
     let queues: Vec<String> = worlds.iter().map(World::queue).collect();
     for (world, queue) in worlds.iter_mut().zip(&queues) {
@@ -63,7 +63,7 @@ fn several_relays_in_one_process_do_not_know_of_each_other() {
 }
 
 #[test]
-fn trouble_is_told_and_its_end_too() {
+fn the_observer_and_the_status_report_the_start_and_end_of_an_outage() {
     let mut world = World::new();
     let proxy = world.proxy_broker();
     proxy.refuse(true);
@@ -109,7 +109,7 @@ fn an_observer_sees_each_event_and_each_tick() {
 
 /// What its own metrics and watchdog hang on.
 #[test]
-fn an_observer_sees_how_each_part_of_a_tick_went() {
+fn an_observer_sees_each_step_of_a_tick_with_its_duration() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 3);
@@ -160,7 +160,7 @@ fn an_observer_sees_how_each_part_of_a_tick_went() {
 }
 
 #[test]
-fn a_panic_of_the_observer_ends_the_relay_and_not_the_host() {
+fn an_observer_panic_stops_the_relay_but_not_the_application() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
@@ -173,7 +173,7 @@ fn a_panic_of_the_observer_ends_the_relay_and_not_the_host() {
 }
 
 #[test]
-fn nothing_panics_within_an_async_runtime() {
+fn a_relay_can_tick_start_and_be_dropped_inside_an_async_runtime() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
@@ -187,7 +187,7 @@ fn nothing_panics_within_an_async_runtime() {
 }
 
 #[test]
-fn a_drain_goes_on_over_trouble_that_passes() {
+fn drain_keeps_trying_through_an_outage_until_its_time_limit() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
@@ -221,7 +221,7 @@ mod slow {
     const CHILD: &str = "OUTBOXD_TEST_CYCLES";
 
     #[test]
-    fn a_relay_whose_broker_is_frozen_stops_in_time_or_is_left_behind() {
+    fn stop_does_not_hang_or_count_a_failure_when_the_broker_is_frozen() {
         let rabbit = breakable();
         let mut world = World::with_broker(&rabbit.url());
         let queue = world.queue();

@@ -57,7 +57,7 @@ fn silent() -> (TcpListener, u16) {
 }
 
 #[test]
-fn while_it_waits_for_the_beat_or_for_the_next_try() {
+fn a_relay_stops_while_it_waits_for_a_poll_or_a_reconnect() {
     let world = World::new();
     for amqp_url in [world.amqp_url.as_str(), "amqp://127.0.0.1:1"] {
         for dropped in [false, true] {
@@ -76,7 +76,7 @@ fn while_it_waits_for_the_beat_or_for_the_next_try() {
 }
 
 #[test]
-fn while_it_drains_a_large_backlog() {
+fn a_relay_stops_during_a_large_backlog_and_unlocks_the_rest() {
     const MANY: i64 = 3_000;
     let mut world = World::new();
     let (queue, proxy) = (world.queue(), world.proxy_broker());
@@ -102,7 +102,7 @@ fn while_it_drains_a_large_backlog() {
 }
 
 #[test]
-fn while_the_observer_takes_its_time() {
+fn stop_returns_in_time_while_an_observer_blocks() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
@@ -127,7 +127,7 @@ fn while_the_observer_takes_its_time() {
 }
 
 #[test]
-fn a_drain_has_any_limit_and_hears_the_request() {
+fn drain_accepts_an_unlimited_duration_and_returns_on_a_stop_request() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
@@ -147,7 +147,7 @@ fn a_drain_has_any_limit_and_hears_the_request() {
 
 /// Whoever changes a setting answers for its limits, but is not to have a thread that cannot be stopped.
 #[test]
-fn a_beat_beyond_its_limits_is_brought_within_them() {
+fn a_relay_with_a_zero_or_maximal_poll_interval_publishes_and_stops() {
     let mut world = World::new();
     let queue = world.queue();
     for interval in [Duration::ZERO, Duration::MAX] {
@@ -166,7 +166,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn while_it_purges() {
+    fn a_relay_stops_during_a_long_purge() {
         const MANY: i64 = 100_000;
         let mut world = World::new();
         let sql = "insert into event_outbox (event_id, event_type, payload, status, created_at, published_at) \
@@ -189,7 +189,7 @@ mod slow {
     }
 
     #[test]
-    fn while_a_broker_is_blocked_or_frozen() {
+    fn stop_returns_in_time_while_the_broker_is_blocked_or_frozen() {
         let rabbit = breakable();
         let mut world = World::with_broker(&rabbit.url());
         let queue = world.queue();
@@ -235,7 +235,7 @@ mod slow {
     }
 
     #[test]
-    fn while_the_database_is_down_or_frozen() {
+    fn stop_returns_in_time_while_the_database_is_down_or_frozen() {
         let mut postgres = Postgres::start(&PostgresOptions::default());
         let world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
         for dropped in [false, true] {
@@ -263,7 +263,7 @@ mod slow {
     }
 
     #[test]
-    fn a_drain_claims_nothing_after_its_limit() {
+    fn drain_claims_nothing_after_its_time_limit() {
         const MANY: i64 = 500;
         let mut world = World::new();
         let queue = world.queue();
@@ -284,7 +284,7 @@ mod slow {
     }
 
     #[test]
-    fn while_a_server_that_says_nothing_is_opened() {
+    fn a_relay_stops_while_it_connects_to_a_silent_server() {
         let world = World::new();
         for is_database in [true, false] {
             for dropped in [false, true] {

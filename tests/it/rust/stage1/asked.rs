@@ -14,7 +14,7 @@ use crate::harness::Servers;
 use crate::world::{DEADLINE, World, init};
 
 #[test]
-fn an_event_is_found_once_it_is_committed_and_never_when_it_is_rolled_back() {
+fn publish_now_finds_an_event_only_after_its_commit() {
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), stage1(&world));
     for (commits, answer) in [(false, Answer::NotFound), (true, Answer::Published)] {
@@ -32,7 +32,7 @@ fn an_event_is_found_once_it_is_committed_and_never_when_it_is_rolled_back() {
 }
 
 #[test]
-fn an_id_that_no_database_can_store_is_not_found_and_harms_nobody() {
+fn a_nul_empty_or_huge_id_is_not_found_and_the_other_ids_are_published() {
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), stage1(&world));
     let good = write(&mut world, &queue);
@@ -44,7 +44,7 @@ fn an_id_that_no_database_can_store_is_not_found_and_harms_nobody() {
 
 /// The server cannot even read such an id, and must not be thought to be in trouble.
 #[test]
-fn an_id_that_this_database_cannot_read_harms_nobody() {
+fn an_id_outside_the_database_encoding_is_not_found_and_the_other_ids_are_published() {
     let database = Servers::shared().database();
     let latin = format!("{}_latin", database.name);
     let mut admin = database.connect();
@@ -70,7 +70,7 @@ fn an_id_that_this_database_cannot_read_harms_nobody() {
 }
 
 #[test]
-fn any_deadline_is_kept() {
+fn publish_now_accepts_a_zero_or_maximal_deadline() {
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), stage1(&world));
     let id = write(&mut world, &queue);
@@ -85,7 +85,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn ten_thousand_ids_have_an_answer_each() {
+    fn publish_now_answers_for_each_of_ten_thousand_ids() {
         const MANY: usize = 10_000;
         let mut world = World::new();
         let (queue, stage1) = (world.queue(), stage1(&world));
@@ -102,7 +102,7 @@ mod slow {
     }
 
     #[test]
-    fn beyond_a_thousand_requests_callers_are_told_at_once() {
+    fn publish_now_answers_busy_at_once_when_1024_requests_are_queued() {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("postgres://u@127.0.0.1:{}/d", silent.local_addr().unwrap().port());
         let amqp_url = Servers::shared().amqp_url();

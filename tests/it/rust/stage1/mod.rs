@@ -34,7 +34,7 @@ fn now(stage1: &Stage1, event_id: &str) -> Answer {
 }
 
 #[test]
-fn a_committed_event_is_published_at_once_and_settled() {
+fn publish_now_sends_a_committed_event_and_marks_it_published() {
     let mut world = World::new();
     let queue = world.queue();
     let event_id = write(&mut world, &queue);
@@ -47,7 +47,7 @@ fn a_committed_event_is_published_at_once_and_settled() {
 }
 
 #[test]
-fn every_event_has_its_own_answer() {
+fn publish_now_returns_a_separate_answer_for_each_event() {
     let mut world = World::new();
     let queue = world.queue();
     let nobody = unique("nobody");
@@ -84,7 +84,7 @@ fn every_event_has_its_own_answer() {
 }
 
 #[test]
-fn the_events_of_a_key_leave_in_order_although_they_are_asked_for_in_another() {
+fn publish_now_sends_a_key_in_id_order_even_if_the_ids_are_given_in_reverse() {
     let mut world = World::new();
     let queue = world.queue();
     let ids: Vec<String> = (0..20)
@@ -139,7 +139,7 @@ fn many_threads_race_the_relay_and_nothing_is_sent_twice() {
 }
 
 #[test]
-fn without_a_broker_the_caller_is_told_in_time_and_the_relay_delivers_later() {
+fn publish_now_leaves_an_event_waiting_while_the_broker_is_down_and_sends_it_afterwards() {
     let mut world = World::new();
     let (queue, proxy) = (world.queue(), world.proxy_broker());
     proxy.refuse(true);
@@ -159,7 +159,7 @@ fn without_a_broker_the_caller_is_told_in_time_and_the_relay_delivers_later() {
 }
 
 #[test]
-fn a_silent_database_does_not_hold_the_caller() {
+fn publish_now_keeps_its_deadline_when_the_database_does_not_answer() {
     let world = World::new();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("postgres://u@127.0.0.1:{}/d", silent.local_addr().unwrap().port());

@@ -26,7 +26,7 @@ fn slow_stage1(world: &mut World) -> (Stage1, Proxy) {
 
 /// A caller is answered before its claim is settled, which may wait for others' events: it is not to pay for that.
 #[test]
-fn a_caller_that_comes_again_at_once_with_the_same_key_is_not_held_back() {
+fn the_next_event_of_a_key_is_published_although_the_previous_claim_is_still_open() {
     let mut world = World::new();
     let (long, queue) = (world.queue(), world.queue());
     let (stage1, _proxy) = slow_stage1(&mut world);
@@ -47,7 +47,7 @@ fn a_caller_that_comes_again_at_once_with_the_same_key_is_not_held_back() {
 }
 
 #[test]
-fn an_earlier_event_that_nobody_asked_for_holds_back_until_it_has_left() {
+fn an_event_is_held_back_by_an_earlier_event_of_its_key_that_was_not_requested() {
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), stage1(&world));
     let ids = append_keyed(&mut world.client, &queue, "k", 2);
@@ -57,7 +57,7 @@ fn an_earlier_event_that_nobody_asked_for_holds_back_until_it_has_left() {
 }
 
 #[test]
-fn what_others_have_in_hand_holds_back_and_is_being_sent() {
+fn a_locked_event_is_reported_as_being_sent_and_holds_its_key_back() {
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), stage1(&world));
     let ids = append_keyed(&mut world.client, &queue, "k", 2);
@@ -72,7 +72,7 @@ fn what_others_have_in_hand_holds_back_and_is_being_sent() {
 
 /// Nobody has to wait for others' events to learn that one of theirs is not sent.
 #[test]
-fn what_a_refused_event_holds_back_is_told_before_others_are_done() {
+fn a_refusal_is_answered_without_waiting_for_other_callers_events() {
     let mut world = World::new();
     let (long, nobody) = (world.queue(), unique("nobody"));
     let (stage1, proxy) = slow_stage1(&mut world);
@@ -137,7 +137,7 @@ mod slow {
 
     /// A long chain is handed back in slices, so that it keeps nobody else waiting; its caller waits for all of it.
     #[test]
-    fn a_long_chain_on_a_slow_broker_goes_through_in_one_call() {
+    fn one_call_publishes_many_events_of_one_key_through_a_slow_broker() {
         let mut world = World::new();
         let queue = world.queue();
         let (stage1, _proxy) = slow_stage1(&mut world);

@@ -10,7 +10,7 @@ use super::{now, stage1, write};
 use crate::world::World;
 
 #[test]
-fn callers_that_come_together_share_claims() {
+fn concurrent_callers_share_claims() {
     const CALLERS: usize = 40;
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), stage1(&world));
@@ -44,7 +44,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_relays_drain_does_not_delay_anyone() {
+    fn publish_now_keeps_working_while_a_relay_drains_a_large_backlog() {
         const BACKLOG: i64 = 30_000;
         let mut world = World::new();
         let (backlog, queue) = (world.queue(), world.queue());

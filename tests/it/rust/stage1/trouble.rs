@@ -52,7 +52,7 @@ fn many(world: &mut World, queue: &str, count: usize) -> Vec<String> {
 }
 
 #[test]
-fn the_last_handle_ends_an_idle_stage_1_at_once() {
+fn dropping_the_last_stage_1_handle_closes_its_database_session() {
     let mut world = World::new();
     let queue = world.queue();
     let stage1 = stage1(&world);
@@ -75,7 +75,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_blocked_a_frozen_and_a_dying_broker_keep_nobody_longer_than_asked() {
+    fn publish_now_keeps_its_deadline_when_the_broker_is_blocked_frozen_or_killed() {
         let mut rabbit = breakable();
         let mut world = World::with_broker(&rabbit.url());
         let queue = world.queue();
@@ -128,7 +128,7 @@ mod slow {
     }
 
     #[test]
-    fn a_frozen_and_a_restarted_database_keep_nobody_longer_than_asked() {
+    fn publish_now_keeps_its_deadline_when_the_database_is_frozen_or_restarted() {
         // What is committed must outlive an immediate shutdown.
         let config = vec!["synchronous_commit = on".to_owned()];
         let mut postgres = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
@@ -162,7 +162,7 @@ mod slow {
     }
 
     #[test]
-    fn sessions_that_are_ended_in_the_middle_of_claims_lose_nothing() {
+    fn stage_1_loses_no_event_when_its_sessions_are_terminated_during_claims() {
         let mut world = World::new();
         let queue = world.queue();
         let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();

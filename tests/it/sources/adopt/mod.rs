@@ -31,7 +31,7 @@ fn relayed(world: &World, queue: &str, configuration: &str) -> Vec<String> {
 }
 
 #[test]
-fn the_printed_configuration_sends_only_the_pending_rows() {
+fn the_configuration_from_adopt_sends_only_the_pending_rows() {
     let (world, queue) = application(
         r#"create domain moment as timestamp;
         create table "it's ""Odd""" ("Id" uuid default gen_random_uuid(), "Type" text default 'QUEUE', "Content" json,
@@ -51,7 +51,7 @@ fn the_printed_configuration_sends_only_the_pending_rows() {
 }
 
 #[test]
-fn tenants_are_counted_together_and_named_in_their_events() {
+fn adopt_counts_all_tenants_and_puts_the_tenant_into_each_key_and_header() {
     let (mut world, queue) = application(
         r#"create schema tenant_0; create schema tenant_a; create schema tenant_b;
         create table tenant_a.outbox (type text, payload text, aggregate_id int, headers json, sent bool);
@@ -69,7 +69,7 @@ fn tenants_are_counted_together_and_named_in_their_events() {
 }
 
 #[test]
-fn a_wrong_name_gets_a_suggestion_and_hidden_rows_no_count() {
+fn adopt_suggests_a_table_for_a_wrong_name_and_gives_no_count_under_row_security() {
     let (world, _) = application(
         r#"create table "Outbox" (sent bool); alter table "Outbox" enable row level security;
         create view seen as table "Outbox""#,
@@ -87,7 +87,7 @@ fn a_wrong_name_gets_a_suggestion_and_hidden_rows_no_count() {
 }
 
 #[test]
-fn given_up_scheduled_and_tied_rows_are_pointed_out() {
+fn adopt_warns_of_abandoned_rows_scheduled_rows_and_equal_timestamps() {
     let (world, _) = application(
         "create table outbox (type text, payload text, aggregate_id text, created_at timestamptz,
             scheduled_at timestamptz, sent_at timestamptz, permanently_failed bool)",
@@ -96,7 +96,7 @@ fn given_up_scheduled_and_tied_rows_are_pointed_out() {
 }
 
 #[test]
-fn the_file_asks_about_the_message_and_names_possible_headers() {
+fn adopt_suggests_header_columns_and_a_dry_run_to_check_the_message() {
     let (world, _) = application(
         r#"create table outbox (type text, payload text, "org
 id" int, meta json, retries int, urgent bool, sent bool, note text);
@@ -112,7 +112,7 @@ id" int, meta json, retries int, urgent bool, sent bool, note text);
 }
 
 #[test]
-fn a_table_that_keeps_its_history_is_offered_an_outbox_without_one() {
+fn adopt_offers_a_retention_setting_if_the_source_keeps_its_sent_rows() {
     let (mut world, queue) = application(
         "create table emptied (type text, payload text);
         create table outbox as select 'QUEUE' as type, 'x' as payload, false as sent",
@@ -129,7 +129,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn statuses_are_counted_and_each_recipe_completes_the_file() {
+    fn adopt_counts_rows_by_status_and_each_recipe_of_the_manual_completes_its_file() {
         let (mut world, queue) = application(
             "create table outbox (payload text, status text, state int, published bool, sent_at timestamptz,
                 type text default 'QUEUE', attempts int default 0, send_at timestamptz default now());
@@ -155,7 +155,7 @@ mod slow {
     }
 
     #[test]
-    fn init_and_check_point_to_adopt_which_avoids_the_taken_name() {
+    fn init_and_check_suggest_adopt_for_an_applications_own_event_outbox_table() {
         let (world, queue) = application(
         "create table event_outbox (id serial primary key, topic text, body bytea, sent bool not null default false);
         insert into event_outbox (topic, body) values ('QUEUE', 'x')",

@@ -13,7 +13,7 @@ fn choosing(file: &str, starts: &[&str]) -> String {
 }
 
 #[test]
-fn given_up_rows_leave_pending_open_and_its_candidate_skips_them() {
+fn adopt_suggests_a_pending_condition_that_excludes_abandoned_rows() {
     let (world, queue) = application(
         "create table outbox (payload text, sent_at timestamptz, retries int not null, error text,
             type text default 'QUEUE');
@@ -27,7 +27,7 @@ fn given_up_rows_leave_pending_open_and_its_candidate_skips_them() {
 }
 
 #[test]
-fn a_zero_time_is_offered_as_not_sent_and_is_no_deadline() {
+fn adopt_treats_a_zero_timestamp_as_not_sent_and_as_no_deadline() {
     let (world, queue) = application(
         "create table outbox (payload text, sent_at timestamptz, expires_at timestamptz, n serial,
             type text default 'QUEUE');
@@ -41,7 +41,7 @@ fn a_zero_time_is_offered_as_not_sent_and_is_no_deadline() {
 }
 
 #[test]
-fn a_candidate_keeps_any_value_on_one_line_and_never_shows_a_document() {
+fn adopt_escapes_status_values_and_never_prints_long_or_json_ones() {
     let (world, queue) = application(
         r#"create table outbox (payload text, "sta
 te" text, type text default 'QUEUE');
@@ -57,7 +57,7 @@ te" text, type text default 'QUEUE');
 }
 
 #[test]
-fn a_status_at_the_end_of_a_long_table_is_offered() {
+fn adopt_finds_a_status_that_occurs_only_at_the_end_of_a_large_table() {
     let (world, _) = application(
         "create table outbox as select 'SENT' as status from generate_series(1, 7000);
         insert into outbox values ('NEW')",
@@ -69,7 +69,7 @@ fn a_status_at_the_end_of_a_long_table_is_offered() {
 }
 
 #[test]
-fn the_pending_status_is_offered_from_the_catalog_and_never_from_the_oldest_rows() {
+fn adopt_takes_the_pending_status_from_the_catalog_and_never_from_the_oldest_rows() {
     let (world, _) = application(
         r#"create type step as enum ('TODO', 'OVER'); create domain code as text check (value in ('TODO', 'OVER'));
         create table preset (status varchar(9) default 'it''s'); create table labels (status step);
@@ -102,7 +102,7 @@ fn the_pending_status_is_offered_from_the_catalog_and_never_from_the_oldest_rows
 }
 
 #[test]
-fn numbers_of_large_objects_are_cast_and_binary_payloads_left_open() {
+fn adopt_casts_large_object_oids_and_leaves_a_binary_payload_to_the_user() {
     let (world, _) = application(
         r"create table lob as select lo_from_bytea(0, 'x')::text as payload;
         create table big as select lo_from_bytea(0, 'x')::int8 as payload;
@@ -122,7 +122,7 @@ fn numbers_of_large_objects_are_cast_and_binary_payloads_left_open() {
 }
 
 #[test]
-fn a_traceparent_column_joins_the_headers() {
+fn adopt_adds_a_traceparent_column_to_the_headers() {
     let (mut world, queue) = application(&format!(
         r#"create table outbox (trace_parent text, headers text, trace_state text, n serial, sent bool,
             payload text default 'x', type text default 'QUEUE');
@@ -135,7 +135,7 @@ fn a_traceparent_column_joins_the_headers() {
 }
 
 #[test]
-fn a_sequence_with_a_cache_gets_a_warning() {
+fn adopt_warns_of_an_id_sequence_with_a_cache() {
     let (world, _) = application(
         "create sequence numbers cache 20; create table shared (id int default nextval('numbers'));
         create table own (id int generated always as identity (cache 20));
@@ -151,7 +151,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn rows_that_cannot_be_read_in_time_leave_pending_open() {
+    fn adopt_leaves_pending_to_the_user_if_reading_the_rows_times_out() {
         let (mut world, _) = application("create table outbox (sent bool, type text, payload text)");
         world.sql("begin; lock table outbox");
         let output = adopt(&world, "outbox");

@@ -42,7 +42,7 @@ fn write(world: &mut World, event_type: &str, status: &str, fail_count: i32) -> 
 }
 
 #[test]
-fn an_enum_of_three_statuses_is_refused_with_what_it_lacks_and_nothing_is_changed() {
+fn init_rejects_a_status_enum_without_dead_and_expired_and_changes_nothing() {
     let mut world = world(&format!("{THREE}; {}", table("outbox_status", "json")));
     let output = world.outboxd(&["init"]);
     assert_eq!(output.code, Some(78), "{output:?}");
@@ -58,7 +58,7 @@ mod slow {
 
     /// The old application sends too, right after its commit, and marks what it has sent.
     #[test]
-    fn what_the_old_application_marks_meanwhile_is_not_sent() {
+    fn events_that_the_old_application_marks_published_are_not_sent_again() {
         let mut world = world(&table("varchar(20)", "text"));
         assert_eq!(world.outboxd(&["init"]).code, Some(0));
         let queue = world.queue();
@@ -72,7 +72,7 @@ mod slow {
     }
 
     #[test]
-    fn every_usual_type_of_its_columns_is_relayed_and_the_old_statement_goes_on_working() {
+    fn usual_column_types_are_relayed_and_the_old_applications_sql_keeps_working() {
         let widened = format!(
             "{THREE}; alter type outbox_status add value 'DEAD'; alter type outbox_status add value 'EXPIRED'; \
          alter type outbox_status add value 'SKIPPED'"

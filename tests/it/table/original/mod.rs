@@ -34,7 +34,7 @@ fn state(world: &mut World, id: i64) -> (String, Option<String>) {
 }
 
 #[test]
-fn ids_of_32_bits_counts_of_64_and_missing_counts_are_relayed() {
+fn a_table_with_integer_ids_and_a_nullable_bigint_fail_count_is_relayed() {
     let mut world = world();
     let queue = world.queue();
     let id = write(&mut world, &format!("'a', '{queue}', '{{}}', now() - interval '1 hour'"));

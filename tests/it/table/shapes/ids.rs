@@ -30,7 +30,7 @@ fn world_with(change: &str) -> (World, String) {
 }
 
 #[test]
-fn a_twin_that_comes_after_the_claim_is_not_marked() {
+fn a_row_inserted_with_the_id_of_a_claimed_row_is_not_marked() {
     let (mut world, queue) = world_with(NO_KEY);
     write(&mut world, "event_outbox", &queue, "(1, 'a', 'WAITING', null), (2, 'c', 'WAITING', null)");
     // Confirms are written first, so the twin comes between the claim of row 1 and its end.
@@ -45,7 +45,7 @@ fn a_twin_that_comes_after_the_claim_is_not_marked() {
 }
 
 #[test]
-fn a_late_confirm_marks_no_twin() {
+fn a_late_confirm_marks_neither_of_two_rows_with_the_same_id() {
     let (mut world, queue) = world_with(&format!("{NO_KEY}, drop constraint event_outbox_event_id_key"));
     write(&mut world, "event_outbox", &queue, "(1, 'a', 'WAITING', null), (2, 'c', 'WAITING', null)");
     let sql = "alter table event_outbox add constraint no check (status <> 'PUBLISHED' or event_id > 'c')";
@@ -65,7 +65,7 @@ fn a_late_confirm_marks_no_twin() {
 }
 
 #[test]
-fn commands_leave_the_twin_of_their_row_alone() {
+fn commands_do_not_change_another_row_with_the_same_id() {
     let (mut world, queue) = world_with(NO_KEY);
     let rows = "(1, 'a', 'PUBLISHED', null), (1, 'b', 'WAITING', null), (2, 'c', 'PUBLISHED', null),
         (2, 'd', 'DEAD', null), (3, 'e', 'DEAD', null), (3, 'f', 'DEAD', null)";
@@ -83,7 +83,7 @@ fn commands_leave_the_twin_of_their_row_alone() {
 }
 
 #[test]
-fn rows_without_an_id_are_named_and_stop_no_others() {
+fn rows_with_a_null_id_are_reported_and_do_not_stop_other_rows() {
     let (mut world, queue) = world_with("drop id, add id bigint");
     write(&mut world, "event_outbox", &queue, "(null, 'a', 'WAITING', 'k'), (1, 'b', 'WAITING', 'k')");
     for said in [init(&world, 0), complaints(&world)] {
@@ -98,7 +98,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn unfinished_twins_end_unsent_and_a_finished_twin_stops_nothing() {
+    fn unfinished_rows_that_share_an_id_become_dead_unless_the_other_row_is_finished() {
         for (change, other, batch) in [
             (NO_KEY, "event_outbox", "1"),
             (&format!("{NO_KEY}, add primary key (id, created_at)"), "event_outbox", "100"),

@@ -66,7 +66,7 @@ fn apply_fixes(world: &mut World, said: &str) {
 }
 
 #[test]
-fn what_init_cannot_complete_is_left_untouched() {
+fn init_changes_nothing_in_a_table_that_it_cannot_complete() {
     let mut world = World::new();
     for (change, words) in [
         ("alter status type smallint using 0", "status is smallint"),
@@ -95,7 +95,7 @@ fn what_init_cannot_complete_is_left_untouched() {
 }
 
 #[test]
-fn a_complete_table_with_a_flaw_is_named_by_check_and_still_relayed() {
+fn check_reports_a_flaw_in_a_complete_table_and_the_relay_still_publishes() {
     let mut world = World::new();
     world.sql("alter table event_outbox add check (status !~ 'EXP')");
     world.insert(&world.queue(), "{}");
@@ -107,7 +107,7 @@ fn a_complete_table_with_a_flaw_is_named_by_check_and_still_relayed() {
 }
 
 #[test]
-fn the_optional_index_does_not_fail_init() {
+fn init_only_warns_if_it_cannot_build_the_event_id_index() {
     let mut world = World::new();
     for (harm, words) in [
         ("insert into event_outbox (event_id) values (long_text())", "too long for an index"),
@@ -121,7 +121,7 @@ fn the_optional_index_does_not_fail_init() {
 }
 
 #[test]
-fn check_names_rows_without_a_status_and_from_the_future() {
+fn check_reports_rows_with_an_unknown_status_or_a_future_created_at() {
     let mut world = World::new();
     table(&mut world, "add x int");
     init(&world, 0);
@@ -139,7 +139,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn what_hinders_only_appends_or_rare_writes_is_a_warning() {
+    fn a_constraint_that_hinders_only_appends_or_some_updates_is_a_warning() {
         let mut world = World::new();
         for (change, words) in [
             ("alter id drop default", "column id: it has no default"),
@@ -179,7 +179,7 @@ mod slow {
     }
 
     #[test]
-    fn harmless_constraints_and_types_draw_no_complaint() {
+    fn harmless_constraints_and_types_cause_no_warning() {
         let mut world = World::new();
         let queue = world.queue();
         for change in [
@@ -201,7 +201,7 @@ mod slow {
     }
 
     #[test]
-    fn the_limits_of_the_role_do_not_end_init() {
+    fn init_succeeds_despite_default_timeouts_and_read_only_transactions() {
         let mut world = World::new();
         table(&mut world, "add x int");
         let sql = "create function slow() returns event_trigger language plpgsql as $$
@@ -218,7 +218,7 @@ mod slow {
     }
 
     #[test]
-    fn check_names_unreadable_rows_and_does_not_fail_over_them() {
+    fn check_names_unreadable_rows_without_failing_on_them() {
         for encoding in ["SQL_ASCII", "WIN1252"] {
             let (database, other) = (Servers::shared().database(), Servers::shared().database());
             let (name, mut admin) = (&database.name, other.connect());
@@ -247,7 +247,7 @@ mod slow {
     }
 
     #[test]
-    fn what_forbids_the_relays_writes_is_refused_untouched_with_a_statement_that_mends_it() {
+    fn init_rejects_a_table_that_forbids_the_relays_updates_and_prints_sql_that_fixes_it() {
         let mut world = World::new();
         for (change, words) in [
             ("add check (status ~ '^(WAIT|FAIL|PUB)')", "does not take DEAD, EXPIRED"),
@@ -272,7 +272,7 @@ mod slow {
     }
 
     #[test]
-    fn an_overload_and_a_sequence_that_ends_or_falls_are_named() {
+    fn init_and_check_warn_of_an_overloaded_function_and_an_exhausted_or_descending_sequence() {
         let mut world = World::new();
         for (change, words) in [
             (

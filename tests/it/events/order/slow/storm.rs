@@ -248,6 +248,6 @@ fn three_relays_keep_the_order_through_faults_of_relays_and_servers() {
 }
 
 #[test]
-fn three_relays_keep_the_order_through_refusals_too() {
+fn three_relays_keep_the_order_through_faults_and_unroutable_events() {
     storm(true);
 }

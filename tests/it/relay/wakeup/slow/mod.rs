@@ -5,7 +5,7 @@ mod trouble;
 use super::*;
 
 #[test]
-fn a_listener_that_has_gone_deaf_is_found_said_and_replaced() {
+fn a_listener_that_gets_no_notifications_is_logged_and_replaced() {
     let mut world = world();
     let queue = world.queue();
     let mut relay = world.start(&WOKEN);
@@ -23,7 +23,7 @@ fn a_listener_that_has_gone_deaf_is_found_said_and_replaced() {
 }
 
 #[test]
-fn a_transaction_pooler_is_found_and_polled_around() {
+fn behind_a_transaction_pooler_the_relay_advises_listen_url_and_keeps_polling() {
     let mut world = world();
     let queue = world.queue();
     let _pooler = behind_a_pooler(&mut world.database);
@@ -35,7 +35,7 @@ fn a_transaction_pooler_is_found_and_polled_around() {
 }
 
 #[test]
-fn a_listener_that_cannot_be_opened_is_said_once_and_events_flow() {
+fn a_listener_that_cannot_connect_warns_once_and_polling_continues() {
     let mut world = world();
     let queue = world.queue();
     let nowhere = "postgres://postgres@127.0.0.1:1/x";

@@ -10,7 +10,7 @@ use crate::relay::wakeup::{HEARD, WOKEN, init_notify, is_published, world, write
 
 /// Anybody may send messages on the channel, and large ones.
 #[test]
-fn a_flood_of_large_messages_costs_no_memory() {
+fn a_flood_of_large_notifications_keeps_memory_below_64_mib() {
     const MEMORY_MAX_KIB: u64 = 64 * 1024;
     let mut world = world();
     let queue = world.queue();
@@ -32,7 +32,7 @@ fn a_flood_of_large_messages_costs_no_memory() {
 
 /// A server of the test's own, because a frozen backend must not outlive it.
 #[test]
-fn a_frozen_listener_does_not_use_up_a_short_grace() {
+fn a_frozen_listener_session_does_not_delay_a_stop_beyond_the_grace_period() {
     let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("notifying", init_notify), Servers::shared().amqp_url());
     let mut relay = world.start(&[&WOKEN[..], &["--grace", "1s"]].concat());
@@ -53,7 +53,7 @@ fn a_frozen_listener_does_not_use_up_a_short_grace() {
 }
 
 #[test]
-fn what_is_wrong_with_listen_url_is_said_of_listen_url() {
+fn listener_errors_name_their_cause_and_never_the_password() {
     let mut world = world();
     let url = world.database.url.clone();
     let other = Servers::shared().database_from("notifying", init_notify);
