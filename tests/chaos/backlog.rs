@@ -1,5 +1,5 @@
-//! A backlog whose drain is cut far from the broker. The writers alone never fill a window, and on loopback even a round
-//! trip for each event would go unnoticed.
+//! Resets the broker connections during a large backlog, over a link with a long round trip. The writers alone never
+//! fill a window, and on loopback even a round trip for each event would go unnoticed.
 
 use std::thread;
 use std::time::Duration;
@@ -14,7 +14,7 @@ use crate::writers::write_backlog;
 
 const EVENTS: u64 = 1_500;
 
-/// The connections are cut when so many of the events are published.
+/// The connections are cut once this many events are published.
 const CUT_AFTER: u64 = 200;
 
 const ROUND_TRIP: Duration = Duration::from_millis(200);
@@ -39,7 +39,7 @@ pub fn cut_far_from_the_broker(world: &World, ledger: &Ledger, tx: u64) -> bool 
     let start = now();
     proxies().for_each(|proxy| proxy.reset());
     ledger.append(&[Entry::Fault(Fault { kind: "BrokerCutFar".into(), relay: None, start, healed: now() })]);
-    // The checker judges the time. The next fault must not excuse a backlog that is late.
+    // The checker judges the time. This waits beyond its limit, so that the next fault cannot excuse a late backlog.
     let is_gone = poll(Duration::from_millis(GONE_WITHIN), || left_at_most(0)).is_some();
     if !is_gone {
         thread::sleep(Duration::from_secs(1));

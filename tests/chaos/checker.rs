@@ -1,4 +1,4 @@
-//! The checker of the chaos run by itself, with its tests: that it finds what is wrong, and takes what is right.
+//! Runs the unit tests of the chaos run's checker, which must report violations and accept correct runs.
 
 #![allow(
     dead_code,

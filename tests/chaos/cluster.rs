@@ -71,7 +71,7 @@ fn end(nodes: &mut Nodes, fault: NodeFault, node: usize) {
             nodes.all[node].kill();
             nodes.all[node].restart();
         }
-        // A node that is thawed after its peers gave it up would stay partitioned.
+        // The node is restarted, because it would stay partitioned if it resumed after its peers had declared it down.
         Silent => {
             nodes.all[node].kill_frozen();
             nodes.all[node].restart();
@@ -82,7 +82,7 @@ fn end(nodes: &mut Nodes, fault: NodeFault, node: usize) {
     }
 }
 
-/// All at once, because a node that starts may wait for its peers.
+/// Applies `act` to all other nodes in parallel, because a node that starts may wait for its peers.
 fn on_the_others(nodes: &mut Nodes, node: usize, act: fn(&mut Rabbit)) {
     thread::scope(|scope| {
         for (_, other) in nodes.all.iter_mut().enumerate().filter(|(number, _)| *number != node) {

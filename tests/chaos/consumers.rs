@@ -1,4 +1,4 @@
-//! Consumers: one at a time for each queue. What comes is in the ledger and the inbox before it is acknowledged.
+//! Each queue has one consumer at a time. It records a message in the ledger and the inbox before it acknowledges it.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -14,17 +14,17 @@ use crate::ledger::{Entry, Ledger, Receipt, now};
 use crate::world::World;
 use crate::writers::hex;
 
-/// How many messages are on their way to a consumer, and the most in one entry of the ledger.
+/// The consumer's prefetch count, which also limits how many receipts it writes to the ledger at once.
 const PREFETCH: u16 = 100;
 
-/// How often a consumer that waits looks at whether it is to end.
+/// How often an idle consumer checks whether it should stop.
 const PATROL: Duration = Duration::from_millis(200);
 
-/// Consumes until the end. Whatever goes wrong, it begins anew, on the next node.
+/// Consumes until `end` is set. After any error it reconnects, to the next node.
 pub fn consume(world: &World, queue: &str, ledger: &Ledger, end: &AtomicBool) {
     let mut client = world.inbox.database.connect();
     for url in world.broker_urls.iter().cycle().take_while(|_| !end.load(Ordering::Relaxed)) {
-        // A broker that is frozen is given up after two heartbeats.
+        // The consumer closes its connection to a frozen broker after two missed heartbeats.
         if let Ok(mut connection) =
             Connection::insecure_open(&format!("{url}?heartbeat=5&connection_timeout=10000"))
         {

@@ -1,7 +1,8 @@
-//! The injector: draws faults, makes them, takes them back, and notes them in the ledger.
+//! The injector draws faults, causes them, ends them, and records them in the ledger.
 //!
-//! What it draws (kinds, targets, durations) follows from the seed; what it meets does not. Several hands work at a time,
-//! so that faults overlap. Two faults of one thing do not: each has a lock, held until it is whole again.
+//! The seed determines the kinds, targets and durations, but not the state in which a fault finds the system. Several
+//! injector threads ("hands") run at once, so that faults overlap. Two faults of the same target never overlap: each
+//! target has a lock, which is held until the target has recovered.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, OnceLock};
@@ -25,7 +26,7 @@ use crate::world::{self, DEADLINE, World, lock};
 const CLOSE_ALL: &str =
     "[rabbit_networking:close_connection(P, \"bye\") || P <- rabbit_networking:connections()].";
 
-/// Everything that can be done to the system.
+/// The kinds of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     RelayKill,
@@ -54,12 +55,12 @@ pub enum Kind {
     BrokerNode(NodeFault),
 }
 
-/// What can be wrong with a road.
+/// The faults of a road, which is the proxy between one relay and one server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
     Reset,
     Refuse,
-    /// Both ways.
+    /// The proxy drops all bytes in both directions.
     Swallow,
     SwallowAnswers,
     SwallowRequests,
@@ -81,7 +82,7 @@ const TROUBLES: [Trouble; 8] = [
 ];
 
 impl Kind {
-    /// One of each that needs no cluster.
+    /// Returns every kind that needs no cluster.
     pub fn all() -> Vec<Kind> {
         use Kind::*;
         let mut all = vec![
@@ -112,7 +113,7 @@ impl Kind {
         all
     }
 
-    /// Its name in the ledger.
+    /// Returns the kind's name in the ledger.
     pub fn name(self) -> String {
         match self {
             Kind::BrokerRoad(trouble) => format!("BrokerRoad{trouble:?}"),
@@ -123,30 +124,30 @@ impl Kind {
     }
 }
 
-/// One hand of the injector.
+/// One injector thread.
 pub struct Injector<'a> {
     pub world: &'a World,
     pub fleet: &'a Fleet<'a>,
     pub ledger: &'a Ledger,
     pub dice: Dice,
-    /// What it draws from, each as often as the others.
+    /// The kinds that this thread draws from, each equally often.
     pub kinds: Vec<Kind>,
-    /// What it begins with.
+    /// The kinds that this thread injects first.
     pub deck: Vec<Kind>,
-    /// Between two faults, in milliseconds.
+    /// The shortest and the longest pause between two faults, in milliseconds.
     pub pause_ms: (u64, u64),
     /// How many faults in a hundred outlast the relay's timeouts.
     pub long_percent: u64,
-    /// The kinds that any hand has met, and how many of them are worth more time.
+    /// The kinds that any thread has injected so far. The run is extended while there are fewer than `least`.
     pub met: &'a Mutex<BTreeSet<String>>,
     pub least: usize,
-    /// Set when the run has found what it looks for.
+    /// This is set when the run has found a violation that ends it early.
     pub found: &'a OnceLock<Violations>,
 }
 
 impl Injector<'_> {
-    /// Makes faults until the time is over; the last one is taken back before it returns. On a machine so slow that few
-    /// kinds were met by then, it goes on for up to `more`.
+    /// Injects faults until `until`, and ends the last one before it returns. If too few kinds were injected by then,
+    /// as on a slow machine, it continues for up to `more`.
     pub fn run(mut self, until: Instant, more: Duration) {
         let mut deck = std::mem::take(&mut self.deck);
         let (met, least) = (self.met, self.least);
@@ -181,7 +182,7 @@ impl Injector<'_> {
                 let start = now();
                 match kind {
                     Kind::RelayKill => self.fleet.kill(&mut ship),
-                    // Half of the time its broker does not answer any more, and the grace is what ends it.
+                    // Half of the time the relay's broker stops answering too, so only the grace period ends the relay.
                     Kind::RelayEnd if long > short * 3 => {
                         let road = &world.broker_roads[relay];
                         let _taken = lock(&road.taken);
@@ -193,7 +194,7 @@ impl Injector<'_> {
                     Kind::RelayEnd => self.fleet.ask(&mut ship),
                     _ => {
                         ship.signal("STOP");
-                        // Sometimes for longer than its claims live.
+                        // The freeze sometimes lasts longer than `claim_max_idle`.
                         thread::sleep(long + short);
                         ship.signal("CONT");
                     }
@@ -334,7 +335,8 @@ impl Injector<'_> {
         insist(|| world::topology(url));
     }
 
-    /// Another session that is in the way: it holds rows, or builds an index. Whether it was, which takes a database.
+    /// Has another session lock rows or build an index for `time`. Returns false if that failed, as when the database
+    /// is down.
     fn locks(&self, kind: Kind, time: Duration) -> bool {
         let sql = match kind {
             Kind::RowsHeld => {
@@ -354,8 +356,8 @@ impl Injector<'_> {
     }
 }
 
-/// Quick migrations, one after another for so long. Each waits for the open claims, and the writers wait behind it.
-/// Returns when they began.
+/// Runs quick migrations back to back for `time`, and returns when they began. Each waits for the open claims, and the
+/// writers wait behind it.
 pub fn migrate(world: &World, time: Duration) -> u64 {
     let migrations = [
         "alter table event_outbox add column note text; alter table event_outbox drop column note",
@@ -397,12 +399,12 @@ fn on_the_road(proxy: &Proxy, trouble: Trouble, time: Duration) {
     thread::sleep(time);
     proxy.heal();
     if matches!(trouble, Trouble::Swallow | Trouble::SwallowAnswers | Trouble::SwallowRequests) {
-        // Bytes are missing in these streams: no real network heals like that.
+        // The connections are reset, because a real TCP stream never continues with bytes missing.
         proxy.reset();
     }
 }
 
-/// What an operator does while all of this goes on, and what must not disturb anything.
+/// Runs two random operator commands, which must not disturb the relays.
 fn operate(fleet: &Fleet<'_>, mut chance: Dice) {
     let key = format!("{TROUBLED}{}", chance.below(TROUBLED_KEYS));
     let commands: [&[&str]; 6] = [
@@ -418,7 +420,7 @@ fn operate(fleet: &Fleet<'_>, mut chance: Dice) {
     }
 }
 
-/// What the drain at the end needs of an operator: what can go through is due again, what cannot is given up.
+/// Runs the operator commands that the final drain needs: it retries deliverable events and skips the others.
 pub fn clean_up(fleet: &Fleet<'_>) {
     fleet.command(OPERATOR, &["skip", "--status", "dead", "--type", "kept.*"]);
     fleet.command(OPERATOR, &["skip", "--type", "kept.given_up"]);
@@ -431,7 +433,7 @@ pub fn restore(world: &World) {
     insist(|| world::topology(&world.broker_urls[0]));
 }
 
-/// Tries until it is done: the broker may be down for another fault's sake.
+/// Repeats `act` until it succeeds, because another fault may have taken the broker down.
 fn insist(mut act: impl FnMut() -> amiquip::Result<()>) {
     // A quorum queue that is declared and deleted at the same time can be left so that it cannot be declared again.
     static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());

@@ -1,4 +1,4 @@
-//! The relays as processes: started, watched, ended, and started anew.
+//! Starts, samples, stops and restarts the relay processes.
 
 use std::fs;
 use std::sync::Mutex;
@@ -12,7 +12,7 @@ use crate::ledger::{End, Entry, Ledger, Life, Millis, Sample, now};
 use crate::setting::{self, RELAYS};
 use crate::world::{DEADLINE, OUTBOXD, World, connections, lock};
 
-/// How long a relay that was asked to end is waited for. What is too long is the checker's to say.
+/// How long the run waits for a relay after SIGTERM. The checker decides whether the exit took too long.
 const END_DEADLINE: Duration = Duration::from_secs(90);
 
 /// How long a command that ends by itself may take, with everything down.
@@ -30,7 +30,7 @@ pub struct Fleet<'a> {
     logs: AtomicU64,
 }
 
-/// A relay's place, and its process. Who holds its lock may do with it what he likes.
+/// A relay's number and its current process. The thread that holds its lock may signal, kill or restart it.
 pub struct Ship {
     relay: usize,
     process: Option<Proc>,
@@ -53,7 +53,7 @@ impl<'a> Fleet<'a> {
         &self.ships[relay]
     }
 
-    /// The node of a cluster that a relay is connected to, once it is.
+    /// Waits until the relay is connected to the cluster, and returns its node.
     pub fn node_of(&self, relay: usize) -> usize {
         wait_until("a relay's connection to the cluster", DEADLINE, || {
             self.world.node_of(lock(self.ship(relay)).process.as_ref()?.id())
@@ -65,7 +65,7 @@ impl<'a> Fleet<'a> {
         let arguments: Vec<&str> = std::iter::once("run").chain(flags.iter().map(String::as_str)).collect();
         ship.from = now();
         let mut process = self.spawn(ship.relay, &arguments);
-        // It says so once it hears signals. Whoever comes next may send it one.
+        // The relay logs `started` once it handles signals, and the next fault may send it one.
         while process.is_running()
             && !process.output().1.contains("msg=started")
             && now() < ship.from + DEADLINE.as_millis() as Millis
@@ -90,7 +90,7 @@ impl<'a> Fleet<'a> {
             let output = process.kill();
             let end = match output.signal {
                 Some(9) => End::Killed,
-                // It was quicker.
+                // The process had already exited by itself.
                 signal => End::Unasked { code: output.code, signal },
             };
             self.note(ship, pid, end, &output);
@@ -114,7 +114,7 @@ impl<'a> Fleet<'a> {
         }
     }
 
-    /// Runs a command that ends by itself: `once`, or an operator's. `number` is who it is in the ledger.
+    /// Runs a command that exits by itself: `once`, or an operator's. `number` identifies it in the ledger.
     pub fn command(&self, number: usize, arguments: &[&str]) -> Output {
         let (from, mut process) = (now(), self.spawn(number, arguments));
         let (pid, began) = (process.id(), Instant::now());
@@ -142,12 +142,12 @@ impl<'a> Fleet<'a> {
         self.ledger.append(&[Entry::Life(Life { relay, pid, from, to, end, log_lines, log_bytes })]);
     }
 
-    /// Looks at the relays each second until the end, and starts those anew that ended by themselves.
+    /// Samples the relays each second until `end` is set, and restarts any that exited by itself.
     pub fn watch(&self, healed: &AtomicBool, end: &AtomicBool) {
         while !end.load(Ordering::Relaxed) {
             let mut samples = Vec::new();
             for relay in 0..RELAYS {
-                // Whoever has its lock does something to it just now.
+                // A relay whose lock is held is being struck by a fault right now.
                 let Ok(mut ship) = self.ship(relay).try_lock() else { continue };
                 let Some(process) = &mut ship.process else { continue };
                 let pid = process.id();

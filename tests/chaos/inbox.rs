@@ -27,7 +27,7 @@ impl Inbox {
     pub fn audit(&self, fleet: &Fleet<'_>, consumer: &str) -> Audit {
         let (url, types) = (self.database.url.as_str(), format!("{consumer}*"));
         let mut words = vec!["audit", "--consumer", consumer, "--inbox-url", url, "--grace", "0s", "--json"];
-        // One audit has to find the types by itself.
+        // The audit of `KEPT` gets no `--type`, so it has to find the event types by itself.
         if consumer != KEPT {
             words.extend(["--type", &types]);
         }

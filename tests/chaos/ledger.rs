@@ -1,5 +1,5 @@
-//! The ledger: what was attempted, committed and received, and what went wrong when. A file outside the systems under
-//! fault, one line of JSON per entry, only ever appended to, and on disk before anything is built on it.
+//! The ledger records the attempted, committed and received events, and the faults. It is an append-only file outside
+//! the systems under test, with one line of JSON per entry. Each entry is on disk before its writer continues.
 
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 /// Milliseconds since 1970, by this machine's clock, which is also the servers'.
 pub type Millis = u64;
 
-/// One line.
+/// One line of the ledger.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
 pub enum Entry {
     /// An event is about to be committed, in this transaction.
@@ -23,7 +23,7 @@ pub enum Entry {
     Waited { from: Millis, to: Millis },
     /// A message came out of a queue; noted before it is acknowledged.
     Receipt(Receipt),
-    /// Something that was done to the system, noted when it was over.
+    /// A fault, recorded when it ended.
     Fault(Fault),
     /// A time in which the stalling queue could confirm nothing. It lies within the fault that caused it.
     Silence(Silence),
@@ -31,7 +31,7 @@ pub enum Entry {
     Sample(Sample),
     /// A relay's process, noted when it had ended.
     Life(Life),
-    /// How a relay got over the loss of its node in a cluster.
+    /// How long a relay took to recover from the loss of its cluster node.
     Failover(Failover),
     /// What `outboxd audit` said when all was over.
     Audit(Audit),
@@ -40,11 +40,11 @@ pub enum Entry {
 /// The audit of one consumer.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
 pub struct Audit {
-    /// Its event types begin with its name.
+    /// The consumer's name. The types of its events begin with this name.
     pub consumer: String,
-    /// When it wrote its first inbox row.
+    /// When the consumer wrote its first inbox row.
     pub inbox_began: Millis,
-    /// Event ids.
+    /// The event ids that the audit reported as missing.
     pub missing: Vec<String>,
     pub not_known: usize,
     pub handled: usize,
@@ -68,12 +68,12 @@ pub struct Attempt {
     pub event_id: String,
     pub fate: Fate,
     pub key: Option<String>,
-    /// Counts up with each event of its key within a transaction.
+    /// A number that increases with each event of the same key within a transaction.
     pub n: u64,
     pub event_type: String,
     pub exchange: String,
     pub routing_key: String,
-    /// Where it arrives, if it does.
+    /// The queue in which the event should arrive.
     pub queue: String,
     pub sha256: String,
     pub at: Millis,
@@ -81,26 +81,26 @@ pub struct Attempt {
     pub due_in: Millis,
 }
 
-/// What an event is made for.
+/// The intended outcome of an event.
 #[derive(Serialize, Deserialize, Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fate {
-    /// To arrive. Nothing that is done to the system is a reason to refuse it.
+    /// The event must arrive, and no fault may make it fail.
     Kept,
-    /// To arrive. Its exchange comes and goes, so it may be refused meanwhile.
+    /// The event must arrive. Its exchange is deleted at times, so it may be refused meanwhile.
     Brittle,
-    /// To be published. Its queue comes and goes, with what is in it.
+    /// The event must be published. Its queue is deleted at times, together with its messages.
     Volatile,
-    /// To be published to nobody: its route says that none is fine.
+    /// The event must be published but reaches no queue. Its route accepts unroutable events.
     Nobody,
-    /// To be refused by the broker: no queue, no exchange, or a full queue.
+    /// The event must fail: it has no queue, no exchange or a full queue, or it exceeds `payload_max`.
     Refused,
-    /// To be refused by the relay: no message can carry it.
+    /// The relay must reject the event, because no message can carry it.
     Unsendable,
-    /// Due in an hour, and given up by an operator before that.
+    /// The event is due in an hour, and an operator skips it before that.
     GivenUp,
-    /// Its time was over when it was written.
+    /// The event is already past its deadline when it is written.
     Over,
-    /// Its time is over soon: whether it arrives is chance.
+    /// The event expires soon, so it may or may not arrive.
     Brief,
 }
 
@@ -109,11 +109,11 @@ pub enum Fate {
 pub enum Outcome {
     Committed,
     RolledBack,
-    /// The connection ended under the commit.
+    /// The connection was lost during the commit.
     Unknown,
 }
 
-/// A message as it came.
+/// A message as a consumer received it.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
 pub struct Receipt {
     pub queue: String,
@@ -122,29 +122,30 @@ pub struct Receipt {
     pub exchange: String,
     pub routing_key: String,
     pub sha256: String,
-    /// From its headers.
+    /// The ordering key, from the message's headers.
     pub key: Option<String>,
     pub n: u64,
-    /// The broker handed it out before, and says so: not a copy of the relay's making.
+    /// The broker marked the message as redelivered, so the relay did not cause this duplicate.
     pub redelivered: bool,
     pub at: Millis,
 }
 
 impl Receipt {
-    /// Whether its consumer acknowledges it without handling it. That is one event in 16, with all its copies.
+    /// Whether the consumer acknowledges the message without handling it. It does so for one event in 16, and its
+    /// duplicates.
     pub fn is_dropped(&self) -> bool {
         self.sha256.starts_with('0')
     }
 }
 
-/// A fault, and whom it struck.
+/// A fault, with its target and its times.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
 pub struct Fault {
     pub kind: String,
-    /// The number of the relay that it is about; none where it is about all of them.
+    /// The number of the relay that the fault struck, or `None` if it affected all relays.
     pub relay: Option<usize>,
     pub start: Millis,
-    /// When the system was whole again, as far as this fault is concerned.
+    /// When the system had recovered from this fault.
     pub healed: Millis,
 }
 
@@ -155,7 +156,7 @@ pub struct Silence {
     pub to: Millis,
 }
 
-/// One look at a relay's process and at the proxies before it.
+/// One sample of a relay's process and of its proxies.
 #[derive(Serialize, Deserialize, Clone, Debug, PartialEq)]
 pub struct Sample {
     pub relay: usize,
@@ -164,9 +165,9 @@ pub struct Sample {
     pub rss_kib: u64,
     pub threads: u64,
     pub files: u64,
-    /// How many connections to the broker it holds.
+    /// The number of connections to the broker that the relay holds.
     pub broker_held: u64,
-    /// How many connections the proxies before broker and database have taken so far.
+    /// The number of connections that the relay's proxies to the broker and to the database have accepted so far.
     pub broker_opened: u64,
     pub database_opened: u64,
     /// Whether all faults were over.
@@ -191,17 +192,17 @@ pub struct Life {
 pub enum End {
     /// Killed on purpose.
     Killed,
-    /// By a request, after so many milliseconds, with this exit code.
+    /// The process exited `took_ms` after SIGTERM, with this exit code.
     Asked { took_ms: u64, code: Option<i32> },
-    /// A request to end was not followed within so many milliseconds.
+    /// The process was still running after `waited_ms`, and was killed.
     Stuck { waited_ms: u64 },
-    /// By itself.
+    /// The process exited although nobody had asked it to.
     Unasked { code: Option<i32>, signal: Option<i32> },
-    /// It was to end by itself, as `once` does.
+    /// The process was a command, such as `once`, and exited by itself.
     Done { code: Option<i32> },
 }
 
-/// The file, for all threads.
+/// The ledger's file, which all threads share.
 pub struct Ledger {
     path: PathBuf,
     file: Mutex<File>,
@@ -215,7 +216,7 @@ impl Ledger {
         Ledger { path: path.to_owned(), file: Mutex::new(file) }
     }
 
-    /// Appends these and waits until they are on disk.
+    /// Appends the entries, and waits until they are on disk.
     pub fn append(&self, entries: &[Entry]) {
         let mut text = String::new();
         for entry in entries {
@@ -225,13 +226,13 @@ impl Ledger {
         let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
         let written = file.write_all(text.as_bytes());
         let file_to_sync = file.try_clone();
-        // Others may append meanwhile: what is behind ours in the file harms nobody.
+        // Other threads may append during the sync, which does no harm.
         drop(file);
         let written = written.and_then(|()| file_to_sync?.sync_data());
         written.unwrap_or_else(|error| panic!("the ledger cannot be written: {error}"));
     }
 
-    /// Everything so far.
+    /// Returns all entries so far.
     pub fn read(&self) -> Vec<Entry> {
         let text = {
             // No line is half written while the lock is held.

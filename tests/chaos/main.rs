@@ -1,16 +1,16 @@
-//! The proof: relays, writers, consumers and faults by chance, a ledger of what happened, and a checker of what was
-//! promised.
+//! The chaos run: relays, writers and consumers work through random faults, a ledger records what happens, and a
+//! checker compares that with outboxd's guarantees.
 //!
 //! ```sh
 //! make chaos SECONDS_MAX=180 SEED=7    # faults for 180 seconds, drawn by this seed
-//! make chaos KINDS=BrokerRoad,Relay    # only faults whose kinds begin so, to look into one
+//! make chaos KINDS=BrokerRoad,Relay    # only the kinds of faults with these prefixes
 //! make chaos TABLE=partitioned         # another kind of outbox: partitioned, or deleting
 //! make chaos-cluster                   # a broker of three nodes, and its faults
 //! make chaos-mutants                   # known defects in the relay, each of which has to be caught
 //! ```
-//! A plain `cargo test` runs it for 60 seconds with a seed by chance. Any broken promise is printed with the seed and the
-//! command that repeats it. What the seed fixes is what is drawn: which faults, on whom, for how long, and what is
-//! written. When each meets what is the machine's.
+//! A plain `cargo test` runs it for 60 seconds with a random seed. Each violation is printed with the seed and the
+//! command that repeats the run. The seed fixes the faults, their targets and durations, and the events. It does not
+//! fix their timing, which depends on the machine.
 
 #![allow(
     unreachable_pub,
@@ -27,7 +27,7 @@
 mod harness;
 
 mod backlog;
-// Its tests are run by the target `checker`.
+// The test target `checker` runs this module's tests.
 #[allow(dead_code, unused_imports)]
 mod check;
 mod cluster;
@@ -67,7 +67,7 @@ fn main() -> ExitCode {
     match words.iter().map(String::as_str).find(|word| !word.starts_with("--")) {
         Some("mutants") => mutants::all(seed),
         Some("chaos-cluster") => chaos("chaos-cluster", Plan::cluster(seed, faults)),
-        // Somebody is looking for another test.
+        // The name filter of `cargo test` selects another test.
         Some(word) if !"chaos".contains(word) => ExitCode::SUCCESS,
         _ => chaos("chaos", Plan::all(seed, faults)),
     }
@@ -78,7 +78,7 @@ fn chaos(target: &str, mut plan: Plan) -> ExitCode {
     plan.table = table();
     let table = plan.table.name();
     println!("chaos: seed {seed}, {table} table, faults for {seconds} s");
-    // Whatever fails, the last words say how to see it again.
+    // After any failure, the last line of output says how to repeat the run.
     let kinds = env::var("KINDS").unwrap_or_default();
     let only = if kinds.is_empty() { String::new() } else { format!(" KINDS={kinds}") };
     let again = Again(format!("make {target} SECONDS_MAX={seconds} SEED={seed} TABLE={table}{only}"));

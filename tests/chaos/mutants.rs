@@ -1,7 +1,7 @@
-//! The checker's own proof: relays with known defects, each of which it has to catch.
+//! Tests the checker with relays that have known defects, each of which it must catch.
 //!
-//! A defect shows only under the faults that it makes wrong, so each has faults, and events, that favour it; the checker is
-//! the same for all, and the same as for the relay without defects.
+//! A defect shows only under certain faults, so each mutant has faults and events that expose it. The checker is the
+//! same for all mutants and for the relay without defects.
 
 use std::fs;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use crate::run::{self, Plan};
 use crate::setting::Table;
 use crate::writers::PLAIN_APPEND;
 
-/// How long faults go on for each, at most.
+/// The faults for one mutant last at most this many seconds.
 const SECONDS: u64 = 30;
 
 /// The defect that needs `retention = "0s"`.
@@ -22,7 +22,8 @@ const DELETES_UNCONFIRMED: &str = "deletes-unconfirmed";
 /// The defect that needs a backlog.
 const RESENDS_ALONE: &str = "resends-alone";
 
-/// That defect only shows if a cut meets a full window, and a cut may fall between two claims.
+/// The backlog is cut up to this many times. `RESENDS_ALONE` shows only if a cut meets a full window, and a cut may
+/// fall between two claims.
 const BACKLOG_CUTS: u32 = 8;
 
 /// A defect: its name in `defects.rs`, what it is, the invariants of which one at least has to be found broken,
@@ -37,7 +38,7 @@ struct Mutant {
     long_percent: u64,
 }
 
-/// The last one is the relay as it is, under the faults of all the others: it must not be caught.
+/// The last entry is the unchanged relay, under the faults of all the others. It must cause no violation.
 const MUTANTS: [Mutant; 14] = [
     Mutant {
         name: "nack-is-ack",
@@ -91,7 +92,7 @@ const MUTANTS: [Mutant; 14] = [
         name: "refusals-without-claim",
         what: "refusals are written after their claim was lost",
         breaks: &["I8"],
-        // A slow road keeps the claim's events on their way while its session ends.
+        // A slow broker connection keeps the claim's events in flight while its database session ends.
         kinds: &[BrokerRoad(Slow), BrokerRoad(Slow), DatabaseCloses, DatabaseCloses, RelayFreeze],
         poison_percent: 25,
         long_percent: 20,
@@ -169,7 +170,7 @@ const MUTANTS: [Mutant; 14] = [
     },
 ];
 
-/// Runs each, and fails when one with a defect is not caught, or the one without is.
+/// Runs each mutant, and fails if a defect is not caught or the unchanged relay causes a violation.
 pub fn all(seed: u64) -> ExitCode {
     let chosen = std::env::var("MUTANT").unwrap_or_default();
     let chosen: Vec<&str> = chosen.split_terminator(',').collect();
@@ -191,11 +192,11 @@ pub fn all(seed: u64) -> ExitCode {
             table: if mutant.name == DELETES_UNCONFIRMED { Table::Deleting } else { Table::Plain },
             hands: 3,
             pause_ms: (200, 800),
-            // What is lost or stuck by a defect is not waited for.
+            // A mutant gets a short drain, because the events that its defect lost or blocked will never finish.
             drain: Duration::from_secs(if mutant.breaks.is_empty() { 180 } else { 45 }),
             mutant: Some(mutant.name),
             ends_on: match mutant.breaks {
-                // What ends the others early must not blame the sound relay.
+                // The checks that end a mutant's run early also run on the unchanged relay, which must pass them.
                 [] => MUTANTS.iter().flat_map(|it| it.breaks).copied().collect(),
                 breaks => breaks.to_vec(),
             },

@@ -1,4 +1,5 @@
-//! A run: everything is started, worked under faults, healed, drained, ended, and judged.
+//! One chaos run: it starts the servers and relays, injects faults, drains the table, stops the relays and checks the
+//! result.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -20,37 +21,38 @@ use crate::silence;
 use crate::world::{self, World, lock};
 use crate::writers::{PLAIN_APPEND, WRITERS, Writer};
 
-/// Work without faults at the start: what the relays take then is what they are compared with.
+/// The run starts with this much time without faults, to measure the relays' normal use of resources.
 const CALM: Duration = Duration::from_secs(6);
 
-/// Work without faults at the end, before the writers stop.
+/// The writers continue for this long after the last fault.
 const RECOVERY: Duration = Duration::from_secs(3);
 
-/// How long after the faults the relays are looked at, at least.
+/// The relays are sampled for at least this long after the last fault.
 const REST: Duration = Duration::from_secs(22);
 
 /// How often a run that may end early is judged.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 
-/// What a run is to be like.
+/// The parameters of a run.
 #[derive(Clone, Debug)]
 pub struct Plan {
     pub seed: u64,
     /// How long faults go on.
     pub faults: Duration,
     pub kinds: Vec<Kind>,
-    /// How many backlogs are cut before the other faults begin. The first one that is not gone in time is the last.
+    /// How many backlogs have their connections cut before the other faults begin. The cuts stop after a backlog that
+    /// is late.
     pub backlog_cuts: u32,
     pub table: Table,
     /// How many nodes the broker has.
     pub nodes: usize,
-    /// How many faults there are at a time.
+    /// The number of injector threads, and so of simultaneous faults.
     pub hands: u64,
     pub pause_ms: (u64, u64),
     pub long_percent: u64,
     pub writer_pause_ms: u64,
     pub poison_percent: u64,
-    /// How long all that can go through may take to do so after the faults. What has not by then is stuck.
+    /// The time that deliverable events have to be published after the faults. Any that remain count as stuck.
     pub drain: Duration,
     pub mutant: Option<&'static str>,
     /// The run ends as soon as one of these invariants is broken for certain.
@@ -58,7 +60,7 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// A run with everything in it.
+    /// Returns a plan with every kind of fault that needs no cluster.
     pub fn all(seed: u64, faults: Duration) -> Plan {
         Plan {
             seed,
@@ -86,7 +88,7 @@ impl Plan {
             nodes: NODES,
             hands: 1,
             pause_ms: (3000, 5000),
-            // Every message is written three times, on one machine.
+            // The writers are slower, because one machine has to write every message on three nodes.
             writer_pause_ms: 400,
             ..Plan::all(seed, faults)
         }
@@ -102,11 +104,11 @@ impl Plan {
     }
 }
 
-/// What a run came to.
+/// The result of a run.
 pub struct Verdict {
     pub violations: Violations,
     pub report: Report,
-    /// The ledger and the relays' logs.
+    /// The folder with the ledger and the relays' logs.
     pub folder: PathBuf,
 }
 
@@ -133,14 +135,14 @@ pub fn run(plan: &Plan) -> Verdict {
     Verdict { violations, report, folder }
 }
 
-/// Everything that happens at a time; when all faults were over.
+/// Runs the relays, writers, consumers and faults, and returns the time at which the last fault ended.
 fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations>) -> Millis {
     let fleet = Fleet::launch(world, ledger, plan.mutant);
     let (transactions, healed) = (AtomicU64::new(1), AtomicBool::new(false));
     let [end_writing, end_consuming, end_watching] = [(); 3].map(|()| AtomicBool::new(false));
     let ends = [&end_writing, &end_consuming, &end_watching];
     thread::scope(|scope| {
-        // Also when something fails here: the threads would otherwise go on, and be waited for.
+        // The guard also stops the threads after a panic. Otherwise the scope would wait for them forever.
         let _ends = Ends(ends);
         let mut writers = Vec::new();
         for number in 0..WRITERS {
@@ -177,7 +179,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
             }
         }
         if plan.kinds.contains(&Kind::Migration) {
-            // Once alone, so that each run has waits of writers which no other fault excuses.
+            // One migration runs alone, so that each run has writers' waits that no other fault excuses.
             let (kind, start) = (Kind::Migration.name(), migrate(world, Duration::from_secs(2)));
             ledger.append(&[Entry::Fault(Fault { kind, relay: None, start, healed: now() })]);
         }
@@ -189,7 +191,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
             for number in 0..plan.hands {
                 let dice = Dice::of(plan.seed, 100 + number);
                 let (kinds, fleet) = (plan.kinds.clone(), &fleet);
-                // At first each has its part of them, so that a short run meets as many as it can.
+                // The threads first divide the kinds among them, so that a short run injects as many kinds as it can.
                 let deck = deck.iter().skip(number as usize).step_by(plan.hands as usize).copied().collect();
                 let (pause_ms, long_percent) = (plan.pause_ms, plan.long_percent);
                 let ((least, more), met) = (plan.least(), &met);
@@ -215,7 +217,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         if found.get().is_some() {
             return now();
         }
-        // A broker that was killed may have forgotten what it was told last.
+        // A broker that was killed may have lost its latest declarations.
         restore(world);
         healed.store(true, Ordering::Relaxed);
         let (healed_at, healed) = (now(), Instant::now());
@@ -232,7 +234,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         drain(plan, world, &fleet);
         thread::sleep((healed + REST).saturating_duration_since(Instant::now()));
         end_watching.store(true, Ordering::Relaxed);
-        // At any moment, and all at once.
+        // All relays are stopped at once, whatever they are doing.
         thread::scope(|ends| {
             for relay in 0..RELAYS {
                 let fleet = &fleet;
@@ -261,7 +263,7 @@ fn look_out(plan: &Plan, world: &World, ledger: &Ledger, until: Instant) -> Opti
     None
 }
 
-/// Whether each relay has published something since then. All write and claim at the same time, so each has its turn.
+/// Whether each relay has published an event since `since`. The writers are still running, so each relay gets some.
 fn all_publish(world: &World, since: Millis) -> bool {
     let sql = "select count(distinct who) from history where new_status = 'PUBLISHED' and who like 'relay-%' \
         and at >= to_timestamp($1::bigint / 1000.0)";
@@ -269,7 +271,7 @@ fn all_publish(world: &World, since: Millis) -> bool {
     client.query_one(sql, &[&(since as i64)]).expect("a count").get::<_, i64>(0) == RELAYS as i64
 }
 
-/// Waits until all that can go through has, or there is no more time.
+/// Waits until every deliverable event is published, or until `plan.drain` has passed.
 fn drain(plan: &Plan, world: &World, fleet: &Fleet<'_>) {
     let open =
         "select count(*) + (select count(*) from chaos_source where not sent) from event_outbox where (
@@ -330,7 +332,7 @@ fn history(world: &World) -> Result<Vec<Change>, postgres::Error> {
     Ok(rows.iter().map(change).collect())
 }
 
-/// What is in the relays' logs and should not be.
+/// Searches the relays' logs for secrets and panics.
 fn logs(folder: &Path) -> Logs {
     let mut logs = Logs::default();
     for entry in fs::read_dir(folder).expect("the run's folder").flatten() {
@@ -341,7 +343,7 @@ fn logs(folder: &Path) -> Logs {
             let secrets = [DATABASE_PASSWORD, BROKER_PASSWORD, MARK].into_iter();
             let found = secrets.filter(|secret| log.contains(secret));
             logs.leaks.extend(found.map(|secret| format!("{secret} in {}", entry.path().display())));
-            // The broker's client may, when a connection ends at an unlucky moment.
+            // The AMQP client may panic when a connection ends at an unlucky moment, which is not counted.
             let panics =
                 log.lines().filter(|line| line.contains("a bug: panic") && !line.contains("amiquip"));
             logs.panics.extend(panics.map(|line| format!("{name}: {line}")));

@@ -1,8 +1,8 @@
-//! Who is there: the relays and how they are set, exchanges, queues, keys.
+//! The fixed setup of a run: the relays and their settings, and the exchanges, queues and keys.
 
 use std::time::Duration;
 
-/// How a relay is set, as far as the bounds on what it may do follow from it.
+/// The settings of a relay from which the checker computes its limits.
 #[derive(Clone, Debug)]
 pub struct Settings {
     pub interval: Duration,
@@ -13,10 +13,10 @@ pub struct Settings {
     pub publish_timeout: Duration,
     pub open_timeout: Duration,
     pub claim_max_idle: Duration,
-    /// In seconds; 0 means that neither side watches the other.
+    /// The AMQP heartbeat in seconds. 0 turns heartbeats off.
     pub heartbeat: u64,
     pub listen: bool,
-    /// It logs every tick and every retry.
+    /// Whether the relay logs every tick and every retry.
     pub verbose: bool,
 }
 
@@ -26,7 +26,7 @@ pub const RELAYS: usize = 3;
 /// How many nodes the broker has in a cluster run.
 pub const NODES: usize = 3;
 
-/// Different ones, as they may be side by side in a fleet.
+/// Returns a relay's settings. They differ between the relays, as they may in production.
 pub fn settings(relay: usize) -> Settings {
     let base = Settings {
         interval: Duration::from_millis(700),
@@ -63,16 +63,16 @@ pub fn settings(relay: usize) -> Settings {
     }
 }
 
-/// The number of `outboxd once`, which is a relay, too.
+/// The relay number under which `outboxd once` appears in the ledger.
 pub const ONCE: usize = RELAYS;
 
-/// How long it may claim.
+/// The `--max-duration` of `once`.
 pub const ONCE_MAX: Duration = Duration::from_secs(4);
 
-/// The number of an operator's commands.
+/// The relay number under which an operator's commands appear in the ledger.
 pub const OPERATOR: usize = RELAYS + 1;
 
-/// A relay's name in the database, and in what is told of it.
+/// Returns a relay's name, as it appears in the database and in reports.
 pub fn name(relay: usize) -> String {
     match relay {
         ONCE => "once".into(),
@@ -81,7 +81,7 @@ pub fn name(relay: usize) -> String {
     }
 }
 
-/// Each has one queue. What is sent to the first is kept whatever happens.
+/// These exchanges each have a queue of the same name. No fault deletes the `KEPT` exchange or its queue.
 pub const KEPT: &str = "kept";
 pub const BRITTLE: &str = "brittle";
 pub const VOLATILE: &str = "volatile";
@@ -93,7 +93,7 @@ pub const STALLING: &str = "stalling";
 /// This many keys have events for the stalling queue, mixed with events for a healthy one.
 pub const STALLING_KEYS: u64 = 3;
 
-/// Reached by its name, through the default exchange.
+/// A queue that events reach through the default exchange.
 pub const DIRECT: &str = "direct";
 
 /// A queue that is full, and rejects what comes.
@@ -105,7 +105,7 @@ pub const MISSING: &str = "missing";
 /// The queues that are consumed.
 pub const QUEUES: [&str; 5] = [KEPT, DIRECT, BRITTLE, VOLATILE, STALLING];
 
-/// Few enough that writers meet on them.
+/// The number of ordinary keys. It is small, so that writers often use the same key at once.
 pub const KEYS: u64 = 10;
 
 /// How many keys there are whose order is left to the ordered append, and the types of their events.
@@ -120,7 +120,7 @@ pub const BY_SOURCE: &str = "kept.by_source";
 /// The type of the events that are written at once, as a backlog.
 pub const OF_BACKLOG: &str = "kept.of_backlog";
 
-/// How the names of keys begin that have events among the others which cannot be sent, and which an operator has to skip.
+/// The prefix of the keys that get an unsendable event now and then, which an operator has to skip.
 pub const TROUBLED: &str = "troubled-";
 
 /// How many such keys there are.
@@ -129,12 +129,12 @@ pub const TROUBLED_KEYS: u64 = 3;
 /// The largest payload that is sent, in bytes.
 pub const PAYLOAD_MAX: u64 = 96 * 1024;
 
-/// What a password looks like that must be in no log.
+/// These passwords must appear in no log.
 pub const DATABASE_PASSWORD: &str = "pg-hunter2-secret";
 pub const BROKER_PASSWORD: &str = "mq-hunter2-secret";
 pub const BROKER_USER: &str = "chaos";
 
-/// What is in each payload and in each header, and must be in no log.
+/// Every payload and every set of headers contains this text, which must appear in no log.
 pub const MARK: &str = "MARK-of-a-payload";
 
 /// The kind of outbox.

@@ -1,7 +1,8 @@
 //! Measures how long a relay publishes nothing when its node is gone.
 //!
-//! The run's relays cannot tell: their timeouts are short, and each takes over the others' events. So one more relay is
-//! started, with the default timeouts and a table of its own. Its queue's leader is on its node, and is lost with it.
+//! The run's relays cannot show that: their timeouts are short, and each takes over the others' events. So one more
+//! relay is started, with the default timeouts and a table of its own. Its queue's leader is on its node, and is lost
+//! with it.
 
 use std::time::{Duration, Instant};
 use std::{fs, thread};
@@ -13,7 +14,7 @@ use crate::ledger::Failover;
 use crate::world::{self, DEADLINE, OUTBOXD, World, lock};
 
 /// The pause between two events.
-const BEAT: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// How long the next publish is waited for: longer than RabbitMQ waits for a silent peer by default.
 const PATIENCE: Duration = Duration::from_secs(120);
@@ -39,7 +40,7 @@ impl<'a> Stopwatch<'a> {
         let spawn = || Proc::spawn(OUTBOXD, &arguments, &[("DATABASE_URL", &url), ("AMQP_URL", &broker)]);
         let client = database.connect();
         let mut stopwatch = Stopwatch { world, relay: spawn(), queue, client, _database: database };
-        // A relay chooses its node by chance.
+        // A relay chooses its node at random, so it is restarted until it has chosen `node`.
         wait_until("a relay on the node to be struck", DEADLINE, || {
             assert!(stopwatch.publishes(), "nothing is published on a whole cluster:\n{}", stopwatch.relay);
             if world.node_of(stopwatch.relay.id()) == Some(node) {
@@ -71,7 +72,7 @@ impl<'a> Stopwatch<'a> {
         Failover { fault: fault.into(), took, load: load.split(' ').next().unwrap_or_default().into() }
     }
 
-    /// Writes events until one of them is published. Whether that happened in time.
+    /// Writes events until one of them is published. Returns false if none is within `PATIENCE`.
     fn publishes(&mut self) -> bool {
         let (began, first) = (Instant::now(), self.write());
         while self.number("select count(published_at) from event_outbox where id >= $1", first) == 0 {
@@ -83,12 +84,12 @@ impl<'a> Stopwatch<'a> {
         true
     }
 
-    /// Writes an event, waits a beat, and returns the row's id.
+    /// Writes an event, waits for `PAUSE`, and returns the row's id.
     fn write(&mut self) -> i64 {
         let sql =
             "insert into event_outbox (event_id, event_type, payload) values ($1, $2, '{}') returning id";
         let row = self.client.query_one(sql, &[&ulid::Ulid::generate().to_string(), &self.queue]);
-        thread::sleep(BEAT);
+        thread::sleep(PAUSE);
         row.expect("an event").get(0)
     }
 

@@ -1,4 +1,4 @@
-//! The systems under fault: a database and a broker of the run's own, and the roads that lead there.
+//! The servers under test: the run's own database and broker, and the proxies ("roads") that lead to them.
 
 use std::collections::HashSet;
 use std::fs;
@@ -20,7 +20,7 @@ use crate::setting::{RELAYS, STALLING, Table, VOLATILE};
 /// The binary under test.
 pub const OUTBOXD: &str = env!("CARGO_BIN_EXE_outboxd");
 
-/// What follows from starting and stopping servers on a slow machine.
+/// This limit allows for starting and stopping servers on a slow machine.
 pub const DEADLINE: Duration = Duration::from_secs(180);
 
 /// Everything that faults strike.
@@ -29,27 +29,27 @@ pub struct World {
     pub nodes: Mutex<Nodes>,
     pub database: Database,
     pub inbox: Inbox,
-    /// One for each node.
+    /// The URL of each broker node.
     pub broker_urls: Vec<String>,
     pub node_ports: Vec<u16>,
-    /// One to each server for each relay. Faults of the network are made here.
+    /// Each relay has its own proxy to each server. Network faults are injected there.
     pub broker_roads: Vec<Road>,
     pub database_roads: Vec<Road>,
     pub folder: PathBuf,
 }
 
-/// A relay's way to a server.
+/// The proxy between one relay and one server.
 pub struct Road {
     pub proxy: Proxy,
-    /// Held while there is a fault on it: healing it ends all of them.
+    /// A fault holds this lock while it uses the proxy, because healing the proxy ends all faults on it.
     pub taken: Mutex<()>,
 }
 
 impl World {
     /// Starts the servers, and makes the table, the exchanges and the queues.
     pub fn start(folder: PathBuf, nodes: usize, table: Table) -> World {
-        // What is committed must survive a kill of the server. It need not survive the machine.
-        // The checker takes the order of commits from their timestamps.
+        // Commits must survive a kill of PostgreSQL, though not a crash of the machine. The checker takes the order of
+        // commits from their timestamps.
         let config = vec!["synchronous_commit = on".into(), "track_commit_timestamp = on".into()];
         let options = PostgresOptions { config, ..PostgresOptions::default() };
         let (postgres, nodes, inbox) = std::thread::scope(|scope| {
@@ -85,7 +85,7 @@ impl World {
         }
     }
 
-    /// A session that no fault of a road meets.
+    /// Opens a database session that bypasses the proxies.
     pub fn connect(&self) -> Result<Client, postgres::Error> {
         connect(&self.database.url)
     }
@@ -108,7 +108,7 @@ impl World {
         self.node_ports.iter().position(|port| connections(pid, *port) > 0)
     }
 
-    /// The addresses for a relay. Its passwords are nobody's but its own, to be found in a log that holds them.
+    /// Returns a relay's environment. Its URLs have distinctive passwords, so that a leak into a log can be found.
     pub fn environment(&self, relay: usize) -> Vec<(String, String)> {
         let heartbeat = setting::settings(relay).heartbeat;
         let port = match self.database_roads.get(relay) {
@@ -125,7 +125,7 @@ impl World {
             ("DATABASE_URL".into(), database),
             ("AMQP_URL".into(), broker),
             ("OUTBOXD_CONFIG".into(), self.folder.join("outboxd.toml").display().to_string()),
-            // As the unit has it.
+            // The systemd unit sets this too.
             ("MALLOC_ARENA_MAX".into(), "2".into()),
         ]
     }
@@ -145,7 +145,8 @@ pub fn connections(pid: u32, port: u16) -> u64 {
         .filter_map(|link| Some(link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned()))
         .collect();
     let is_one = |line: &&str| {
-        // Number, own address, the other's, state, queues, timer, retransmits, user, timeout, inode.
+        // The columns are: number, local address, remote address, state, queues, timer, retransmits, user, timeout,
+        // inode.
         let words: Vec<&str> = line.split_whitespace().collect();
         let there = words.get(2).is_some_and(|address| address.ends_with(&format!(":{port:04X}")));
         there && words.get(3) == Some(&"01") && words.get(9).is_some_and(|inode| own.contains(*inode))
@@ -153,7 +154,7 @@ pub fn connections(pid: u32, port: u16) -> u64 {
     fs::read_to_string("/proc/net/tcp").unwrap_or_default().lines().filter(is_one).count() as u64
 }
 
-/// A session that tells soon that its server is gone.
+/// Opens a session with a connect timeout of 10 s.
 pub fn connect(url: &str) -> Result<Client, postgres::Error> {
     let mut config: postgres::Config = url.parse()?;
     config.connect_timeout(Duration::from_secs(10)).connect(NoTls)
@@ -192,7 +193,7 @@ fn prepare(database: &Database, table: Table) {
     }
 }
 
-/// Declares everything that is not there.
+/// Declares the exchanges and queues that are missing.
 pub fn topology(url: &str) -> amiquip::Result<()> {
     with_channel(url, |channel| {
         for (name, kind) in
@@ -203,7 +204,7 @@ pub fn topology(url: &str) -> amiquip::Result<()> {
         for queue in [KEPT, DIRECT, BRITTLE, VOLATILE] {
             declare_queue(channel, queue)?;
         }
-        // Full from the start: it takes one, and has one.
+        // This queue is full from the start: its limit is one message, and it gets one here.
         let arguments =
             [("x-max-length", AmqpValue::LongInt(1)), ("x-overflow", text("reject-publish"))].into_iter();
         let arguments = arguments.map(|(name, value)| (name.to_owned(), value)).collect();
@@ -233,7 +234,7 @@ fn declare_stalling(url: &str, nodes: usize) -> amiquip::Result<()> {
     })
 }
 
-/// Does this on a channel of a connection of its own.
+/// Runs `act` on a channel of a new connection.
 pub fn with_channel<T>(
     url: &str,
     act: impl FnOnce(&amiquip::Channel) -> amiquip::Result<T>,
@@ -246,13 +247,13 @@ pub fn with_channel<T>(
     closed.map(|()| value)
 }
 
-/// An exchange that outlives the broker, with the queue of its name bound to it where that is there.
+/// Declares a durable exchange.
 pub fn declare(channel: &amiquip::Channel, name: &str, kind: ExchangeType) -> amiquip::Result<()> {
     let options = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };
     channel.exchange_declare(kind, name, options).map(drop)
 }
 
-/// A queue that keeps what it confirmed, with one consumer at a time: two could not keep an order.
+/// Declares a quorum queue with a single active consumer, because two consumers could not observe the order.
 pub fn declare_queue(channel: &amiquip::Channel, name: &str) -> amiquip::Result<()> {
     let mut arguments = FieldTable::new();
     arguments.insert("x-queue-type".into(), text("quorum"));
@@ -274,7 +275,7 @@ fn text(text: &str) -> AmqpValue {
     AmqpValue::LongString(text.into())
 }
 
-/// A thread that failed is told of by its own panic, not by the locks that it held.
+/// Locks `mutex` even if it is poisoned. The thread that failed reports its own panic.
 pub fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,4 +1,4 @@
-//! Applications: transactions that commit, roll back, or end with nobody knowing how.
+//! The simulated applications. Their transactions commit, roll back, or lose their connection during the commit.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -19,7 +19,7 @@ use crate::setting::{
 };
 use crate::world::{World, connect};
 
-/// How many write at a time.
+/// The number of concurrent writers.
 pub const WRITERS: u64 = 3;
 
 /// The mutant whose defect is in the writers.
@@ -27,7 +27,7 @@ pub const PLAIN_APPEND: &str = "plain-append";
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
-/// What a writer needs.
+/// One simulated application.
 pub struct Writer<'a> {
     pub world: &'a World,
     pub ledger: &'a Ledger,
@@ -41,12 +41,12 @@ pub struct Writer<'a> {
     /// Whether transactions that lock nothing use the ordered append. Without it their order must break.
     pub ordered: bool,
     pub began: Instant,
-    /// How many events this writer has put where only an operator gets them out of the others' way.
+    /// How many unsendable events this writer has written that block their key until an operator skips them.
     pub heads: u64,
 }
 
-/// As many of them as an operator gets out of the way while all else drains: so many at once, and one more in so many
-/// seconds. In a long run their keys would otherwise never come to an end.
+/// A writer may block keys `HEADS` times, and once more every `HEAD_SECONDS`. With more, the operator could not unblock
+/// the keys during the final drain of a long run.
 const HEADS: u64 = 20;
 const HEAD_SECONDS: u64 = 30;
 
@@ -73,7 +73,7 @@ struct Written {
 }
 
 impl Writer<'_> {
-    /// Writes until the end. Whatever is down meanwhile, it tries again.
+    /// Writes until `end` is set, and reconnects after any error.
     pub fn run(mut self) {
         let port = url::Url::parse(&self.world.database.url).ok().and_then(|url| url.port()).expect("a port");
         let road = Proxy::to(port);
@@ -117,7 +117,7 @@ impl Writer<'_> {
         let outcome = match self.dice.below(100) {
             0..10 => transaction.rollback().map(|()| Outcome::RolledBack),
             chance => {
-                // It dies: before the commit has left, or before its answer is here.
+                // Some connections are cut, either before the commit is sent or before its answer arrives.
                 match chance {
                     10..12 => road.cut_after(Direction::ToServer, self.dice.below(4)),
                     12..14 => road.cut_after(Direction::ToClient, 0),
@@ -140,7 +140,7 @@ impl Writer<'_> {
     ) -> Fallible<Vec<Attempt>> {
         let drafts: Vec<Draft> = (0..self.dice.between(1, 6)).map(|_| draft(self)).collect();
         let mut attempts = Vec::new();
-        // In the order of the keys, so that two writers cannot wait for each other.
+        // The rows are locked in key order, so that two writers cannot deadlock.
         let mut numbers = BTreeMap::new();
         for key in drafts.iter().filter_map(|draft| draft.key.clone()) {
             numbers.insert(key, 0);
@@ -167,7 +167,7 @@ impl Writer<'_> {
         let function = if self.ordered { "outbox_append_ordered" } else { "outbox_append" };
         let sql = format!("select {function}($1, $2, $3, $4::text::jsonb, event_id => $5)");
         let mut events = self.unlocked(BY_SQL, tx);
-        // The manual's way to avoid deadlocks.
+        // Sorting by key is the manual's way to avoid deadlocks.
         events.sort_by_key(|it| it.attempt.key.clone());
         for Written { attempt, payload, headers } in &events {
             let Attempt { event_type, key, event_id, .. } = attempt;
@@ -229,7 +229,7 @@ impl Writer<'_> {
         }
         let chance = self.dice.below(100);
         let (number, key) = (self.dice.below(3), self.dice.below(KEYS));
-        // What holds its key back for a while, or is over before its turn comes.
+        // Some scheduled and expiring events get a key, so that they hold it back or expire while they wait.
         let some_of_key = |draft: Draft| if number == 0 { draft.of_key(format!("key-{key}")) } else { draft };
         match chance {
             0..32 => Draft::to(KEPT, Fate::Kept, number, size).of_key(format!("key-{key}")),
@@ -255,7 +255,8 @@ impl Writer<'_> {
                 available_s: Some(3600.0),
                 ..Draft::to(KEPT, Fate::GivenUp, number, size).of_type("kept.given_up")
             },
-            // Keys with trouble: now and then one that holds back the others until an operator skips it.
+            // Now and then a `TROUBLED` key gets an unsendable event, which blocks it until an operator skips that
+            // event.
             96 if self.may_hold_back() => Draft {
                 routing_key: Some("k".repeat(256)),
                 ..Draft::to(KEPT, Fate::Unsendable, 0, size).of_key(self.troubled())
@@ -298,7 +299,7 @@ impl Writer<'_> {
         format!("{TROUBLED}{}", self.dice.below(TROUBLED_KEYS))
     }
 
-    /// What cannot go through.
+    /// Returns an event that can never be delivered.
     fn poison(&mut self, size: u64) -> Draft {
         let refused = Draft::to(KEPT, Fate::Refused, 0, size);
         let unsendable = Draft::to(KEPT, Fate::Unsendable, 0, size);
@@ -313,7 +314,7 @@ impl Writer<'_> {
     }
 }
 
-/// Commits so many small events of one type without a key, in transaction number `tx`. The queue has the name of its
+/// Commits `count` small events of one type without a key, in transaction number `tx`. The queue has the name of its
 /// exchange.
 pub fn write_backlog(
     client: &mut Client,
@@ -415,7 +416,7 @@ impl Draft {
     }
 }
 
-/// In hexadecimal digits.
+/// Formats `bytes` as hexadecimal digits.
 pub fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }

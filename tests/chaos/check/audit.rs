@@ -1,4 +1,5 @@
-//! I14: `outboxd audit` names exactly the events that are PUBLISHED and were not handled. If none is kept, it refuses.
+//! I14: `outboxd audit` names exactly the events that are PUBLISHED and were not handled. On a table that deletes
+//! published events, it must exit with 78.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -30,7 +31,7 @@ fn compare(audit: &Audit, facts: &Facts, wrong: &mut impl FnMut(String)) {
     let is_purged = |event: &Event| event.changes.iter().any(|change| change.operation == "DELETE");
     let (handled, mut unhandled): (Vec<&Event>, Vec<&Event>) =
         events().filter(|it| it.status() == "PUBLISHED" && !is_purged(it)).partition(|it| is_handled(it));
-    // What was published before the inbox's first event may be reported as not known instead.
+    // The audit may report an event that was published before the inbox's first event as not known.
     let first = events().filter(|it| is_handled(it)).min_by_key(|it| it.receipts[0].0);
     let known_since = first.map_or(0, published_at).max(audit.inbox_began) + HISTORY_LAG;
     // Without `--type`, each type counts from its first handled event that is still in the outbox.

@@ -5,7 +5,7 @@ use crate::setting::TROUBLED;
 
 use super::{Event, Facts, Violations};
 
-/// It covers the relays' timeouts and back-offs, and a slow machine.
+/// This limit covers the relays' timeouts and back-offs, and a slow machine.
 pub const GONE_WITHIN: Millis = 20_000;
 
 pub fn judge(facts: &Facts, violations: &mut Violations) {

@@ -1,11 +1,11 @@
-//! I7 and I8: who wrote what into a row.
+//! I7 and I8: outages count as no failure, and only the owner of a claim changes its rows.
 
 use crate::ledger::Fate;
 
 use super::delivery::told;
 use super::{Change, Event, Facts, Violations};
 
-/// How the reason of a refusal begins that stands for the broker's back-pressure, which is not counted.
+/// A `last_error` that begins with this text means back-pressure from the broker, which is not counted as a failure.
 const BUSY: &str = "nacked by the broker";
 
 pub fn judge(facts: &Facts, violations: &mut Violations) {
@@ -17,7 +17,7 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
     }
 }
 
-/// I7: an event that goes through whenever both servers are there is never refused.
+/// I7: the failure count never rises for an event that the broker accepts whenever both servers are up.
 fn counted(event: &Event, change: &Change, violations: &mut Violations) {
     let may_fail = matches!(event.attempt.fate, Fate::Refused | Fate::Brittle | Fate::Volatile);
     if change.new_count > change.old_count && !may_fail {
@@ -25,8 +25,9 @@ fn counted(event: &Event, change: &Change, violations: &mut Violations) {
     }
 }
 
-/// I8: an operator gives up nothing that is over, a relay changes nothing that is, and each refusal that it writes is one more than the row held. A refusal
-/// written by who has lost its claim is none: whoever had the row meanwhile has counted already.
+/// I8: an operator never skips a PUBLISHED or EXPIRED event, a relay never changes a finished or DEAD one, and each
+/// refusal raises `fail_count` by exactly one. A relay that wrote after losing its claim would break the last rule,
+/// because the row's new owner has already counted.
 fn written(event: &Event, change: &Change, violations: &mut Violations) {
     let (old, new) = (change.old_status.as_deref(), change.new_status.as_deref());
     if change.operation != "UPDATE" {
@@ -46,7 +47,7 @@ fn written(event: &Event, change: &Change, violations: &mut Violations) {
     let fits = match new {
         Some("FAILED") if old == Some("FAILED") && is_unconfirmed(change) => more == 0,
         Some("FAILED") => more == i64::from(!is_busy),
-        // What no message can carry is dead at once, without a count.
+        // An unsendable event becomes DEAD at once, without a counted failure.
         Some("DEAD") => more == 1 || event.attempt.fate == Fate::Unsendable,
         _ => more == 0,
     };
@@ -55,7 +56,7 @@ fn written(event: &Event, change: &Change, violations: &mut Violations) {
     }
 }
 
-/// Whether it notes an attempt without a confirm, which leaves the status as it is.
+/// Whether the change records an attempt without a confirm, which leaves the status as it is.
 pub fn is_unconfirmed(change: &Change) -> bool {
     change.last_error.as_ref().is_some_and(|text| text.starts_with("unconfirmed x"))
 }
@@ -97,7 +98,7 @@ mod tests {
             ("I7 I8", event("a", Fate::Kept).change("relay-0", "WAITING", 1)),
             ("I8", event("a", Fate::Kept).published().change("relay-1", "WAITING", 0)),
             ("I8", event("a", Fate::Refused).dead(1).failed(2)),
-            // A second one had the row, and both counted from nothing.
+            // Two relays had the row, and both counted from zero.
             ("I8", event("a", Fate::Refused).failed(1).failed(1)),
             ("I8", event("a", Fate::Refused).failed(1).failed(2).failed(1)),
             ("I8", event("a", Fate::Refused).failed(1).failed(3)),

@@ -1,18 +1,17 @@
-//! I3: how many copies the relays may cause.
+//! I3: the relays cause a limited number of duplicates. There are two bounds.
 //!
-//! Two bounds. The first is on each event: it has no copy but one for each attempt of which its row says that it ended
-//! without a confirm, and for each fault that may keep a relay from saying so (a relay that dies or freezes, a database
-//! out of reach, locks in the way, and an exchange that is gone, over which a channel's messages are sent again in the
-//! same claim). Such a fault allows one, and one more for every `publish_timeout` that it went on, if it struck between the
-//! event's writing and the moment at which it became PUBLISHED, after which nobody may send it, or shortly before. The second bound is on all events together: each fault may
-//! cost what is in flight where it strikes.
+//! The first bound is for each event. It may have one duplicate for each attempt that its row records as unconfirmed,
+//! and some for each fault that can keep a relay from recording that: a relay that dies or freezes, an unreachable
+//! database, conflicting locks, or a deleted exchange, which makes a claim send a channel's messages again. Such a
+//! fault allows one duplicate, and one more for every `publish_timeout` that it lasted. It counts if it struck after or
+//! shortly before the event was written, and before the event became PUBLISHED.
 //!
-//! In flight is, for a relay that loses its connection to the broker, `workers` x `window`, half a window of suspects, and
-//! one for each further connection that goes the same way: a fresh one sends a single message until it is answered. For a
-//! relay that dies, freezes or loses its claims it is all that it may have claimed: four claims. That is coarse: claims
-//! are seldom full, and most of what a lost claim had confirmed is written before anyone else claims it. Faults that cost
-//! nothing by themselves (a relay that is asked to end, an operator's commands, a missing queue) are bounded by nothing
-//! here when they coincide with others, which are.
+//! The second bound is for all events together: each fault may duplicate the messages that were in flight. For a relay
+//! that loses its broker connection, those are `workers` x `window` messages, half a window of isolated resends, and
+//! one message for each further connection that is lost, because a new connection sends a single message until it is
+//! answered. For a relay that dies, freezes or loses its claims, they are the rows of four claims. That bound is
+//! coarse: claims are seldom full, and most confirms of a lost claim are written before another relay claims the rows.
+//! A fault that causes no duplicate by itself, such as an operator's command, adds nothing to the bound.
 
 use std::time::Duration;
 
@@ -23,10 +22,10 @@ use super::changes::is_unconfirmed;
 use super::delivery::told;
 use super::{Event, Facts, Violations};
 
-/// How long after its end a fault may still be felt by an event that was written then, on a slow machine.
+/// How long after its end a fault may still affect a newly written event, on a slow machine.
 const AFTERMATH: Millis = 5_000;
 
-/// The most claims of a relay at a time.
+/// A relay has at most this many claims open at once.
 const CLAIMS_MAX: u64 = 4;
 
 pub fn judge(facts: &Facts, violations: &mut Violations) {
@@ -48,13 +47,13 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
     }
 }
 
-/// How often it came that was not the broker's doing, beyond the first time.
+/// Returns the number of duplicates of an event, not counting the broker's own redeliveries.
 pub fn copies(event: &Event) -> u64 {
     let sent = event.receipts.iter().filter(|(_, receipt)| !receipt.redelivered).count();
     (sent as u64).saturating_sub(1)
 }
 
-/// The most copies of an event.
+/// Returns the number of duplicates that the event may have.
 fn allowed(event: &Event, faults: &[Fault]) -> u64 {
     let noted = event.changes.iter().filter(|change| is_unconfirmed(change)).count() as u64;
     let published = event.changes.iter().rev().find(|it| it.new_status.as_deref() == Some("PUBLISHED"));
@@ -75,21 +74,21 @@ fn rounds(fault: &Fault) -> u64 {
     fault.healed.saturating_sub(fault.start) / millis(settings(0).publish_timeout)
 }
 
-/// The most copies that all faults together may cause.
+/// Returns the number of duplicates that all faults together may cause.
 pub fn bound(faults: &[Fault]) -> u64 {
     faults.iter().map(cost).sum()
 }
 
-/// The most copies that a fault may cause.
+/// Returns the number of duplicates that one fault may cause.
 pub fn cost(fault: &Fault) -> u64 {
     let one = |of: fn(&Settings) -> u64| fault.relay.map_or(0, |relay| of(&settings(relay)));
     let all = |of: fn(&Settings) -> u64| (0..=ONCE).map(|relay| of(&settings(relay))).sum::<u64>();
-    // Each try may cost the one message that a fresh connection sends; while nothing answers, a try takes at least the
-    // shortest pause of the back-off.
+    // Each attempt may duplicate the one message that a new connection sends. While no server answers, an attempt takes
+    // at least the shortest back-off.
     let retries = (RELAYS as u64 + 1) * (1 + fault.healed.saturating_sub(fault.start) / 1000);
     match fault.kind.as_str() {
         "RelayKill" | "RelayFreeze" => one(claims),
-        // It may have to go without the confirms of what it has sent.
+        // A stopping relay may have to exit without the confirms of the messages that it has sent.
         "RelayEnd" => one(window),
         // A relay may move to the node that is restarted next.
         "BrokerNodeRollingRestart" => NODES as u64 * all(window) + retries,
@@ -98,13 +97,13 @@ pub fn cost(fault: &Fault) -> u64 {
         kind if kind.starts_with("Broker") => all(window) + retries,
         kind if kind.starts_with("Database") => all(claims),
         "RowsHeld" | "IndexBuilt" => all(claims),
-        // A channel ends with what is in flight on it, and so may the one that takes its place.
+        // The messages in flight are lost with their channel, and the replacement channel may be closed too.
         "ExchangeGone" => 2 * all(window),
-        // What was in flight to it may never be confirmed, and ends the connection after `publish_timeout`.
+        // Messages in flight to the queue may never be confirmed, which closes the connection after `publish_timeout`.
         "QueueGone" => all(window),
         // Each relay resets its connection once. After that only its tests of the queue are sent again.
         "QueueSilent" => all(window) + retries,
-        // A claim gives way to it without the confirms of a slow broker.
+        // A claim yields to the migration without waiting for the confirms of a slow broker.
         "Migration" => all(window),
         _ => 0,
     }
@@ -142,7 +141,7 @@ mod tests {
         event("a", Fate::Kept).published().arrived(1)
     }
 
-    /// Sent once without a confirm, and noted so.
+    /// Returns an event that arrived twice, and whose row records one unconfirmed attempt.
     fn twice(name: &str) -> Event {
         let mut noted = event(name, Fate::Kept).change("relay-1", "WAITING", 0).published();
         noted.changes[1].last_error = Some("unconfirmed x1: connection lost".into());
@@ -158,34 +157,34 @@ mod tests {
         let killed = || fault("RelayKill", 1050, 1060);
         assert_eq!(broken(vec![kept().arrived(2)], vec![killed()]), "");
         assert_eq!(broken(vec![kept().arrived(2).arrived(3)], vec![killed(), killed()]), "");
-        // A fault that goes on allows one for each time that a relay gives up.
+        // A long fault allows one more duplicate for each `publish_timeout`.
         let long = fault("DatabaseFreeze", 1050, 1050 + 2 * 3000);
         assert_eq!(broken(vec![kept().arrived(2).arrived(3).arrived(4)], vec![long]), "");
-        // One that was over just before the event was written may still be felt.
+        // A fault that ended just before the event was written may still affect it.
         assert_eq!(broken(vec![kept().arrived(2)], vec![fault("DatabaseKill", 100, 900)]), "");
     }
 
     #[test]
     fn duplicates_beyond_the_bounds_are_a_violation() {
         assert_eq!(broken(vec![kept().arrived(2)], vec![]), "I3");
-        // Noted, and no fault was there to cause it: the bound of all faults is none.
+        // The row records the attempt, but without any fault the total bound is zero.
         assert_eq!(broken(vec![twice("a")], vec![]), "I3");
         let reset = || fault("BrokerRoadReset", 1050, 1060);
-        // A lost connection is noted.
+        // After a lost connection, the row must record each unconfirmed attempt.
         assert_eq!(broken(vec![kept().arrived(2)], vec![reset()]), "I3");
         assert_eq!(broken(vec![twice("a").arrived(3)], vec![reset()]), "I3");
-        // These cost nothing.
+        // An operator's commands allow no duplicate.
         assert_eq!(broken(vec![kept().arrived(2)], vec![fault("Operator", 1050, 1060)]), "I3");
-        // It began when the event was PUBLISHED, and nobody may send it any more.
+        // The fault began after the event was PUBLISHED, when no relay may send it any more.
         assert_eq!(broken(vec![kept().arrived(30)], vec![fault("DatabaseKill", 2000, 2100)]), "I3");
-        // It began when all was over.
+        // The fault began after both messages had arrived.
         assert_eq!(broken(vec![kept().arrived(2)], vec![fault("DatabaseKill", 5000, 6000)]), "I3");
-        // It was over long before.
+        // The fault ended long before the event was written.
         let mut late = kept().arrived(2);
         late.attempt.at += 60_000;
         late.receipts.iter_mut().for_each(|(_, receipt)| receipt.at += 60_000);
         assert_eq!(broken(vec![late], vec![fault("DatabaseKill", 100, 900)]), "I3");
-        // Each event is within its bound, all together are not: relay 1 has a window of 16.
+        // Each event is within its own bound, but 29 duplicates exceed the total bound. Relay 1 has a window of 16.
         assert_eq!(bound(&[reset()]), 16 + 8 + 4);
         let many = |count: usize| (0..count).map(|n| twice(&format!("{n}"))).collect();
         assert_eq!(broken(many(28), vec![reset()]), "");

@@ -1,4 +1,4 @@
-//! I1, I2, I4 and I5: what arrived, what did not, and what the table says of it.
+//! I1, I2, I4 and I5: the right events arrive, no others do, and the table's statuses agree with that.
 
 use crate::ledger::{Fate, Outcome, Receipt, Silence};
 use crate::setting::TROUBLED;
@@ -25,7 +25,7 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
     }
 }
 
-/// I1, and I5 if the table hides the loss.
+/// I1: an event that must arrive did arrive. A lost event that is marked PUBLISHED also breaks I5.
 fn arrived(event: &Event, violations: &mut Violations) {
     if is_kept(event) && event.receipts.is_empty() {
         violations.add("I1", format!("lost: {}", told(event)));
@@ -35,17 +35,17 @@ fn arrived(event: &Event, violations: &mut Violations) {
     }
 }
 
-/// Whether it has to arrive. What an operator gave up has not.
+/// Whether the event must arrive. One that an operator skipped need not.
 pub fn is_kept(event: &Event) -> bool {
     matches!(event.attempt.fate, Fate::Kept | Fate::Brittle) && !is_given_up(event)
 }
 
-/// Whether an operator gave it up who was to: he skips the heads of troubled keys, whatever they are.
+/// Whether the operator skipped the event as planned: it skips the first event of any `TROUBLED` key.
 fn is_given_up(event: &Event) -> bool {
     event.status() == "SKIPPED" && event.attempt.key.as_ref().is_some_and(|key| key.starts_with(TROUBLED))
 }
 
-/// I2.
+/// I2: only committed and sendable events arrive, and they arrive unchanged.
 fn arrived_as_it_was(event: &Event, violations: &mut Violations) {
     let attempt = &event.attempt;
     for (_, receipt) in &event.receipts {
@@ -70,7 +70,7 @@ fn arrived_as_it_was(event: &Event, violations: &mut Violations) {
     }
 }
 
-/// I4.
+/// I4: the event's final status fits its fate.
 fn ended(event: &Event, violations: &mut Violations) {
     let status = event.status();
     let fits = match event.attempt.fate {
@@ -87,7 +87,7 @@ fn ended(event: &Event, violations: &mut Violations) {
     }
 }
 
-/// I5.
+/// I5: an undeliverable event is never PUBLISHED, and each FAILED, DEAD or EXPIRED row has a reason.
 pub fn told_truly(event: &Event, violations: &mut Violations) {
     let fate = event.attempt.fate;
     if event.was("PUBLISHED") && matches!(fate, Fate::Refused | Fate::Unsendable | Fate::Over | Fate::GivenUp)
@@ -112,7 +112,7 @@ fn unpublished_during(silence: &Silence, event: &Event, violations: &mut Violati
     }
 }
 
-/// An event's story, for who has to find out what went wrong.
+/// Describes an event with all its changes and arrivals, for the report of a violation.
 pub fn told(event: &Event) -> String {
     let attempt = &event.attempt;
     let changes: Vec<String> = event

@@ -6,10 +6,10 @@ use crate::ledger::{Failover, Millis};
 
 use super::{Facts, Violations};
 
-/// When the node closes its connections.
+/// The limit if the node closes its connections.
 const TOLD_MAX: Millis = 3_000;
 
-/// When it does not: two heartbeats of 10 s, and the time to connect to another node.
+/// The limit if the node goes silent: two heartbeats of 10 s, and the time to connect to another node.
 const UNTOLD_MAX: Millis = 22_000;
 
 pub fn judge(facts: &Facts, violations: &mut Violations) {

@@ -18,7 +18,7 @@ use super::{Event, Facts, Violations};
 /// The relays have this long to learn of a silence: one `publish_timeout`, and as much again until each has met the queue.
 const ONSET: Millis = 6_000;
 
-/// The median wait after the onset. It covers a poll interval and a slow machine.
+/// The limit for the median wait after `ONSET`. It covers a poll interval and a slow machine.
 const MEDIAN_MAX: Millis = 1_000;
 
 /// The median of fewer waits than this says too little.
@@ -63,7 +63,8 @@ pub fn waits(facts: &Facts, silence: &Silence) -> Waits {
         if wait > waits.longest.0 {
             waits.longest = (wait, event_id.clone());
         }
-        // An event behind another one of its key leaves together with that one, so its wait would flatter the median.
+        // An event behind another one of its key is sent right after that one, so its short wait would lower the
+        // median.
         if from >= silence.from + ONSET && freed <= due_at(event) {
             waits.afterwards.push(wait);
         }

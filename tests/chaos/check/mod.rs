@@ -1,23 +1,22 @@
-//! The judge: what the ledger and the history of the table say, against what is promised. Pure: it reads no file, asks no
-//! server and knows no clock.
+//! Checks the ledger and the table's history against outboxd's guarantees. This module reads no file, server or clock.
 //!
 //! | invariant | what it says | where it is judged |
 //! |---|---|---|
-//! | I1 | what is committed and can go through is received | `delivery` |
-//! | I2 | nothing else is received, and nothing in another shape | `delivery` |
-//! | I3 | copies are bounded by the faults that may cause them | `copies` |
-//! | I4 | after the faults everything comes to its end, and each relay works | `delivery`, `recovery` |
-//! | I5 | a status says what happened | `delivery` |
-//! | I6 | events of one key arrive in the order of their commits, and none past one that is unresolved | `order` |
-//! | I7 | only what an event did itself counts as its failure | `changes` |
-//! | I8 | nobody writes what became of an event but who has it, confirms excepted | `changes` |
+//! | I1 | every committed, deliverable event is received | `delivery` |
+//! | I2 | no other event is received, and none is altered | `delivery` |
+//! | I3 | duplicates are bounded by the faults that may cause them | `copies` |
+//! | I4 | after the faults every event reaches its final status, and each relay works | `delivery`, `recovery` |
+//! | I5 | a row's status agrees with what happened to its event | `delivery` |
+//! | I6 | events of one key arrive in commit order, and none passes an unfinished or DEAD one | `order` |
+//! | I7 | an outage never counts as an event's failure | `changes` |
+//! | I8 | only the relay that holds a claim writes its outcomes, except for confirms | `changes` |
 //! | I9 | memory, threads, open files and the log are bounded | `processes` |
-//! | I10 | a relay ends when it is asked to, and does not end otherwise | `processes` |
+//! | I10 | a relay exits when it is asked to, and not otherwise | `processes` |
 //! | I11 | no password and no payload is in a log | `processes` |
-//! | I12 | a server that is down is left alone as the back-off says | `processes` |
+//! | I12 | a relay reconnects to a server that is down no faster than its back-off allows | `processes` |
 //! | I13 | a relay whose node is gone soon publishes through another one | `failover` |
-//! | I14 | `outboxd audit` names exactly what was published and not handled | `audit` |
-//! | I15 | beside a migration no writer waits for long | `waits` |
+//! | I14 | `outboxd audit` names exactly the events that were published and not handled | `audit` |
+//! | I15 | during a migration no writer waits for long | `waits` |
 //! | I16 | each row of the source becomes exactly one event | `moves` |
 //! | I17 | soon after a fault its backlog is gone | `backlog` |
 //! | I18 | beside a queue that confirms nothing, the events of other queues arrive promptly | `healthy` |
@@ -45,7 +44,7 @@ use crate::ledger::{
 };
 use crate::setting::{STALLING, Table};
 
-/// A change of a row, as the table's history tells of it.
+/// A change of a row, from the table's history.
 #[derive(Clone, Debug, PartialEq, Default)]
 pub struct Change {
     pub event_id: String,
@@ -62,12 +61,12 @@ pub struct Change {
     pub commit_us: i64,
 }
 
-/// All that there is to judge by.
+/// All the evidence from a run.
 #[derive(Debug, Default)]
 pub struct Facts {
     pub table: Table,
     pub events: BTreeMap<String, Event>,
-    /// What came that nobody had attempted.
+    /// The messages that arrived although no writer had written them.
     pub strangers: Vec<Receipt>,
     pub faults: Vec<Fault>,
     pub silences: Vec<Silence>,
@@ -77,9 +76,9 @@ pub struct Facts {
     pub lives: Vec<Life>,
     pub audits: Vec<Audit>,
     pub failovers: Vec<Failover>,
-    /// When each relay, by its name, had events PUBLISHED, in the order of time.
+    /// The sorted times at which each relay marked events PUBLISHED, by relay name.
     pub published: BTreeMap<String, Vec<Millis>>,
-    /// What the relays' logs hold and should not.
+    /// The secrets and panics found in the relays' logs.
     pub logs: Logs,
     /// When all faults were over.
     pub healed: Millis,
@@ -88,9 +87,9 @@ pub struct Facts {
 /// What was found in the relays' logs.
 #[derive(Debug, Default)]
 pub struct Logs {
-    /// Passwords and payloads, and where.
+    /// Each password or payload that was found, with its file.
     pub leaks: Vec<String>,
-    /// Panics, but for those of the broker's client on a thread of its own.
+    /// The panics, except those on the AMQP client's own thread.
     pub panics: Vec<String>,
 }
 
@@ -99,14 +98,14 @@ pub struct Logs {
 pub struct Event {
     pub attempt: Attempt,
     pub outcome: Outcome,
-    /// What happened to its row, oldest first. Nothing means that it was not committed.
+    /// The changes of the event's row, oldest first. The list is empty if the event was not committed.
     pub changes: Vec<Change>,
-    /// What arrived, each with its place in the order of its queue's arrivals.
+    /// The event's messages, each with its position in the order of arrivals.
     pub receipts: Vec<(usize, Receipt)>,
 }
 
 impl Facts {
-    /// Puts together what belongs together.
+    /// Groups the ledger's entries and the table's history by event.
     pub fn new(entries: Vec<Entry>, history: Vec<Change>, logs: Logs, healed: Millis) -> Facts {
         let mut facts = Facts { logs, healed, ..Facts::default() };
         let mut outcomes = HashMap::new();
@@ -116,7 +115,7 @@ impl Facts {
                 Entry::Attempt(attempt) => {
                     let event = Event {
                         attempt,
-                        // A transaction whose end is not in the ledger ended under its writer's hands.
+                        // If the ledger has no end of the transaction, its writer never learned the outcome.
                         outcome: Outcome::Unknown,
                         changes: Vec::new(),
                         receipts: Vec::new(),
@@ -155,7 +154,7 @@ impl Facts {
         facts
     }
 
-    /// Everything that is not as it was promised.
+    /// Checks every invariant.
     pub fn judge(&self) -> Violations {
         let mut violations = Violations::default();
         delivery::judge(self, &mut violations);
@@ -173,7 +172,7 @@ impl Facts {
         violations
     }
 
-    /// The part of `judge` that can be decided in the middle of a run: nothing that happens later can mend these.
+    /// Checks the invariants that can be decided in the middle of a run, because nothing later can repair a violation.
     pub fn judge_so_far(&self) -> Violations {
         let mut violations = Violations::default();
         self.events.values().for_each(|event| delivery::told_truly(event, &mut violations));
@@ -185,38 +184,38 @@ impl Facts {
 }
 
 impl Event {
-    /// Whether its transaction was committed, as the table knows best.
+    /// Whether the event's transaction committed, according to the table's history.
     pub fn committed(&self) -> bool {
         !self.changes.is_empty()
     }
 
-    /// Its row's number, which is its place in its key's order.
+    /// Returns the row id, which determines the event's position in its key.
     pub fn id(&self) -> i64 {
         self.changes.first().map_or(0, |change| change.id)
     }
 
-    /// Its status in the end. One that was purged has the one that it had then.
+    /// Returns the final status. A purged event keeps the status that it had last.
     pub fn status(&self) -> &str {
         let last = self.changes.iter().rev().find_map(|change| change.new_status.as_deref());
         last.unwrap_or("not there")
     }
 
-    /// Whether it was written for the stalling queue after this silence had begun.
+    /// Whether the event was written for the stalling queue after `silence` had begun.
     pub fn is_written_into(&self, silence: &Silence) -> bool {
         self.attempt.queue == STALLING && self.attempt.at > silence.from
     }
 
-    /// Whether it ever had this status.
+    /// Whether the event ever had this status.
     pub fn was(&self, status: &str) -> bool {
         self.changes.iter().any(|change| change.new_status.as_deref() == Some(status))
     }
 }
 
-/// What is not as it was promised: how often, and the first few stories of each kind.
+/// For each broken invariant, the number of violations and descriptions of the first few.
 #[derive(Debug, Default)]
 pub struct Violations(pub BTreeMap<&'static str, (usize, Vec<String>)>);
 
-/// How many stories of each kind are told.
+/// The report describes at most this many violations of each invariant.
 const STORIES: usize = 5;
 
 impl Violations {

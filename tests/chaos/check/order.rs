@@ -50,20 +50,20 @@ pub fn arrivals(facts: &Facts, violations: &mut Violations) {
     }
 }
 
-/// The relay goes by row ids, so these have to rise with the commits.
+/// The relay orders by row id, so the ids must rise in commit order.
 fn written_in_order(events: &[&Event], violations: &mut Violations) {
     for pair in events.windows(2).filter(|pair| pair[0].id() > pair[1].id()) {
         violations.add("I6", format!("{} has a lower id than the earlier {}", told(pair[1]), told(pair[0])));
     }
 }
 
-/// No event passes an earlier one that is unresolved.
+/// No event may arrive while an earlier event of its key is unfinished or DEAD.
 fn held_back(events: &[&Event], violations: &mut Violations) {
     let mut in_the_way: Vec<&Event> = Vec::new();
     for event in events {
         if let Some((_, receipt)) = event.receipts.first() {
             for other in &in_the_way {
-                // Skipped by hand: what follows is free from then on.
+                // An event that is skipped or expires no longer blocks its key.
                 let freed = other
                     .changes
                     .iter()
@@ -90,7 +90,7 @@ fn held_back_by_silence(events: &[&Event], silence: &Silence, violations: &mut V
     }
 }
 
-/// How many pairs of neighbours were compared.
+/// Returns how many pairs of consecutive events of one key were compared.
 pub fn compared(facts: &Facts) -> usize {
     let mut arrived: BTreeMap<&str, usize> = BTreeMap::new();
     for event in facts.events.values().filter(|event| event.committed() && !event.receipts.is_empty()) {
@@ -115,12 +115,12 @@ mod tests {
     fn arrivals_in_key_order_are_no_violation() {
         let cases = [
             vec![kept("a", 1).arrived(1), kept("b", 2).arrived(2), kept("c", 3).arrived(5)],
-            // A copy may come at any time after the first.
+            // A duplicate may arrive at any time after the original.
             vec![kept("a", 1).arrived(1).arrived(9), kept("b", 2).arrived(2)],
-            // Other keys, and none, have no order among each other.
+            // Events of different keys, or without a key, may arrive in any order.
             vec![kept("a", 1).arrived(2), event("b", Fate::Kept).row(2, "other").published().arrived(1)],
             vec![kept("a", 1).arrived(2), event("b", Fate::Kept).published().arrived(1)],
-            // Given up at 1200 (two changes after 1000), free from then on.
+            // The first event is skipped at 1200, which unblocks the key before the second arrives at 1300.
             vec![event("a", Fate::Unsendable).row(1, "k").dead(0).skipped(), kept("b", 2).arrived(3)],
             vec![event("a", Fate::Over).row(1, "k").expired(), kept("b", 2).arrived(1)],
             vec![kept("a", 1).arrived(1), event("b", Fate::Kept).row(2, "k")],
@@ -141,13 +141,13 @@ mod tests {
     fn an_event_that_overtakes_an_earlier_one_of_its_key_is_a_violation() {
         let cases = [
             vec![kept("a", 1).arrived(2), kept("b", 2).arrived(1)],
-            // The copy of b comes in order, and does not make up for the first.
+            // The duplicate of b arrives in order, but only the first arrival counts.
             vec![kept("a", 1).arrived(2), kept("b", 2).arrived(1).arrived(3)],
             vec![kept("a", 1).arrived(1), kept("b", 2).arrived(3), kept("c", 3).arrived(2)],
             vec![event("a", Fate::Kept).row(1, "k"), kept("b", 2).arrived(1)],
             vec![event("a", Fate::Refused).row(1, "k").failed(1), kept("b", 2).arrived(1)],
             vec![event("a", Fate::Unsendable).row(1, "k").dead(0), kept("b", 2).arrived(9)],
-            // Before it was given up, at 1200.
+            // The second event arrives at 1100, before the first is skipped at 1200.
             vec![event("a", Fate::Unsendable).row(1, "k").dead(0).skipped(), kept("b", 2).arrived(1)],
             vec![
                 event("a", Fate::Unsendable).row(1, "k").dead(0),

@@ -8,22 +8,23 @@ use crate::setting::{ONCE, ONCE_MAX, RELAYS, Settings, name, settings};
 
 use super::{Facts, Violations};
 
-/// What a slow machine adds to any time.
+/// Every time limit is extended by this much, for slow machines.
 const SLACK: Duration = Duration::from_secs(15);
 
-/// What a relay may have beyond what it had before the first fault, once all are over. A backlog opens up to three more
-/// sessions, each with a thread and four files, and they stay open for longer than the run waits.
+/// After all faults, a relay may have this many more threads and files than before them. A backlog opens up to three
+/// more sessions, each with a thread and four files, and they stay open for longer than the run waits.
 const MORE_THREADS: u64 = 6;
 const MORE_FILES: u64 = 14;
 
-/// What it may have beyond that while faults go on: connections and sessions that are being given up.
+/// During faults, a relay may have this many more threads and files, for connections and sessions that are being
+/// closed.
 const MOST_THREADS: u64 = 40;
 const MOST_FILES: u64 = 40;
 
 /// How long after the last fault a relay is at rest again.
 const AT_REST: Millis = 15_000;
 
-/// The most lines of a log at the default level, at the start of a process and for each second of its life.
+/// At the default level, a process may log `LINES_START` lines plus `LINES_SECOND` for each second that it runs.
 const LINES_START: u64 = 60;
 const LINES_SECOND: u64 = 5;
 const BYTES_LINE: u64 = 600;
@@ -61,7 +62,7 @@ fn is_at_rest(sample: &Sample, facts: &Facts) -> bool {
     sample.healed && sample.at >= facts.healed + AT_REST
 }
 
-/// I9: what a process takes.
+/// I9: a relay's threads, open files and memory stay bounded.
 fn resources(relay: usize, facts: &Facts, violations: &mut Violations) {
     let samples: Vec<&Sample> = facts.samples.iter().filter(|sample| sample.relay == relay).collect();
     let first = facts.faults.iter().map(|fault| fault.start).min().unwrap_or(Millis::MAX);
@@ -82,7 +83,7 @@ fn resources(relay: usize, facts: &Facts, violations: &mut Violations) {
             violations.add("I9", format!("more than {rss_max} KiB of memory: {sample:?}"));
         }
     }
-    // At rest, what counts is what it comes down to: a session more may be open at any moment.
+    // After the faults the lowest sample counts, because one more session may be open at any moment.
     let least =
         |of: fn(&Sample) -> u64| samples.iter().filter(|it| is_at_rest(it, facts)).map(|it| of(it)).min();
     let at_rest = (least(|it| it.threads), least(|it| it.files), least(|it| it.rss_kib));
@@ -108,7 +109,8 @@ fn resources(relay: usize, facts: &Facts, violations: &mut Violations) {
 pub fn connections(facts: &Facts, violations: &mut Violations) {
     for relay in 0..RELAYS {
         let samples: Vec<&Sample> = facts.samples.iter().filter(|sample| sample.relay == relay).collect();
-        // One that is given up is gone before another is opened: a look may see both, two looks may not.
+        // A relay closes the old connection before it opens a new one. One sample may see both, but two in a row must
+        // not.
         for pair in samples.windows(2) {
             if let [one, two] = pair {
                 if one.pid == two.pid && one.broker_held.min(two.broker_held) > 1 {
@@ -119,13 +121,13 @@ pub fn connections(facts: &Facts, violations: &mut Violations) {
     }
 }
 
-/// What may be in memory beside the rest: four claims of `batch_bytes` (8 MiB), and a window of `window_bytes` (4 MiB)
-/// and the client's buffer (16 MiB) for each of two connections, one of them being given up.
+/// Returns the memory allowed for events in flight: four claims of `batch_bytes` (8 MiB), plus `window_bytes` (4 MiB)
+/// per channel worker and the client's buffer (16 MiB) for each of two connections, one of which is being closed.
 fn in_flight_kib(settings: &Settings) -> u64 {
     (4 * 8 + 2 * (4 * settings.workers + 16)) * 1024
 }
 
-/// I10: how a process ended.
+/// I10: a process exits only when it should, in time, and with a proper exit code.
 fn ended(life: &Life, violations: &mut Violations) {
     let grace = settings(life.relay).grace;
     let fits = match &life.end {
@@ -133,7 +135,7 @@ fn ended(life: &Life, violations: &mut Violations) {
         End::Asked { took_ms, code } => {
             u128::from(*took_ms) <= (grace + SLACK).as_millis() && matches!(code, Some(0 | 75))
         }
-        // Neither a bug nor a command that was not understood.
+        // The exit code must indicate neither a bug (70) nor a usage error (64).
         End::Done { code } => {
             is_in_time(life) && code.is_some_and(|code| ![64, 70].contains(&code) && code < 100)
         }
@@ -154,7 +156,7 @@ fn is_in_time(life: &Life) -> bool {
     life.relay != ONCE || u128::from(life.to - life.from) <= most.as_millis()
 }
 
-/// I9: what a process says.
+/// I9: the size of a process's log is bounded.
 fn logged(life: &Life, violations: &mut Violations) {
     let most = LINES_START + LINES_SECOND * (life.to - life.from).div_ceil(1000);
     let is_wordy = life.log_lines > most || life.log_bytes > most * BYTES_LINE;
@@ -172,11 +174,10 @@ fn logged(life: &Life, violations: &mut Violations) {
     }
 }
 
-/// I12: how often a relay knocks at a server that is down, as the proxy before it counts. Looks that are a second apart
-/// see a little more than the fault.
+/// I12: a relay's connection attempts to a server that is down, as its proxy counts them, obey the back-off. Samples
+/// are a second apart, so they cover a little more than the fault.
 fn pace(fault: &Fault, facts: &Facts, violations: &mut Violations) {
-    // How many connections a try opens: of the database one for the claim, one for listening, and one for looking at the
-    // backlog.
+    // One attempt opens up to three database connections: for the claim, for listening, and for reading the backlog.
     let (opened, each): (fn(&Sample) -> u64, u64) = match fault.kind.as_str() {
         "BrokerKill" | "BrokerRestart" => (|sample| sample.broker_opened, 1),
         "DatabaseKill" | "DatabaseFast" | "DatabaseImmediate" => (|sample| sample.database_opened, 3),
@@ -190,7 +191,7 @@ fn pace(fault: &Fault, facts: &Facts, violations: &mut Violations) {
         let (Some(first), Some(last)) = (samples.first(), samples.last()) else { continue };
         let knocks = opened(last).saturating_sub(opened(first));
         let most = each * tries_max(&settings(relay), last.at - first.at);
-        // Another process knows nothing of how often the one before it has knocked.
+        // A restarted process begins a new back-off, so only samples of one process are compared.
         if first.pid == last.pid && knocks > most {
             violations.add(
                 "I12",
@@ -205,8 +206,8 @@ fn pace(fault: &Fault, facts: &Facts, violations: &mut Violations) {
     }
 }
 
-/// By the law of the back-off: 200 ms, doubled with each try up to 5 s, and never more than the interval. The first try of a
-/// lost connection may be repeated three times at once.
+/// Returns how many attempts the back-off allows in `time`. It starts at 200 ms, doubles up to 5 s, and never exceeds
+/// the poll interval. The first attempt after a lost connection may be repeated three times at once.
 fn tries_max(settings: &Settings, time: Millis) -> u64 {
     let (mut tries, mut at, mut pause) = (1 + 3, 0, 200);
     while at < time {
@@ -237,7 +238,7 @@ mod tests {
         }
     }
 
-    /// Each relay before the fault, under it, and at rest.
+    /// Returns samples of each relay before a fault, during it, and after it.
     fn facts() -> Facts {
         let fault = Fault { kind: "BrokerKill".into(), relay: None, start: 10_000, healed: 18_000 };
         let at = [5_000, 11_000, 17_000, 160_000];
@@ -267,12 +268,12 @@ mod tests {
         for (relay, end) in ends {
             assert_eq!(broken(|facts| facts.lives.push(life(relay, end))), "");
         }
-        // Under a fault there may be more of everything, and more at a single moment after it.
+        // A relay may have more threads during a fault, and in a single sample after it.
         assert_eq!(broken(|facts| facts.samples[1].threads += 20), "");
         assert_eq!(broken(|facts| facts.samples.push(Sample { threads: 30, ..sample(0, 160_000) })), "");
-        // A connection that is being given up, for a moment.
+        // A single sample may see a connection that is being closed.
         assert_eq!(broken(|facts| facts.samples[1].broker_held = 2), "");
-        // 8 s at the shortest interval.
+        // Relay 1 has the shortest poll interval, so it may make this many attempts.
         assert_eq!(broken(|facts| facts.samples[6].broker_opened += 44), "");
     }
 

@@ -1,4 +1,4 @@
-//! I4, for the relays: each works again once all faults are over. And how soon after each fault.
+//! I4 for the relays: each publishes again once all faults are over. This file also measures how soon after each fault.
 
 use crate::ledger::{Fault, Millis};
 use crate::setting::{RELAYS, name};
@@ -13,8 +13,8 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
     }
 }
 
-/// From the end of a fault, or that of others that were in the way then, to the next message: that of the relay that was
-/// struck, or where it was none or all of them, anyone's. Nothing where none came after it.
+/// Returns the time from the end of a fault, and of those that overlap it, to the next publish. If the fault struck one
+/// relay, only that relay's publishes count. Returns `None` if nothing was published afterwards.
 pub fn took(facts: &Facts, arrivals: &[Millis], fault: &Fault) -> Option<Millis> {
     let whole = whole_at(fault, &facts.faults);
     let next = match fault.relay.filter(|relay| *relay < RELAYS) {
@@ -30,7 +30,8 @@ fn next_published(facts: &Facts, relay: usize, since: Millis) -> Option<Millis> 
     times.get(times.partition_point(|at| *at < since)).copied()
 }
 
-/// When a fault was over, and every outage of a whole server and every other fault of the same relay that went on then.
+/// Returns when `fault` had ended, as had every overlapping server outage and every overlapping fault of the same
+/// relay.
 fn whole_at(fault: &Fault, faults: &[Fault]) -> Millis {
     let is_in_the_way = |it: &&Fault| match it.relay {
         Some(relay) => fault.relay == Some(relay),

@@ -1,4 +1,4 @@
-//! What a run was, in numbers.
+//! The statistics of a run.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use super::order::compared;
 use super::processes::memory;
 use super::{Change, Facts, Violations, backlog, healthy, recovery, waits};
 
-/// How many kinds of faults a run has to meet, of so many that could be drawn; one that met fewer proves too little.
+/// Returns how many of the possible `kinds` of faults a run must inject. A run with fewer proves too little.
 pub fn kinds_least(kinds: usize) -> usize {
     (kinds / 4).max(1)
 }
@@ -22,7 +22,7 @@ pub struct Report {
     pub attempted: usize,
     pub committed: usize,
     pub rolled_back: usize,
-    /// Transactions' events whose writer never learnt the end.
+    /// The events whose writer never learned whether its transaction committed.
     pub unknown: usize,
     pub received: usize,
     pub lost: usize,
@@ -40,12 +40,13 @@ pub struct Report {
     /// Events that the audits named as missing.
     pub unhandled: usize,
     pub published: usize,
-    /// Those of them that their settle deleted, if it is meant to.
+    /// The published events that the relay deleted at once. This is `None` unless the table is `Table::Deleting`.
     pub deleted: Option<usize>,
-    /// PUBLISHED and never received: to nobody, where its route allows that, or into a queue that was deleted.
+    /// The events that are PUBLISHED but were never received: their route accepts unroutable events, or their queue was
+    /// deleted.
     pub nobodys: usize,
     pub ends: BTreeMap<&'static str, usize>,
-    /// Of each kind of fault: for each how long recovery took, in milliseconds, where anything came after it.
+    /// The recovery time in milliseconds after each fault, by kind. `None` means that nothing was published afterwards.
     pub faults: BTreeMap<String, Vec<Option<u64>>>,
     /// The longest time from SIGTERM to a relay's end, in milliseconds.
     pub longest_end_ms: u64,

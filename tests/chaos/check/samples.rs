@@ -1,4 +1,4 @@
-//! Events for the checker's own tests, told in a line each.
+//! Builders that describe an event in one line, for the checker's own tests.
 
 use crate::ledger::{Attempt, Fate, Outcome, Receipt};
 
@@ -39,7 +39,7 @@ pub fn event(event_id: &str, fate: Fate) -> Event {
 }
 
 impl Event {
-    /// A change of its row by `who`, 100 ms after the one before.
+    /// Adds a change of the event's row by `who`, 100 ms after the previous change.
     pub fn change(mut self, who: &str, status: &str, count: i64) -> Event {
         let before = self.changes.last().cloned();
         self.changes.push(Change {
@@ -97,7 +97,7 @@ impl Event {
         self.not_there().writer_said(Outcome::RolledBack)
     }
 
-    /// It has this row, of this key.
+    /// Gives the event this row id and ordering key.
     pub fn row(mut self, id: i64, key: &str) -> Event {
         self.changes.iter_mut().for_each(|change| change.id = id);
         self.attempt.key = Some(key.into());
@@ -105,7 +105,7 @@ impl Event {
         self
     }
 
-    /// It arrives at this place in the order of arrivals, 100 ms for each after 1000.
+    /// Adds an arrival at position `place`, at the time 1000 + 100 ms for each position.
     pub fn arrived(mut self, place: usize) -> Event {
         let attempt = &self.attempt;
         let receipt = Receipt {
@@ -124,7 +124,7 @@ impl Event {
         self
     }
 
-    /// The last arrival was the broker's doing.
+    /// Marks the last arrival as a redelivery by the broker.
     pub fn redelivered(mut self) -> Event {
         if let Some((_, last)) = self.receipts.last_mut() {
             last.redelivered = true;

@@ -17,7 +17,7 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
 }
 
 fn wait_max(facts: &Facts, from: Millis, to: Millis) -> Millis {
-    // A relay that is asked to end may have lost its way to the broker too.
+    // During `RelayEnd` the relay's connection to the broker may be silenced too.
     let silences_broker = |fault: &Fault| fault.kind.starts_with("Broker") || fault.kind == "RelayEnd";
     if met(facts, from, to).any(silences_broker) { WAIT_MAX + ANSWER_MAX } else { WAIT_MAX }
 }
@@ -27,7 +27,7 @@ fn met(facts: &Facts, from: Millis, to: Millis) -> impl Iterator<Item = &Fault> 
     facts.faults.iter().filter(move |fault| fault.start <= to && from <= fault.healed)
 }
 
-/// The writers' waits that met a migration, and no fault that holds locks which no relay can release.
+/// Returns the writers' waits that overlap a migration, except those that also overlap a fault that holds locks itself.
 pub fn beside_migrations(facts: &Facts) -> impl Iterator<Item = (Millis, Millis)> {
     facts.waits.iter().copied().filter(|(from, to)| {
         met(facts, *from, *to).any(|it| it.kind == "Migration") && !met(facts, *from, *to).any(holds_locks)

@@ -24,7 +24,7 @@ fn once_reports_an_event_dated_slightly_ahead_and_the_event_held_back_behind_it(
     assert!(said.contains("1 dated up to a minute ahead") && said.contains("1 held back"), "{said}");
 }
 
-/// Until summer time ends, the server reads all that is written into such columns as an hour later.
+/// In the hour before summer time ends, PostgreSQL reads a new `timestamp` value as one hour later than it was written.
 #[test]
 fn events_are_sent_and_back_off_correctly_in_the_repeated_hour_of_autumn() {
     let mut world = World::new();

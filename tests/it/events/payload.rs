@@ -5,8 +5,8 @@ use crate::world::World;
 /// How much of a body fits into one frame: RabbitMQ's 131,072 bytes less the frame's own eight.
 const FRAME_BODY: usize = 131_064;
 
-/// JSON that any reading and writing again would change: emoji, an escape that needs none, digits beyond a double,
-/// odd whitespace, keys out of order and twice, a slash, a number's trailing zeros.
+/// This JSON would change if it were parsed and written again. It has an emoji, needless escapes, more digits than a
+/// double holds, odd whitespace, unsorted and repeated keys, and trailing zeros.
 const DELICATE: &str = "{ \"z\":\t12345678901234567890123 ,\r\n \"a\" : \"😀 \\u00e9 é\", \"z\":1.500,\
     \"e\":1E+2, \"/\":\"\\/\", \"\":[ ] , \"k\":-0 }\n";
 
@@ -26,7 +26,7 @@ fn insert_bytes(world: &mut World, queue: &str, payload: &str, bytes: &[u8]) -> 
     world.client.query_one(&sql, &[&bytes, &event_id, &queue]).unwrap().get(0)
 }
 
-/// Bytes that differ everywhere, so that a piece that is missing, doubled or moved shows.
+/// Returns a text of `length` bytes that never repeats, so that a missing, doubled or moved piece is noticed.
 fn text_of(length: usize) -> String {
     let mut text: String = (0..length / 8 + 1).map(|n| format!("{n:07} ")).collect();
     text.truncate(length);

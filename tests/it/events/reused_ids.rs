@@ -1,4 +1,4 @@
-//! An id names a row, and not an event for ever: what the relay remembers of an event is of that event alone.
+//! A row id can be reused for a new event. The relay must not apply its memory of the old event to the new one.
 
 use std::time::Duration;
 
@@ -56,7 +56,7 @@ fn stage_1_sends_a_new_event_with_a_reused_row_id_but_does_not_resend_the_old_on
     assert_eq!(bodies(&world, &queue), ["old", "new"]);
 }
 
-/// As in a failover to an older copy.
+/// A failover to a standby that lags behind can reuse a row id in this way.
 #[test]
 fn a_confirm_from_a_lost_claim_does_not_mark_a_new_event_with_the_same_row_id() {
     let mut world = World::new();
@@ -74,7 +74,7 @@ fn a_confirm_from_a_lost_claim_does_not_mark_a_new_event_with_the_same_row_id() 
     road.stall(Direction::ToClient);
     replace(&mut world, "1", "2020-01-01", &queue, "old");
     wait_until("it is sent", DEADLINE, || (world.broker.queue_len(&queue) == 2).then_some(()));
-    // With a lock, so that the relay does not claim the old event again in between.
+    // The table is locked, so that the relay cannot claim the old event again before it is replaced.
     let lose = "begin; select pg_terminate_backend(pid) from pg_stat_activity
         where datname = current_database() and application_name = 'outboxd'; lock table event_outbox";
     world.sql(lose);
@@ -110,7 +110,7 @@ mod slow {
         for (event_id, created_at, sent) in [
             ("2", "2020-01-01", &["old", "new"][..]),
             ("1", "2020-01-01 00:00:00.000001", &["old", "new"]),
-            // The same event, from a backup.
+            // This is the same event, as if restored from a backup, so it is not sent again.
             ("1", "2020-01-01", &["old"]),
         ] {
             let mut world = World::new();

@@ -10,7 +10,7 @@ fn only_message(world: &World, queue: &str) -> Message {
     messages.remove(0)
 }
 
-/// A due event with these headers as JSON text is sent; the headers that arrive.
+/// Publishes an event with `headers`, given as JSON text, and returns the headers that arrive.
 fn headers_sent(headers: &str) -> FieldTable {
     let mut world = World::new();
     let queue = world.queue();
@@ -242,7 +242,7 @@ fn the_time_left_until_expired_at_becomes_the_message_expiration() {
     let messages = world.broker.drain_ready(&queue);
     let lives: Vec<Option<u64>> =
         messages.iter().map(|message| message.expiration.as_deref().map(|ms| ms.parse().unwrap())).collect();
-    // A message cannot state more than 49 days.
+    // The other two messages have no expiration, because a message cannot state more than 49 days.
     let [Some(hour), None, None] = lives[..] else {
         panic!("{lives:?}");
     };

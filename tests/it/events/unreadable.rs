@@ -1,4 +1,4 @@
-//! Rows that cannot be read stop no others.
+//! A row that cannot be read does not stop the other rows.
 
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
@@ -6,10 +6,10 @@ use outboxd::relay::{Answer, Stage1};
 use crate::harness::Servers;
 use crate::world::{DEADLINE, World, init};
 
-/// More than one careful claim takes.
+/// The number of readable rows. It exceeds the size of the small claims that look for an unreadable row.
 const GOOD: i64 = 70;
 
-/// Destroys every value that is stored apart from its row.
+/// This SQL destroys every TOASTed value of the table.
 const DAMAGE: &str = "create extension pg_surgery;
     do $$ begin
         execute (select format('select heap_force_kill(%L, array(select ctid from %1$s))', reltoastrelid::regclass)
@@ -28,7 +28,7 @@ fn world_in(encoding: &str) -> World {
     World::on(database, servers.amqp_url())
 }
 
-/// Writes a due event, and changes it so.
+/// Writes a due event, applies the SQL assignments in `change` to it, and returns its row id.
 fn odd(world: &mut World, queue: &str, change: &str) -> i64 {
     let id = world.insert(queue, "{}");
     world.sql(&format!("update event_outbox set {change} where id = {id}"));
@@ -117,7 +117,7 @@ mod slow {
             assert_eq!(ended(&mut world), bad, "{output:?}");
             assert!(output.stderr.contains(&format!("id={} ", bad[0])), "{output:?}");
             assert_eq!(world.arrivals(&queue).len() as i64, 6 * GOOD);
-            // The dead head of a key that cannot be read is in nobody's way.
+            // The DEAD row with an unreadable ordering key blocks no other event.
             world.insert_many(&queue, GOOD);
             world.once(&[], 0);
             assert_eq!(world.published(), 7 * GOOD);

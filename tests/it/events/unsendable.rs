@@ -1,4 +1,4 @@
-//! Rows that cannot be sent as they are: each is refused with its reason, and costs its neighbours nothing.
+//! A row that cannot be sent becomes FAILED or DEAD with a reason, and does not affect the other rows of its batch.
 
 use std::collections::HashSet;
 
@@ -17,12 +17,12 @@ struct Bad {
     reason: &'static str,
 }
 
-/// One that can never be sent: it is dead at once, without an attempt.
+/// Describes a row that can never be sent. It becomes DEAD at once, without an attempt.
 fn dead(name: &'static str, columns: &'static str, values: impl Into<String>, reason: &'static str) -> Bad {
     Bad { name, columns, values: values.into(), status: "DEAD", fail_count: 0, reason }
 }
 
-/// One that the configuration refuses: it is tried again, in case that changes.
+/// Describes a row that becomes FAILED. It is tried again, because the configuration or the broker may change.
 fn failed(name: &'static str, columns: &'static str, values: impl Into<String>, reason: &'static str) -> Bad {
     Bad { name, columns, values: values.into(), status: "FAILED", fail_count: 1, reason }
 }
@@ -32,7 +32,7 @@ fn check(world: &mut World, queue: &str, arguments: &[&str], rows: &[Bad]) {
     let mut good = vec![world.insert(queue, "{}")];
     let mut bad = Vec::new();
     for row in rows {
-        // A row gives the columns that it is about; the others get what a good event has.
+        // A case sets only the columns that it tests. The other columns get valid values.
         let fill = |column: &str, value: &str| {
             let given = row.columns.split(", ").any(|name| name == column);
             (!given).then(|| (column.to_owned(), value.to_owned()))
@@ -55,7 +55,7 @@ fn check(world: &mut World, queue: &str, arguments: &[&str], rows: &[Bad]) {
         bad.push(world.client.query_one(&sql, &[]).unwrap().get::<_, i64>(0));
         good.push(world.insert(queue, "{}"));
     }
-    // One worker and one batch, so that all of them share a channel.
+    // With one channel worker and one batch, all events share a channel.
     let output = world.once(&[&["--workers", "1"], arguments].concat(), 75);
     let (mut told, mut counted) = (HashSet::new(), 0);
     for (case, id) in rows.iter().zip(bad) {
@@ -64,7 +64,7 @@ fn check(world: &mut World, queue: &str, arguments: &[&str], rows: &[Bad]) {
         assert_eq!(found, (case.status, case.fail_count, false), "{name}: {row:?}");
         let said = row.last_error.as_deref().unwrap_or_default();
         assert!(said.contains(case.reason), "{name}: {row:?}");
-        // What is too long to be sent is not shown in full either.
+        // The log truncates an event id that is too long to be sent.
         let shown: String = row.event_id.chars().take(200).collect();
         let lines: Vec<&str> = output.stderr.lines().filter(|line| line.contains(&shown)).collect();
         let sql = "select left(event_type, 200) from event_outbox where id = $1";

@@ -1,4 +1,4 @@
-//! Only what is committed is sent, and what commits late is not forgotten.
+//! Only committed events are sent, including those that commit after events with higher ids.
 
 use postgres::Transaction;
 

@@ -1,4 +1,4 @@
-//! The alerts and the dashboard that come along: they name metrics that there are, and the alerts fire.
+//! The packaged alerts and dashboard use only existing metrics, and the alerts fire.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -9,7 +9,7 @@ use crate::world::{World, temp_path};
 const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/alerts.yml");
 const DASHBOARD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/grafana-dashboard.json");
 
-/// Every word of the text that begins like a metric of ours.
+/// Returns every word of `text` that begins with `outboxd_` or `process_`.
 fn named(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
     let ours = |word: &&str| word.starts_with("outboxd_") || word.starts_with("process_");
@@ -58,7 +58,7 @@ fn the_alerts_and_the_dashboard_use_only_existing_metrics() {
 mod slow {
     use super::*;
 
-    /// A relay whose beat is an hour is not late after ten minutes, and is after three hours.
+    /// With a poll interval of an hour, the alerts stay quiet for two hours and fire after three.
     #[test]
     fn the_lag_alerts_allow_for_the_poll_interval() {
         let series = [
@@ -69,22 +69,22 @@ mod slow {
         ];
         let mut text = format!("rule_files: [{ALERTS}]\nevaluation_interval: 1m\ntests:\n");
         for (alert, name, values) in series {
-            for (beat, minutes, firing) in [
-                // None: runs of cron.
+            for (poll_interval, minutes, firing) in [
+                // `None` stands for `once` run by cron, which exports no poll interval.
                 (None, 25, 1),
                 (Some(30), 25, 1),
                 (Some(3600), 60, 0),
                 (Some(3600), 119, 0),
                 (Some(3600), 180, 1),
             ] {
-                let beat = beat.map(|beat| {
-                    format!("      - {{series: outboxd_interval_seconds, values: '{beat}+0x300'}}\n")
+                let poll_interval = poll_interval.map(|poll_interval| {
+                    format!("      - {{series: outboxd_interval_seconds, values: '{poll_interval}+0x300'}}\n")
                 });
                 text += &format!(
                     "  - interval: 1m\n    input_series:\n      - {{series: {name}, values: '{values}'}}\n{}    \
                      promql_expr_test:\n      - expr: 'count(ALERTS{{alertname=\"{alert}\",alertstate=\"firing\"}}) or vector(0)'\n        \
                      eval_time: {minutes}m\n        exp_samples: [{{value: {firing}}}]\n",
-                    beat.unwrap_or_default(),
+                    poll_interval.unwrap_or_default(),
                 );
             }
         }
@@ -114,7 +114,7 @@ mod slow {
             - {series: 'outboxd_events_dead_total{reason=\"unroutable\"}', values: '4+0x90'}\n      \
             - {series: 'outboxd_events{status=\"dead\"}', values: '0+0x90'}\n      \
             - {series: outboxd_blocked_keys, values: '0+0x90'}\n    alert_rule_test:\n";
-        // Each with a series that makes it fire.
+        // Each alert is listed with a series that makes it fire.
         let firing = [
             ("OutboxdGone", "up{job=\"outboxd\"}", "0+0x90", ""),
             ("OutboxdLagging", "outboxd_oldest_due_age_seconds", "400+0x90", ""),

@@ -1,4 +1,4 @@
-//! Whoever looks, and however: the relay goes on, and the others get their answers.
+//! No HTTP client, however hostile, stops the relay or keeps other clients from getting their responses.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpListener, TcpStream};
@@ -14,7 +14,7 @@ use crate::world::{DEADLINE, OUTBOXD, World};
 /// How long an answer may take beside hostile clients. Waiting for their timeouts would take 15 s or more.
 const SOON: Duration = Duration::from_secs(10);
 
-/// Whether the relay still publishes, and others still get an answer soon.
+/// Asserts that the relay still publishes, and still answers HTTP requests promptly.
 fn is_well(world: &mut World, addr: SocketAddr, queue: &str, relay: &Proc) {
     let id = world.insert(queue, "{}");
     for path in ["/healthz", "/metrics", "/"] {
@@ -37,7 +37,7 @@ fn valid_and_malformed_http_requests_get_the_right_status_code() {
     let (_relay, addr) = shown(&world, &[]);
     wait_for_status(addr, "/readyz", 200);
     let large = format!("GET /metrics HTTP/1.1\r\nX: {}\r\n\r\n", "x".repeat(1 << 20));
-    // As many cookies as another program of the same host may have set.
+    // A browser may send large cookies that another program on the same host has set.
     let cookies = format!("GET / HTTP/1.1\r\nHost: {addr}\r\nCookie: {}\r\n\r\n", "x".repeat(16_000));
     let cases: [(&[u8], u16); 17] = [
         (b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n", 200),
@@ -69,7 +69,7 @@ fn valid_and_malformed_http_requests_get_the_right_status_code() {
     let head = response(addr, b"HEAD /metrics HTTP/1.1\r\n\r\n");
     assert_eq!((head.status, head.body.as_str()), (200, ""));
     assert!(!head.head.contains("Content-Length: 0"), "{head:?}");
-    // Half a head, and then nothing more: no answer is owed.
+    // An incomplete request gets no response.
     assert_eq!(exchange(addr, b"GET /metr"), "");
     assert_eq!(exchange(addr, b""), "");
 }
@@ -102,15 +102,15 @@ fn slow_and_endless_http_requests_delay_neither_events_nor_other_clients() {
     };
     let mut clients: Vec<_> = Vec::new();
     for _ in 0..10 {
-        // A byte now and then, and never a whole head.
+        // These clients send a byte now and then, and never finish their request.
         clients.push(busy(|stream| {
             thread::sleep(Duration::from_millis(50));
             stream.write_all(b"x")
         }));
     }
-    // As much as it takes, and never an end.
+    // This client sends as fast as it can, without end.
     clients.push(busy(|stream| stream.write_all(&[b'x'; 65536])));
-    // Connections without a word. The pause leaves local ports for the other tests.
+    // This client connects and sends nothing. The pause leaves local ports for the other tests.
     clients.push(busy(|_| {
         thread::sleep(Duration::from_millis(1));
         Err(std::io::ErrorKind::Other.into())
@@ -133,7 +133,7 @@ fn an_http_client_that_does_not_read_delays_nobody_and_is_disconnected() {
     }
     is_well(&mut world, addr, &queue, &relay);
     for mut stream in deaf {
-        // Its end comes without our closing anything.
+        // The relay closes the connection without our closing it.
         stream.set_read_timeout(Some(DEADLINE)).unwrap();
         let mut response = Vec::new();
         let _ = stream.read_to_end(&mut response);
@@ -144,7 +144,7 @@ fn an_http_client_that_does_not_read_delays_nobody_and_is_disconnected() {
             let target = std::fs::read_link(it.as_ref().unwrap().path()).unwrap_or_default();
             target.to_string_lossy().starts_with("socket:")
         });
-        // Its listener, the broker's connection, and a few sessions of the database.
+        // The remaining sockets are the listener, the broker connection and a few database sessions.
         (sockets.count() < 12).then_some(())
     });
 }

@@ -1,4 +1,4 @@
-//! The file that `once` leaves for the textfile collector, and `run` writes now and then.
+//! The metrics file for the node exporter's textfile collector. `once` writes it at its end, and `run` periodically.
 
 use std::collections::BTreeMap;
 use std::os::unix::fs::PermissionsExt;
@@ -10,7 +10,7 @@ use super::{promtool, samples};
 use crate::harness::{free_port, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// A folder that is gone with the test.
+/// A temporary folder.
 struct Folder(tempfile::TempDir);
 
 impl Folder {
@@ -22,7 +22,7 @@ impl Folder {
         self.0.path().join("outboxd.prom")
     }
 
-    /// The names of all that is in it.
+    /// Returns the names of the files in the folder.
     fn entries(&self) -> Vec<String> {
         fs::read_dir(&self.0).unwrap().map(|it| it.unwrap().file_name().into_string().unwrap()).collect()
     }
@@ -83,7 +83,7 @@ fn a_failed_once_records_the_failure_and_keeps_the_last_success_time() {
         let failed = read(&path);
         assert_eq!(failed["outboxd_last_run_success"], 0.0);
         assert_eq!(failed["outboxd_last_success_timestamp_seconds"], success);
-        // What the table holds is known where only the broker is in trouble.
+        // The file still has the table's counts if only the broker is down.
         assert_eq!(failed.contains_key("outboxd_events{status=\"waiting\"}"), more[0] == "--amqp-url");
     }
 }
@@ -144,7 +144,7 @@ mod slow {
             (samples(&text).get("outboxd_events_published_total") == Some(&1.0)).then_some(())
         });
         assert!(read(&path).contains_key("outboxd_confirm_duration_seconds_count"));
-        // They would clash with the node exporter's own.
+        // Process metrics would clash with those of the node exporter.
         assert!(!fs::read_to_string(&path).unwrap().contains("process_"));
     }
 }

@@ -1,4 +1,4 @@
-//! Alive and ready: what follows the servers, and what must not.
+//! `/readyz` follows the state of the servers, and `/healthz` does not.
 
 use std::time::{Duration, Instant};
 
@@ -37,7 +37,7 @@ mod slow {
         let (_relay, addr) = shown(&world, &[]);
         wait_for_status(addr, "/readyz", 200);
         rabbit.memory_alarm(true);
-        // It tells of an alarm only who publishes.
+        // RabbitMQ reports an alarm only to connections that publish.
         world.insert(&queue, "{}");
         let why = wait_for_status(addr, "/readyz", 503);
         assert!(why.contains("blocks publishers") && why.contains("memory"), "{why}");
@@ -49,7 +49,7 @@ mod slow {
         wait_for_samples(addr, &known);
     }
 
-    /// Between beats that are an hour apart, too.
+    /// The poll interval is an hour, so the relay must notice the outage between polls.
     #[test]
     fn a_broker_outage_fails_readiness_at_once_but_not_liveness() {
         let rabbit = breakable();
@@ -88,7 +88,7 @@ mod slow {
         wait_for_status(addr, "/readyz", 200);
         wait_for_samples(addr, &[("outboxd_reconnects_total{server=\"database\"}", 1.0)]);
 
-        // One that says nothing any more holds the relay up for as long as a call may take. That is its life.
+        // A frozen database blocks the relay until its call times out. The relay still counts as alive meanwhile.
         postgres.freeze();
         wait_until(&format!("it is not ready:\n{relay}"), DEADLINE, || {
             let asked = Instant::now();

@@ -1,4 +1,4 @@
-//! The figures under `/metrics`, against what happened to events.
+//! The values under `/metrics` agree with what happened to the events.
 
 use super::{get, metrics, promtool, samples, shown, wait_for_samples};
 use crate::harness::{AmqpValue, wait_until};
@@ -50,8 +50,8 @@ fn metrics_count_events_by_outcome_and_reason() {
             ("outboxd_reconnects_total{server=\"broker\"}", 0.0),
         ],
     );
-    // The missing exchange, the payload, the headers and the expired one were never sent. The nacked one goes twice, unless
-    // an ack follows its nack on the same channel.
+    // Four events were never sent: those with a missing exchange, a large payload, invalid headers and a past deadline.
+    // The nacked event is sent twice, unless an ack follows its nack on the same channel.
     assert!([8.0, 9.0].contains(&samples["outboxd_confirm_duration_seconds_count"]), "{samples:?}");
     assert_eq!(samples["outboxd_batch_events_sum"], 12.0);
     for name in ["claim", "publish", "settle", "confirm"] {
@@ -68,7 +68,7 @@ fn the_metrics_response_passes_promtool_and_has_the_prometheus_content_type() {
     wait_for_samples(addr, &[("outboxd_events{status=\"dead\"}", 0.0)]);
     let response = get(addr, "/metrics");
     assert!(response.head.contains("Content-Type: text/plain; version=0.0.4"), "{}", response.head);
-    // Also its advice about names and help must be none.
+    // `promtool` must not even warn about names or help texts.
     assert_eq!(promtool(&["check", "metrics"], &response.body), "");
     let samples = samples(&response.body);
     for name in ["cpu_seconds_total", "resident_memory_bytes", "open_fds", "max_fds", "start_time_seconds"] {
@@ -122,7 +122,7 @@ fn backlog_metrics_count_events_by_status_and_by_reason_for_waiting() {
 #[test]
 fn the_age_of_the_oldest_due_event_is_by_the_database_clock() {
     let mut world = World::new();
-    // Someone else holds it, so it stays due while it is looked at.
+    // The test locks the event, so it stays due while the metric is read.
     world.insert_with("x", "{}", "created_at", "now() - interval '90 seconds'");
     world.sql("begin; select from event_outbox for update");
     let (_relay, addr) = shown(&world, &[]);
@@ -133,14 +133,14 @@ fn the_age_of_the_oldest_due_event_is_by_the_database_clock() {
     world.sql("rollback");
 }
 
-/// Each back-off begins anew when it is due, so that age stays at nothing.
+/// The age of the oldest due event starts again after each back-off, so it cannot show an event that keeps failing.
 #[test]
 fn the_age_of_the_oldest_refused_event_includes_its_back_off() {
     let mut world = World::new();
     let columns = "created_at, status, fail_count, available_at";
     let later = "now() + interval '1 hour'";
     world.insert_with("x", "{}", columns, &format!("now() - interval '90 seconds', 'FAILED', 1, {later}"));
-    // What an operator sends again by and by was not refused since, and another has no time that can be told.
+    // Neither event counts: the first has not failed since an operator retried it, and the second has no finite age.
     world.insert_with("x", "{}", columns, &format!("now() - interval '1 day', 'FAILED', 0, {later}"));
     world.insert_with("x", "{}", columns, &format!("'-infinity', 'FAILED', 1, {later}"));
     let (_relay, addr) = shown(&world, &[]);
@@ -161,7 +161,7 @@ mod slow {
         let (_relay, addr) = shown(&world, &[]);
         let (mut before, mut written) = (0.0, 0);
         wait_until("everything is published", DEADLINE, || {
-            // The events come in parts, so that there are looks during the drain however fast it is.
+            // The events are inserted in batches, so that some scrapes happen during the drain however fast it is.
             if written < 20_000 {
                 world.insert_many(&queue, 2_000);
                 written += 2_000;

@@ -1,4 +1,4 @@
-//! What others see of the relay: metrics, health, the status page, the file that a run leaves.
+//! Monitoring a relay: metrics, health checks, the status page and the metrics file.
 
 mod alerts;
 mod clients;
@@ -23,10 +23,10 @@ use std::time::Duration;
 use crate::harness::{Proc, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// What has the relay answer on a free port.
+/// These flags make the relay serve HTTP on a free port.
 const SHOWN: [&str; 2] = ["--metrics-addr", "127.0.0.1:0"];
 
-/// A response.
+/// An HTTP response.
 #[derive(Debug)]
 pub struct Response {
     pub status: u16,
@@ -34,8 +34,8 @@ pub struct Response {
     pub body: String,
 }
 
-/// Starts a relay that is shown, with these further arguments, and returns it with its address. Prompt, so that tests need
-/// not wait for beats.
+/// Starts a relay that serves HTTP, and returns it with its address. The poll interval is short, so that tests wait
+/// little.
 fn shown(world: &World, arguments: &[&str]) -> (Proc, SocketAddr) {
     shown_with(world, &[&["--interval", "200ms"], arguments].concat())
 }
@@ -46,7 +46,7 @@ fn shown_with(world: &World, arguments: &[&str]) -> (Proc, SocketAddr) {
     (relay, addr)
 }
 
-/// Where a relay says that it can be seen.
+/// Reads the relay's HTTP address from its log.
 pub fn address(relay: &mut Proc) -> SocketAddr {
     let line = relay.wait_for_line(" are at http://", DEADLINE);
     let (_, url) = line.split_once("http://").unwrap();
@@ -54,11 +54,11 @@ pub fn address(relay: &mut Proc) -> SocketAddr {
     addr.parse().unwrap()
 }
 
-/// Sends these bytes, and nothing more; everything that comes back.
+/// Sends `request`, closes the sending side, and returns all that the server sent.
 fn exchange(addr: SocketAddr, request: &[u8]) -> String {
     let mut stream = TcpStream::connect(addr).unwrap();
     stream.set_read_timeout(Some(DEADLINE)).unwrap();
-    // The other side may have said all it has to say before it has read everything.
+    // The server may answer and close before it has read the whole request.
     let _ = stream.write_all(request);
     let _ = stream.shutdown(Shutdown::Write);
     let mut response = Vec::new();
@@ -66,7 +66,7 @@ fn exchange(addr: SocketAddr, request: &[u8]) -> String {
     String::from_utf8(response).unwrap()
 }
 
-/// The same, as a response.
+/// Sends `request` and parses the response.
 fn response(addr: SocketAddr, request: &[u8]) -> Response {
     let text = exchange(addr, request);
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {text:?}"));
@@ -78,7 +78,7 @@ pub fn get(addr: SocketAddr, path: &str) -> Response {
     response(addr, format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\n\r\n").as_bytes())
 }
 
-/// The samples of a text, by their names and labels.
+/// Parses Prometheus text into values by metric name and labels.
 fn samples(text: &str) -> BTreeMap<String, f64> {
     let lines = text.lines().filter(|line| !line.starts_with('#'));
     lines
@@ -106,7 +106,7 @@ fn wait_for_samples(addr: SocketAddr, expected: &[(&str, f64)]) -> BTreeMap<Stri
         }
         last.is_empty().then_some(all)
     };
-    // The helper's message is made before it waits; what was missing shows on the way.
+    // `wait_until` takes its message before it waits, so it could not say which samples were wrong at the end.
     let begin = std::time::Instant::now();
     loop {
         if let Some(all) = found(&mut last) {
@@ -117,7 +117,7 @@ fn wait_for_samples(addr: SocketAddr, expected: &[(&str, f64)]) -> BTreeMap<Stri
     }
 }
 
-/// Waits until a path answers with this status; the body.
+/// Waits until `path` answers with `status`, and returns the body.
 fn wait_for_status(addr: SocketAddr, path: &str, status: u16) -> String {
     wait_until(&format!("{path} is {status}"), DEADLINE, || {
         let response = get(addr, path);
@@ -125,7 +125,7 @@ fn wait_for_status(addr: SocketAddr, path: &str, status: u16) -> String {
     })
 }
 
-/// What `promtool` says of its input; it must be content.
+/// Runs `promtool` on `input`, asserts that it succeeds, and returns its output.
 fn promtool(arguments: &[&str], input: &str) -> String {
     let mut process = Command::new("promtool")
         .args(arguments)

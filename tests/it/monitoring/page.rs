@@ -1,4 +1,4 @@
-//! The status page of a relay at work: what it says about real trouble.
+//! The status page of a running relay that has real problems.
 
 use std::time::Instant;
 
@@ -22,7 +22,7 @@ fn the_page_shows_dead_events_and_blocked_keys_with_escaped_text_and_remedies() 
     );
     world.insert_with(&queue, "{}", "created_at, ordering_key", "now() - interval '1 hour', 'it''s <b>'");
     let (_relay, addr) = shown(&world, &["--max-failures", "1"]);
-    // What is due by now is not among the first figures, which would call it late.
+    // The next events are inserted after the first read of the table, which would otherwise report them as late.
     wait_for_samples(addr, &[("outboxd_blocked_keys", 1.0)]);
     world.insert_many(&queue, 1234);
     let lost = world.insert(EVIL, "{}");
@@ -80,7 +80,6 @@ fn over_5000_blocked_keys_show_as_a_lower_bound_on_the_page_in_metrics_and_in_ch
     }
 }
 
-/// What it says to type does what it says.
 #[test]
 fn the_skip_command_on_the_page_unblocks_its_key_when_pasted_into_a_shell() {
     let mut world = World::new();
@@ -106,7 +105,7 @@ fn the_skip_command_on_the_page_unblocks_its_key_when_pasted_into_a_shell() {
     });
 }
 
-/// It is not due, not failed, and sent again by whoever claims it once this relay has ended.
+/// Such an event is neither due nor FAILED, but the next relay to claim it after this one has exited sends it again.
 #[test]
 fn a_confirmed_event_that_cannot_be_marked_shows_on_the_page_until_it_is_marked() {
     let mut world = World::new();

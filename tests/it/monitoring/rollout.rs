@@ -4,7 +4,7 @@ use super::{get, shown, wait_for_samples, wait_for_status};
 use crate::harness::{ExchangeType, rabbit, unique, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// With these flags, a refusal that counts makes its event DEAD at once.
+/// With these flags, the first counted failure makes an event DEAD.
 const STRICT: [&str; 2] = ["--max-failures", "1"];
 
 /// Starts a relay whose only destination is rejected with `reason`, and lets `repair` remove the cause.

@@ -1,4 +1,4 @@
-//! What must not be shown: passwords, URLs and payloads, wherever they were put.
+//! No monitoring output may contain a password, a URL or a payload.
 
 use std::time::Duration;
 use std::{fs, thread};
@@ -37,7 +37,7 @@ fn no_output_shows_a_password_while_both_servers_are_unreachable() {
         assert!(!why.contains(PASSWORD), "{why}");
         why.contains("refused").then_some(())
     });
-    // The look at the table has failed by then, too.
+    // The first read of the table has failed too by the time the metrics file exists.
     wait_until("the file is there", DEADLINE, || file.exists().then_some(()));
     thread::sleep(Duration::from_millis(300));
     for path in PATHS {

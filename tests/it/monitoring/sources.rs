@@ -9,7 +9,7 @@ const PENDING: &str = "outboxd_source_pending_rows{source=\"tenant_*.outbox\"}";
 const OLDEST: &str = "outboxd_source_oldest_pending_age_seconds{source=\"tenant_*.outbox\"}";
 const RENAME: &str = "alter table tenant_b.outbox rename body to content";
 
-/// Two tenants, each with a row that is stuck for want of a type. Two sources share their tables.
+/// Creates two tenants, each with a row that is stuck because its type is null. Two sources read the same tables.
 fn tenants() -> World {
     let mut world = World::new();
     for schema in ["tenant_a", "tenant_b"] {

@@ -1,5 +1,4 @@
-//! What a trigger of the application's own dies of may hold a payload: it is told where it failed and why, and the payload
-//! in no output.
+//! An error in an application's trigger may quote a payload. The relay reports the cause, but never the payload.
 
 use std::sync::{Mutex, PoisonError};
 
@@ -10,10 +9,11 @@ use outboxd::relay::{Relay, Stop};
 use super::{get, shown};
 use crate::world::{DEADLINE, World};
 
-/// What no output may hold.
+/// No output may contain this text.
 const PAYLOAD: &str = "payload-marker";
 
-/// A trigger that does this with each row, only where it is to become PUBLISHED, so that the row takes a note of it.
+/// Returns SQL for a trigger that runs `statement` only when a row becomes PUBLISHED, so `last_error` can still be
+/// written.
 fn dies_of(statement: &str) -> String {
     format!(
         "create table audit (id bigint, payload text constraint short check (length(payload) < 5));
@@ -24,7 +24,7 @@ fn dies_of(statement: &str) -> String {
     )
 }
 
-/// A log as a host may have one: everything, whoever says it.
+/// A logger that records the lines of every crate, as an application's logger might.
 struct Everything(Mutex<Vec<String>>);
 
 static EVERYTHING: Everything = Everything(Mutex::new(Vec::new()));
@@ -35,7 +35,7 @@ impl Log for Everything {
     }
 
     fn log(&self, record: &Record<'_>) {
-        // The broker's client says what it sends, of which hosts are told.
+        // The AMQP client logs the messages that it sends. Applications are warned of that.
         if !record.target().starts_with("amiquip") {
             let line = format!("{}: {}", record.target(), record.args());
             self.0.lock().unwrap_or_else(PoisonError::into_inner).push(line);
@@ -45,7 +45,7 @@ impl Log for Everything {
     fn flush(&self) {}
 }
 
-/// The database's client has a line for each, at level info.
+/// The PostgreSQL client logs each notice from the server at level info.
 #[test]
 fn a_payload_in_a_trigger_warning_does_not_reach_the_applications_log() {
     let mut world = World::new();
@@ -73,7 +73,7 @@ mod slow {
             ("perform new.payload::integer", "a value has not the form that its type takes"),
             ("perform ('12' || length(new.payload) || new.payload)::json", "SQLSTATE 22P02"),
             ("perform new.payload::timestamptz", "a time is not one, or out of range"),
-            // The server takes a payload for a name, or for a query.
+            // PostgreSQL parses the payload as a name or a query, and quotes it in the error.
             ("perform to_tsquery(new.payload || ' ' || new.payload)", "a function of the table's own failed"),
             ("perform ('\"' || new.payload || '\"')::regclass", "SQLSTATE 42P01"),
             ("perform ('\"' || new.payload || '\"')::regtype", "SQLSTATE 42704"),
@@ -82,7 +82,7 @@ mod slow {
                 "insert into audit values (new.id, new.payload)",
                 "a row of table \\\"audit\\\" violates the check constraint \\\"short\\\"",
             ),
-            // The trigger's own words are the application's to choose.
+            // A message that the trigger raises itself is shown, because the application chose its text.
             ("raise exception 'not while it is closed' using errcode = '22023'", "not while it is closed"),
             ("raise exception 'not while it is closed'", "not while it is closed"),
         ];
@@ -98,7 +98,7 @@ mod slow {
             let (mut relay, address) = shown(&world, &["-vv"]);
             let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
             assert!(line.contains(words), "{trigger}: {line}");
-            // What a trigger does not find, init does not make.
+            // `init` cannot create an object that a trigger misses, so the line must not advise it.
             assert!(!line.contains("outboxd init"), "{trigger}: {line}");
             let mut told: Vec<String> =
                 ["/", "/metrics", "/readyz"].map(|path| get(address, path).body).into();

@@ -1,10 +1,10 @@
-//! What `init`, `once` and `status` warn of about the table itself.
+//! The warnings of `init`, `once` and `status` about the table itself.
 
 use super::{json, says};
 use crate::harness::Servers;
 use crate::world::{World, as_logged};
 
-/// What `status` warns of.
+/// Returns the warnings of `status`.
 fn warnings(world: &World) -> Vec<String> {
     let document = json(world, &["status"]);
     document["warnings"].as_array().unwrap().iter().map(|it| it.as_str().unwrap().to_owned()).collect()
@@ -33,7 +33,7 @@ fn timestamp_columns_without_a_zone_cause_a_warning_until_time_zone_is_set() {
     let output = world.outboxd(&["once", "--time-zone", "Asia/Tokyo"]);
     assert!(!output.stderr.contains("zone"), "{output:?}");
 
-    // Written in Tokyo, and read as if it were New York.
+    // The row is written in Tokyo time, and read as New York time.
     let insert = "insert into event_outbox (event_id, event_type, payload, created_at)
          values ('e', 'x', '{}', now() at time zone 'Asia/Tokyo')";
     world.sql(insert);

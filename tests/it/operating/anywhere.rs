@@ -1,4 +1,5 @@
-//! The commands on any table that a relay can work on: odd names, large ids, other zones, original columns.
+//! The commands work on any table that a relay works on: unusual names, large ids, other time zones, the original
+//! columns.
 
 use serde_json::Value;
 
@@ -6,7 +7,7 @@ use super::{json, listed, purges, says};
 use crate::harness::Servers;
 use crate::world::World;
 
-/// The arguments with those that name the table.
+/// Returns `arguments` followed by the flags that name the table.
 fn on<'a>(table: &[&'a str], arguments: &[&'a str]) -> Vec<&'a str> {
     [arguments, table].concat()
 }

@@ -261,7 +261,7 @@ mod slow {
         assert_eq!(listed(&world, &["--newest", "--limit", "2"]), newest[..2]);
         let after = newest[1].to_string();
         assert_eq!(listed(&world, &["--newest", "--limit", "2", "--after", &after]), newest[2..4]);
-        // Behind more rows than one page has.
+        // This event lies beyond the first page of rows that `list` reads.
         let sql = "update event_outbox set status = 'PUBLISHED' where id = $1";
         world.client.execute(sql, &[&ids[0]]).unwrap();
         assert_eq!(listed(&world, &["--newest", "--status", "published"]), ids[..1]);

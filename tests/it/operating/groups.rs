@@ -28,7 +28,7 @@ fn retried_by_printed_commands(world: &mut World) -> Vec<Vec<i64>> {
         let script = format!("{OUTBOXD} retry {arguments}");
         let output = Proc::run("sh", &["-c", &script], &database_env(&world.database.url), DEADLINE);
         assert_eq!(output.code, Some(0), "{script}: {output:?}");
-        // Each command meets the table as `status` saw it.
+        // The retry is undone, so that the next command finds the table as `status` saw it.
         let undo =
             "update event_outbox set status = before.status, last_error = before.last_error, fail_count = 1
             from before where before.id = event_outbox.id and fail_count = 0 returning before.id";

@@ -1,9 +1,9 @@
-//! How long `status` says that the oldest event has been due, when events wait for others of their key.
+//! The age of the oldest due event in `status`, for events that waited behind others of their key.
 
 use super::{DEAD, PUBLISHED, WAITING, json, says, write, write_keyed};
 use crate::world::World;
 
-/// Returns the age of the oldest due event in steps of ten minutes, and whether `status` asks for a relay.
+/// Returns the age of the oldest due event, rounded to ten minutes, and whether `status` asks if a relay is running.
 fn lag(world: &World) -> (u64, bool) {
     let status = json(world, &["status"]);
     let seconds = status["oldest_due_age_seconds"].as_f64().unwrap_or_else(|| panic!("{status}"));

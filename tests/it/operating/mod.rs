@@ -24,7 +24,7 @@ use serde_json::Value;
 use crate::harness::Output;
 use crate::world::World;
 
-/// Runs a command that must end with this code, with nothing but errors on standard error.
+/// Runs a command, and asserts that it exits with `code` and writes to standard error only if it fails.
 fn ends(world: &World, code: i32, arguments: &[&str]) -> Output {
     let output = world.outboxd(arguments);
     assert_eq!(output.code, Some(code), "{arguments:?}: {output:?}");
@@ -32,12 +32,12 @@ fn ends(world: &World, code: i32, arguments: &[&str]) -> Output {
     output
 }
 
-/// What it prints.
+/// Runs a command that must succeed, and returns its standard output.
 fn says(world: &World, arguments: &[&str]) -> String {
     ends(world, 0, arguments).stdout
 }
 
-/// What it prints with `--json`.
+/// Runs a command with `--json`, and returns the parsed output.
 pub fn json(world: &World, arguments: &[&str]) -> Value {
     let output = ends(world, 0, &[arguments, &["--json"]].concat());
     serde_json::from_str(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
@@ -49,12 +49,12 @@ fn listed(world: &World, arguments: &[&str]) -> Vec<i64> {
     assert_eq!(output.code, Some(0), "{arguments:?}: {output:?}");
     let document: Value = serde_json::from_str(&output.stdout).unwrap();
     let events = document["events"].as_array().unwrap();
-    // Only an empty list may be explained.
+    // `list` may print a hint only if it found no event.
     assert!(events.is_empty() || output.stderr.is_empty(), "{arguments:?}: {output:?}");
     events.iter().map(|event| event["id"].as_i64().unwrap()).collect()
 }
 
-/// What a purge prints before its cutoff.
+/// Runs a purge, and returns its output up to the line about the cutoff.
 fn purges(world: &World, arguments: &[&str]) -> String {
     let text = says(world, arguments);
     text.split_once("the cutoff was ").unwrap_or_else(|| panic!("{text}")).0.into()
@@ -66,13 +66,13 @@ fn contents(world: &mut World) -> Vec<String> {
     rows.iter().map(|row| row.get(0)).collect()
 }
 
-/// An SQL expression of one row; true or false.
+/// Returns whether the SQL `condition` is true for the row `id`.
 fn holds(world: &mut World, id: i64, condition: &str) -> bool {
     let sql = format!("select coalesce({condition}, false) from event_outbox where id = $1");
     world.client.query_one(&sql, &[&id]).unwrap().get(0)
 }
 
-/// A session that holds this row as a relay does while it sends it; until it is dropped.
+/// Returns a session that locks the row as a sending relay does. The lock lasts until the session is dropped.
 fn sending(world: &World, id: i64) -> Client {
     let mut client = world.database.connect();
     client.batch_execute("begin").unwrap();
@@ -107,7 +107,7 @@ fn write(world: &mut World, kind: (&str, &str)) -> i64 {
     world.insert_with("some.type", "{}", kind.0, kind.1)
 }
 
-/// The same with an ordering key.
+/// Writes an event of one of these kinds, with an ordering key.
 fn write_keyed(world: &mut World, key: &str, kind: (&str, &str)) -> i64 {
     let (columns, values) = (format!("ordering_key, {}", kind.0), format!("'{key}', {}", kind.1));
     world.insert_with("some.type", "{}", &columns, &values)

@@ -1,4 +1,4 @@
-//! A name means one event, and every number is a row id.
+//! How commands tell row ids from event ids. An ambiguous argument is rejected.
 
 use outboxd::config::Config;
 use outboxd::outbox::{Filter, List, Outbox, Reference, Show};
@@ -8,7 +8,7 @@ use super::{contents, ends, json, listed, says};
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
-/// Dead events with these row ids and event ids.
+/// Returns a world with DEAD events that have these row ids and event ids.
 fn dead(rows: &[(i64, &str)]) -> World {
     let mut world = World::new();
     world.sql("alter table event_outbox drop constraint event_outbox_event_id_key");
@@ -102,7 +102,8 @@ mod slow {
         assert!(says(&world, &["retry", "--id", "row:1"]).contains("outboxd show row:1\n"));
         assert_eq!(listed(&world, &["--status", "failed"]), [1]);
 
-        // A host's reference says itself which it is. Only `show` tries a missing row as an event id.
+        // In the library, a `Reference` is explicitly a row id or an event id. Only `show` tries a missing row id as an
+        // event id.
         let config = Config::new(&world.database.url, "amqp://localhost").unwrap();
         let mut outbox = Outbox::new(config.database, config.claim);
         for (event, listed, shown) in [

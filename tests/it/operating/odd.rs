@@ -1,4 +1,4 @@
-//! The commands on odd columns and on values that cannot be read.
+//! The commands cope with unusual column types and with values that cannot be read.
 
 use serde_json::json;
 
@@ -24,7 +24,8 @@ pub fn encoded(encoding: &str) -> World {
     World::on(database, servers.amqp_url())
 }
 
-/// The table holds a dead row for each of these columns, which cannot be read there. This adds a good row.
+/// Adds a readable row and runs every command. The table must hold one DEAD row for each of `columns`, with an
+/// unreadable value in that column.
 fn all_commands_cope(world: &mut World, columns: &[&str], why: &str, retried: u64) {
     let good = write_keyed(world, "good", DEAD);
     let ids = listed(world, &[]);
@@ -120,7 +121,7 @@ mod slow {
             assert_eq!(heads.as_array().map(Vec::len), Some(TEXTS.len()));
             all_commands_cope(&mut world, &TEXTS, "UTF-8", 8);
 
-            // One of the two is cut within a character.
+            // Truncating `last_error` cuts one of these two texts within a character.
             let ids = ["", "x"].map(|it| {
                 world.insert_with(
                     "t",

@@ -3,7 +3,7 @@
 use crate::harness::Proc;
 use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
-/// Runs the first command in `text` that begins so, in a shell without settings.
+/// Finds the first command in `text` that starts with `beginning`, and runs it in a shell without outboxd's variables.
 fn paste(text: &str, beginning: &str, end: &str) -> String {
     let (_, rest) = text.split_once(&format!("outboxd {beginning}")).unwrap_or_else(|| panic!("{text}"));
     let command = format!("cd / && {OUTBOXD} {beginning}{}", rest.split(end).next().unwrap());

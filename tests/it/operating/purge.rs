@@ -1,4 +1,4 @@
-//! `outboxd purge`: what goes, what stays, and that many may do it at once.
+//! `outboxd purge`: which rows it deletes, and that several purges can run at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -49,7 +49,7 @@ fn purge_counts_age_from_when_an_event_ended_and_not_from_its_creation() {
     let cases = [
         ("'PUBLISHED', null, null, null, now() - interval '2 days'", true),
         ("'PUBLISHED', now() - interval '3 days', now() - interval '3 days', null, now()", false),
-        // As an older program left it.
+        // An older program leaves `published_at` null.
         ("'PUBLISHED', null, null, now() - interval '2 days', null", true),
         ("'PUBLISHED', null, null, now(), null", false),
         ("'EXPIRED', null, now() - interval '2 days', null, null", true),
@@ -57,7 +57,7 @@ fn purge_counts_age_from_when_an_event_ended_and_not_from_its_creation() {
         ("'SKIPPED', now() - interval '2 days', null, null, null", true),
         ("'SKIPPED', now(), null, null, null", false),
         ("'SKIPPED', now() - interval '2 days', null, now(), null", false),
-        // A deadline to come says nothing of the end.
+        // A deadline in the future is not the time at which the event ended.
         ("'SKIPPED', now() - interval '2 days', now() + interval '2 days', null, null", true),
         ("'SKIPPED', now() - interval '2 days', 'infinity', null, null", true),
         ("'DEAD', null, null, now() - interval '2 days', null", true),
@@ -182,7 +182,7 @@ mod slow {
         let stop = AtomicBool::new(false);
         let database = &world.database;
         let purge = || {
-            // The events of the writer, too, as soon as they are published.
+            // This short age also purges the writer's events soon after they are published.
             let line = ["purge", "--older-than", "100ms", "--json"];
             let output = outboxd_on(&database.url, &line);
             assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""), "{output:?}");

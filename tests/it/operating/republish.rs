@@ -1,4 +1,4 @@
-//! Sending again what was delivered to a queue that is gone.
+//! `retry --status published` sends published events again, for example after their queue was lost.
 
 use super::{PUBLISHED, contents, ends, holds, json, listed, says, write};
 use crate::harness::AmqpValue;
@@ -39,7 +39,7 @@ fn retried_published_events_are_sent_again_as_possible_duplicates() {
     assert_eq!(world.published(), 4);
     assert!(ids.iter().all(|id| world.row(*id).last_error.is_none()));
 
-    // The same again finds nothing of what it sent.
+    // The same command does not match the events a second time.
     let text = says(&world, &line);
     assert!(text.starts_with("retried 0 events\n"), "{text}");
 }

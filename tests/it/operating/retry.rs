@@ -1,4 +1,4 @@
-//! `outboxd retry`: what is made due again, and how.
+//! `outboxd retry`: which events it makes due again, and when.
 
 use serde_json::{Value, json};
 
@@ -35,7 +35,7 @@ fn retry_all_makes_dead_and_backing_off_events_due_and_a_repeat_changes_nothing(
     assert_eq!(says(&world, &["retry", "--all"]), "retried 0 events\n");
     assert_eq!(contents(&mut world), after);
 
-    // Named, those that are due already start anew, too.
+    // `--status failed` also resets FAILED events that are already due.
     assert_eq!(says(&world, &["retry", "--status", "failed"]), "retried 1 event\n");
     assert!(holds(&mut world, due, FRESH));
     assert_eq!(says(&world, &["retry", "--status", "failed"]), "retried 0 events\n");
@@ -141,7 +141,7 @@ fn retry_with_a_rate_spreads_due_times_in_id_order_and_delays_no_new_event() {
     let row = world.client.query_one(sql, &[]).unwrap();
     let (ordered, span): (bool, f64) = (row.get(0), row.get(1));
     assert!(ordered);
-    // One rate across all three batches.
+    // The rate applies across all three batches.
     assert!((span - 4998.0).abs() < 0.001, "{span}");
 
     let new = world.insert(&queue, "{}");
@@ -161,7 +161,7 @@ fn retry_leaves_an_event_that_a_relay_is_sending() {
     assert!(text.starts_with("retried 1 event\nleft 1 event: being sent right now"), "{text}");
     assert_eq!((&contents(&mut world)[0], holds(&mut world, free, FRESH)), (&before[0], true));
     assert_eq!(json(&world, &["retry", "--all"])["being_sent"], 1);
-    // What the relay decides stands.
+    // The relay publishes the event, and a later `retry` does not undo that.
     relay
         .execute("update event_outbox set status = 'PUBLISHED', published_at = now() where id = $1", &[&held])
         .unwrap();
@@ -175,7 +175,7 @@ fn a_just_retried_event_is_sent_regardless_of_max_age_and_min_age() {
     let mut world = World::new();
     let queue = world.queue();
     let id = world.insert_with(&queue, "{}", DEAD.0, DEAD.1);
-    // The operator's configuration has no max_age, the relay's has.
+    // `retry` runs without `max_age`, but the relay below has it.
     says(&world, &["retry", "--status", "dead"]);
     let status = json(&world, &["status"]);
     assert!(status["oldest_due_age_seconds"].as_f64().unwrap() < 60.0, "due since the retry: {status}");

@@ -8,13 +8,13 @@ use super::{
 };
 use crate::world::World;
 
-/// The state, and that the sentence for people holds this.
+/// Returns the event's state in `show`, and asserts that the explanation contains `part`.
 fn state(world: &World, id: i64, part: &str) -> String {
     let id = id.to_string();
     let document = json(world, &["show", &id]);
     let why = document["due"]["why"].as_str().unwrap().to_owned();
     assert!(why.contains(part), "{part:?} in {why:?}");
-    // A second may have passed since: what is left is not compared.
+    // The remaining time is not compared, because a second may pass between the two commands.
     let (start, _) = why.split_once(" (in ").unwrap_or((&why, ""));
     let text = says(world, &["show", &id]);
     assert!(text.contains(&format!("\n\n{start}")), "{why:?} in {text}");

@@ -1,4 +1,4 @@
-//! `outboxd skip`: giving events up.
+//! `outboxd skip` marks events as SKIPPED, so that they are never sent.
 
 use serde_json::json;
 

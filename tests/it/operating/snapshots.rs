@@ -1,4 +1,4 @@
-//! What a role without `pg_read_all_stats` is told of sessions that hold vacuum back.
+//! The warnings about sessions that hold vacuum back, as a role without `pg_read_all_stats` sees them.
 
 use outboxd::outbox::SNAPSHOT_TRANSACTIONS;
 use postgres::Client;
@@ -9,7 +9,7 @@ use crate::world::{DEADLINE, OUTBOXD, init, servers_env};
 
 #[test]
 fn an_unprivileged_role_sees_an_old_writer_as_a_certain_and_a_reader_as_a_possible_vacuum_blocker() {
-    // Snapshots depend on the transactions of all databases.
+    // The test needs its own server, because snapshots depend on the transactions of all databases.
     let server = Postgres::start(&Default::default());
     let database = server.database_from("outbox", init);
     let session = |sql: &str| -> (Client, String) {
@@ -48,10 +48,10 @@ fn an_unprivileged_role_sees_an_old_writer_as_a_certain_and_a_reader_as_a_possib
         found.and_then(|it| it["certain"].as_bool())
     };
     assert_eq!([certain(&writer), certain(&repeater), certain(&reader)], [Some(true), Some(false), None]);
-    // A role that sees the times knows that all of them are young.
+    // A role that may see the sessions' start times knows that all of them are recent.
     assert!(!run("postgres", &["status"]).contains("snapshot"));
 
-    // A query that began just before the writer's end looks the same.
+    // Once the writer has ended, the reader is still only a possible cause: its query may have begun a moment ago.
     writing.batch_execute("rollback").unwrap();
     let text = run("watcher", &["status"]);
     assert!(

@@ -1,4 +1,4 @@
-//! Commands beside a relay that has events on their way.
+//! Commands that run while a relay has events in flight.
 
 use serde_json::json;
 use url::Url;
@@ -22,7 +22,7 @@ fn retry_and_skip_neither_wait_for_nor_change_an_event_in_flight() {
         (world.row(first).status == "PUBLISHED").then_some(())
     });
 
-    // Sent, and its confirm does not arrive.
+    // The next event is sent, but its confirm does not arrive.
     proxy.stall(ToClient);
     let columns = "status, fail_count, created_at, ordering_key";
     let id = world.insert_with(&queue, "{}", columns, "'FAILED', 1, now() - interval '1 hour', 'k'");

@@ -25,7 +25,8 @@ fn status_lists_each_blocked_key_with_the_event_that_blocks_it() {
     let failed = write_keyed(&mut world, "failed", FAILED);
     let scheduled = write_keyed(&mut world, "scheduled", SCHEDULED);
     write_keyed(&mut world, "scheduled", WAITING);
-    // These are not blocked: nothing waits, an operator spread them, due, behind a head that is due, ended by the next poll.
+    // The following keys are not blocked: the first event is due, has no event behind it, was delayed by `retry
+    // --rate`, or expires at the next poll.
     write_keyed(&mut world, "free", WAITING);
     write_keyed(&mut world, "alone", SCHEDULED);
     let spread = "'FAILED', 'retried by hand; was DEAD', now() + interval '1 hour'";
@@ -128,7 +129,7 @@ fn commands_do_not_treat_a_dead_event_as_blocking_with_on_dead_skip() {
     assert_eq!((&blocked["count"], &blocked["heads"][0]["id"]), (&json!(1), &json!(failed)), "{blocked}");
     let shown = json(&world, &["show", &follower.to_string(), "--on-dead", "skip"]);
     assert_eq!(shown["due"]["state"], "due");
-    // The head that is given up is the one that blocks. By default that is the dead one.
+    // `skip --head` picks the event that blocks the key. By default that is the DEAD one.
     assert_eq!(json(&world, &["skip", "--key", "b", "--head", "--dry-run"])["examples"][0]["id"], dead);
     let line = ["skip", "--key", "b", "--head", "--dry-run", "--on-dead", "skip"];
     assert_eq!(json(&world, &line)["examples"][0]["id"], failed);
@@ -147,7 +148,7 @@ fn old_snapshots_lists_a_session_that_holds_vacuum_back() {
     assert_eq!((session.kind.as_str(), session.application.as_deref()), ("session", Some("a report")));
     assert!(session.age.is_some());
     assert_eq!(session.state.as_deref(), Some("idle in transaction"));
-    // It is too young for `status`.
+    // The snapshot is too recent for the thresholds of `status`.
     assert_eq!(outbox.old_snapshots(Duration::from_secs(300), 1_000_000).unwrap(), []);
     holder.batch_execute("rollback").unwrap();
     let old = outbox.old_snapshots(Duration::ZERO, 0).unwrap();
@@ -165,7 +166,7 @@ fn old_snapshots_lists_a_session_whose_details_the_role_may_not_see() {
     let old = watcher.old_snapshots(Duration::from_secs(300), 0).unwrap();
     let session = old.iter().find(|it| it.name == pid.to_string()).unwrap_or_else(|| panic!("{old:?}"));
     assert_eq!((session.age, session.state.as_deref()), (None, None), "it shows no time");
-    // And it can look at the table.
+    // The role can also run `show`.
     let id = write(&mut world, WAITING).to_string();
     let shown = outboxd_on(&role.url, &["show", &id]);
     assert!(shown.stdout.ends_with("due now: the next poll takes it, if a relay runs\n"), "{shown:?}");
@@ -176,7 +177,7 @@ fn old_snapshots_lists_a_session_whose_details_the_role_may_not_see() {
 
 #[test]
 fn old_snapshots_lists_an_idle_writer_and_not_the_newer_reader_beside_it() {
-    // Snapshots depend on the transactions of all databases.
+    // The test needs its own server, because snapshots depend on the transactions of all databases.
     let server = crate::harness::Postgres::start(&Default::default());
     let database = server.database_from("outbox", crate::world::init);
     let (mut writer, mut reader) = (database.connect(), database.connect());

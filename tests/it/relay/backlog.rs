@@ -1,4 +1,4 @@
-//! Many events: over several workers, over several relays, and with every bound at its extremes.
+//! Backlogs with several channel workers, several relays, and extreme batch and window sizes.
 
 use std::collections::HashSet;
 use std::thread;
@@ -6,10 +6,10 @@ use std::thread;
 use crate::harness::{Output, Proc, unique};
 use crate::world::{DEADLINE, World, servers_env};
 
-/// The events that two relays share: a hundred claims.
+/// The number of events that two relays share. They fill a hundred claims.
 const SHARED: i64 = 2_000;
 
-/// Every event arrived once, and every row says so.
+/// Asserts that every event arrived exactly once and that every row is PUBLISHED.
 fn assert_each_exactly_once(world: &mut World, queue: &str, count: i64) {
     assert_eq!(world.published(), count);
     let arrived = world.arrivals(queue);
@@ -20,10 +20,11 @@ fn assert_each_exactly_once(world: &mut World, queue: &str, count: i64) {
     assert!(distinct == expected, "{} of {} events arrived", distinct.len(), expected.len());
 }
 
-/// The number behind a word in a relay's last sum, such as `claimed 7: published 5`, or `claimed=7 published=5` in a log.
+/// Returns the number after `word` in a relay's last summary, such as `claimed 7: published 5` or `claimed=7
+/// published=5`.
 fn summed(output: &Output, word: &str) -> i64 {
     let text = format!("{}\n{}", output.stdout, output.stderr.replace('=', " "));
-    // `run` logs several sums; the last line is the whole.
+    // `run` logs several summaries, and the last one has the totals.
     let line = text.lines().rfind(|line| line.contains("claimed "));
     let line = line.unwrap_or_else(|| panic!("no sum: {output:?}"));
     let after = line.split(&format!("{word} ")).nth(1).unwrap_or("0");
@@ -58,7 +59,7 @@ fn two_running_relays_share_a_table_without_a_duplicate() {
     assert_each_exactly_once(&mut world, &queue, SHARED);
 }
 
-/// `once` without the world, whose sessions are not for several threads.
+/// Runs `once` without a `World`, which cannot be shared between threads.
 fn once(database_url: &str, amqp_url: &str) -> Output {
     let environment = servers_env(database_url, amqp_url);
     Proc::run(crate::world::OUTBOXD, &["once", "--batch-rows", "20"], &environment, DEADLINE)
@@ -80,7 +81,7 @@ fn once_sends_a_backlog_of_many_batches_and_continues_past_refused_events() {
     let mut world = World::new();
     let (queue, nowhere) = (world.queue(), unique("nowhere"));
     world.insert_many(&queue, 1_200);
-    // Refused ones in between must not stop the walk.
+    // These unroutable events must not end the run.
     world.insert_many(&nowhere, 600);
     world.insert_many(&queue, 1_200);
     let output = world.once(&[], 75);
@@ -97,7 +98,7 @@ fn events_written_during_a_drain_are_sent_by_the_same_drain() {
     world.hold_settles();
     let mut relay = world.start(&["--interval", "1h", "--batch-rows", "5"]);
     world.broker.drain(&queue, 1, DEADLINE);
-    // The next beat is an hour away, so what arrives now arrives by this drain.
+    // The next poll is an hour away, so only the current drain can send these events.
     world.insert_many(&queue, 100);
     world.release_settles();
     world.wait_for_published(130);
@@ -110,8 +111,7 @@ fn events_written_during_a_drain_are_sent_by_the_same_drain() {
 fn rows_that_a_trigger_deletes_on_publishing_are_counted_as_gone_and_cause_no_error() {
     let mut world = World::new();
     let (queue, kept) = (world.queue(), world.queue());
-    // A claim locks its rows, so only what runs within the settle itself can take them away: some applications
-    // delete what is published by a trigger.
+    // A claim locks its rows, so only the relay's own update can delete them. Some applications do so with a trigger.
     let sql = format!(
         "create function forget() returns trigger language plpgsql as \
              $$ begin delete from event_outbox where id = old.id; return null; end $$; \

@@ -1,4 +1,4 @@
-//! What keeps a relay busy for long: many blocked keys, writers that never stop; and what must not wait for it.
+//! Late confirms are written, and new events are sent, despite many blocked keys, a long backlog or constant writers.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
@@ -11,14 +11,14 @@ use outboxd::outbox::{Confirmed, Outbox};
 use crate::harness::{unique, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// More than a claim reads at once, each with followers that are due.
+/// The number of blocked keys, which is more than a claim reads at once. Each key has due events behind its first.
 const KEYS: i64 = 12_000;
 
 fn confirmed(row: i64) -> Confirmed {
     Confirmed { row, receipt: receipt(), retried: None, since: Instant::now() }
 }
 
-/// A broker's confirm.
+/// Returns a receipt, as a confirm from the broker produces it.
 pub fn receipt() -> Receipt {
     let mut ledger = Ledger::default();
     ledger.sent(());
@@ -28,7 +28,8 @@ pub fn receipt() -> Receipt {
     }
 }
 
-/// What an operator wants sent is not done by what was sent before. That shows in the row only until someone tries it.
+/// A confirm from before an operator's `retry` must not mark the row. The row shows the retry only until the next
+/// attempt.
 #[test]
 fn a_late_confirm_does_not_mark_an_event_that_was_retried_or_attempted_since() {
     let mut world = World::new();
@@ -55,7 +56,7 @@ fn a_late_confirm_does_not_mark_an_event_that_was_retried_or_attempted_since() {
     let late = outbox.settle_late(&all).unwrap();
     assert_eq!((late.written, late.refused, late.open), (vec![tried_before, waiting], vec![], vec![]));
     assert_eq!(world.published(), 2);
-    // One whose row said so when it was claimed is of the new sending.
+    // If the row already showed the retry when it was claimed, the confirm belongs to the new attempt and is written.
     let of_it = Confirmed { retried: world.row(retried).last_error, ..confirmed(retried) };
     assert_eq!(outbox.settle_late(&[of_it]).unwrap().written, [retried]);
 }
@@ -98,7 +99,7 @@ fn a_row_whose_update_waits_for_a_lock_delays_other_late_confirms_only_briefly()
     let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     let mut outbox = Outbox::new(config.database, config.claim);
     let all: Vec<Confirmed> = ids.iter().copied().map(confirmed).collect();
-    // On a slow machine it may take more than one turn.
+    // On a slow machine this may take more than one call.
     let mut open = all;
     wait_until("all others are written, and it is found", DEADLINE, || {
         let late = outbox.settle_late(&open).unwrap();
@@ -167,7 +168,8 @@ mod slow {
         });
     }
 
-    /// The table's trigger makes the backlog last for minutes. The beat is far away, so only the busy drain can find the new events.
+    /// The table's trigger makes the backlog last for minutes. The next poll is an hour away, so only the busy drain
+    /// can find the new events.
     #[test]
     fn new_events_overtake_a_backlog_unless_their_key_is_in_it() {
         for key in ["null", "'old ' || n % 7", "'old ' || n / 3"] {

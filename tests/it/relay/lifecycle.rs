@@ -1,4 +1,4 @@
-//! The daemon's life: its beat, how it ends, and how it starts before its servers.
+//! The relay's polls, its shutdown, and its start before the servers are up.
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -12,10 +12,11 @@ use crate::world::{DEADLINE, OUTBOXD, World, init};
 /// Options with which each event takes a round trip to the broker.
 const SLOW: [&str; 6] = ["--workers", "1", "--window", "1", "--batch-rows", "100"];
 
-/// The events of a drain that is to be met in the middle.
+/// The size of a backlog whose drain a test interrupts.
 const EVENTS: i64 = 1_000;
 
-/// The grace that tests give, in the flag and as a time. Ending may take a little longer than it on a busy machine.
+/// The value of `--grace`, and how long a test waits for the exit. A busy machine needs a little more than the grace
+/// period.
 const GRACE: (&str, Duration) = ("10s", Duration::from_secs(20));
 
 /// A world with a backlog that takes a `SLOW` relay at least ten seconds, and its queue. `heal` ends the delay.
@@ -99,7 +100,7 @@ fn sigterm_stops_once_cleanly_with_exit_code_75() {
     world.wait_for_more_published_than(0);
     once.signal("TERM");
     let ended = once.wait(GRACE.1);
-    // Events remain due, and a script may want to know.
+    // The exit code tells a script that events are still due.
     assert_eq!(ended.code, Some(75), "{ended:?}");
     let published = event_ids(&mut world, "status = 'PUBLISHED'");
     assert_eq!(world.count("WAITING"), EVENTS - published.len() as i64);
@@ -121,7 +122,7 @@ fn sigterm_ends_a_relay_within_its_grace_while_the_table_is_locked() {
     });
     relay.signal("TERM");
     let ended = relay.wait(GRACE.1);
-    // In order, or because its grace is over.
+    // The relay exits with 0 if it stops cleanly, and with 75 if the grace period runs out.
     assert!([Some(0), Some(75)].contains(&ended.code), "{ended:?}");
 }
 
@@ -146,7 +147,7 @@ fn a_second_signal_makes_the_relay_exit_at_once() {
     }
 }
 
-/// The process dies without a word; the server frees the rows of its claims, and nothing is lost.
+/// PostgreSQL unlocks the rows of the killed relay's claims.
 #[test]
 fn sigkill_during_a_drain_loses_nothing_and_duplicates_only_claimed_events() {
     // Two claims can be open, of 100 rows each.
@@ -194,13 +195,13 @@ fn count(relay: &Proc, text: &str) -> usize {
     relay.output().1.lines().filter(|line| line.contains(text)).count()
 }
 
-/// The event ids of the rows for which this is true.
+/// Returns the event ids of the rows that match the SQL `condition`.
 fn event_ids(world: &mut World, condition: &str) -> BTreeSet<String> {
     let sql = format!("select event_id::text from event_outbox where {condition}");
     world.client.query(&sql, &[]).unwrap().iter().map(|row| row.get(0)).collect()
 }
 
-/// The ids of messages none of which came twice.
+/// Returns the messages' ids, and asserts that none is a duplicate.
 fn each_once(messages: &[Message]) -> BTreeSet<String> {
     let ids: BTreeSet<String> = messages.iter().map(|message| message.id().to_owned()).collect();
     assert_eq!(ids.len(), messages.len(), "some came twice");
@@ -219,7 +220,7 @@ mod slow {
         world.insert_many(&queue, 10);
         rabbit.stop_app();
         let mut relay = world.start(&["--interval", "200ms", "-v"]);
-        // Three more tries, which are told to those who debug.
+        // The relay logs its further attempts only at debug level.
         wait_until("it has tried again", DEADLINE, || {
             (count(&relay, "level=debug msg=\"outage continues\"") >= 3).then_some(())
         });
@@ -267,14 +268,14 @@ mod slow {
         let mut first = None;
         for sent in 1..=EVENTS {
             world.insert(&queue, "{}");
-            // The tick that sent it has ended, so the next event has to wait for the next poll.
+            // The tick that sent the event has ended, so the next event has to wait for the next poll.
             wait_until("a tick has sent it", DEADLINE, || {
                 let (_, log) = relay.output();
                 (log.matches("msg=ticked claimed=1 published=1 ").count() == sent as usize).then_some(())
             });
             first.get_or_insert_with(Instant::now);
         }
-        // Any two ticks can be close to each other when the machine is late with the first; all of them cannot.
+        // A delay on a busy machine can bring two polls close together, so only the total time is checked.
         let elapsed = first.unwrap().elapsed();
         assert!(elapsed > INTERVAL * (EVENTS - 1) / 2, "{EVENTS} ticks in {elapsed:?}:\n{relay}");
     }

@@ -1,4 +1,4 @@
-//! The command line's surface: it may grow, and nothing of it may go.
+//! The command line may gain flags, fields and metrics, but must keep all that were released.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +14,7 @@ const COMMANDS: [&str; 15] = [
     "audit", "replay", "adopt",
 ];
 
-/// Fails over what a release had in this part of its surface, and `found` lacks.
+/// Asserts that `found` has every entry that a release had in this `part` of its `surface.json`.
 fn holds(part: &str, found: &BTreeSet<String>) {
     for release in RELEASES {
         let surface: Value = serde_json::from_str(&frozen(release.surface)).unwrap();
@@ -28,7 +28,7 @@ fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     Proc::run(OUTBOXD, arguments, environment, DEADLINE)
 }
 
-/// The flag that a line of `--help` begins with: how it is written, what it takes, and its variable.
+/// Describes the flag in an entry of `--help`: its spelling, whether it takes a value, and its variable.
 fn flag(entry: &str) -> Option<String> {
     let entry = entry.split_whitespace().collect::<Vec<_>>().join(" ");
     let (names, rest) = entry.split_at(entry.find("--")?);
@@ -39,7 +39,7 @@ fn flag(entry: &str) -> Option<String> {
         rest if rest.starts_with(" [<") => "perhaps a value",
         _ => "no value",
     };
-    // In brackets at the end stand its default and its variable.
+    // The default and the variable are in brackets at the end.
     let brackets = rest.rsplit_once('[').and_then(|(_, rest)| rest.split_once(']'));
     let last = brackets.and_then(|(inside, _)| inside.rsplit("; ").next());
     let variable = last.filter(|it| it.starts_with("OUTBOXD_") || ["DATABASE_URL", "AMQP_URL"].contains(it));
@@ -104,7 +104,7 @@ pub(super) fn fields(value: &Value, at: &str, found: &mut BTreeSet<String>) {
     }
 }
 
-/// What a command shows when it works on servers.
+/// Collects the exit codes, JSON fields and metrics of commands that run against real servers.
 struct Shown {
     world: World,
     found: BTreeSet<String>,
@@ -138,7 +138,7 @@ impl Shown {
         ]
     }
 
-    /// Asks a relay at work for its pages, and notes them, its metrics and its first line.
+    /// Starts a relay, and records its HTTP endpoints, its metrics and the field names of its first log line.
     fn watch(&mut self) {
         let flags = ["run", "--metrics-addr", "127.0.0.1:0"];
         let mut relay = Proc::spawn(OUTBOXD, &flags, &self.environment());
@@ -146,8 +146,8 @@ impl Shown {
         let keys = started.split(' ').filter_map(|pair| pair.split_once('=')).map(|(key, _)| key);
         self.found.extend(keys.map(|key| format!("log key {key}")));
         let address = address(&mut relay);
-        // Some metrics are there only after a beat.
-        let metrics = wait_until("the metrics of a beat", DEADLINE, || {
+        // Some metrics exist only after the first poll.
+        let metrics = wait_until("the metrics of a poll", DEADLINE, || {
             Some(get(address, "/metrics").body).filter(|text| text.contains("\noutboxd_backlog_events{"))
         });
         for path in ["/", "/healthz", "/readyz", "/metrics"] {

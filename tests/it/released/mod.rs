@@ -1,5 +1,5 @@
-//! What was released goes on working: programs, the command line, configuration files and tables. `tests/released` holds
-//! what of each release is promised, frozen.
+//! Released programs, command lines, configuration files and tables keep working. `tests/released` holds the frozen
+//! files of each release.
 //!
 //! `tests/compat` includes `cargo`, `messages`, `releases` and `scene` too, so they hold no tests.
 

@@ -32,7 +32,7 @@ pub fn frozen(file: &str) -> String {
     fs::read_to_string(format!("{FROZEN}/{file}")).unwrap()
 }
 
-/// An empty database, and a virtual host of its own: what is frozen knows its queues by their names.
+/// Returns an empty database and a new virtual host, because the frozen files use fixed queue names.
 pub fn world() -> World {
     let rabbit = rabbit();
     let place = unique("released");

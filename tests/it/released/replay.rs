@@ -1,4 +1,4 @@
-//! What the second release added: the JSON of `audit`, `replay` and `config`, and the checkpoints of interrupted replays.
+//! The second release added the JSON of `audit`, `replay` and `config`, and the checkpoints of interrupted replays.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +53,7 @@ fn a_replay_that_was_interrupted_before_the_upgrade_resumes() {
         ("by-ids", "seq 101 106 | outboxd replay --ids -"),
         ("by-audit", "outboxd audit --consumer shipping --json | outboxd replay --ids -"),
     ] {
-        // The messages of the interrupted run.
+        // This sends the messages that the interrupted run had already sent.
         world.broker.declare_queue(queue, &[]);
         json(&world, &format!("outboxd replay --to {queue} --id e101 --id e102 --json"), 0);
         let here_and_now = "update event_outbox_replays set vhost = $1, began_at = now() where queue = $2";

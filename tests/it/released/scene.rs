@@ -1,4 +1,5 @@
-//! A relay of any release at work on a frozen table, on the original one of nine columns, or with a frozen configuration.
+//! Scenarios that run a relay of any release on a frozen table, on the original table of nine columns, or with a frozen
+//! configuration.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,11 +11,11 @@ use super::releases::{Release, frozen, world};
 use crate::harness::{ExchangeType, Proc};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-/// The rows that leave in the first run.
+/// The rows that the first run publishes.
 const LEAVE: [&str; 6] =
     ["resent", "unconfirmed", "unconfirmed thrice", "waiting", "with a deadline", "written by hand"];
 
-/// The others, and what they are after it.
+/// The other rows, with their status after the first run.
 const STAY: [(&str, &str); 7] = [
     ("published", "PUBLISHED"),
     ("dead", "DEAD"),
@@ -25,7 +26,7 @@ const STAY: [(&str, &str); 7] = [
     ("expired", "EXPIRED"),
 ];
 
-/// Nine columns, and a row of each kind that they can tell apart; the event ids say what becomes of them.
+/// The original table of nine columns, with a row of each kind. Each event id names the row's expected outcome.
 const ORIGINAL: &str = "
     create table event_outbox (
         id bigserial primary key, event_id varchar(26) not null unique, event_type varchar(100) not null,
@@ -44,7 +45,7 @@ const ORIGINAL: &str = "
 pub struct Scene<'a> {
     pub world: World,
     pub relay: &'a Path,
-    /// The event ids of the rows, by what they are.
+    /// The event id of each row, by the row's description.
     pub rows: BTreeMap<String, String>,
 }
 
@@ -57,7 +58,7 @@ impl Scene<'_> {
     /// The frozen table, just restored.
     pub fn restored(release: &Release) -> Scene<'static> {
         let world = world();
-        // A session of its own: the file sets the search path.
+        // The file sets the search path, so it runs in a separate session.
         world.database.connect().batch_execute(&frozen(release.table)).unwrap();
         world.broker.declare_queue("t", &[]);
         world.configure("min_age = \"0s\"");
@@ -68,7 +69,7 @@ impl Scene<'_> {
         }
     }
 
-    /// The table of the pattern's original description, and what an application of that time left in it.
+    /// The table of the pattern's original description, with rows that an older application wrote.
     fn original() -> Scene<'static> {
         let world = world();
         world.database.connect().batch_execute(ORIGINAL).unwrap();
@@ -99,20 +100,21 @@ impl Scene<'_> {
         self.json(&["show", event_id], 0)["status"].as_str().unwrap().into()
     }
 
-    /// Everything that the frozen table promises of a relay that works on it.
+    /// Asserts that `status`, `check`, `once`, `skip`, `enqueue` and `purge` give the expected results on the frozen
+    /// table.
     pub fn opens_whole(&mut self) {
         let counts = &self.json(&["status"], 0)["counts"];
         let counts =
             ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"].map(|it| counts[it].as_u64());
         assert_eq!(counts, [7, 3, 1, 1, 1, 1].map(Some));
-        // The one error is about a type for which there is no queue, on purpose: nothing of the table's.
+        // The only error is intended, and is not about the table: one event type has no queue.
         let check = self.json(&["check"], 78);
         let findings = check["findings"].as_array().unwrap().iter();
         let errors: Vec<&Value> =
             findings.filter(|it| it["state"] == "error").map(|it| &it["item"]).collect();
         assert_eq!(errors, ["route"], "{check:#}");
 
-        // 75: the one that was retried finds no queue again.
+        // The exit code is 75 because the retried event is unroutable again.
         assert_eq!(self.json(&["once"], 75)["published"], LEAVE.len());
         for (row, status) in LEAVE.map(|row| (row, "PUBLISHED")).into_iter().chain(STAY) {
             assert_eq!(self.status(&self.rows[row]), status, "{row}");
@@ -227,7 +229,7 @@ pub fn works_on_an_original_table_after_init(relay: &Path) {
     assert_eq!(["WAITING", "FAILED", "PUBLISHED"].map(|it| scene.world.count(it)), [3, 2, 1]);
     scene.run(&["init", "--notify"], 0);
     scene.relay = relay;
-    // 75: one is given up.
+    // The exit code is 75 because one event becomes DEAD.
     scene.run(&["once"], 75);
     let sql = "select event_id::text, status::text from event_outbox order by id";
     let rows = scene.world.client.query(sql, &[]).unwrap();

@@ -1,4 +1,4 @@
-//! The examples, run as a newcomer does: what they leave in the table and in the queue, and that they end.
+//! Runs the examples as a newcomer would, and checks the table, the queue and the exit code.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
@@ -14,15 +14,15 @@ use postgres::{Client, NoTls};
 use crate::harness::{AmqpValue, Broker, Message, Output, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-/// The example of the same build. `cargo test` builds them beside the binary; `cargo test --test it` alone takes those
-/// that are there.
+/// Returns the path of a built example. `cargo test` builds the examples; `cargo test --test it` uses those already
+/// built.
 fn example(name: &str) -> PathBuf {
     let path = Path::new(OUTBOXD).parent().unwrap().join("examples").join(name);
     assert!(path.is_file(), "{} is not built; run: cargo build --examples", path.display());
     path
 }
 
-/// A database without anything, which the example prepares itself.
+/// Returns an empty database, which the example prepares itself.
 fn world() -> World {
     World::on(Servers::shared().database(), Servers::shared().amqp_url())
 }
@@ -42,7 +42,7 @@ fn events(world: &mut World) -> Vec<(String, String)> {
     world.client.query(sql, &[]).unwrap().iter().map(|row| (row.get(0), row.get(1))).collect()
 }
 
-/// What has come of these events; the queue's name is the example's own, so earlier runs may have left something there.
+/// Returns the messages of `events`. An example has a fixed queue name, so its queue may hold messages of earlier runs.
 fn arrived(world: &World, queue: &str, events: &[(String, String)]) -> Vec<Message> {
     let messages = world.broker.drain_ready(queue).into_iter();
     messages.filter(|message| events.iter().any(|(id, _)| id == message.id())).collect()
@@ -64,7 +64,7 @@ fn the_embed_example_sends_only_committed_events() {
     let tenant = AmqpValue::LongString("acme".into());
     assert!(messages.iter().all(|it| it.headers.get("tenant") == Some(&tenant)), "{messages:?}");
 
-    // Each of the three stories was told as it is meant to be.
+    // The example prints the expected outcome of each of its three orders.
     for line in ["order 1 is placed. Its event: published", "order 2 was rolled back. Its event: not found"] {
         assert!(output.stdout.contains(line), "{output:?}");
     }
@@ -97,7 +97,7 @@ fn the_consumer_example_handles_each_duplicated_event_once() {
         }
     }
     assert_eq!(lines, BTreeMap::from([("handled", 3), ("a copy,", 3)]), "{output:?}");
-    // One invoice for each, and everything is acknowledged.
+    // Each event has one invoice, and every message is acknowledged.
     let sql =
         "select count(*), count(distinct paid) from example_invoices where paid ~ '^{\"order\":[123]}$'";
     let row = world.client.query_one(sql, &[]).unwrap();
@@ -105,7 +105,7 @@ fn the_consumer_example_handles_each_duplicated_event_once() {
     assert_eq!(arrived(&world, "order.paid", &events).len(), 0);
 }
 
-/// The demo's servers. They end with their input, so also when the tests are killed.
+/// The demo's servers. They stop when their standard input closes, so they also stop if the tests are killed.
 struct Demo {
     process: Child,
     database_url: String,
@@ -118,7 +118,7 @@ impl Demo {
         command.arg("servers").stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut process = command.spawn().unwrap();
         let output = BufReader::new(process.stdout.take().unwrap());
-        // Read to its end, or the demo would fail over a pipe that nobody reads.
+        // A thread reads all of the demo's output, because the demo would fail on a closed pipe.
         let (tell, told) = mpsc::channel();
         thread::spawn(move || output.lines().for_each(|line| drop(tell.send(line.unwrap()))));
         let mut lines = std::iter::from_fn(|| told.recv_timeout(DEADLINE).ok());
@@ -130,14 +130,14 @@ impl Demo {
         Demo { process, database_url: value("DATABASE_URL="), amqp_url: value("AMQP_URL=") }
     }
 
-    /// The folders of its servers, which are named after it.
+    /// Counts the data folders of the demo's servers, whose names contain its process id.
     fn folders(&self) -> usize {
         let mine = format!("outboxd-{}-", self.process.id());
         let entries = fs::read_dir(env::temp_dir()).unwrap().flatten();
         entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&mine)).count()
     }
 
-    /// Waits until it has ended, and leaves nothing behind.
+    /// Waits until the demo has exited, and asserts that its folders and its database are gone.
     fn ends(mut self) {
         wait_until("the demo's servers have ended", DEADLINE, || self.process.try_wait().unwrap());
         assert!(self.process.wait().unwrap().success());
@@ -148,7 +148,7 @@ impl Demo {
 
 impl Drop for Demo {
     fn drop(&mut self) {
-        // Where a test fails; what it has started ends with it, whatever the reason.
+        // If a test fails, this kills the demo, and its servers stop with it.
         let _ = self.process.kill();
         let _ = self.process.wait();
     }
@@ -158,7 +158,8 @@ impl Drop for Demo {
 mod slow {
     use super::*;
 
-    /// The first command of the README. It asserts what it shows, so its exit code says whether all of it was true.
+    /// The demo is the README's first command. It asserts each result that it prints, so its exit code is enough to
+    /// check.
     #[test]
     fn the_demo_succeeds_and_removes_its_servers() {
         let output = Proc::run(example("demo"), &[], &[], DEADLINE * 2);
@@ -177,7 +178,7 @@ mod slow {
         for queue in ["order.created", "order.paid", "note.written"] {
             assert_eq!(broker.queue_len(queue), 0);
         }
-        // It is the newest schema: there is nothing left to do for another `init`.
+        // Another `init` succeeds on the demo's table.
         assert!(outbox::init(&config.database).is_ok());
         assert_eq!(demo.folders(), 2);
         let id = demo.process.id().to_string();

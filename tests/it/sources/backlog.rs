@@ -1,4 +1,5 @@
-//! Many rows, or large ones: how they are cut into batches, and how far moving gets ahead of publishing.
+//! Sources with many or large rows: the size of batches, and how far moving rows to the outbox gets ahead of
+//! publishing.
 
 use std::time::Duration;
 

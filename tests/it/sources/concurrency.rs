@@ -1,4 +1,4 @@
-//! Beside other relays, the application and its migrations.
+//! Sources that other relays, the application and its migrations use at the same time.
 
 use super::{App, DEADLINE, RUN, TABLE};
 use crate::harness::{Direction, Postgres, PostgresOptions, Proxy, Servers, wait_until};
@@ -114,7 +114,8 @@ fn is_asleep_with_lock_on(app: &mut App, table: &str) -> bool {
 mod slow {
     use super::*;
 
-    /// All commits that notify queue for one lock of the server. Here a commit keeps it while it waits for a standby.
+    /// Every commit that notifies needs one server-wide lock. Here a commit holds that lock while it waits for a
+    /// standby.
     #[test]
     fn moving_rows_waits_for_the_notify_lock_of_a_slow_commit_without_failing() {
         let config = vec!["synchronous_commit = local".to_owned()];

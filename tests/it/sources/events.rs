@@ -1,4 +1,4 @@
-//! What a row becomes, and the ways to have it moved.
+//! How a source row becomes an event, through `once`, a dry run or the library.
 
 use std::collections::HashSet;
 

@@ -2,7 +2,7 @@
 
 use super::{App, says};
 
-/// Row 1 is the bad one.
+/// Test rows, of which row 1 cannot be moved.
 const ROWS: &str = "truncate app restart identity; insert into app (key, body, extra)
     values ('a', 'a1', 's3cr3t'), ('a', 'a2', '1'), ('b', 'b1', '1'), (null, 'c1', '1')";
 

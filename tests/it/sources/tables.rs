@@ -1,4 +1,4 @@
-//! Several tables, and their outages.
+//! Sources with several tables, and outages of single tables.
 
 use super::{App, DEADLINE, RUN, TABLE, says};
 
@@ -141,7 +141,7 @@ fn under_row_security_rows_are_marked_without_a_sequential_scan() {
     let rows_read = "sent = true, extra = pg_stat_get_xact_tuples_returned('app'::regclass)";
     let mut app = App::new(&[("done", rows_read)]);
     let role = app.create_role("all");
-    // The stuck row makes the batch go step by step.
+    // The stuck row makes the relay move this batch in several statements.
     app.sql(&format!(
         "insert into app (sent) select true from generate_series(1, 5000);
          insert into app (body) values (null), ('a'), ('b');

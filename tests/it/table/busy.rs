@@ -38,7 +38,7 @@ mod slow {
             running.wait_for_line(&format!("waits for session {pid} of postgres"), DEADLINE);
             let index = "select indexrelid from pg_index where indexrelid = 'event_outbox_keys'::regclass";
             let first: u32 = world.client.query_one(index, &[]).unwrap().get(0);
-            // For longer than init's lock_timeout.
+            // The loop lasts longer than init's `lock_timeout`.
             for _ in 0..15 {
                 world.sql("begin; lock event_outbox in row exclusive mode nowait; commit");
                 thread::sleep(Duration::from_millis(100));

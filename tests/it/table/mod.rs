@@ -1,4 +1,4 @@
-//! The table: what `outboxd init` makes of it, and tables that others made (`docs/commands.md`).
+//! The tables that `outboxd init` creates, and those that other programs created (`docs/commands.md`).
 
 mod busy;
 mod init;

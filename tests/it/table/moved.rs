@@ -1,4 +1,4 @@
-//! A table that was moved without its function or its sequence's value: `check` names it, `init` mends it.
+//! `check` reports, and `init` repairs, a table that was copied without its function or its sequence's value.
 
 use crate::table::shapes::{complaints, init};
 use crate::world::World;

@@ -17,13 +17,13 @@ const HASH: &str = "hash (id); alter table event_outbox add primary key (id);
     create table a partition of event_outbox for values with (modulus 2, remainder 0);
     create table b partition of event_outbox for values with (modulus 2, remainder 1)";
 
-/// The manual's layout.
+/// Returns the SQL of the partitioned table in the manual.
 fn layout() -> &'static str {
     let page = include_str!("../../../docs/scaling.md");
     page.split_once("```sql").unwrap().1.split_once("```").unwrap().0
 }
 
-/// The layout's columns with other partitions.
+/// Returns SQL for the manual's columns with `rest` as the partitioning.
 fn partitioned_by(rest: &str) -> String {
     format!("{} partition by {rest}", layout().split_once("partition by").unwrap().0)
 }
@@ -220,7 +220,7 @@ mod slow {
         assert_eq!(running.wait(DEADLINE).code, Some(69));
         assert!(complaints(&world).contains("its build was interrupted"));
 
-        // An open writer is in the way of the steps that are not concurrent.
+        // A writer's open transaction blocks the steps of `init` that are not concurrent.
         report.batch_execute("commit; begin; lock only event_outbox in row exclusive mode").unwrap();
         let mut running = Proc::spawn(OUTBOXD, &["init"], &database_env(&world.database.url));
         running.wait_for_line("whose transaction uses table", DEADLINE);

@@ -1,4 +1,4 @@
-//! Tables whose columns have other types, and tables of other names.
+//! Appending to tables with other column types or other names.
 
 use outboxd::config::TableName;
 use outboxd::{NewEvent, Writer, append};
@@ -52,7 +52,7 @@ fn outbox_append_writes_to_its_own_schema_whatever_the_search_path() {
     world.sql("drop table event_outbox");
     let made = world.outboxd(&["init", "--table", "app.event_outbox"]);
     assert_eq!(made.code, Some(0), "{made:?}");
-    // Found in the path, it writes into the table of its own schema.
+    // The function is found through the search path, but writes into the table of its own schema.
     world.sql("set search_path = decoy, app");
     append_one(&mut world.client, &NewEvent::new("t"));
     world.sql("set search_path = ''");

@@ -51,11 +51,11 @@ fn event_ids_from_sql_are_unique_ulids_with_the_current_time() {
     assert!(times.is_sorted() && times[0] >= before && times[9_999] <= after, "{before} {times:?} {after}");
     assert!(times[0] < times[9_999]);
     assert_eq!(made.iter().collect::<HashSet<_>>().len(), 10_000);
-    // Each of the 80 bits is sometimes set and sometimes not.
+    // Each of the 80 random bits of a ULID is set in some ids and clear in others.
     let random = || ulids.iter().map(Ulid::random);
     let all = (1_u128 << 80) - 1;
     assert_eq!((random().fold(0, |a, b| a | b), random().fold(all, |a, b| a & b)), (all, 0));
-    // The id's time is the row's.
+    // The timestamp in each ULID equals the row's `created_at`.
     let sql = "select event_id, floor(extract(epoch from created_at) * 1000)::bigint from event_outbox";
     for row in world.client.query(sql, &[]).unwrap() {
         let id = Ulid::from_string(row.get(0)).unwrap();

@@ -1,4 +1,4 @@
-//! `init` and the function: it makes it, brings it up to date, and leaves alone what is not its own.
+//! `init` creates and updates the append function, and never replaces a function that the user wrote.
 
 use outboxd::{NewEvent, append};
 use postgres::Client;
@@ -54,7 +54,7 @@ fn init_does_not_replace_an_unrelated_function_named_outbox_append() {
         rename it, then run: outboxd init\n";
     assert_eq!((refused.code, refused.stderr.as_str()), (Some(78), expected));
     assert_eq!(definition(&mut client), before);
-    // The functions of two tables may have one name.
+    // The tables `outbox` and `event_outbox` would both name their function `outbox_append`.
     let mut world = World::new();
     let refused = world.outboxd(&["init", "--table", "outbox"]);
     assert_eq!(refused.code, Some(78), "{refused:?}");

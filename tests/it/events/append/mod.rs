@@ -1,4 +1,4 @@
-//! Appending in the application's own transaction: from Rust, from SQL, and what is refused.
+//! Appending events in the application's own transaction, from Rust and from SQL.
 
 mod columns;
 mod ids;
@@ -19,7 +19,7 @@ use serde_json::json;
 use crate::harness::{AmqpValue, Pooler, Servers};
 use crate::world::World;
 
-/// Everything about the events, in the order of their rows, as JSON.
+/// Returns `columns` of every row as a JSON array, in id order.
 fn rows(client: &mut Client, columns: &str) -> Vec<serde_json::Value> {
     let sql = format!("select jsonb_build_array({columns})::text from event_outbox order by id");
     let rows = client.query(&sql, &[]).unwrap();
@@ -43,7 +43,7 @@ fn an_appended_event_is_published_after_a_commit_and_gone_after_a_rollback() {
     append_all(&mut tx, &[NewEvent::new(&queue), NewEvent::new(&queue)]).unwrap();
     tx.rollback().unwrap();
     assert_eq!(rows(&mut world.client, "id").len(), 0);
-    // What a savepoint takes back is gone, what is around it stays.
+    // A rollback to a savepoint removes only the events that were appended after the savepoint.
     let mut tx = world.client.transaction().unwrap();
     let kept = append(&mut tx, &NewEvent::new(&queue)).unwrap();
     let mut inner = tx.transaction().unwrap();
@@ -104,7 +104,7 @@ fn delays_and_due_times_are_stored_exactly_across_daylight_saving_changes() {
     let mut world = World::new();
     let hour = Duration::from_secs(3600);
     world.sql("set time zone 'Europe/Berlin'");
-    // Long enough to meet a change to or from summer time, when some days have 23 or 25 hours.
+    // 200 days are long enough to include a change to or from summer time, when a day has 23 or 25 hours.
     let soon = SystemTime::now() + 24 * 200 * hour;
     append_one(&mut world.client, &NewEvent::new("t").available_in(hour).expires_in(24 * 200 * hour));
     append_one(&mut world.client, &NewEvent::new("t").available_in(hour).available_at(soon));
@@ -144,7 +144,7 @@ fn append_works_through_a_transaction_pooler() {
     let pooler = Pooler::to(port, &["default_pool_size = 2"]);
     let url = pooler.url(&world.database.name);
     let mut clients: Vec<_> = (0..4).map(|_| Client::connect(&url, postgres::NoTls).unwrap()).collect();
-    // Each transaction may meet another session of the server.
+    // The pooler may run each transaction on a different server session.
     for round in 0..5 {
         for client in &mut clients {
             append_one(client, &NewEvent::new(format!("round.{round}")));

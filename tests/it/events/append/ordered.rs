@@ -1,4 +1,4 @@
-//! Writers that lock nothing themselves: the key's lock puts their ids into the order of their commits.
+//! Ordered appends lock the ordering key, so the ids of one key are in commit order.
 
 use std::thread;
 

@@ -10,7 +10,7 @@ use crate::world::World;
 
 const APPEND: &str = "select outbox_append($1, '{}', headers => $2::text::jsonb)";
 
-/// Its properties, and the names of its headers.
+/// Returns the message's properties and the names of its headers.
 fn carried(it: &Message) -> Value {
     let headers: Vec<_> = it.headers.keys().collect();
     json!([it.priority, it.correlation_id, it.reply_to, it.content_encoding, it.content_type, headers])
@@ -34,7 +34,7 @@ fn reserved_headers_arrive_as_properties_and_others_as_headers() {
     world.once(&["--min-age", "0s"], 0);
     let set = json!([5, "é-7", "replies", "identity", "text/plain", []]);
     let unset = json!([null, null, null, null, "application/json", ["priority", "x-outboxd-other"]]);
-    // The first one has been overtaken.
+    // The two messages with a priority have overtaken the first one.
     assert_eq!(
         world.broker.drain_ready(&queue).iter().map(carried).collect::<Value>(),
         json!([set, set, unset])
@@ -88,7 +88,7 @@ fn message_properties_count_towards_the_frame_size_limit() {
     assert!(world.row(beyond).last_error.unwrap().contains("frame_max"));
 }
 
-/// A return is matched by the headers that were sent, and the reserved ones are not among them.
+/// The relay matches a returned message to its row by the headers that were sent, which exclude the reserved ones.
 #[test]
 fn of_two_rows_with_the_same_event_id_only_the_unroutable_one_fails() {
     let mut world = World::new();
@@ -96,7 +96,7 @@ fn of_two_rows_with_the_same_event_id_only_the_unroutable_one_fails() {
     world.broker.declare_exchange(&exchange, ExchangeType::Direct);
     world.broker.bind(&queue, &exchange, "bound");
     world.sql("alter table event_outbox drop constraint event_outbox_event_id_key");
-    // A session's first event goes alone.
+    // The first event on a connection is sent alone, so this one lets the others be in flight together.
     world.insert(&queue, "{}");
     let twin = NewEvent::new("t").event_id("twin").exchange(&exchange).priority(1);
     for key in ["bound", "unbound"].repeat(10) {

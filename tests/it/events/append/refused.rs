@@ -1,4 +1,4 @@
-//! What the relay could never send is refused when it is appended, and nothing of it is written.
+//! An append rejects an event that the relay could never send, and writes no row.
 
 use outboxd::error::Kind;
 use outboxd::{NewEvent, append, append_all};
@@ -33,11 +33,11 @@ fn the_library_rejects_an_invalid_event_without_aborting_the_transaction() {
         let refused = append(&mut tx, &event).unwrap_err();
         assert_eq!(refused.to_string(), format!("event could never be sent: {reason}"));
         assert_eq!(refused.kind(), Kind::Invalid);
-        // One that is wrong keeps all others from being written.
+        // One invalid event keeps the whole batch from being written.
         let refused = append_all(&mut tx, &[new(), event]).unwrap_err();
         assert_eq!(refused.to_string(), format!("event 1 could never be sent: {reason}"));
     }
-    // The transaction is as good as before.
+    // The transaction is still usable.
     let id = append(&mut tx, &new()).unwrap();
     tx.commit().unwrap();
     assert_eq!(rows(&mut world.client, "event_id"), [json!([id])]);
@@ -69,7 +69,7 @@ fn outbox_append_rejects_an_invalid_argument_and_names_it() {
         assert_eq!(describe(&refused), format!("the event could never be sent: {reason} (22023)"));
     }
     assert_eq!(rows(&mut world.client, "id").len(), 0);
-    // What is just within the bounds is written.
+    // Values that are exactly at the limits are accepted.
     let longest = "select outbox_append(repeat('x', 255), '', repeat('k', 1024), '{}', \
         exchange => repeat('e', 200), routing_key => repeat('r', 255))";
     world.client.execute(longest, &[]).unwrap();
@@ -134,7 +134,7 @@ fn an_error_in_a_trigger_or_function_gives_advice_and_omits_the_payload() {
         )
     };
     assert_eq!(refuses(&mut world.client), expected("42601"));
-    // The table's own function may be the one that fails.
+    // The error is the same if `outbox_append` itself fails.
     world.sql("drop function look cascade; alter table event_outbox drop column exchange");
     assert_eq!(refuses(&mut world.client), expected("42703"));
 }

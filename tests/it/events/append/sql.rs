@@ -1,4 +1,4 @@
-//! The function as an application in another language calls it.
+//! The SQL function `outbox_append`, as applications in other languages call it.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! The caller's transaction in any state, and databases of any encoding.
+//! Appending in a transaction of any state, and to a database of any encoding.
 
 use outboxd::error::Kind;
 use outboxd::{NewEvent, append, append_all};
@@ -29,7 +29,7 @@ fn append_works_at_any_isolation_level_and_explains_a_read_only_or_aborted_trans
     assert_eq!(rows(&mut world.client, "id").len(), 3);
 }
 
-/// What is not a fault of the events costs only the savepoint around it.
+/// If the table rejects a row, the caller can roll back to a savepoint and keep the rest of its transaction.
 #[test]
 fn a_savepoint_keeps_the_transaction_usable_after_a_rejected_append() {
     let mut world = World::new();

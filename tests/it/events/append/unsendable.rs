@@ -1,4 +1,4 @@
-//! The function and the library refuse the same headers, and the relay none that they let through.
+//! The SQL function and the library reject the same events, and the relay can send every event that they accept.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use super::rows;
 use crate::harness::describe;
 use crate::world::World;
 
-/// An array in an array, so many deep.
+/// Returns JSON arrays that are nested `depth` levels deep.
 fn nested(depth: usize) -> String {
     format!("{}{}", "[".repeat(depth), "]".repeat(depth))
 }
@@ -35,7 +35,7 @@ fn an_event_that_would_expire_before_it_is_due_is_rejected() {
         );
     }
     tx.commit().unwrap();
-    // The clock that a moment is compared with is the database's.
+    // An absolute due time is compared with the database's clock.
     let later = std::time::SystemTime::now() + 60 * second;
     let mut tx = world.client.transaction().unwrap();
     let refused = append(&mut tx, &NewEvent::new("t").expires_in(second).available_at(later)).unwrap_err();
@@ -52,7 +52,7 @@ fn an_event_that_would_expire_before_it_is_due_is_rejected() {
             format!("the event could never be sent: {reason} (22023)")
         );
     }
-    // A due time that has passed is no more than due.
+    // A due time in the past is accepted.
     let event = NewEvent::new("t").available_at(std::time::SystemTime::UNIX_EPOCH).expires_in(60 * second);
     let mut tx = world.client.transaction().unwrap();
     append(&mut tx, &event).unwrap();
@@ -68,7 +68,7 @@ mod slow {
     fn sql_and_rust_have_the_same_header_limits_and_the_relay_sends_all_accepted_headers() {
         let long = |length: usize| "x".repeat(length);
         let many = |item: &str, count: usize| format!("[{}]", vec![item; count].join(","));
-        // For each, what is just within, and what is just beyond.
+        // Each case has headers that are just within a limit, and headers that are just beyond it.
         let pairs = [
             ("a name", format!(r#"{{"{}": 1}}"#, long(255)), format!(r#"{{"{}": 1}}"#, long(256))),
             (
@@ -121,7 +121,7 @@ mod slow {
                 "{}",
                 describe(&refused)
             );
-            // JSON that the library cannot even hold needs no refusal.
+            // A number that `serde_json` cannot represent never reaches the library.
             if let Ok(headers) = serde_json::from_str::<Value>(&beyond) {
                 assert!(NewEvent::new(&queue).headers(headers).check().is_err(), "{what}");
             }
@@ -131,7 +131,7 @@ mod slow {
         let left = rows(&mut world.client, "case when status <> 'PUBLISHED' then last_error end");
         let left: Vec<_> = left.into_iter().filter(|it| *it != json!([null])).collect();
         assert!(left.is_empty(), "{left:?}");
-        // Those with CC are in the queue once; its names lead nowhere else.
+        // Events with a CC header arrive only once, because no queue has the names in that header.
         assert_eq!(world.arrivals(&queue).len(), written);
     }
 }

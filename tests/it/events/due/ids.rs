@@ -1,4 +1,4 @@
-//! Every id is an id: whatever number a row has, and whatever text type its event id is of.
+//! The relay handles any row id, and an `event_id` column of any text type.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ fn rows_with_negative_zero_or_extreme_ids_are_sent_in_id_order() {
     }
     let seen = world.outboxd(&["once", "--dry-run", "--batch-rows", "1"]);
     assert!(expected.iter().all(|it| seen.stdout.contains(it)), "{seen:?}");
-    // One row a claim, so that each id is also where the next claim goes on.
+    // Each claim takes one row, so every id also serves as the start of the next claim.
     world.once(&["--batch-rows", "1"], 0);
     assert_eq!(world.arrivals(&queue), expected);
 }
@@ -45,8 +45,8 @@ fn a_claim_by_event_id_uses_the_index_for_every_text_column_type() {
         assert_eq!((found, &look.left), (vec![id], &vec![("missing".into(), Left::NotFound)]), "{kind}");
         drop((look, outbox));
 
-        // What the server counts of a session is seen soon after its end: two looks for the event, one for why the other
-        // was not taken.
+        // PostgreSQL publishes a session's statistics soon after it ends. Two index scans look for the events, and one
+        // finds out why the missing event was not claimed.
         let sql =
             "select idx_scan from pg_stat_user_indexes where indexrelname = 'event_outbox_event_id_key'";
         wait_until(&format!("three looks into the index on {kind}"), DEADLINE, || {

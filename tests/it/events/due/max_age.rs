@@ -12,7 +12,7 @@ struct Case {
     name: &'static str,
     created: i32,
     available: i32,
-    /// The time of an attempt without a confirm.
+    /// The time of an unconfirmed attempt, if there was one.
     tried: Option<i32>,
     state: &'static str,
 }
@@ -47,7 +47,7 @@ fn json(world: &World, command: &[&str]) -> Value {
 
 #[test]
 fn a_scheduled_event_expires_max_age_after_its_due_time() {
-    // Beside many scheduled events, claims find due rows in another way.
+    // With many scheduled events in the table, a claim uses a different query.
     for beside in [0, 600] {
         let mut world = World::new();
         let queue = world.queue();

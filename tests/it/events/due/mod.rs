@@ -1,4 +1,4 @@
-//! Which rows a run takes: every due rule at its borders, by the database's clock.
+//! Which rows a run claims. Each rule for being due is tested at its limits, by the database's clock.
 
 mod blocked;
 mod ids;
@@ -8,7 +8,7 @@ mod scheduled;
 
 use crate::world::World;
 
-/// A row, and what a run must make of it.
+/// A row and its expected outcome.
 struct Case {
     name: &'static str,
     /// `status, fail_count, created_at, available_at, expired_at`, as SQL.
@@ -29,7 +29,7 @@ fn unsent(name: &'static str, values: &'static str, becomes: &'static str) -> Ca
     Case { name, values, becomes, sent: false }
 }
 
-/// Checks the cases alone, and beside so many scheduled events that claims find due rows in another way.
+/// Checks the cases twice: alone, and beside 600 scheduled events, which make a claim use a different query.
 fn check(world: &mut World, arguments: &[&str], code: i32, cases: &[Case]) {
     check_beside(world, 0, arguments, code, cases);
     check_beside(&mut World::new(), 600, arguments, code, cases);
@@ -128,7 +128,7 @@ fn an_event_past_its_deadline_expires_unsent_even_if_it_is_not_due() {
             "'FAILED', 1, clock_timestamp(), 'infinity', '-infinity'",
             "EXPIRED",
         ),
-        // Its deadline is what counts: an event that is over is not worth an operator's look.
+        // The deadline wins over the failure limit, because an expired event needs no attention from an operator.
         unsent("failed at the limit", "'FAILED', 3, clock_timestamp(), null, clock_timestamp()", "EXPIRED"),
     ];
     let mut world = World::new();
@@ -168,7 +168,7 @@ fn a_failed_event_becomes_dead_unsent_after_max_failures_was_lowered() {
         unsent("above it", "'FAILED', 7, '2020-01-01', null, null", "DEAD"),
         unsent("backing off", "'FAILED', 2, '2020-01-01', 'infinity', null", "DEAD"),
         sent("below it", "'FAILED', 1, '2020-01-01', null, null"),
-        // An operator's re-drive: it waits again, so it has its next attempt.
+        // An operator set this event back to WAITING, so it gets another attempt.
         sent("waiting again", "'WAITING', 2, '2020-01-01', null, null"),
     ];
     let mut world = World::new();
@@ -200,7 +200,7 @@ fn finished_and_dead_rows_and_unknown_statuses_are_never_changed() {
 fn one_worker_with_a_window_of_one_sends_in_the_order_of_ids() {
     let mut world = World::new();
     let queue = world.queue();
-    // Ages that run against the ids, so that an order by time would show.
+    // The higher ids are the older events, so the test would notice an order by time.
     let ids: Vec<i64> = (1..=40)
         .map(|n| {
             let created = format!("clock_timestamp() - interval '1 hour' - {n} * interval '1 minute'");
@@ -223,7 +223,7 @@ fn rows_with_ids_beyond_32_bits_are_published() {
         ids.extend([world.insert(&queue, "{}"), world.insert(&queue, "{}")]);
     }
     assert_eq!(ids.last(), Some(&i64::MAX));
-    // One row per claim, so that each id is also where the next claim goes on.
+    // Each claim takes one row, so every id also serves as the start of the next claim.
     world.once(&["--batch-rows", "1"], 0);
     assert_eq!(world.published(), 6);
     assert_eq!(world.arrivals(&queue).len(), 6);
@@ -254,7 +254,8 @@ fn events_with_extreme_created_at_are_sent_with_a_timestamp_only_if_amqp_can_hol
     assert_eq!(world.count("WAITING"), 0);
 }
 
-/// What must hold in every time zone: an event of a known moment, one too young, one scheduled, one over.
+/// Checks in `zone` that due events are sent with correct times, young and scheduled ones wait, and an overdue one
+/// expires.
 fn check_in_time_zone(world: &mut World, zone: &str) {
     let name = world.database.name.clone();
     world.sql(&format!("alter database {name} set timezone = '{zone}'"));

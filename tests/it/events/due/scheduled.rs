@@ -1,4 +1,4 @@
-//! Polls beside many events that are scheduled or back off: they read few pages, and miss nothing.
+//! With many scheduled or backing-off events in the table, a poll reads few pages and misses no due event.
 
 use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
@@ -6,7 +6,7 @@ use outboxd::relay::{Relay, Stop};
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
-/// Events of 1 kB for next week, with these further columns.
+/// Inserts `count` events of 1 kB that are due in one to two weeks, and sets `columns` to `values`.
 pub fn schedule(world: &mut World, queue: &str, count: usize, columns: &str, values: &str) {
     let sql = format!(
         "insert into event_outbox (event_id, event_type, payload, available_at, {columns})
@@ -23,7 +23,7 @@ fn once(world: &mut World, options: &[&str], code: i32) -> (String, f64) {
 
 pub(super) fn share_read<T>(world: &mut World, work: impl FnOnce(&mut World) -> T) -> (T, f64) {
     let read = |world: &mut World| -> f64 {
-        // A session may keep its counts to itself until it ends.
+        // A session may not publish its statistics until it ends.
         let sessions = "select count(*) = 1, pg_stat_force_next_flush() from pg_stat_activity where datname = current_database()";
         wait_until("the other sessions end", DEADLINE, || {
             world.client.query_one(sessions, &[]).unwrap().get::<_, bool>(0).then_some(())
@@ -39,7 +39,7 @@ pub(super) fn share_read<T>(world: &mut World, work: impl FnOnce(&mut World) -> 
     (result, (read(world) - before) / pages.get::<_, f64>(0))
 }
 
-/// An outbox whose statistics say that nothing is unfinished, as they do while a relay keeps up; and a queue.
+/// Returns a queue and an outbox whose statistics show no unfinished event, as they do while a relay keeps up.
 fn analysed() -> (World, String) {
     let mut world = World::new();
     let queue = world.queue();
@@ -148,7 +148,7 @@ mod slow {
         let ((), share) = share_read(&mut world, |world| {
             let mut relay = Relay::new(Config::new(&world.database.url, &world.amqp_url).unwrap());
             assert!(relay.tick(&Stop::new()).trouble.is_none());
-            // The pages of this statement stay out of the count.
+            // `track_counts = off` keeps this update's pages out of the count.
             let sql =
                 "set track_counts = off; update event_outbox set status = 'WAITING' where status = 'SKIPPED';
                 reset track_counts; select pg_sleep(1)";
@@ -162,7 +162,7 @@ mod slow {
     fn all_due_events_are_found_even_if_they_exceed_the_lookup_limit_of_a_claim() {
         let mut world = World::new();
         schedule(&mut world, "any", 18_000, "status", "'WAITING'");
-        // They end unsent, which is quick. Their times run against their ids.
+        // The events expire unsent, which is quick. The higher ids have the earlier times.
         let ago = "now() - id * interval '1 s'";
         for (round, due_at) in [(1, "null"), (2, ago), (3, "available_at")] {
             let sql = format!(

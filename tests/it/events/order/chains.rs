@@ -1,4 +1,4 @@
-//! Long chains, many keys, and odd ones.
+//! Ordering with many keys, unusual keys and long chains. A chain is the events of one ordering key.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::{arrived, behind_proxy, insert_chain, insert_keys};
 use crate::harness::{Direction, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// Keys are compared by their bytes, and are no text of SQL or of an array.
+/// Keys are compared byte by byte, and are never parsed as SQL or as an array literal.
 #[test]
 fn unusual_and_similar_ordering_keys_stay_distinct() {
     let long = "é".repeat(512);
@@ -22,7 +22,7 @@ fn unusual_and_similar_ordering_keys_stay_distinct() {
         let queue = world.queue();
         let keys: Vec<Option<&str>> = (0..4).flat_map(|_| odd.iter().map(|it| Some(*it))).collect();
         let ids = insert_keys(&mut world.client, &queue, &keys);
-        // The first of each second one is scheduled: only its own key waits for it.
+        // The first event of every second key is scheduled. It must hold back only its own key.
         let held: Vec<i64> = ids.iter().copied().take(odd.len()).step_by(2).collect();
         super::set(&mut world.client, &held, "available_at = clock_timestamp() + interval '1 hour'");
         let output = world.once(&["--batch-rows", batch], 0);
@@ -35,7 +35,7 @@ fn unusual_and_similar_ordering_keys_stay_distinct() {
     }
 }
 
-/// A database whose own collation takes texts for equal that are not the same.
+/// The column has a nondeterministic collation, under which different texts can be equal.
 #[test]
 fn keys_that_are_equal_only_by_collation_stay_distinct() {
     let mut world = World::new();
@@ -52,7 +52,7 @@ fn keys_that_are_equal_only_by_collation_stay_distinct() {
     assert_eq!(world.count("WAITING"), 3);
 }
 
-/// The byte bound cuts chains, and leaves keys out that a claim was asked for.
+/// `batch_bytes` makes a claim stop in the middle of a key, and omit some keys that it was asked for.
 #[test]
 fn large_events_keep_their_order_when_batch_bytes_limits_the_claims() {
     let mut world = World::new();
@@ -61,7 +61,7 @@ fn large_events_keep_their_order_when_batch_bytes_limits_the_claims() {
     let keys: Vec<Option<&str>> = keys.iter().map(|it| Some(it.as_str())).collect();
     let ids = insert_keys(&mut world.client, &queue, &keys);
     super::set(&mut world.client, &ids, "payload = repeat('x', 20000)");
-    // Some are larger than the bound, and are claimed alone.
+    // Some events are larger than `batch_bytes`, and are claimed alone.
     let large: Vec<i64> = ids.iter().copied().skip(4).step_by(11).collect();
     super::set(&mut world.client, &large, "payload = repeat('x', 120000)");
     let output = world.once(&["--batch-bytes", "100KiB"], 0);
@@ -74,7 +74,7 @@ fn large_events_keep_their_order_when_batch_bytes_limits_the_claims() {
 mod slow {
     use super::*;
 
-    /// The chain comes first in the table, and pays a round trip per event.
+    /// The key's events come first in the table, and each takes a round trip to the broker.
     #[test]
     fn events_without_a_key_do_not_wait_for_a_key_with_many_events() {
         let (mut world, proxy, queue) = behind_proxy();

@@ -1,4 +1,4 @@
-//! Chains beside events that cost the whole channel: what was in flight with one of those is sent again, in order.
+//! When an event makes the broker close the channel, the other events in flight are sent again, in order.
 
 use amiquip::{Connection, ExchangeDeclareOptions, ExchangeType};
 
@@ -7,7 +7,7 @@ use super::{arrived, insert_chain, insert_keys, set, statuses};
 use crate::harness::unique;
 use crate::world::World;
 
-/// An exchange that nobody may publish to, while its connection is open; the broker closes the channel of who does.
+/// Declares an internal exchange. The broker closes the channel of any client that publishes to it.
 fn internal(world: &World) -> (Connection, String) {
     let name = unique("internal");
     let mut connection = Connection::insecure_open(&world.amqp_url).unwrap();

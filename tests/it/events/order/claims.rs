@@ -1,5 +1,5 @@
-//! What a claim takes of keys whose events are locked, changed or committed by others meanwhile; through the library,
-//! so that nothing is sent.
+//! Which events of a key a claim takes while other sessions lock, change or commit rows. These tests call the library,
+//! so nothing is sent.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
@@ -15,7 +15,7 @@ use crate::world::{DEADLINE, World};
 
 const FROM_THE_START: Scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
 
-/// What `url` gives claims on.
+/// Returns an `Outbox` for the database at `url`, with `change` applied to its settings.
 fn outbox(url: &str, change: impl FnOnce(&mut Config)) -> Outbox {
     let mut config = Config::new(url, "amqp://localhost").unwrap();
     change(&mut config);
@@ -33,14 +33,15 @@ fn lock(client: &mut Client, ids: &[i64]) {
     assert_eq!(client.query(sql, &[&ids]).unwrap().len(), ids.len());
 }
 
-/// A claim that is stopped after it has locked the follower of a locked event, and before it looks at the order.
+/// Pauses a claim after it has locked the second event of a key, and before it checks the order. Another session has
+/// locked the first event.
 ///
-/// A policy on the table calls a function for each row that the claim's statements read; for the last row of the table
-/// it waits while the gate is closed. It lets a transaction without an id pass, because that has locked no row yet.
+/// A row-level security policy calls a function for each row that the claim reads. At the table's last row, the
+/// function waits while the gate is closed. It does not stop a transaction without an id, which has locked no row yet.
 struct Gate {
     world: World,
     url: String,
-    /// The event that the test's other session has locked, and its follower.
+    /// The ids of the event that `other` has locked, and of the next event of its key.
     ids: [i64; 2],
     other: Client,
 }
@@ -71,7 +72,7 @@ impl Gate {
         Gate { world, url: role.url, ids: [first, second], other }
     }
 
-    /// What a claim takes, when this is done while it stands at the gate.
+    /// Starts a claim, runs `meanwhile` while the claim is paused, and returns the claim's result.
     fn claim(&mut self, meanwhile: impl FnOnce(&mut Client, [i64; 2])) -> Look {
         let mut outbox = outbox(&self.url, |_| {});
         thread::scope(|scope| {
@@ -82,7 +83,7 @@ impl Gate {
             wait_until("the claim stands at the gate", DEADLINE, || {
                 (client.query_one(stands, &[]).unwrap().get::<_, i64>(0) == 1).then_some(())
             });
-            // It has the follower already.
+            // The claim has already locked the second event.
             let free = "select from event_outbox where id = $1 for no key update skip locked";
             assert!(client.query(free, &[&self.ids[1]]).unwrap().is_empty());
             meanwhile(&mut self.other, self.ids);
@@ -129,7 +130,7 @@ fn a_claim_omits_an_event_whose_predecessor_is_unlocked_unsent_during_the_claim(
     let [first, second] = gate.ids;
     assert!(!ids(&look).contains(&second), "{look:?}");
     drop(look);
-    // The server frees the rows of a claim that is dropped when it has noticed.
+    // PostgreSQL unlocks the rows of a dropped claim only once it notices the closed session.
     let mut outbox = outbox(&gate.world.database.url, |_| {});
     let both = wait_until("the rows are free", DEADLINE, || {
         let look = outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap();
@@ -138,7 +139,7 @@ fn a_claim_omits_an_event_whose_predecessor_is_unlocked_unsent_during_the_claim(
     assert_eq!(both[..2], [first, second]);
 }
 
-/// In the snapshot of the statement that took the lock, there is nothing before the follower.
+/// In the snapshot of the locking statement, the second event has no unfinished predecessor.
 #[test]
 fn a_claim_omits_an_event_whose_predecessor_becomes_unfinished_during_the_claim() {
     let mut gate = Gate::new();
@@ -164,13 +165,14 @@ struct Dice(u64);
 
 impl Dice {
     fn below(&mut self, sides: u64) -> usize {
-        // Numerical Recipes' constants; the low bits are the worst.
+        // The constants are from Numerical Recipes. The low bits are the least random, so they are dropped.
         self.0 = self.0.wrapping_mul(6364136223846793005).wrapping_add(1442695040888963407);
         ((self.0 >> 33) % sides) as usize
     }
 }
 
-/// What a row may be like: its columns, whether it may be taken, and whether it holds back those behind it.
+/// Each state of a row: its column values, whether a claim may take it, and whether it holds back later events of its
+/// key.
 const STATES: [(&str, bool, bool); 13] = [
     ("status = 'WAITING'", true, true),
     ("status = 'FAILED', fail_count = 1", true, true),
@@ -178,7 +180,7 @@ const STATES: [(&str, bool, bool); 13] = [
     ("status = 'WAITING', available_at = clock_timestamp() + interval '1 hour'", false, true),
     ("status = 'FAILED', available_at = clock_timestamp() + interval '1 hour'", false, true),
     ("created_at = clock_timestamp()", false, true),
-    // To be ended unsent, whatever they wait for.
+    // A claim takes these rows to mark them EXPIRED or DEAD, even if they are not due.
     ("expired_at = clock_timestamp()", true, true),
     ("expired_at = clock_timestamp(), available_at = 'infinity', created_at = clock_timestamp()", true, true),
     ("status = 'FAILED', fail_count = 3, available_at = 'infinity'", true, true),
@@ -190,8 +192,8 @@ const STATES: [(&str, bool, bool); 13] = [
 
 const DEAD: usize = 9;
 
-/// The rule, against its statement in plain words, over many tables: of each key the beginning of its unfinished
-/// events, as far as each of them is free and due; of those without a key, each that is.
+/// Compares claims on random tables with a simple model. Of each key, a claim takes the unfinished events up to the
+/// first one that is locked or not due. Of the events without a key, it takes all that are unlocked and due.
 #[test]
 fn a_claim_takes_the_events_of_each_key_up_to_the_first_that_is_locked_or_not_due() {
     let mut dice = Dice(4);
@@ -200,7 +202,7 @@ fn a_claim_takes_the_events_of_each_key_up_to_the_first_that_is_locked_or_not_du
     let mut taken = 0;
     for round in 0..60 {
         let on_dead = if dice.below(3) == 0 { OnDead::Skip } else { OnDead::Block };
-        // Mostly those that can be taken, or hardly a key had more than one event to give.
+        // Most rows are claimable. Otherwise few keys would yield more than one event.
         let states: Vec<usize> =
             (0..24).map(|_| if dice.below(4) > 0 { dice.below(3) } else { dice.below(13) }).collect();
         let keys: Vec<Option<&str>> =
@@ -253,8 +255,8 @@ fn a_claim_takes_the_events_of_each_key_up_to_the_first_that_is_locked_or_not_du
     assert!(taken > 250, "{taken}");
 }
 
-/// However small its bounds are, a relay that keeps all its claims open never gets an event of a key without all those
-/// before it, by the walk or by key.
+/// Even with tiny batches, no claim gets an event without all earlier events of its key. This holds for claims by id
+/// range and for claims by key.
 #[test]
 fn concurrent_claims_never_take_events_of_the_same_key() {
     let mut dice = Dice(7);
@@ -284,7 +286,7 @@ fn concurrent_claims_never_take_events_of_the_same_key() {
         for id in ids(&look) {
             ahead.entry(key_of[&id]).or_default().push(id);
         }
-        // Nothing was settled, so whoever holds the first event of a key is the only one that may hold any.
+        // Nothing was settled, so only the claim that holds a key's first event may hold any event of that key.
         for (key, ids) in ahead {
             let mine: Vec<i64> = next[key].iter().rev().take(ids.len()).copied().collect();
             assert_eq!(ids, mine, "turn {turn}, {scope:?}: {key}");

@@ -1,4 +1,4 @@
-//! Chains that are cut in the middle: whatever was sent without learning of its end goes again before its followers.
+//! Order survives faults in the middle of a key: an unconfirmed event is sent again before the later events of its key.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use super::{behind_proxy, insert_keys};
 use crate::harness::{Direction, Proc, Proxy, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// Before each fault, so many events are written for each of three keys, and without a key.
+/// Before each fault, this many events are written for each of three keys, and as many without a key.
 const EACH: i64 = 40;
 
 /// How often a test repeats a fault that takes no time.
@@ -40,8 +40,8 @@ impl Scene {
         self.chain += EACH;
     }
 
-    /// Writes more events, and waits until the relay is in the middle of its chains. So no test runs out of events,
-    /// however late it comes to its next fault.
+    /// Writes more events, and waits until the relay has published some of them. A test therefore never runs out of
+    /// events before its next fault.
     fn goes_on(&mut self) {
         let from = self.world.published();
         self.lengthen_chains();
@@ -50,16 +50,16 @@ impl Scene {
         });
     }
 
-    /// Loses all that goes this way until the relay has given up on confirms, then lets it send those events again.
+    /// Drops all traffic in `direction` until the relay has given up on confirms, then lets it send those events again.
     fn loses(&mut self, direction: Direction) {
         self.goes_on();
         self.proxy.swallow(direction, true);
-        // On a busy machine the relay may have finished the others by now.
+        // This event ensures that one is in flight, because the relay may have finished the others by now.
         self.world.insert(&self.queue, "{}");
         self.events += 1;
         self.awaits_unconfirmed(true);
         self.proxy.swallow(direction, false);
-        // What was cut out of the stream makes no sense any more.
+        // The stream is corrupt now that bytes are missing from it.
         self.proxy.reset();
         // A fault while the relay still opens its channels would leave nothing unconfirmed.
         self.awaits_unconfirmed(false);
@@ -72,7 +72,7 @@ impl Scene {
         });
     }
 
-    /// Mends the road, and checks everything in the end.
+    /// Ends the proxy's faults, waits until all events are published, and checks their order.
     fn ends_well(&mut self) {
         self.proxy.heal();
         self.world.wait_for_published_by(&self.relay, self.events);
@@ -117,7 +117,8 @@ mod slow {
         scene.ends_well();
     }
 
-    /// Another relay takes its rows over, and sends them all. When it wakes up it must not go on where it stood.
+    /// PostgreSQL ends the claims of a frozen relay. When the relay resumes, it must not send more events of those
+    /// claims.
     #[test]
     fn a_resumed_relay_sends_no_more_events_from_a_claim_that_it_lost() {
         let mut scene = Scene::new(&["--claim-max-idle", "5s"]);
@@ -126,7 +127,7 @@ mod slow {
         scene.lengthen_chains();
         let free = "select from event_outbox for no key update nowait";
         wait_until("the server has ended its claims", DEADLINE, || scene.world.client.query(free, &[]).ok());
-        // Dead events show who sends: had the frozen one gone on behind them, they were overtaken.
+        // The first waiting event of each key becomes DEAD. A relay that continued its lost claim would overtake it.
         let block = "with head as (select min(id) as id from event_outbox \
                  where status = 'WAITING' and ordering_key is not null and last_retried_at is null \
                  group by ordering_key) \
@@ -135,7 +136,7 @@ mod slow {
         assert_eq!(blocked, 3);
         let before = scene.world.published();
         scene.relay.signal("CONT");
-        // It sends what has no key, and goes on living.
+        // The relay keeps running and sends the events without a key.
         wait_until(&format!("those without a key:\n{}", scene.relay), DEADLINE, || {
             let open = "select count(*) from event_outbox where status = 'WAITING' and ordering_key is null";
             (scene.world.client.query_one(open, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
@@ -143,7 +144,7 @@ mod slow {
         let keyed = scene.world.published();
         assert!(keyed >= before);
         let fixed = "update event_outbox set status = 'WAITING' where status = 'DEAD'";
-        // Those whose confirm was in hand when it was frozen are PUBLISHED meanwhile, which is right.
+        // An event whose confirm the relay had received before the freeze is rightly PUBLISHED by now.
         scene.world.client.execute(fixed, &[]).unwrap();
         scene.ends_well();
     }

@@ -1,20 +1,21 @@
-//! The first event of a key, while it cannot be had or does not go through: its followers wait for it, others do not.
+//! While the first event of a key is locked, not due or failing, the later events of that key wait. Other events do
+//! not.
 
 use super::{Road, arrived, insert_chain, set, statuses};
 use crate::harness::{AmqpValue, unique, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// Rows of a key in trouble, of another key, and of none, all for one queue.
+/// Five events each of the key `held`, of the key `free` and without a key, all for one queue.
 struct Scene {
     world: World,
     queue: String,
-    /// The key in trouble.
+    /// The row ids of the key `held`.
     chain: Vec<i64>,
     others: Vec<i64>,
 }
 
 impl Scene {
-    /// The same destination for all. The rows in trouble come first.
+    /// Writes the events, those of the key `held` first.
     fn new(world: World, queue: &str, event_type: &str) -> Scene {
         let mut scene = Scene { world, queue: queue.into(), chain: vec![], others: vec![] };
         scene.chain = insert_chain(&mut scene.world.client, event_type, Some("held"), 5);
@@ -29,7 +30,7 @@ impl Scene {
         Scene::new(world, &queue, &queue)
     }
 
-    /// Runs once; only the others are sent, and nothing of the chain is touched.
+    /// Runs `once`, and asserts that only the other events are sent and that no row of the key `held` changes.
     fn only_others_go(&mut self, arguments: &[&str]) {
         let before = self.rows();
         let output = self.world.once(arguments, 0);
@@ -38,7 +39,7 @@ impl Scene {
         arrived.sort_unstable();
         assert_eq!(arrived, self.others);
         assert_eq!(self.rows(), before);
-        // Nothing is left but what is held back.
+        // Only the held-back events are left.
         let output = self.world.once(arguments, 0);
         assert!(output.stdout.starts_with("0 due"), "{output:?}");
         assert_eq!(self.rows(), before);
@@ -50,7 +51,7 @@ impl Scene {
         rows.iter().map(|row| row.get(0)).collect()
     }
 
-    /// Runs once; what is left arrives in order.
+    /// Runs `once`, and asserts that the `expected` rows arrive in order.
     fn all_go(&mut self, arguments: &[&str], expected: &[i64]) {
         self.world.once(arguments, 0);
         assert_eq!(arrived(&mut self.world, &self.queue), expected);
@@ -116,7 +117,7 @@ fn an_event_younger_than_min_age_holds_back_older_ones_behind_it() {
 
 #[test]
 fn a_dead_event_blocks_its_key_until_an_operator_decides() {
-    // What the operator does, and from where on the chain is sent then.
+    // Each case is the operator's update, and the index of the first event that is then sent.
     for (decision, from) in [
         ("status = 'WAITING', fail_count = 0, available_at = null", 0),
         ("status = 'FAILED', fail_count = 1, available_at = null", 0),
@@ -149,19 +150,19 @@ fn a_dead_event_in_the_middle_holds_back_only_those_behind_it() {
     let mut scene = Scene::simple();
     let chain = scene.chain.clone();
     set(&mut scene.world.client, &chain[2..3], "status = 'DEAD', fail_count = 3");
-    // Also with claims that end before it, at it and behind it.
+    // Batches of two rows make claims end before, at and after the DEAD event.
     let output = scene.world.once(&["--batch-rows", "2"], 0);
     assert!(output.stdout.starts_with("claimed 12: published 12\n"), "{output:?}");
     assert_eq!(statuses(&mut scene.world, &chain[3..]), ["WAITING"; 2]);
 }
 
-/// It becomes DEAD under the relay's hands. One run goes on behind it if it may.
+/// The event becomes DEAD during the run. With `--on-dead skip`, the same run sends the later events.
 #[test]
 fn an_unsendable_event_blocks_its_key_unless_on_dead_is_skip() {
     let too_long = format!("event_type = '{}'", "t".repeat(300));
     for (on_dead, sent) in [("block", 2), ("skip", 4)] {
         let mut scene = Scene::simple();
-        // The column's own limit is for applications that have it; the relay must cope without.
+        // The relay must also cope with a table that does not limit the column's length.
         scene.world.sql("alter table event_outbox alter event_type type text");
         let chain = scene.chain.clone();
         set(&mut scene.world.client, &chain[2..3], &too_long);
@@ -201,7 +202,7 @@ fn an_event_made_dead_by_a_lower_max_failures_blocks_its_key_unless_on_dead_is_s
     }
 }
 
-/// It is ended under its lock, and those behind it leave in the same run.
+/// The claim marks the event EXPIRED, and the same run publishes the later events of its key.
 #[test]
 fn an_event_past_its_deadline_expires_and_unblocks_its_key() {
     let mut world = World::new();
@@ -233,7 +234,7 @@ fn an_event_past_its_deadline_expires_and_unblocks_its_key() {
     }
 }
 
-/// Another relay has it: it is unfinished until that relay has marked it.
+/// Another relay has locked the event, which stays unfinished until that relay marks it EXPIRED.
 #[test]
 fn an_event_past_its_deadline_holds_its_key_back_while_another_session_locks_it() {
     let mut scene = Scene::simple();
@@ -258,14 +259,14 @@ fn an_unroutable_event_holds_its_key_back_until_it_is_published() {
     road.close(&scene.world.broker);
     let arguments = ["--backoff-base", "1h", "--backoff-max", "1h"];
     let output = scene.world.once(&arguments, 75);
-    // The first of each key, and those without one.
+    // The run tries the first event of both keys, and the five events without a key.
     assert!(output.stdout.starts_with("claimed 7: failed 7\n"), "{output:?}");
     assert_eq!(statuses(&mut scene.world, &chain), ["FAILED", "WAITING", "WAITING", "WAITING", "WAITING"]);
     for id in &chain[1..] {
         let row = scene.world.row(*id);
         assert!(!row.attempted && row.last_error.is_none(), "{row:?}");
     }
-    // The road is open again, and its back-off is not over.
+    // The queue is bound again, but the back-off is not over.
     road.open(&scene.world.broker);
     let output = scene.world.once(&arguments, 0);
     assert!(output.stdout.starts_with("0 due"), "{output:?}");
@@ -276,7 +277,7 @@ fn an_unroutable_event_holds_its_key_back_until_it_is_published() {
     scene.all_go(&arguments, &chain);
 }
 
-/// With a running relay, through back-offs of its own.
+/// A running relay retries the first event after real back-offs.
 #[test]
 fn all_events_of_a_key_are_published_in_order_once_their_queue_is_bound_again() {
     let mut world = World::new();
@@ -321,7 +322,8 @@ mod slow {
         let mut world = world;
         let chain = insert_chain(&mut world.client, &full, Some("k"), 4);
         for place in 0..4 {
-            // A queue takes a message or two above its limit when they come together; one by one it does not.
+            // A queue may accept a message or two above its limit if they arrive together, but not if they arrive one
+            // by one.
             let output =
                 world.once(&["--backoff-base", "1h", "--backoff-max", "1h"], if place < 3 { 75 } else { 0 });
             assert!(output.stdout.starts_with("claimed "), "{output:?}");

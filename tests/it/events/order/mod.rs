@@ -1,4 +1,4 @@
-//! Events of one key leave in id order, with any number of relays and through every fault.
+//! Events of one key are published in id order, with any number of relays and through every fault.
 
 pub mod oracle;
 
@@ -18,13 +18,13 @@ use postgres::Client;
 use crate::harness::{Broker, ExchangeType, Proxy, Servers, unique};
 use crate::world::World;
 
-/// Writes due events of one key, `null` for none, in one statement; their ids in order.
+/// Writes `count` due events with the same key, or with none, in one statement. Returns their ids in order.
 fn insert_chain(client: &mut Client, event_type: &str, key: Option<&str>, count: i64) -> Vec<i64> {
     let keys: Vec<Option<&str>> = (0..count).map(|_| key).collect();
     insert_keys(client, event_type, &keys)
 }
 
-/// Writes one due event per entry, in this order; their ids in order.
+/// Writes one due event for each entry of `keys`, and returns their ids in that order.
 fn insert_keys(client: &mut Client, event_type: &str, keys: &[Option<&str>]) -> Vec<i64> {
     let event_ids: Vec<String> = keys.iter().map(|_| ulid::Ulid::generate().to_string()).collect();
     let sql = "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key) \
@@ -48,14 +48,14 @@ fn statuses(world: &mut World, ids: &[i64]) -> Vec<String> {
     ids.iter().map(|id| world.row(*id).status).collect()
 }
 
-/// The ids of the rows whose messages are in the queue, in the order of their arrival; takes them out.
+/// Empties the queue, and returns the row ids of its messages in order of arrival.
 fn arrived(world: &mut World, queue: &str) -> Vec<i64> {
     let rows = world.client.query("select event_id::text, id::bigint from event_outbox", &[]).unwrap();
     let ids: HashMap<String, i64> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
     world.arrivals(queue).iter().map(|event_id| ids[event_id]).collect()
 }
 
-/// An exchange with a queue that can be taken from it, so that its events are refused for a while.
+/// An exchange and a queue. While the queue is unbound (`close`), the broker returns the events as unroutable.
 struct Road {
     exchange: String,
     queue: String,
@@ -81,8 +81,8 @@ impl Road {
     }
 }
 
-/// A world whose relays reach the shared broker through this proxy, and a queue. The test's own connection does not go
-/// through it.
+/// Returns a world whose relays reach the broker through a proxy, that proxy, and a queue. The test's own connection
+/// bypasses the proxy.
 fn behind_proxy() -> (World, Proxy, String) {
     let mut world = World::new();
     let mut url = url::Url::parse(Servers::shared().amqp_url()).unwrap();

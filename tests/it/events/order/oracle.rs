@@ -1,12 +1,12 @@
-//! The judge of order: what was committed and what became of it, against what arrived in one queue.
+//! Checks delivery and order by comparing the committed rows with the messages that arrived in one queue.
 //!
-//! It knows no relay and no server; it only compares lists.
+//! The check only compares lists, and talks to no relay or broker.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 use postgres::Client;
 
-/// An event as the table tells of it in the end.
+/// An event's row at the end of a test.
 #[derive(Debug, Clone)]
 pub struct Committed {
     pub id: i64,
@@ -15,27 +15,28 @@ pub struct Committed {
     pub status: String,
 }
 
-/// What was committed, in id order.
+/// The committed events, in id order.
 #[derive(Debug, Default)]
 pub struct Oracle {
     committed: Vec<Committed>,
-    /// Events that the promise of order does not cover: they were re-driven, or committed late.
+    /// The ids of events that the order guarantee does not cover, because an operator resent them or they committed
+    /// late.
     exempt: HashSet<i64>,
 }
 
-/// What a check counted, so that a test can say that it was not an empty one.
+/// The counts from a check, with which a test asserts that the check was not empty.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// Events that arrived.
+    /// The number of distinct events that arrived.
     pub received: usize,
-    /// Copies beyond the first.
+    /// The number of duplicates.
     pub twice: usize,
-    /// Pairs of neighbours of one key whose first receipts were compared.
+    /// The number of pairs of consecutive events of one key whose first arrivals were compared.
     pub compared: usize,
 }
 
 impl Oracle {
-    /// Takes the table's word for what was committed.
+    /// Reads the committed events from the table.
     pub fn read(client: &mut Client) -> Oracle {
         let sql = "select id::bigint, event_id::text, ordering_key::text, status::text \
              from event_outbox order by id";
@@ -48,16 +49,17 @@ impl Oracle {
         Oracle { committed: committed.collect(), exempt: HashSet::new() }
     }
 
-    /// Leaves these events out of the order: they were re-driven, or committed late. They must arrive all the same.
+    /// Exempts these events from the order check. They must still arrive.
     pub fn except(mut self, ids: impl IntoIterator<Item = i64>) -> Oracle {
         self.exempt.extend(ids);
         self
     }
 
-    /// Compares it with the event ids that arrived in a single queue, in the order of their arrival.
+    /// Compares the committed events with the event ids that arrived in one queue, given in order of arrival.
     ///
     /// # Errors
-    /// Every broken promise in words, the first few of each kind.
+    ///
+    /// Describes the first five violations of each guarantee.
     pub fn check(&self, arrived: &[impl AsRef<str>]) -> Result<Verdict, String> {
         let mut first: HashMap<&str, usize> = HashMap::new();
         for (place, event_id) in arrived.iter().enumerate() {
@@ -70,7 +72,7 @@ impl Oracle {
         }
         let mut verdict =
             Verdict { received: first.len(), twice: arrived.len() - first.len(), ..Verdict::default() };
-        // Of each key: the event before, and the last first receipt so far, with its event.
+        // For each key, this holds the latest first arrival so far, and the first event that is not finished.
         let mut keys: HashMap<&str, Behind> = HashMap::new();
         for event in &self.committed {
             let place = first.get(event.event_id.as_str()).copied();
@@ -96,7 +98,7 @@ impl Oracle {
                     behind.last = Some((place, event.id));
                 }
             }
-            // What ended unsent is resolved; what waits, or is dead, is in the way of those after it.
+            // A WAITING, FAILED or DEAD event blocks the later events of its key.
             if !["PUBLISHED", "EXPIRED", "SKIPPED"].contains(&event.status.as_str()) {
                 behind.open.get_or_insert(event.id);
             }
@@ -134,10 +136,10 @@ impl Broken {
     }
 }
 
-/// Each with its key, which may be none, and its status.
+/// The key and the status of each row. An empty key means none.
 type Rows<'a> = &'a [(&'a str, &'a str)];
 
-/// Events `a`, `b` and so on in id order.
+/// Returns an oracle for the rows, whose event ids are `a`, `b` and so on.
 fn table(rows: Rows<'_>) -> Oracle {
     let committed = (1..).zip('a'..).zip(rows).map(|((id, event_id), (key, status))| Committed {
         id,
@@ -158,12 +160,12 @@ fn the_oracle_accepts_arrivals_that_keep_the_guarantees() {
     let cases: &[(Rows<'_>, &str)] = &[
         (&[], ""),
         (&[done, done, done], "abc"),
-        // A copy may come at any time after the first.
+        // A duplicate may arrive at any time after the original.
         (&[done, done, done], "abacb"),
-        // Other keys, and none, have no order among each other.
+        // Events of different keys, or without a key, may arrive in any order.
         (&[done, ("", "PUBLISHED"), ("l", "PUBLISHED"), ("", "PUBLISHED")], "dcba"),
         (&[("k", "EXPIRED"), done, ("k", "SKIPPED"), done], "bd"),
-        // It may have arrived although nobody learnt of it, and nothing came after it.
+        // A WAITING event may have arrived without a confirm, as long as no later event of its key arrived.
         (&[done, ("k", "WAITING")], "ab"),
         (&[done, ("k", "FAILED"), ("k", "WAITING")], "a"),
     ];
@@ -195,7 +197,7 @@ fn the_oracle_reports_lost_invented_and_misordered_events() {
         let checked = table(rows).check(&arrived(order)).unwrap_err();
         assert!(checked.contains(promise), "{rows:?} {order}: {checked}");
     }
-    // Who is exempt is out of the order, and must arrive all the same.
+    // An exempt event may arrive out of order, but it must arrive.
     assert!(table(&[done, done]).except([1]).check(&arrived("ba")).is_ok());
     assert!(table(&[done, done]).except([1]).check(&arrived("b")).is_err());
 }

@@ -1,4 +1,4 @@
-//! Two relays and one key: an event that comes up before those that another relay has in flight.
+//! Two relays share one key, and an earlier event appears while one relay has later events in flight.
 
 use std::thread;
 
@@ -10,7 +10,7 @@ use super::{arrived, behind_proxy, insert_chain, set, statuses};
 use crate::harness::{Direction, Proc, Proxy, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
-/// A relay whose confirms are held back, and which so holds the first events of a key.
+/// A relay that keeps the first events of a key locked, because a proxy holds back its confirms.
 struct Standing {
     world: World,
     proxy: Proxy,
@@ -19,7 +19,7 @@ struct Standing {
 }
 
 impl Standing {
-    /// The relay has shown that it works; what is written now it claims, two rows at a time.
+    /// Starts a relay that claims two rows at a time, lets it publish one event, and then stalls its confirms.
     fn new() -> Standing {
         let (mut world, proxy, queue) = behind_proxy();
         let relay = world.start(&["--interval", "50ms", "--batch-rows", "2", "--publish-timeout", "5m"]);
@@ -30,7 +30,7 @@ impl Standing {
         Standing { world, proxy, queue, relay }
     }
 
-    /// Waits until it has sent the first of these, and has locked both.
+    /// Waits until the relay has locked all of `ids` and has sent the first.
     fn has_in_flight(&mut self, ids: &[i64]) {
         let free = "select from event_outbox where id = any($1) for no key update skip locked";
         let (client, broker) = (&mut self.world.client, &self.world.broker);
@@ -40,7 +40,7 @@ impl Standing {
         });
     }
 
-    /// What another relay sends meanwhile, in one run.
+    /// Runs `once` as a second relay, bypassing the proxy, and returns its summary.
     fn another_run(&mut self) -> String {
         let environment = servers_env(&self.world.database.url, Servers::shared().amqp_url());
         let output = Proc::run(OUTBOXD, &["once", "--min-age", "0s"], &environment, DEADLINE);
@@ -48,7 +48,7 @@ impl Standing {
         output.stdout
     }
 
-    /// Lets the confirms through, and waits until all is published; all that arrived since the start.
+    /// Lets the confirms through, waits until all events are published, and returns the ids of the rows that arrived.
     fn goes_on(&mut self) -> Vec<i64> {
         self.proxy.heal();
         let open = "select count(*) from event_outbox where status in ('WAITING', 'FAILED')";
@@ -88,7 +88,7 @@ fn only_the_late_committed_event_is_sent_while_another_relay_has_its_key_in_flig
     assert_eq!(standing.goes_on(), [&[rest[0], late], &rest[1..]].concat());
 }
 
-/// The late one does not go through: whoever comes later waits for it, and who is in flight already does not.
+/// The event that commits late is FAILED. It holds back the events of its key, except those already in flight.
 #[test]
 fn a_failed_event_that_commits_late_holds_back_the_events_not_yet_in_flight() {
     let mut standing = Standing::new();
@@ -102,9 +102,9 @@ fn a_failed_event_that_commits_late_holds_back_the_events_not_yet_in_flight() {
     standing.proxy.heal();
     let world = &mut standing.world;
     wait_until("its claim is settled", DEADLINE, || world.row(rest[0]).published.then_some(()));
-    // A claim that has been open for a second hands its second event back unsent.
+    // A claim that has been open for a second leaves its second event unsent, so one or two events are published.
     let sent = 1 + usize::from(world.row(rest[1]).published);
-    // Two beats later it has still not gone on.
+    // A later drain still sends no more events of the key.
     let later = world.insert(&standing.queue, "{}");
     wait_until("a later drain", DEADLINE, || world.row(later).published.then_some(()));
     assert_eq!(statuses(world, &rest[sent..]), vec!["WAITING"; 5 - sent], "{}", standing.relay);
@@ -113,8 +113,8 @@ fn a_failed_event_that_commits_late_holds_back_the_events_not_yet_in_flight() {
     assert_eq!(standing.goes_on(), [&[late], &rest[sent..]].concat());
 }
 
-/// A relay has locked an event that it may not send, beside one that it sends: another relay has the one before it. That
-/// one goes on along the key, finds the event locked, and comes to its end. Now it falls to the first.
+/// The relay locks two events that it may not send yet, because another relay holds their predecessor. The other relay
+/// cannot send them either, because they are locked. So the first relay must claim them again.
 #[test]
 fn events_locked_behind_another_relays_event_are_sent_in_the_same_tick_once_it_commits() {
     let (mut world, proxy, queue) = behind_proxy();
@@ -152,7 +152,7 @@ mod slow {
         for first in ["SKIPPED", "PUBLISHED"] {
             let mut standing = Standing::new();
             let client = &mut standing.world.client;
-            // In one transaction, or the relay might take the first one, too.
+            // The first event is inserted as finished, so that the relay does not claim it.
             let mut writer = client.transaction().unwrap();
             let sql = "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key, status) \
              values ('first', $1, '{}', '2020-01-01', 'k', $2) returning id";
@@ -161,7 +161,7 @@ mod slow {
             let rest = insert_chain(client, &standing.queue, Some("k"), 5);
             standing.has_in_flight(&rest[..2]);
             set(&mut standing.world.client, &[head], "status = 'WAITING'");
-            // The last three are free and due, and behind what is in other hands.
+            // The last three events are unlocked and due, but wait behind those that the first relay has locked.
             assert_eq!(standing.another_run(), "claimed 1: published 1\n", "{first}");
             assert_eq!(statuses(&mut standing.world, &rest), ["WAITING"; 5]);
             assert!(standing.another_run().starts_with("0 due"));

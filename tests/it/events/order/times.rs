@@ -1,4 +1,4 @@
-//! Times in the life of an event: its back-off, and its deadline while it waits for one of its key.
+//! The back-off of an event, and its deadline while it waits for an earlier event of its key.
 
 use std::time::Duration;
 
@@ -21,9 +21,9 @@ fn events_that_fail_together_get_different_back_offs() {
         let backoffs: Vec<f64> = rows.iter().map(|row| row.get(0)).collect();
         assert_eq!(backoffs.len(), 50);
         let (least, longest) = (backoffs[0], backoffs[49]);
-        // Half of it is fixed, half is by chance; the two moments are taken within one statement.
+        // Half of a back-off is fixed and half is random. Both timestamps come from one statement.
         assert!(least > most / 2.0 - 1.0 && longest < most + 1.0, "{least} to {longest} s");
-        // By chance alone, fifty of them come so close together once in 10 ^ 13 times.
+        // Fifty random back-offs lie this close together only once in 10^13 runs.
         assert!(longest - least > most / 4.0, "{least} to {longest} s");
     }
 }
@@ -32,7 +32,7 @@ fn events_that_fail_together_get_different_back_offs() {
 mod slow {
     use super::*;
 
-    /// A back-off of a millisecond is over before the drain is: an event is tried once per drain all the same.
+    /// A back-off of a millisecond ends before the drain does.
     #[test]
     fn a_drain_tries_an_event_only_once_even_with_a_back_off_of_a_millisecond() {
         let mut world = World::new();
@@ -55,7 +55,7 @@ mod slow {
         assert_eq!(statuses(&mut world, &chain[1..]), ["WAITING"; 2]);
     }
 
-    /// It is claimed before its deadline, and its turn comes after it.
+    /// The event is claimed before its deadline, but its predecessors are confirmed only after that deadline.
     #[test]
     fn an_event_that_expires_while_it_waits_for_its_key_is_not_sent() {
         let (mut world, proxy, queue) = behind_proxy();
@@ -63,7 +63,7 @@ mod slow {
         world.insert(&queue, "{}");
         world.wait_for_published(1);
         world.arrivals(&queue);
-        // Each event of the chain waits that long for the one before it.
+        // Each event of the key waits 300 ms for the confirm of the one before it.
         proxy.delay(Direction::ToClient, Duration::from_millis(300));
         let mut writer = world.client.transaction().unwrap();
         let sql = "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key, expired_at) \

@@ -1,5 +1,4 @@
-//! The log as whoever reads it meets it: what a relay says and what it does not, in which form, and that nobody who
-//! does not read it holds the relay up.
+//! The content and format of the log, and a relay whose log nobody reads.
 
 mod stalled;
 
@@ -10,10 +9,10 @@ use serde_json::Value;
 use crate::harness::{Proc, free_port, unique};
 use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
-/// Beats so short that a quiet log is no chance.
+/// Polls are so frequent that a log line per poll would be noticed.
 const QUICK: [&str; 4] = ["--interval", "50ms", "--min-age", "0s"];
 
-/// A world's servers, apart from it.
+/// A copy of a world's server URLs.
 struct Urls {
     database: String,
     amqp: String,
@@ -29,7 +28,7 @@ impl Urls {
     }
 }
 
-/// The relay at its default level.
+/// Starts a relay with the default log level.
 fn run(world: &World, arguments: &[&str]) -> Proc {
     Proc::spawn(OUTBOXD, &[&["run"], &QUICK[..], arguments].concat(), &Urls::of(world).and(&[]))
 }
@@ -50,7 +49,7 @@ fn a_healthy_relay_logs_only_its_start_one_summary_and_its_stop() {
         world.insert(&queue, "{}");
         world.wait_for_published_by(&relay, count);
         if count == 1 {
-            // Or the first drain might still find the second event.
+            // Without this wait, the first drain might also find the second event.
             relay.wait_for_line("msg=relayed", DEADLINE);
         }
     }
@@ -62,7 +61,7 @@ fn a_healthy_relay_logs_only_its_start_one_summary_and_its_stop() {
         (started, "level=info msg=started version="),
         (started, " table=event_outbox database=127.0.0.1:"),
         (started, " interval=50ms"),
-        // At once, so that whoever starts it sees that it works; the rest of the minute is silent.
+        // The first summary comes at once, to show that the relay works. The next one is not due for a minute.
         (relayed, "level=info msg=relayed claimed=1 published=1 seconds="),
         (stopping, "in flight\" signal=SIGTERM grace=10s"),
         (stopped, "level=info msg=stopped claimed=10 published=10"),
@@ -95,7 +94,7 @@ fn repeated_refusals_are_logged_as_one_line_and_a_count() {
     assert_eq!(lines.len(), 3, "{lines:#?}");
 }
 
-/// Arguments and variables.
+/// The arguments and the environment variables of a command.
 type Way<'a> = (Vec<&'a str>, Vec<(&'a str, &'a str)>);
 
 #[test]
@@ -112,7 +111,7 @@ fn json_logging_can_be_set_by_flag_variable_or_file() {
     ];
     for (arguments, variables) in ways {
         world.sql("update event_outbox set available_at = null, fail_count = 0");
-        // A warning from before the command begins is in the format, too.
+        // A warning that is logged before the command starts is JSON too.
         let lines = once(&world, &arguments, &[&variables[..], &[("PGSERVICE", "x")]].concat());
         let lines: Vec<Value> = lines
             .iter()
@@ -144,7 +143,7 @@ fn a_fatal_error_is_logged_as_json_too() {
         assert!(line["msg"].as_str().unwrap().starts_with(words), "{line}");
         assert!(line["level"] == "error" && line["time"].is_string(), "{line}");
     }
-    // What is no command line tells of no format, but the environment does.
+    // A command line that cannot be parsed sets no log format, but the environment still does.
     let wrong = ["once", "--log-format", "json", "--wrong"];
     let output = Proc::run(OUTBOXD, &wrong, &[], DEADLINE);
     assert!(output.code == Some(64) && output.stderr.starts_with("error: "), "{output:?}");
@@ -196,8 +195,8 @@ fn log_lines_for_journald_have_a_priority_and_no_timestamp() {
 
     let mut world = World::new();
     world.insert(&unique("nobody"), "{}");
-    // What else runs under the service manager has the variable too, and another standard error.
-    // What ends a command is as much of an error as what is logged.
+    // A process can inherit `JOURNAL_STREAM` although its standard error is not the journal. A fatal error gets the
+    // priority of a logged error.
     let wrong = ["once", "--workers", "0"];
     for (arguments, is_its, code, expected) in [
         (&["once"][..], true, 75, "<4>level=warn msg=\"event refused\""),

@@ -1,4 +1,4 @@
-//! A standard error that nobody reads: the relay goes on, ends in time, and says afterwards what was dropped.
+//! If nobody reads standard error, the relay keeps publishing, stops in time, and later logs how many lines it dropped.
 
 use std::io::{ErrorKind, Read, Write};
 use std::os::fd::OwnedFd;
@@ -11,7 +11,7 @@ use super::{QUICK, Urls};
 use crate::harness::{Direction, Proc, Proxy, free_port, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
 
-/// A standard error that takes nothing until it is read.
+/// Returns a socket pair whose buffer is full, so that a write to standard error blocks until the test reads.
 fn full() -> (UnixStream, Stdio) {
     let (reader, mut stderr) = UnixStream::pair().unwrap();
     stderr.set_nonblocking(true).unwrap();
@@ -38,11 +38,11 @@ fn an_unread_log_does_not_block_publishing_and_dropped_lines_are_counted() {
     let wide = ["--publish-timeout", "10m", "--batch-rows", "4000", "--window", "4000", "-v"];
     let arguments = [&["run"], &QUICK[..], &wide].concat();
     let mut relay = Proc::spawn_onto(stderr, OUTBOXD, &arguments, &urls.and(&[]));
-    // Enough for claims of full size.
+    // These events let the relay's claims grow to their full size.
     world.insert_many(&queue, 300);
     world.wait_for_published_by(&relay, 300);
 
-    // No confirm comes: at this level that is a line per event, more than wait for a reader.
+    // No confirm arrives. With `-v` that logs a line per event, which is more than the log's buffer holds.
     proxy.swallow(Direction::ToClient, true);
     world.insert_many(&queue, EVENTS);
     wait_until("the broker has them all", DEADLINE, || {
@@ -66,7 +66,7 @@ fn an_unread_log_does_not_block_publishing_and_dropped_lines_are_counted() {
     let dropped: usize = told.lines().filter_map(count).sum();
     assert_eq!(about("msg=started"), 1, "{told}");
     assert!(about("level=warn msg=\"log lines were dropped: standard error was not read\"") >= 1, "{told}");
-    // Whatever else was dropped, each of these was written or counted.
+    // Each "event not confirmed" line was either written or counted as dropped.
     assert!(about("msg=\"event not confirmed\"") + dropped >= usize::try_from(EVENTS).unwrap(), "{dropped}");
     assert_eq!(about("msg=stopped"), 1, "what comes after is written: {told}");
 }

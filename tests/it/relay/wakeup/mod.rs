@@ -1,4 +1,4 @@
-//! A commit wakes the relay; where it is not heard, polling goes on and the log says so, once.
+//! With `--listen`, a commit wakes the relay. If notifications do not arrive, polling goes on and the log warns once.
 
 use std::time::{Duration, Instant};
 
@@ -10,13 +10,13 @@ use crate::world::{DEADLINE, World, outboxd_on};
 
 mod slow;
 
-/// Woken or not at all: no beat comes within a test.
+/// The next poll is an hour away, so only a notification can make the relay send an event.
 const WOKEN: [&str; 3] = ["--listen", "--interval", "1h"];
 
-/// What the log says when it works.
+/// The relay logs this text once it receives notifications.
 const HEARD: &str = "commits are heard on outboxd_";
 
-/// A world whose table has the trigger.
+/// Returns a world whose table has the trigger from `init --notify`.
 fn world() -> World {
     World::on(Servers::shared().database_from("notifying", init_notify), Servers::shared().amqp_url())
 }
@@ -26,7 +26,7 @@ fn init_notify(database_url: &str) {
     assert_eq!(made.code, Some(0), "{made:?}");
 }
 
-/// An event of now, as an application writes it.
+/// Writes an event with the current time, as an application does.
 fn write(world: &mut World, event_type: &str) -> i64 {
     world.insert_with(event_type, "{}", "created_at", "clock_timestamp()")
 }
@@ -102,7 +102,7 @@ fn a_listener_whose_connection_is_killed_listens_on_a_new_one() {
     assert_eq!(world.arrivals(&queue).len(), 3);
 }
 
-/// The same database behind a transaction pooler, where LISTEN is taken and nothing is ever heard.
+/// Puts the database behind a transaction pooler, which accepts LISTEN but never delivers a notification.
 fn behind_a_pooler(database: &mut Database) -> Pooler {
     let port = postgres_port(&database.url);
     let pooler = Pooler::to(port, &[]);
@@ -163,7 +163,7 @@ fn init_notify_is_idempotent_matches_its_printed_sql_and_keeps_an_unrelated_func
     assert!(says(&notify, 0).contains("is complete already"));
     let printed = says(&["init", "--notify", "--print"], 0);
     assert!(!says(&["init", "--print"], 0).contains("pg_notify"));
-    // What is printed is what is applied, in another schema too.
+    // The printed SQL has the same effect as `init --notify`, which also works in another schema.
     world.sql(&printed);
     let output = world.outboxd(&notify);
     assert!(output.stdout.contains("is complete already"), "{output:?}");

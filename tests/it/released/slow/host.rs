@@ -1,4 +1,4 @@
-//! The frozen programs compile as they are, and what they assert is true.
+//! The frozen programs compile unchanged, and their assertions hold.
 
 use std::env;
 use std::path::{Path, PathBuf};
@@ -10,8 +10,8 @@ use crate::released::messages;
 use crate::released::releases::{FROZEN, world};
 use crate::world::{DEADLINE, World};
 
-/// A release's host, with the edition and the two dependencies of its manifest. As a package of its own, it would make cargo
-/// compile today's crate a second time.
+/// Compiles a release's program with `rustc`, using the edition and the two dependencies of its manifest. Built as its
+/// own package, it would make cargo compile today's crate a second time.
 fn compile(release: &str) -> PathBuf {
     let program = Path::new(SCRATCH).join(format!("released-host-{release}"));
     let records = build_example(Path::new(ROOT), "embed");

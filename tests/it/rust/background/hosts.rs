@@ -1,4 +1,4 @@
-//! What hosts do: several relays and stage 1 beside each other, panics in every place, calls from async code.
+//! Applications that embed the relay: several relays beside stage 1, observers that panic, and calls from async code.
 
 use std::collections::HashSet;
 use std::sync::mpsc;
@@ -106,7 +106,7 @@ fn an_observer_panic_at_any_point_is_reported_and_loses_no_event() {
         if place == "began" {
             proxy.refuse(false);
         }
-        // Another one sends what it left.
+        // Another relay sends the event if the first one did not.
         wait_until("the event is PUBLISHED", DEADLINE, || {
             let _ = Relay::new(config(&world)).tick(&Stop::new());
             (world.count("WAITING") == 0).then_some(())
@@ -126,7 +126,7 @@ fn stage_1_works_inside_an_async_runtime() {
     let answers = runtime.block_on(async {
         let stage1 = Stage1::start(config(&world)).unwrap();
         let answers = stage1.publish_now(&[&id], DEADLINE);
-        // On a thread that the runtime has for blocking calls, too.
+        // The call also works inside `spawn_blocking`.
         let (other, again) = (stage1.clone(), id.clone());
         let blocking = tokio::task::spawn_blocking(move || other.publish_now(&[again], DEADLINE));
         let second = blocking.await.unwrap();

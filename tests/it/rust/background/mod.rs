@@ -1,4 +1,4 @@
-//! The relay inside an application: on a thread of its own, watched, nudged, stopped in every state.
+//! A relay on its own thread inside an application, which observes, nudges and stops it.
 
 mod hosts;
 mod stops;
@@ -14,7 +14,7 @@ use outboxd::relay::{Answer, Happening, Reason, Relay, RelayHandle, Stage1, Stop
 use crate::harness::{Proc, breakable, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// A beat that no test waits for.
+/// A poll interval so long that no second poll happens during a test.
 const NEVER: Duration = Duration::from_secs(3600);
 
 fn config(world: &World) -> Config {
@@ -27,7 +27,7 @@ fn has_ticked(handle: &RelayHandle) {
     wait_until("the relay has ticked", DEADLINE, || handle.status().last_tick.map(|_| ()));
 }
 
-/// How many events nobody has claimed.
+/// Returns the number of rows that no claim has locked.
 fn free(world: &mut World) -> i64 {
     let sql = "select count(*) from (select from event_outbox for update skip locked) as free";
     world.client.query_one(sql, &[]).unwrap().get(0)
@@ -107,7 +107,7 @@ fn an_observer_sees_each_event_and_each_tick() {
     assert_eq!(told[1], "claimed 1: published 1");
 }
 
-/// What its own metrics and watchdog hang on.
+/// An application builds its own metrics and watchdog on these calls.
 #[test]
 fn an_observer_sees_each_step_of_a_tick_with_its_duration() {
     let mut world = World::new();
@@ -132,7 +132,7 @@ fn an_observer_sees_each_step_of_a_tick_with_its_duration() {
         };
         let _ = tell.send(what);
     });
-    // Two may watch.
+    // A relay can have a second observer.
     let mut relay = relay.observed_by(move |happening| {
         if matches!(happening, Happening::Alive) {
             let _ = counts.send("alive".into());
@@ -145,7 +145,7 @@ fn an_observer_sees_each_step_of_a_tick_with_its_duration() {
     assert!(!alive.is_empty());
     let (answers, mut told): (Vec<String>, Vec<String>) = told.into_iter().partition(|it| it == "answered");
     assert_eq!(answers.len(), 4);
-    // It is decided when its answer is heard, which may be before or after the others'.
+    // The unroutable event is decided when the broker's answer arrives, which may be before or after the other answers.
     let refused = told.iter().position(|it| it == "failed: unroutable").map(|at| told.remove(at));
     assert!(refused.is_some(), "{told:?}");
     let expected = [
@@ -232,7 +232,7 @@ mod slow {
         handle.nudge();
         wait_until("the event is claimed", DEADLINE, || (free(&mut world) == 0).then_some(()));
         let started = Instant::now();
-        // Either is right, a hang is not.
+        // Both results are correct. Only a hang would be wrong.
         let stopped = handle.stop(Duration::from_secs(2));
         assert!(matches!(stopped, Stopped::LeftBehind | Stopped::Ended(_)), "{stopped:?}");
         assert!(started.elapsed() < DEADLINE);
@@ -240,7 +240,7 @@ mod slow {
         assert_eq!(world.row(1).fail_count, 0);
     }
 
-    /// Threads and descriptors are counted in a process of its own, where no other test opens any.
+    /// Threads and descriptors are counted in a child process, where no other test opens any.
     #[test]
     fn two_hundred_starts_and_stops_leak_no_thread_and_no_descriptor() {
         let world = World::new();
@@ -255,7 +255,7 @@ mod slow {
 
     #[test]
     fn two_hundred_cycles_in_a_child() {
-        // Only the test above has it do anything.
+        // This test does nothing unless the test above starts it as a child process.
         let Ok(urls) = env::var(CHILD) else { return };
         let (database_url, amqp_url) = urls.split_once(' ').unwrap();
         let cycle = |listen: bool| {
@@ -271,7 +271,7 @@ mod slow {
         };
         let count = |folder: &str| fs::read_dir(format!("/proc/{}/{folder}", process::id())).unwrap().count();
         let counts = || (count("task"), count("fd"));
-        // What has ended may take a moment to be gone.
+        // Threads and descriptors may take a moment to disappear after a stop.
         let at_rest = || {
             let mut before = counts();
             loop {
@@ -292,7 +292,7 @@ mod slow {
         (0..STAGE1_CYCLES).for_each(|_| stage1_cycle());
         let last = at_rest();
         let (threads, descriptors) = (last.0.saturating_sub(first.0), last.1.saturating_sub(first.1));
-        // Not by the macro, whose output tests may capture; on a line of its own.
+        // The test runner may capture `println!`, so this writes to standard output directly.
         let text = format!("\nmore than after the first: {threads} threads, {descriptors} descriptors\n");
         std::io::stdout().write_all(text.as_bytes()).unwrap();
     }

@@ -1,4 +1,4 @@
-//! Stopping in every state: within the given time, and with word of a thread that had to be left behind.
+//! In every state, `stop` returns within its limit and says whether it had to leave the relay's thread running.
 
 use std::net::TcpListener;
 use std::sync::mpsc;
@@ -12,16 +12,15 @@ use super::{config, free, has_ticked};
 use crate::harness::{Direction, Postgres, PostgresOptions, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, World, init};
 
-/// How much longer than asked for it may take on a machine that others use too. A stop that waited for a server
-/// would take 15 s or more.
+/// How far a stop may exceed its limit on a busy machine. A stop that waited for a server would take 15 s or more.
 const SLACK: Duration = Duration::from_secs(6);
 
-/// The longest that a drop waits.
+/// The longest time that dropping a `RelayHandle` may block.
 const DROP_MAX: Duration = Duration::from_secs(2);
 
 const ONE: Duration = Duration::from_secs(1);
 
-/// Stops it, and holds it to the limit; whether it ended.
+/// Stops the relay, asserts that the call keeps to `limit`, and returns whether the relay's thread ended.
 fn ends(handle: RelayHandle, limit: Duration) -> bool {
     let started = Instant::now();
     let stopped = handle.stop(limit);
@@ -68,7 +67,7 @@ fn a_relay_stops_while_it_waits_for_a_poll_or_a_reconnect() {
             if dropped {
                 drops(handle);
             } else {
-                // However long somebody would wait.
+                // The relay must stop without needing a time limit.
                 assert!(ends(handle, Duration::MAX));
             }
         }
@@ -116,12 +115,12 @@ fn stop_returns_in_time_while_an_observer_blocks() {
     });
     let handle = relay.spawn().unwrap();
     told.recv().unwrap();
-    // Neither of these waits for it.
+    // None of these calls waits for the observer.
     handle.nudge();
     assert!(handle.status().last_tick.is_none());
     assert!(!ends(handle, Duration::from_millis(300)));
     drop(go_on);
-    // What was left behind ends in order.
+    // The thread that was left running still publishes its event.
     world.wait_for_published(1);
     assert_eq!(world.arrivals(&queue).len(), 1);
 }
@@ -135,7 +134,7 @@ fn drain_accepts_an_unlimited_duration_and_returns_on_a_stop_request() {
     let tick = relay.drain(&Stop::new(), Duration::MAX);
     assert_eq!(tick.tally.published, 1, "{tick:?}");
     relay.close();
-    // Nothing can be reached, and it would wait for ever.
+    // Neither server can be reached, so only the stop request can end this drain.
     let mut relay = Relay::new(Config::new("postgres://u@127.0.0.1:1/d", "amqp://127.0.0.1:1").unwrap());
     let stop = Stop::new();
     thread::scope(|scope| {
@@ -145,7 +144,7 @@ fn drain_accepts_an_unlimited_duration_and_returns_on_a_stop_request() {
     });
 }
 
-/// Whoever changes a setting answers for its limits, but is not to have a thread that cannot be stopped.
+/// Code that sets `interval` directly bypasses validation. The relay must still work and stop.
 #[test]
 fn a_relay_with_a_zero_or_maximal_poll_interval_publishes_and_stops() {
     let mut world = World::new();
@@ -196,7 +195,7 @@ mod slow {
         for (number, dropped) in [(1, false), (2, true)] {
             for fault in ["alarm", "freeze"] {
                 let mut config = config(&world);
-                // A stop waits for confirms for half of this, unless its caller's limit is shorter.
+                // A stop waits for confirms for half of `grace`, unless its caller's limit is shorter.
                 config.grace = DEADLINE;
                 let handle = Relay::start(config).unwrap();
                 has_ticked(&handle);
@@ -222,7 +221,7 @@ mod slow {
                 } else {
                     rabbit.thaw();
                 }
-                // Whoever was left behind may still settle it.
+                // A thread that was left running may still mark the event.
                 wait_until("all are PUBLISHED", DEADLINE, || {
                     world.outboxd(&["once", "--min-age", "0s"]);
                     (world.count("WAITING") == 0).then_some(())
@@ -243,7 +242,7 @@ mod slow {
             has_ticked(&handle);
             postgres.freeze();
             handle.nudge();
-            thread::sleep(Duration::from_millis(100)); // it need not have noticed
+            thread::sleep(Duration::from_millis(100)); // The relay may or may not be in a call by then.
             if dropped {
                 drops(handle);
             } else {
@@ -278,7 +277,7 @@ mod slow {
         let left = world.count("WAITING");
         assert!(left > 0 && world.published() == MANY - left);
         world.sql("drop trigger pause on event_outbox");
-        // The limit was that call's.
+        // The time limit applied only to that call of `drain`.
         assert!(!relay.tick(&stop).more);
         assert_eq!(world.published(), MANY);
     }
@@ -288,7 +287,8 @@ mod slow {
         let world = World::new();
         for is_database in [true, false] {
             for dropped in [false, true] {
-                // A listener each, or a connection of the relay before could be taken for this one's.
+                // Each round has a new listener, so that the previous relay's connection is not mistaken for this
+                // relay's.
                 let (listener, port) = silent();
                 let config = if is_database {
                     Config::new(&format!("postgres://u@127.0.0.1:{port}/d"), &world.amqp_url)

@@ -1,4 +1,4 @@
-//! What callers may ask for: ids that are not there yet, odd ones, very many, with deadlines of any length.
+//! Unusual arguments to `publish_now`: uncommitted ids, invalid ids, very many ids, and extreme deadlines.
 
 use std::net::TcpListener;
 use std::thread;
@@ -42,7 +42,7 @@ fn a_nul_empty_or_huge_id_is_not_found_and_the_other_ids_are_published() {
     assert_eq!(answers, [missing.clone(), missing.clone(), Answer::Published, missing]);
 }
 
-/// The server cannot even read such an id, and must not be thought to be in trouble.
+/// PostgreSQL rejects such an id with an error, which stage 1 must not treat as an outage.
 #[test]
 fn an_id_outside_the_database_encoding_is_not_found_and_the_other_ids_are_published() {
     let database = Servers::shared().database();
@@ -111,7 +111,7 @@ mod slow {
         let stage1 = Stage1::start(config).unwrap();
         let first = stage1.clone();
         let waits = thread::spawn(move || first.publish_now(&["x"], Duration::from_secs(3)));
-        // From then on the thread waits for the database.
+        // Once it has connected, the thread of stage 1 waits for the silent database.
         let _connection = silent.accept().unwrap();
         for _ in 0..1024 {
             assert!(matches!(&stage1.publish_now(&["x"], Duration::ZERO)[..], [Answer::Left(_)]));

@@ -1,4 +1,4 @@
-//! Stage 1: what is committed is published at once, whatever it cannot do is left to the relay.
+//! Stage 1 (`Stage1::publish_now`) publishes committed events at once, and leaves any that it cannot send to the relay.
 
 mod asked;
 mod order;
@@ -16,12 +16,12 @@ use outboxd::relay::{Answer, Stage1};
 use crate::harness::{unique, wait_until};
 use crate::world::{DEADLINE, World};
 
-/// The defaults, so that `min_age` is half a minute.
+/// Starts stage 1 with the default settings, in which `min_age` is half a minute.
 fn stage1(world: &World) -> Stage1 {
     Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap()
 }
 
-/// Writes an event as an application does: now.
+/// Writes an event with the current time, as an application does, and returns its event id.
 fn write(world: &mut World, event_type: &str) -> String {
     let id = world.insert_with(event_type, "{}", "created_at", "clock_timestamp()");
     world.row(id).event_id

@@ -1,4 +1,4 @@
-//! The order of a key: stage 1 keeps it, whoever asks for what, and leaves nothing back that it could have sent.
+//! Stage 1 keeps the order of a key for any combination of requests, and holds back no event needlessly.
 
 use std::thread;
 use std::time::Duration;
@@ -24,7 +24,8 @@ fn slow_stage1(world: &mut World) -> (Stage1, Proxy) {
     (stage1(world), proxy)
 }
 
-/// A caller is answered before its claim is settled, which may wait for others' events: it is not to pay for that.
+/// A caller gets its answer before the claim commits, and that commit may wait for other events. The caller's next
+/// event must not be reported as held back because of that.
 #[test]
 fn the_next_event_of_a_key_is_published_although_the_previous_claim_is_still_open() {
     let mut world = World::new();
@@ -37,7 +38,7 @@ fn the_next_event_of_a_key_is_published_although_the_previous_claim_is_still_ope
         let waits = scope.spawn(|| stage1.publish_now(&first, DEADLINE));
         wait_until("the first is sent", DEADLINE, || (world.broker.queue_len(&queue) == 1).then_some(()));
         let second = append_keyed(&mut world.client, &queue, "k", 1);
-        // The same event again, and the next one.
+        // This call asks for the same event again, and for the next one of its key.
         let again = [&mine[0], &second[0]];
         assert_eq!(stage1.publish_now(&again, DEADLINE)[1], Answer::Published);
         waits.join().unwrap()
@@ -70,13 +71,12 @@ fn a_locked_event_is_reported_as_being_sent_and_holds_its_key_back() {
     assert_eq!(world.arrivals(&queue), ids);
 }
 
-/// Nobody has to wait for others' events to learn that one of theirs is not sent.
 #[test]
 fn a_refusal_is_answered_without_waiting_for_other_callers_events() {
     let mut world = World::new();
     let (long, nobody) = (world.queue(), unique("nobody"));
     let (stage1, proxy) = slow_stage1(&mut world);
-    // These take ten seconds, unless the proxy heals.
+    // These events take ten seconds, unless the proxy's delay is removed.
     let many = append_keyed(&mut world.client, &long, "long", 200);
     let mine = append_keyed(&mut world.client, &nobody, "k", 2);
     thread::scope(|scope| {
@@ -135,7 +135,8 @@ fn two_callers_with_events_of_the_same_keys_interleaved_keep_each_keys_order() {
 mod slow {
     use super::*;
 
-    /// A long chain is handed back in slices, so that it keeps nobody else waiting; its caller waits for all of it.
+    /// Stage 1 sends a long key in several claims, so that other callers need not wait. The call still covers all its
+    /// events.
     #[test]
     fn one_call_publishes_many_events_of_one_key_through_a_slow_broker() {
         let mut world = World::new();

@@ -1,4 +1,4 @@
-//! A confirm that is in hand is written as soon as the database takes it, whether anybody asks for something else or not.
+//! Stage 1 marks a confirmed event as soon as the database allows it, even if no further request arrives.
 
 use std::time::Duration;
 
@@ -24,7 +24,8 @@ fn a_confirm_that_could_not_be_written_is_written_later_without_another_request(
     world.sql(refuse);
     let id = write(&mut world, &queue);
     assert_eq!(now(&stage1, &id), Answer::Published);
-    // The probe twice, the settle, and the last try for the confirms of that drain: all together, and one by one.
+    // The five updates are two write probes, the settle, and the drain's last two tries: all rows together, then row by
+    // row.
     let mut tries = || -> i64 { world.client.query_one("select last_value from tries", &[]).unwrap().get(0) };
     wait_until("it has given up", DEADLINE, || (tries() >= 5).then_some(()));
     world.sql("drop trigger refuse on event_outbox");

@@ -1,4 +1,4 @@
-//! Callers that come together share claims, and a drain of the relay does not delay them.
+//! Concurrent callers share claims, and a relay's drain does not delay them.
 
 use std::sync::Barrier;
 use std::thread;
@@ -32,7 +32,7 @@ fn concurrent_callers_share_claims() {
             });
         }
     });
-    // The handle's end is the last settle's.
+    // Dropping the handle waits until the last claim is settled.
     drop(stage1);
     let settles: i64 = world.client.query_one("select last_value from settles", &[]).unwrap().get(0);
     assert!(settles <= CALLERS as i64 / 4, "{settles} claims for {CALLERS} callers");

@@ -1,4 +1,4 @@
-//! Servers in trouble: the caller has its answer in time, nothing is counted as a failure, and the relay delivers.
+//! During an outage the caller gets its answer in time, no failure is counted, and the relay delivers the events later.
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,7 +17,7 @@ use crate::world::{DEADLINE, World, init};
 /// waited for a server's timeout would wait 15 s or more.
 const SLACK: Duration = Duration::from_secs(6);
 
-/// Asks with this deadline, and holds stage 1 to it.
+/// Calls `publish_now`, and asserts that it returns within `limit` plus `SLACK`.
 fn in_time(stage1: &Stage1, ids: &[String], limit: Duration) -> Vec<Answer> {
     let started = Instant::now();
     let answers = stage1.publish_now(ids, limit);
@@ -30,7 +30,7 @@ fn is_right_in_an_outage(answer: &Answer) -> bool {
     matches!(answer, Answer::Left(_) | Answer::Unknown(_) | Answer::Published | Answer::BeingSent)
 }
 
-/// Has a relay send what is left; everything has arrived then, and no failure was counted.
+/// Runs a relay, and asserts that all of `ids` have arrived and that no failure was counted.
 fn the_relay_delivers(world: &mut World, queue: &str, ids: &HashSet<String>) {
     let relay = world.start(&["--interval", "100ms", "--min-age", "0s"]);
     let total = ids.len() as i64;
@@ -38,7 +38,7 @@ fn the_relay_delivers(world: &mut World, queue: &str, ids: &HashSet<String>) {
     drop(relay);
     let sql = "select coalesce(sum(fail_count), 0) from event_outbox";
     assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
-    // Some may have arrived twice.
+    // A set is compared, because some events may have arrived twice.
     let arrived: HashSet<String> = world.arrivals(queue).into_iter().collect();
     assert_eq!(arrived, *ids);
     world.client.execute("delete from event_outbox", &[]).unwrap();
@@ -63,7 +63,7 @@ fn dropping_the_last_stage_1_handle_closes_its_database_session() {
     drop(stage1);
     assert_eq!(now(&other, &id), Answer::AlreadyPublished);
     drop(other);
-    // Its database session is gone, which a thread that was left behind would have.
+    // A thread that was left running would still have its database session.
     let sql = "select count(*) from pg_stat_activity where datname = current_database() and pid <> pg_backend_pid()";
     wait_until("its session is gone", DEADLINE, || {
         (world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
@@ -93,7 +93,7 @@ mod slow {
                 "alarm" => {
                     rabbit.memory_alarm(true);
                     let answers = in_time(&stage1, &ids, two);
-                    // Another caller, while the first one's events are on their way still.
+                    // A second call is made while the first call's events are still in flight.
                     let further = many(&mut world, &queue, 1);
                     assert!(matches!(&in_time(&stage1, &further, two)[..], [Answer::Left(_)]));
                     ids.extend(further);
@@ -129,7 +129,7 @@ mod slow {
 
     #[test]
     fn publish_now_keeps_its_deadline_when_the_database_is_frozen_or_restarted() {
-        // What is committed must outlive an immediate shutdown.
+        // Committed events must survive an immediate shutdown.
         let config = vec!["synchronous_commit = on".to_owned()];
         let mut postgres = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
         let database = postgres.database_from("outbox", init);

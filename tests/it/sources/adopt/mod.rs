@@ -6,7 +6,7 @@ use super::says;
 use crate::harness::{Output, Servers};
 use crate::world::{World, outboxd_on};
 
-/// A database without an outbox, and a queue, which `QUEUE` in the SQL stands for.
+/// Returns a queue and a database without an outbox, after running `sql` with `QUEUE` replaced by the queue's name.
 fn application(sql: &str) -> (World, String) {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     let queue = world.queue();
@@ -14,13 +14,13 @@ fn application(sql: &str) -> (World, String) {
     (world, queue)
 }
 
-/// As a role that can change nothing.
+/// Runs `adopt` as a read-only role.
 fn adopt(world: &World, table: &str) -> Output {
     let url = format!("{}?options=-crole%3Dpg_read_all_data", world.database.url);
     outboxd_on(&url, &["adopt", table])
 }
 
-/// The payloads that arrive with this configuration.
+/// Runs `init`, `check` and `once` with `configuration`, and returns the payloads that arrive.
 fn relayed(world: &World, queue: &str, configuration: &str) -> Vec<String> {
     world.configure(configuration);
     for command in ["init", "check", "once", "once"] {

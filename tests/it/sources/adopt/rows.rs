@@ -4,7 +4,7 @@ use super::{adopt, application, relayed, says};
 
 const TRACEPARENT: &str = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
 
-/// The file with the comment sign removed from the first line that begins with each of the texts.
+/// Returns `file` with the first commented-out line that begins with each of `starts` uncommented.
 fn choosing(file: &str, starts: &[&str]) -> String {
     starts.iter().fold(file.into(), |file, start| {
         assert!(file.contains(&format!("\n# {start}")), "{start} is not offered in {file}");

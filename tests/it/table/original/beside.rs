@@ -5,7 +5,7 @@ use super::World;
 use crate::harness::{Servers, wait_until};
 use crate::world::DEADLINE;
 
-/// Where the old application lives.
+/// The time zone of the old application.
 const ZONE: &str = "Asia/Tokyo";
 
 const OPTIONS: [&str; 8] = ["--time-zone", ZONE, "--interval", "200ms", "--min-age", "0s", "--grace", "5s"];
@@ -30,7 +30,7 @@ fn world(sql: &str) -> World {
     world
 }
 
-/// What the old application does after its own change.
+/// Inserts an event as the old application does, and returns its row id.
 fn write(world: &mut World, event_type: &str, status: &str, fail_count: i32) -> i64 {
     let event_id = ulid::Ulid::generate().to_string();
     let sql = format!(
@@ -101,7 +101,7 @@ mod slow {
             if payload != "jsonb" {
                 assert_eq!(messages[0].text(), "{\"n\":  1.50}");
             }
-            // What the old application asks for its own pages.
+            // The old application runs a query like this for its own reports.
             let sql = "select count(*) from event_outbox where status::text in ('WAITING', 'FAILED') \
             or (status::text = 'PUBLISHED' and last_retried_at between localtimestamp - interval '5 minutes' \
                 and localtimestamp + interval '5 minutes')";

@@ -33,13 +33,14 @@ fn world_with(change: &str) -> (World, String) {
 fn a_row_inserted_with_the_id_of_a_claimed_row_is_not_marked() {
     let (mut world, queue) = world_with(NO_KEY);
     write(&mut world, "event_outbox", &queue, "(1, 'a', 'WAITING', null), (2, 'c', 'WAITING', null)");
-    // Confirms are written first, so the twin comes between the claim of row 1 and its end.
+    // Confirms are written first, so the trigger inserts the second row with id 1 before the claimed row 1 is marked
+    // EXPIRED.
     let sql = "update event_outbox set expired_at = now() where id = 1;
         create function twin() returns trigger language plpgsql as $$ begin
             insert into event_outbox (id, event_id, status) values (1, 'b', 'WAITING'); return null; end $$;
         create trigger twin after update on event_outbox for each row when (new.id = 2) execute function twin()";
     world.sql(sql);
-    // A further claim would end both as DEAD.
+    // A further claim would mark both rows with id 1 as DEAD.
     let output = world.once(&["--max-events", "2"], 75);
     assert_eq!(states(&mut world), "aW bW cP", "{output:?}");
 }

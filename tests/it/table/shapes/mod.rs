@@ -1,4 +1,5 @@
-//! Tables and rows as applications make them. `init` knows before it alters, and `check` says the same.
+//! Tables and rows as applications create them. `init` finds problems before it alters a table, and `check` reports the
+//! same.
 
 mod ids;
 
@@ -47,7 +48,7 @@ pub fn complaints(world: &World) -> String {
     let line = |it: &Value| {
         ["state", "item", "text", "remedy"].map(|key| it[key].as_str().unwrap_or("")).join(" ") + "\n"
     };
-    // Old snapshots are other tests'.
+    // Warnings about old snapshots are ignored, because other tests cause them.
     let findings = document["findings"].as_array().unwrap().iter();
     findings.filter(|it| it["state"] != "ok" && it["item"] != "snapshots").map(line).collect()
 }
@@ -240,7 +241,7 @@ mod slow {
                 assert!(said.contains(words), "{encoding}, {words}: {said}");
             }
             assert!(said.matches("cannot be read").count() == 3 && !said.contains("SQLSTATE"), "{said}");
-            // The relay can do without last_error.
+            // An unreadable `last_error` is not reported, because the relay can send the event without it.
             world.sql(r"update event_outbox set last_error = E'\x81' where id = 9");
             assert!(!complaints(&world).contains("row 9 "));
         }

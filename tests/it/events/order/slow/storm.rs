@@ -1,4 +1,4 @@
-//! Everything at once: three relays on one table, writers that commit and roll back, and faults by chance.
+//! Three relays work on one table through random faults, while writers commit and roll back.
 //!
 //! The seed is printed; `OUTBOXD_TEST_SEED` sets it.
 
@@ -14,13 +14,13 @@ use crate::events::order::{Road, set};
 use crate::harness::{Proc, Proxy, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
-/// How many faults a storm has. They take about 18 s.
+/// The number of faults in one test. They take about 18 s in all.
 const FAULTS: usize = 28;
 
 const RELAYS: usize = 3;
 const KEYS: usize = 50;
 
-/// A generator of numbers by chance.
+/// A random number generator.
 #[derive(Clone)]
 struct Dice(u64);
 
@@ -44,7 +44,7 @@ impl Dice {
     }
 }
 
-/// A relay with a road of its own to the broker.
+/// A relay with its own proxy to the broker.
 struct Ship {
     proxy: Proxy,
     amqp_url: String,
@@ -81,8 +81,8 @@ impl Ship {
     }
 }
 
-/// Writes transactions of a few events each until told to end, as the promise asks it of writers: whoever writes
-/// events of a key has locked the key. Every fifth is rolled back.
+/// Writes transactions of a few events each until `end` is set, and rolls back about one in five. Each transaction
+/// locks its keys first, as the order guarantee requires of writers.
 fn write(mut client: Client, event_type: &str, mut dice: Dice, end: &AtomicBool) {
     let sql = "insert into event_outbox (event_id, event_type, payload, ordering_key, available_at, expired_at) \
          values ($1, $2, '{}', $3, \
@@ -109,7 +109,7 @@ fn write(mut client: Client, event_type: &str, mut dice: Dice, end: &AtomicBool)
     }
 }
 
-/// Tells the writers to end, also when the test fails.
+/// Stops the writers when it is dropped, even if the test fails.
 struct End<'a>(&'a AtomicBool);
 
 impl Drop for End<'_> {
@@ -118,14 +118,14 @@ impl Drop for End<'_> {
     }
 }
 
-/// The faults, one after the other, each as often as the others.
+/// Injects the faults one at a time, each kind equally often.
 struct Weather<'a> {
     world: &'a World,
     client: Client,
     ships: &'a mut [Ship],
     road: &'a Road,
     dice: Dice,
-    /// Rows that were given up and taken back: the promise does not cover them.
+    /// The rows that were set to SKIPPED and back to WAITING. The order guarantee does not cover them.
     re_driven: Vec<i64>,
 }
 
@@ -181,7 +181,8 @@ impl Weather<'_> {
         }
     }
 
-    /// An operator at work on rows that nobody has in hand. A DEAD one still holds its key.
+    /// Sets a few unlocked rows to `status` and later back to WAITING, as an operator might. A DEAD row still blocks
+    /// its key.
     fn give_up_and_take_back(&mut self, status: &str) -> Vec<i64> {
         let sql = format!(
             "update event_outbox set status = '{status}' where id in (

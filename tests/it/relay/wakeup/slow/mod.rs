@@ -10,11 +10,11 @@ fn a_listener_that_gets_no_notifications_is_logged_and_replaced() {
     let queue = world.queue();
     let mut relay = world.start(&WOKEN);
     relay.wait_for_line(HEARD, DEADLINE);
-    // Another table of that name has another channel.
+    // The new table has a new OID, and so a different notification channel.
     world.sql("drop table event_outbox");
     init_notify(&world.database.url);
     relay.wait_for_line("gets no notifications", DEADLINE);
-    // The next two are told on the new channel; the first may still be found by the nudge of the new listener.
+    // The new listener's initial wake-up may find the first event, so only the second proves that notifications arrive.
     for _ in 0..2 {
         let id = write(&mut world, &queue);
         is_published(&mut world, id, &relay);

@@ -8,7 +8,7 @@ use crate::world::{DEADLINE, World};
 
 use crate::relay::wakeup::{HEARD, WOKEN, init_notify, is_published, world, write};
 
-/// Anybody may send messages on the channel, and large ones.
+/// Any session may send notifications on the channel, including large ones.
 #[test]
 fn a_flood_of_large_notifications_keeps_memory_below_64_mib() {
     const MEMORY_MAX_KIB: u64 = 64 * 1024;
@@ -21,7 +21,7 @@ fn a_flood_of_large_notifications_keeps_memory_below_64_mib() {
     for _ in 0..3 {
         world.client.query_one(sql, &[]).unwrap();
     }
-    // What is told last is heard last.
+    // Notifications arrive in order, so this event is published only after the relay has read the flood.
     let id = write(&mut world, &queue);
     is_published(&mut world, id, &relay);
     let status = std::fs::read_to_string(format!("/proc/{}/status", relay.id())).unwrap();
@@ -30,7 +30,7 @@ fn a_flood_of_large_notifications_keeps_memory_below_64_mib() {
     assert!(peak < MEMORY_MAX_KIB, "{peak} KiB");
 }
 
-/// A server of the test's own, because a frozen backend must not outlive it.
+/// The test has its own server, so that the frozen backend cannot outlive it.
 #[test]
 fn a_frozen_listener_session_does_not_delay_a_stop_beyond_the_grace_period() {
     let server = Postgres::start(&PostgresOptions::default());
@@ -44,7 +44,7 @@ fn a_frozen_listener_session_does_not_delay_a_stop_beyond_the_grace_period() {
         found.first().map(|row| row.get(0))
     });
     signal(frozen, "STOP");
-    // What it hears from here on, it hears too late.
+    // The frozen backend does not answer the listener until the relay has exited.
     let told = Instant::now();
     relay.signal("TERM");
     let ended = relay.wait(DEADLINE);
