@@ -74,7 +74,13 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     }
     if filter.statuses.contains(&Status::Published) {
         let count = report::events(retried.changes.matched);
-        sentences.push(format!("matched {count}; what was purged is not among them"));
+        sentences.push(format!("matched {count}; purged events cannot be matched"));
+    }
+    let undoes_skip =
+        retried.changes.examples.iter().any(|it| Status::parse(&it.status) == Some(Status::Skipped));
+    if undoes_skip {
+        let caveat = "a skipped event is due at once, even if it was scheduled, and may arrive after later events of its key";
+        sentences.push(caveat.into());
     }
     let why_left = |event: &Listed| why_left(event, &filter.statuses, outbox.table());
     Ok(retried.report(why_left, &sentences, json!({ "last_due_in_seconds": last_due })))

@@ -50,10 +50,11 @@ fn retry_undoes_a_skip_only_by_id_or_with_status_skipped() {
     for filter in [&["--all"][..], &["--type", &queue], &["--error", "a mistake"]] {
         assert_eq!(says(&world, &[&["retry"], filter].concat()), "retried 0 events\n");
     }
-    assert_eq!(says(&world, &["retry", &named.to_string()]), "retried 1 event\n");
+    assert!(says(&world, &["retry", &named.to_string()]).starts_with("retried 1 event\n"));
     assert_eq!(world.row(named).last_error.unwrap(), "re-sent by hand; was SKIPPED: a mistake");
     assert_eq!(world.row(other).status, "SKIPPED");
-    assert_eq!(says(&world, &["retry", "--status", "skipped"]), "retried 1 event\n");
+    let said = says(&world, &["retry", "--status", "skipped"]);
+    assert!(said.starts_with("retried 1 event\n") && said.contains("even if it was scheduled"), "{said}");
     world.once(&[], 0);
     assert_eq!(world.arrivals(&queue).len(), 2);
 }
