@@ -70,11 +70,11 @@ mod slow {
     #[test]
     fn a_trigger_error_is_reported_without_the_payload() {
         let inside = [
-            ("perform new.payload::integer", "a value has not the form that its type takes"),
+            ("perform new.payload::integer", "a value has an invalid format for its type"),
             ("perform ('12' || length(new.payload) || new.payload)::json", "SQLSTATE 22P02"),
-            ("perform new.payload::timestamptz", "a time is not one, or out of range"),
+            ("perform new.payload::timestamptz", "a date or time is invalid or out of range"),
             // PostgreSQL parses the payload as a name or a query, and quotes it in the error.
-            ("perform to_tsquery(new.payload || ' ' || new.payload)", "a function of the table's own failed"),
+            ("perform to_tsquery(new.payload || ' ' || new.payload)", "a trigger or another function failed"),
             ("perform ('\"' || new.payload || '\"')::regclass", "SQLSTATE 42P01"),
             ("perform ('\"' || new.payload || '\"')::regtype", "SQLSTATE 42704"),
             ("execute new.payload", "SQLSTATE 42601"),

@@ -178,18 +178,18 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
             &expired,
             "it expired: add --status expired, with --expires-in TIME or --no-deadline",
         ),
-        (
-            &["retry", "--status", "dead", "--id"],
-            &skipped,
-            "it is SKIPPED, and another condition does not fit",
-        ),
+        (&["retry", "--status", "dead", "--id"], &skipped, "it is SKIPPED, but another filter excludes it"),
         (&["retry", "--id"], &waiting, "it is WAITING, and was not refused"),
         (&["retry", "--id"], &retried, "it was made due already"),
-        (&["retry", "--type", "other", "--id"], &dead, "it is DEAD, and another condition does not fit"),
+        (&["retry", "--type", "other", "--id"], &dead, "it is DEAD, but another filter excludes it"),
         (&["skip", "--id"], &published, "it is finished: PUBLISHED"),
         (&["purge", "--older-than", "1s", "--id"], &waiting, "it is not finished"),
         (&["purge", "--older-than", "1s", "--id"], &dead, "it is DEAD: add --status dead"),
-        (&["purge", "--older-than", "1d", "--id"], &published, "it is PUBLISHED, and not for so long"),
+        (
+            &["purge", "--older-than", "1d", "--id"],
+            &published,
+            "it is PUBLISHED, but it is newer than the cutoff",
+        ),
     ];
     for (arguments, id, reason) in cases {
         let line = [arguments, &[*id][..]].concat();

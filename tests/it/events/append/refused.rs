@@ -86,7 +86,7 @@ fn an_insert_that_the_table_rejects_is_reported_without_the_payload() {
     let refused = append(&mut tx, &NewEvent::new("t").payload("{secret")).unwrap_err();
     drop(tx);
     assert_eq!(refused.kind(), Kind::Invalid);
-    let expected = "writing an event into event_outbox failed: a value has not the form that its type takes, and the \
+    let expected = "writing an event into event_outbox failed: a value has an invalid format for its type, and the \
         database's log says which (SQLSTATE 22P02): the table takes only JSON there";
     assert_eq!(refused.to_string(), expected);
     let refused = world.outboxd(&["enqueue", "t", "{secret"]);
@@ -129,7 +129,7 @@ fn an_error_in_a_trigger_or_function_gives_advice_and_omits_the_payload() {
     let remedy = "bring table and function up to date with: outboxd init; or fix the table's own triggers";
     let expected = |code: &str| {
         format!(
-            "writing an event into event_outbox failed: a function of the table's own failed, and the database's log \
+            "writing an event into event_outbox failed: a trigger or another function failed, and the database's log \
              says why (SQLSTATE {code}): {remedy}"
         )
     };
