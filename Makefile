@@ -73,12 +73,13 @@ interop: prepare ## run the recipes of docs/consumers.md against the real framew
 fuzz: ## try each fuzz target for SECONDS_MAX seconds (60)
 	@sh fuzz/run.sh "$(SECONDS_MAX)"
 
+# The demo is built without optimisation, which takes a fraction of the time and is shared with `make test`.
 demo: prepare ## show the relay at work on servers of its own
-	$(CARGO) build --release --locked --bin outboxd --example demo
-	$(CARGO) run --release --example demo --locked
+	$(CARGO) build --locked --bin outboxd --example demo
+	$(CARGO) run --example demo --locked
 
 servers: prepare ## start private servers to try the examples on, until Ctrl-C
-	@$(CARGO) run --release --example demo --locked -- servers
+	@$(CARGO) run --example demo --locked -- servers
 
 page: ## take pictures of the status page of a relay with failures
 	@sh tests/prerequisites.sh page

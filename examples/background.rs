@@ -1,6 +1,6 @@
 //! A relay on a thread of an application's own: started, watched, nudged, stopped.
 //!
-//! `cargo run --release --example background`, with `DATABASE_URL` and `AMQP_URL`. Each line that is typed becomes an
+//! `cargo run --example background`, with `DATABASE_URL` and `AMQP_URL`. Each line that is typed becomes an
 //! event; the end of input (Ctrl-D) ends it.
 
 #![allow(clippy::print_stdout, reason = "an example is there to be watched")]

@@ -1,7 +1,7 @@
 //! A web shop without the web: an order and its event in one transaction, and the event published right after the
 //! commit.
 //!
-//! `cargo run --release --example embed`, with `DATABASE_URL` and `AMQP_URL`. It ends by itself.
+//! `cargo run --example embed`, with `DATABASE_URL` and `AMQP_URL`. It ends by itself.
 
 #![allow(clippy::print_stdout, reason = "an example is there to be read")]
 

@@ -18,7 +18,7 @@ impl Servers {
     /// Those that `DATABASE_URL` and `AMQP_URL` name.
     pub(crate) fn from_environment() -> Result<Self, Box<dyn Error>> {
         let named = |name| {
-            let start = "cargo run --release --example demo -- servers";
+            let start = "cargo run --example demo -- servers";
             env::var(name)
                 .map_err(|_| format!("set {name} to a server for trying things out, or start one: {start}"))
         };

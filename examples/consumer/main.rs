@@ -1,6 +1,6 @@
 //! A consumer that handles each event once, although it may receive it twice.
 //!
-//! `cargo run --release --example consumer`, with `DATABASE_URL` and `AMQP_URL`, sends itself three events twice, and
+//! `cargo run --example consumer`, with `DATABASE_URL` and `AMQP_URL`, sends itself three events twice, and
 //! ends when nothing more comes. With a queue's name as its argument it consumes that queue until it is interrupted.
 
 #![allow(clippy::print_stdout, reason = "an example is there to be read")]

@@ -24,7 +24,7 @@ pub(crate) struct Relay {
 }
 
 impl Outboxd {
-    /// The binary of the same build: `target/release/outboxd` for `target/release/examples/demo`.
+    /// The binary of the same build: `target/debug/outboxd` for `target/debug/examples/demo`.
     pub(crate) fn find() -> Option<PathBuf> {
         let demo = env::current_exe().ok()?;
         let binary = demo.parent()?.parent()?.join("outboxd");

@@ -50,7 +50,7 @@ fn prepare(servers: &Servers) {
         ("--example consumer -- order.created", "receives what embed has sent, until Ctrl-C"),
         ("-- status", "or any other command: outboxd is the binary's name"),
     ] {
-        println!("cargo run --release {arguments:<36} # {about}");
+        println!("cargo run {arguments:<36} # {about}");
     }
     println!("psql {database}");
     println!("\nCtrl-C, or the end of input, ends both.");
