@@ -1,5 +1,5 @@
 # Alerts for Prometheus: what is worth waking someone for (severity: page), and what may wait until morning (ticket).
-# The metrics are listed in docs/monitoring.md. Each alert says where to look first. A relay that runs reports its interval,
+# See docs/monitoring.md, and docs/incident.md for what to do. Each alert says where to look first. A relay that runs reports its interval,
 # and gets the time of two polls more. Runs of cron do not: where they are more than some minutes apart, raise the limits
 # of OutboxdLagging, OutboxdRefused and OutboxdNoSuccess above that.
 groups:

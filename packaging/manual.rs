@@ -1,4 +1,4 @@
-//! Writes the man pages and the shell completions, from the same definitions as `--help`.
+//! Writes the man pages and the shell completions, from the same definitions as `--help` and the notes in `man/`.
 //!
 //! `cargo run --example manual -- FOLDER` lays them out as in `/usr/share`. `deb.sh` does that for the package.
 
@@ -36,7 +36,7 @@ fn main() -> io::Result<()> {
     for command in program.get_subcommands().chain([&program]) {
         command_page(command, &share.join("man/man1"))?;
     }
-    configuration_page().to_writer(&mut create(&share.join("man/man5/outboxd.toml.5"))?)
+    configuration_page()?.to_writer(&mut create(&share.join("man/man5/outboxd.toml.5"))?)
 }
 
 fn create(path: &Path) -> io::Result<File> {
@@ -53,14 +53,17 @@ fn command_page(command: &Command, folder: &Path) -> io::Result<()> {
     let mut file = create(&folder.join(man.get_filename()))?;
     man.render(&mut file)?;
     let mut page = Roff::new();
+    if let Some(name) = command.get_display_name().filter(|name| *name != "outboxd") {
+        notes(&mut page, name)?;
+    }
     let after_help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    let examples = after_help.trim_start_matches("Examples:\n").split("\n\nManual:").next();
+    let examples = after_help.rsplit("Examples:\n").next().and_then(|it| it.split("\n\nManual:").next());
     verbatim(&mut page, "EXAMPLES", examples.unwrap_or_default());
-    see_also(&mut page, "outboxd.toml(5)", "Exit codes and JSON fields", "commands.md");
+    see_also(&mut page, "outboxd.toml(5)", "Exit codes", "reference.md");
     page.to_writer(&mut file)
 }
 
-fn configuration_page() -> Roff {
+fn configuration_page() -> io::Result<Roff> {
     let mut page = Roff::new();
     page.control("TH", ["outboxd.toml", "5", NO_DATE, SOURCE]);
     page.control("SH", ["NAME"]).text([roman("outboxd.toml - the settings and routes of outboxd")]);
@@ -85,9 +88,34 @@ fn configuration_page() -> Roff {
     for it in ROUTE_KEYS {
         page.control("TP", []).text([bold(it.name)]).text([roman(values(it.form, it.default))]);
     }
+    notes(&mut page, "outboxd.toml")?;
     verbatim(&mut page, "EXAMPLE", include_str!("outboxd.toml"));
-    see_also(&mut page, "outboxd(1), outboxd-check(1)", "More on settings and routes", "configuration.md");
-    page
+    see_also(&mut page, "outboxd(1), outboxd-check(1)", "More on routes", "routes.md");
+    Ok(page)
+}
+
+/// Appends the file with the page's name from `packaging/man`, whose README says which Markdown it may have.
+fn notes(page: &mut Roff, name: &str) -> io::Result<()> {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("packaging/man/{name}.md"));
+    let text = fs::read_to_string(&path)
+        .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
+    for line in text.lines().skip_while(|line| !line.starts_with("## ")) {
+        if let Some(heading) = line.strip_prefix("## ") {
+            page.control("SH", [heading.to_uppercase().as_str()]);
+        } else if line.is_empty() {
+            page.control("PP", []);
+        } else {
+            let item = line.strip_prefix("* ");
+            if item.is_some() {
+                page.control("IP", ["\\(bu", "2"]);
+            }
+            let parts = item.unwrap_or(line).trim_start().split('`').enumerate();
+            page.text(Vec::from_iter(
+                parts.map(|(at, part)| if at % 2 == 1 { bold(part) } else { roman(part) }),
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn values(form: &str, default: Option<&str>) -> String {

@@ -44,6 +44,8 @@ if [ "${1:-}" != build ] && [ "${1:-}" != dist ]; then
     has_postgres || need "the PostgreSQL server" postgresql
     has_rabbitmq || need "the RabbitMQ broker" rabbitmq-server
     has pgbouncer || [ -x /usr/sbin/pgbouncer ] || need "the PgBouncer pooler" pgbouncer
+    has psql || need "psql" postgresql-client
+    has amqp-get || need "the amqp- commands of the tutorial" amqp-tools
     has openssl || need "the openssl program" openssl
     has setpriv || need "setpriv" util-linux
     has ip || need "the ip program" iproute2

@@ -163,7 +163,7 @@ fn rust_sources_contain_no_sql_statements() {
 /// A manual whose defaults differ from the code's is worse than none.
 #[test]
 fn the_manual_shows_every_setting_with_its_default() {
-    let page = fs::read_to_string(root().join("docs/configuration.md")).unwrap();
+    let page = fs::read_to_string(root().join("docs/reference.md")).unwrap();
     let (_, rest) = page.split_once("<!-- settings -->").expect("<!-- settings -->");
     let (table, _) = rest.split_once("<!-- /settings -->").expect("<!-- /settings -->");
     let shown: BTreeMap<String, String> = table
@@ -193,7 +193,10 @@ fn the_manual_shows_every_setting_with_its_default() {
 fn every_relative_link_in_the_documentation_resolves() {
     let mut lost = Vec::new();
     let mut pages = files(&root().join("docs"), "md");
-    pages.extend(["README.md", "tests/chaos/README.md"].map(|page| root().join(page)));
+    pages.extend(
+        ["benches", "packaging", "tests"].iter().flat_map(|folder| files(&root().join(folder), "md")),
+    );
+    pages.push(root().join("README.md"));
     for page in pages {
         let text = fs::read_to_string(&page).unwrap();
         let targets = text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
@@ -208,6 +211,28 @@ fn every_relative_link_in_the_documentation_resolves() {
         }
     }
     assert_eq!(lost, Vec::<String>::new());
+}
+
+/// Error messages, alerts, units and comments name pages of the manual too.
+#[test]
+fn every_page_that_code_or_packaging_names_exists() {
+    let mut naming =
+        Vec::from_iter(fs::read_dir(root().join("packaging")).unwrap().map(|it| it.unwrap().path()));
+    naming.extend([files(&root().join("src"), "rs"), files(&root().join("sql"), "sql")].concat());
+    let mut named = 0;
+    for file in naming.iter().filter(|file| file.is_file()) {
+        let text = fs::read_to_string(file).unwrap();
+        let words = text.split(|c: char| !c.is_alphanumeric() && !"/-.".contains(c));
+        for page in words.filter_map(|word| Some(word.split_once("docs/")?.1.split_once(".md")?.0)) {
+            assert!(
+                root().join(format!("docs/{page}.md")).exists(),
+                "{} names docs/{page}.md",
+                file.display()
+            );
+            named += 1;
+        }
+    }
+    assert!(named > 10, "only {named} pages are named");
 }
 
 #[test]

@@ -1,6 +1,6 @@
 //! `make bench`: measures the relay on real servers that it starts itself, and writes `benches/FIGURES.md`.
 //!
-//! Each group answers one question. Arguments choose groups by name. docs/performance.md has the method.
+//! Each group answers one question. Arguments choose groups by name. benches/README.md has the method.
 
 #![allow(
     missing_docs,

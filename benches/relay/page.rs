@@ -66,7 +66,7 @@ fn head(servers: &Servers) -> String {
     format!(
         "# Figures
 
-`make bench` wrote this page, by [this method](../docs/performance.md#method). All of it was measured with:
+`make bench` wrote this page, by [this method](README.md). All of it was measured with:
 
 * outboxd as of commit {commit}, a release build by {rustc}
 * PostgreSQL {postgres} and RabbitMQ {rabbit}

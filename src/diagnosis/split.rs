@@ -67,7 +67,7 @@ pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) 
 }
 
 const ONE_BROKER: &str =
-    "connect all relays of a table to the same broker; to reach two, see docs/clusters.md";
+    "connect all relays of a table to the same broker; to reach two, see docs/scaling.md";
 const NAME_IT: &str = "connect all relays of a table to the same broker; if these are nodes of one cluster, name it with \
     rabbitmqctl set_cluster_name NAME and restart the relays";
 

@@ -174,7 +174,7 @@ pub fn init(database: &Database, flags: &[&str]) {
 fn prepare(database: &Database, table: Table) {
     let mut client = database.connect();
     if table == Table::Partitioned {
-        let mut blocks = include_str!("../../docs/scaling.md").split("```");
+        let mut blocks = include_str!("../../docs/database.md").split("```");
         let layout = blocks.find_map(|it| it.strip_prefix("sql\n")).expect("a layout in the manual");
         client.batch_execute(layout).expect("the manual's layout");
     }

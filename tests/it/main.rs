@@ -28,3 +28,4 @@ mod released;
 mod rust;
 mod sources;
 mod table;
+mod walkthroughs;

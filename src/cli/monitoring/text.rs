@@ -15,7 +15,7 @@ use crate::error::finding::Finding;
 use crate::event::Reason;
 use crate::event::Tally;
 
-/// One line for each metric: its name, type and help text. A test compares docs/monitoring.md with them.
+/// One line for each metric: its name, type and help text.
 const METRICS: &str = include_str!("metrics.txt");
 
 /// The format's media type.

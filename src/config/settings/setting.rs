@@ -148,7 +148,7 @@ macro_rules! settings {
         ///
         /// A setting's name is its key in the configuration file, and the name that
         /// [`Builder::set`](crate::config::Builder::set) takes. The table gives the limits of durations, sizes and counts;
-        /// [`Setting::form`] describes the accepted values of every setting. `docs/configuration.md` explains the settings.
+        /// [`Setting::form`] describes the accepted values of every setting. `docs/reference.md` explains the settings.
         ///
         /// | name | default | limits | meaning |
         /// |---|---|---|---|

@@ -11,7 +11,7 @@
 //! # Adding a setting
 //! 1. Add its row here. The forms are in `form.rs`.
 //! 2. Use the new field of [`Settings`]. The relay, the outbox and the publisher hold the settings as `config`.
-//! 3. Add it to the table in `docs/configuration.md`, which `tests/tidy.rs` compares with this one.
+//! 3. Add it to the table in `docs/reference.md`, which `tests/tidy.rs` compares with this one.
 //!
 //! `run`, `once` and `check` get the new flag automatically. The other commands list their flags by name.
 
@@ -155,7 +155,7 @@ pub(crate) mod part {
 
 /// Describes every key of a `[[route]]` in the configuration file, with its default and its accepted values.
 ///
-/// `docs/configuration.md` explains the keys.
+/// `docs/routes.md` explains the keys.
 pub const ROUTE_KEYS: &[RouteKey] = &[
     RouteKey { name: "event_type", default: None, form: PATTERN.expected },
     RouteKey { name: "exchange", default: None, form: EXCHANGE.expected },

@@ -163,7 +163,7 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         }
         // The default remedy is written for a relay's role, but an append runs with the application's role.
         _ if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => error_of.with_remedy(
-            "grant the role insert on the table and execute on its function; see \"Privileges\" in docs/deploy.md",
+            "grant the role insert on the table and execute on its function; see docs/privileges.md",
         ),
         _ if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
             error_of.with_remedy("is the transaction read-only, or the server a standby?")

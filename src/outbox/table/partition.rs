@@ -53,7 +53,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Findi
             format!("dropping a partition of a range, such as {name}, takes its unfinished events along");
         warn(
             what,
-            "drop only partitions without WAITING, FAILED or DEAD events, or partition by status (docs/scaling.md)",
+            "drop only partitions without WAITING, FAILED or DEAD events, or partition by status (docs/database.md)",
         );
     }
     if let Some(name) = row.try_get::<_, Option<&str>>("unindexed")? {

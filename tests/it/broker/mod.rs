@@ -1,4 +1,4 @@
-//! The broker: connecting to it, what it confirms and refuses, and its outages (`docs/clusters.md`, `docs/design.md`).
+//! The broker: connecting to it, what it confirms and refuses, and its outages (`docs/scaling.md`, `docs/design.md`).
 
 mod confirms;
 mod connecting;

@@ -10,7 +10,7 @@ use crate::world::{World, database_env, init, servers_env};
 
 /// Returns the text between two marks in the manual, without its code fence.
 fn block(name: &str) -> String {
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/deploy.md")).unwrap();
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/privileges.md")).unwrap();
     let (_, rest) = page.split_once(&format!("<!-- {name} -->")).unwrap();
     let (block, _) = rest.split_once(&format!("<!-- /{name} -->")).unwrap();
     block.lines().filter(|line| !line.starts_with("```")).collect::<Vec<_>>().join("\n")
@@ -68,6 +68,19 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     let denied = run_as("outbox_relay", &["retry", "--status", "failed"]);
     assert!(denied.code == Some(77) && denied.stderr.contains("grant update (expired_at)"), "{denied:?}");
     assert_eq!(run_as("outbox_relay", &["skip", "--status", "failed"]).code, Some(0));
+
+    // The on-call role looks at events, retries and skips them, and deletes none.
+    let skipped = ["retry", "--status", "skipped"];
+    for arguments in
+        [&["status"][..], &["list"], &["show", "row:1"], &skipped, &["skip", "--status", "failed"]]
+    {
+        let output = run_as("outbox_oncall", arguments);
+        assert!(output.code == Some(0) && !output.stdout.contains(" 0 events"), "{arguments:?}: {output:?}");
+    }
+    for sql in ["update event_outbox set payload = ''", "delete from event_outbox"] {
+        assert_eq!(refused(&mut session("outbox_oncall"), sql), "42501", "{sql}");
+    }
+
     let mut relay = session("outbox_relay");
     for sql in [
         "insert into event_outbox (event_id, event_type, payload) values ('2', 'x', '')",

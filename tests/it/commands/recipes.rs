@@ -8,7 +8,7 @@ use crate::world::{OUTBOXD, World};
 /// Writes the first TOML block below this heading to a file, and returns its path.
 fn recipe(folder: &Folder, heading: &str) -> String {
     let (_, section) =
-        include_str!("../../../docs/credentials.md").split_once(&format!("### {heading}")).unwrap();
+        include_str!("../../../docs/connections.md").split_once(&format!("### {heading}")).unwrap();
     folder.write("o.toml", section.split_once("```toml").unwrap().1.split_once("```").unwrap().0)
 }
 

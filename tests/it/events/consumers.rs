@@ -145,7 +145,13 @@ fn config_from_given_rejects_routes_with_headers_or_a_body() {
 
 #[test]
 fn every_toml_example_on_the_consumers_page_is_a_valid_configuration() {
-    for block in include_str!("../../../docs/consumers.md").split("```toml").skip(1) {
+    let pages = [
+        include_str!("../../../docs/consumers.md"),
+        include_str!("../../../docs/deploy.md"),
+        include_str!("../../../docs/routes.md"),
+        include_str!("../../../docs/sources.md"),
+    ];
+    for block in pages.iter().flat_map(|page| page.split("```toml").skip(1)) {
         let builder = Config::new("postgres://h/d", "amqp://h").unwrap().builder();
         builder.toml(block.split("```").next().unwrap()).unwrap().build().unwrap();
     }

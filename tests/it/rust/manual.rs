@@ -72,7 +72,6 @@ fn init_and_the_preview_use_the_table_and_the_routes_of_the_settings() {
     assert!(findings.is_empty(), "{findings:?}");
 }
 
-/// Follows the example "A relay in the background" of `docs/rust.md`.
 #[test]
 fn an_event_awaited_through_the_observer_is_marked_published_after_stop() {
     let mut world = World::new();

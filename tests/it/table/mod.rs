@@ -1,4 +1,4 @@
-//! The tables that `outboxd init` creates, and those that other programs created (`docs/commands.md`).
+//! The tables that `outboxd init` creates, and those that other programs created (`docs/database.md`).
 
 mod busy;
 mod init;

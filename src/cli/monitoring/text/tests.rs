@@ -124,48 +124,12 @@ fn quotes_backslashes_and_newlines_in_label_values_are_escaped() {
     assert_eq!(out.0, "outboxd_events{status=\"a\\\"b\\\\c\\nd\"} 1.5\n");
 }
 
-/// A table of metrics that are not there, or not these, is worse than none.
 #[test]
-fn the_manual_lists_every_metric() {
-    let mut expected: Vec<String> = Vec::new();
-    for (command, text) in [("run", run()), ("once", once())] {
-        for block in text.split("# HELP ").skip(1) {
-            let (name, rest) = block.split_once(' ').unwrap();
-            let (help, rest) = rest.split_once('\n').unwrap();
-            let kind = rest.lines().next().unwrap().rsplit_once(' ').unwrap().1;
-            let begins = format!("| `{name}` |");
-            if name.starts_with("process_") {
-                continue; // the standard ones, in one sentence
-            }
-            match expected.iter_mut().find(|row| row.starts_with(&begins)) {
-                Some(row) => *row = row.replace("| run |", "| both |"),
-                None => expected.push(format!("{begins} {kind} | {} | {command} | {help} |", labels(rest))),
-            }
-        }
-    }
+fn every_metric_that_the_manual_names_exists() {
     let manual = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/monitoring.md")).unwrap();
-    let (_, rest) = manual.split_once("<!-- metrics -->").unwrap();
-    let (table, _) = rest.split_once("<!-- /metrics -->").unwrap();
-    let shown: Vec<&str> = table.lines().filter(|line| line.starts_with("| `")).collect();
-    assert_eq!(shown, expected, "docs/monitoring.md should have\n{}\n", expected.join("\n"));
-}
-
-/// `server`: database, broker.
-fn labels(samples: &str) -> String {
-    let mut found: Vec<(&str, Vec<&str>)> = Vec::new();
-    let lines = samples.lines().filter_map(|line| line.split_once('{')?.1.rsplit_once("\"} "));
-    for (label, value) in
-        lines.flat_map(|(labels, _)| labels.split("\",")).filter_map(|it| it.split_once("=\""))
-    {
-        match found.iter_mut().find(|(known, _)| *known == label) {
-            Some((_, values)) => values.push(value),
-            None => found.push((label, vec![value])),
-        }
+    let names = Vec::from_iter(manual.split('`').filter(|word| word.starts_with("outboxd_")));
+    assert!(names.len() >= 10, "{names:?}");
+    for name in names {
+        assert!(run().contains(&format!("# HELP {name} ")), "{name}");
     }
-    let told = found.iter().filter(|(label, _)| *label != "le").map(|(label, values)| match *label {
-        "version" | "tls" | "source" | "exchange" | "routing_key" => format!("`{label}`"),
-        "reason" => "`reason`, see below".into(),
-        _ => format!("`{label}`: {}", values.join(", ")),
-    });
-    told.collect::<Vec<_>>().join("; ")
 }

@@ -30,6 +30,9 @@ pub(super) fn verify(share: &Path) {
     for command in commands.lines().filter(|it| !it.starts_with('-') && *it != "help") {
         assert!(overview.contains(&format!("outboxd-{command}(1)")), "{command}");
         let (page, bash) = (man(&format!("man1/outboxd-{command}.1")), completed(share, &[command, "--"]));
+        let notes = fs::read_to_string(format!("packaging/man/outboxd-{command}.md")).unwrap();
+        let heading = notes.lines().find_map(|line| line.strip_prefix("## ")).unwrap();
+        assert!(page.contains(&heading.to_uppercase()), "{heading} in {page}");
         let help = succeeds(Command::new(OUTBOXD).args([command, "--help"]));
         for flag in help.lines().filter_map(|it| it.strip_prefix("      --")?.split([' ', '[']).next()) {
             for (text, prefix) in [(&page, "--"), (&bash, "--"), (&zsh, "--"), (&fish, "-l ")] {

@@ -1,0 +1,124 @@
+//! Runs the `console` blocks of the manual as they are written, and compares what the commands print.
+//!
+//! In such a block, a line that begins with `$ ` is a command, and the lines below it are its output. A line `...` stands
+//! for any number of lines. Event ids, times and ages may differ.
+
+use std::path::Path;
+
+use crate::harness::{Proc, Servers, rabbit, unique, wait_until};
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+struct Step {
+    command: &'static str,
+    output: Vec<&'static str>,
+}
+
+fn steps(page: &'static str) -> Vec<Step> {
+    let mut steps = Vec::new();
+    for block in page.split("```console\n").skip(1) {
+        for line in block.lines().take_while(|line| *line != "```") {
+            match line.strip_prefix("$ ") {
+                Some(command) => steps.push(Step { command, output: Vec::new() }),
+                None => steps.last_mut().expect("a block begins with a command").output.push(line),
+            }
+        }
+    }
+    assert!(!steps.is_empty(), "the page has no commands");
+    steps
+}
+
+/// Runs the page's commands in their order. The variables that a command exports apply to the later ones.
+fn follow(world: &World, page: &'static str) {
+    let folder = Path::new(OUTBOXD).parent().unwrap().display();
+    let path = format!("{folder}:{}", std::env::var("PATH").unwrap());
+    let environment = [&world.env()[..], &[("PATH", &path)]].concat();
+    let mut exports = String::new();
+    for Step { command, output } in steps(page) {
+        if command.starts_with("export ") {
+            exports += &format!("{command}\n");
+            continue;
+        }
+        let command = command.replace("outboxd.toml", world.config_path());
+        let script = format!("{exports}{command} 2>&1");
+        let run = || Proc::spawn("/bin/sh", &["-c", &script], &environment).wait(DEADLINE).stdout;
+        let printed = run();
+        if !matches(&output, &Vec::from_iter(printed.lines())) {
+            // `status` changes nothing, so a reader repeats it until a running relay has caught up.
+            assert_eq!(command, "outboxd status", "expected:\n{}\nprinted:\n{printed}", output.join("\n"));
+            wait_until(&format!("status prints {output:#?}, and not:\n{printed}"), DEADLINE, || {
+                matches(&output, &Vec::from_iter(run().lines())).then_some(())
+            });
+        }
+    }
+}
+
+fn matches(expected: &[&str], printed: &[&str]) -> bool {
+    match (expected, printed) {
+        ([], []) => true,
+        (["...", rest @ ..], _) => (0..=printed.len()).any(|skipped| matches(rest, &printed[skipped..])),
+        ([line, rest @ ..], [first, others @ ..]) => {
+            stable_words(line) == stable_words(first) && matches(rest, others)
+        }
+        _ => false,
+    }
+}
+
+/// Returns the words of a line. Of an event id, a time or an age, only the name before its `=` is kept.
+fn stable_words(line: &str) -> Vec<&str> {
+    let varies =
+        |value: &str| value.starts_with(|c: char| c.is_ascii_digit()) && value.contains(char::is_alphabetic);
+    let stable = line.split_whitespace().map(|word| match word.split_once('=') {
+        Some((name, value)) if varies(value) => name,
+        _ if varies(word) => "",
+        _ => word,
+    });
+    stable.collect()
+}
+
+/// Returns the URL of a new virtual host, because the manual's queues have names that other tests use too.
+fn own_virtual_host() -> String {
+    let (rabbit, name) = (rabbit(), unique("manual"));
+    rabbit.add_vhost(&name);
+    rabbit.set_permissions(&name, "guest", [".*", ".*", ".*"]);
+    rabbit.url().replace("%2F", &name)
+}
+
+#[test]
+fn the_dry_run_of_the_page_on_routes_prints_what_the_page_shows() {
+    let page = include_str!("../../docs/routes.md");
+    let mut world = World::new();
+    world.configure(page.split_once("```toml").unwrap().1.split_once("```").unwrap().0);
+    world.sql("select outbox_append('order.paid', '{}')");
+    follow(&world, page);
+}
+
+#[test]
+fn the_purge_of_the_page_on_the_database_prints_what_the_page_shows() {
+    follow(&World::new(), include_str!("../../docs/database.md"));
+}
+
+/// These tests need a virtual host, which takes seconds to create.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_tutorial_works_as_it_is_written() {
+        let world = World::on(Servers::shared().database(), &own_virtual_host());
+        follow(&world, include_str!("../../docs/first-steps.md"));
+    }
+
+    #[test]
+    fn the_steps_of_the_incident_work_as_they_are_written() {
+        let mut world = World::with_broker(&own_virtual_host());
+        world.broker.declare_queue("order.shipped", &[]);
+        for event_type in ["order.paid", "order.shipped"] {
+            world.sql(&format!(
+                "select outbox_append('{event_type}', '{{}}', 'order-' || n) from generate_series(1, 120) as n"
+            ));
+        }
+        let _relay = world.start(&["--interval", "100ms", "--min-age", "0s", "--backoff-base", "10ms"]);
+        wait_until("the incident has happened", DEADLINE, || (world.count("DEAD") == 120).then_some(()));
+        follow(&world, include_str!("../../docs/incident.md"));
+        assert_eq!(["order.paid", "order.shipped"].map(|queue| world.broker.queue_len(queue)), [119, 120]);
+    }
+}
