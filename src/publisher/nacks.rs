@@ -153,7 +153,7 @@ impl Session {
     /// new queue.
     pub(super) fn replace_nacking_workers(&mut self) -> bool {
         let Some(jobs) = self.nacks.take_due(self.last_worker, Instant::now()) else { return false };
-        log::debug!("a channel only nacks; replacing the channels, and sending {} events again", jobs.len());
+        log::debug!("a channel got only nacks; replacing the channels and resending {} events", jobs.len());
         self.take_back_unsent();
         let (job_sender, job_receiver) = unbounded();
         self.job_sender = Some(job_sender);

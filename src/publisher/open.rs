@@ -123,7 +123,8 @@ impl Session {
         // messages on a separate channel.
         let pool = ThreadPoolBuilder::new()
             .num_threads(config.workers + 1)
-            .thread_name(|n| format!("outboxd-lane-{n}"))
+            // Linux keeps only 15 bytes of a thread's name, so no separator comes before the number.
+            .thread_name(|n| format!("outboxd-worker{n}"))
             .panic_handler(|_| {})
             .build()
             .map_err(no_thread)?;

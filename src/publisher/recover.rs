@@ -145,7 +145,7 @@ impl Session {
             }
             (ExitCause::SlowNacks, _) => self.kill_connection(&Doubt::SlowNacks),
             (ExitCause::Panicked, _) => {
-                self.kill_connection(&Doubt::ConnectionLost("a worker ended by a panic".into()))
+                self.kill_connection(&Doubt::ConnectionLost("a channel worker panicked".into()))
             }
             (ExitCause::Closed(Closed::Connection(why)), _) => drop(self.on_connection_end(why)),
         }

@@ -91,7 +91,7 @@ impl Session {
             Some(_) => Ok(Alarms::NotKnown),
             None => Err(Error::new(
                 Kind::Unavailable(Server::Broker),
-                format!("the broker gave no answer to a message within {PROBE_MAX:?}"),
+                format!("the broker did not confirm a test message within {PROBE_MAX:?}"),
             )),
         }
     }

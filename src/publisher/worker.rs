@@ -210,7 +210,7 @@ impl ChannelWorker {
             match catch_unwind(AssertUnwindSafe(|| self.channel.close())) {
                 Ok(Ok(()) | Err(amiquip::Error::EventLoopDropped)) => {}
                 Ok(Err(error)) => *closed = Closed::of(&error),
-                Err(_) => *closed = Closed::Connection("the client ended by a panic".into()),
+                Err(_) => *closed = Closed::Connection("the AMQP client panicked".into()),
             }
         } else if matches!((&cause, self.role), (ExitCause::Finished, WorkerRole::Ordinary)) {
             // The channel is closed before its replacement is opened, to stay within the broker's limit on channels.

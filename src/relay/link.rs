@@ -65,7 +65,7 @@ impl<B: Connector> BrokerLink<B> {
         let opened = self.successor.take_if(|it| !it.is_empty())?.try_recv().ok()?;
         opened
             .inspect_err(|error| {
-                log::warn!("the broker connection is kept until its password expires: {error}")
+                log::warn!("renewing the broker connection failed; keeping the old one until its password expires: {error}")
             })
             .ok()
     }
@@ -107,7 +107,7 @@ fn open<B: Connector>(
             Err(RecvTimeoutError::Timeout) if stop.requested() => return Err(stopped_while_connecting()),
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
-                return Err(Error::new(Kind::Internal, "connecting to the broker ended by a panic"));
+                return Err(Error::new(Kind::Internal, "the thread that connects to the broker panicked"));
             }
         }
     }

@@ -301,7 +301,11 @@ impl Relay {
     /// If `listen` is set, starts a listener that wakes the relay when new events are committed.
     fn wake_up(&self, stop: &Stop) -> Option<WakeUp> {
         let config = Some(&self.engine.config).filter(|it| it.listen)?;
-        WakeUp::start_with(config, stop).inspect_err(|error| log::error!("{error}; the relay polls")).ok()
+        WakeUp::start_with(config, stop)
+            .inspect_err(|error| {
+                log::error!("cannot listen for commits: {error}; the relay continues by polling")
+            })
+            .ok()
     }
 
     /// Publishes due events until none is left, a server fails, or `stop` is requested. This is for a host with a loop of

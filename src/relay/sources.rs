@@ -114,7 +114,7 @@ impl Sources {
         if let Some(event_id) = &moved.repeated_id {
             let line = LogLine::new(
                 Level::Warn,
-                "pending rows equal earlier events, and are sent again with their ids",
+                "pending source rows are identical to earlier events, and are sent again with the same event ids",
             );
             line.with("count", moved.repeats).with("event_id", event_id.as_str()).log();
         }

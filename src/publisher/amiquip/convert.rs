@@ -164,7 +164,7 @@ pub(in crate::publisher) fn describe(error: &amiquip::Error) -> String {
             "the number of channels opened has reached the broker's limit channel_max".into()
         }
         amiquip::Error::EventLoopDropped => "the connection ended".into(),
-        amiquip::Error::IoThreadPanic => "the client's I/O thread ended by a panic".into(),
+        amiquip::Error::IoThreadPanic => "the AMQP client's I/O thread panicked".into(),
         other => other.to_string(),
     }
 }
@@ -191,7 +191,7 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
         ServerClosedConnection { code: 530 | 403, message }
             if names_backend_error(message) || message.contains("limit cannot be queried") =>
         {
-            failed(unavailable, message).with_remedy("see the node's log")
+            failed(unavailable, message).with_remedy("see the log of that RabbitMQ node")
         }
         ExhaustedChannelIds => failed(unavailable, &describe(error)).with_remedy(AT_LIMIT),
         ServerClosedConnection { code: 530 | 403, message } => failed(denied, message).with_remedy(format!(

@@ -124,7 +124,7 @@ impl FrameFilter {
             }
             let Some((head, _)) = FrameHead::read(rest) else { break };
             if head.size > FRAME_MAX {
-                return invalid("a frame is larger than was agreed on");
+                return invalid("the server sent a frame that is larger than the negotiated frame_max");
             }
             // The bytes `0, 10, 0, 10` mark `connection.start`, with which the broker asks for the login. Only the
             // start of the frame is matched, because the frame may be too long to be buffered whole.

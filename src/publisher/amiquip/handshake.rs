@@ -129,7 +129,7 @@ impl Handshake {
                 amiquip::Error::InvalidCredentials
                     if !share.is_only_node && began.elapsed() < LOGIN_FAILURE_DELAY_MIN =>
                 {
-                    unavailable("failed: it ended the connection during the login".into())
+                    unavailable("failed: the node closed the connection during the login".into())
                 }
                 error => opening_failed(address, &error),
             })

@@ -54,7 +54,7 @@ fn every_job_has_exactly_one_true_outcome_whatever_happens() {
         );
         late += scenario.late;
     }
-    assert!(late > 0, "no confirm came late in any history");
+    assert!(late > 0, "no scenario had a late confirm");
 }
 
 #[test]

@@ -121,7 +121,7 @@ impl Session<'_> {
             let is_news = discriminant(state) != before || matches!(state, State::Lost(_));
             if is_news || clock::now() >= deadline {
                 self.spins += 1;
-                assert!(self.spins < SPINS_MAX, "a relay asks for news over and over, and no time passes");
+                assert!(self.spins < SPINS_MAX, "a relay calls `receive` in a busy loop");
                 return None;
             }
             self.spins = 0;

@@ -84,7 +84,7 @@ impl Relay {
             move |reason| {
                 // Store the message before logging it, because the application's logger may be the code that panicked.
                 lock(&panic_status).panicked = Some(reason.clone());
-                log::error!("the relay in the background ended by a panic: {reason}");
+                log::error!("the background relay panicked and has stopped: {reason}");
             },
         )?;
         Ok(RelayHandle { stop, status, thread: Some(thread), drop_timeout })

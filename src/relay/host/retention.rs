@@ -114,7 +114,9 @@ impl Retention {
             Err(error) => {
                 // Log only the first of several failures in a row.
                 if !self.failed {
-                    LogLine::new(Level::Warn, "retention failed").with("error", error.to_string()).log();
+                    LogLine::new(Level::Warn, "retention failed to delete finished events")
+                        .with("error", error.to_string())
+                        .log();
                 }
                 self.failed = true;
                 self.paused_until = Some(now + PAUSE);

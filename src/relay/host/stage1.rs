@@ -129,7 +129,9 @@ impl Stage1 {
         let thread = Thread::start(
             "outboxd-stage1",
             move || serve(config, Requests::new(inbox, absent), &stopped),
-            |reason| log::error!("stage 1 ended by a panic, and leaves all events to the relay: {reason}"),
+            |reason| {
+                log::error!("stage 1 panicked and has stopped, so only the relay publishes events: {reason}")
+            },
         )?;
         Ok(Self { shared: Arc::new(Shared { requests: Some(requests), stop, thread }) })
     }

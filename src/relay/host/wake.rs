@@ -83,7 +83,7 @@ impl WakeUp {
         let thread = Thread::start(
             "outboxd-listen",
             move || listening.run(),
-            |_| log::error!("listening for commits ended by a panic; the relay polls"),
+            |_| log::error!("the thread that listens for commits panicked; the relay continues by polling"),
         )?;
         Ok(Self { ended, thread, drop_timeout: DROP_MAX.min(config.grace / 5) })
     }
@@ -136,13 +136,13 @@ impl ListenLoop {
                 // The loss of a working session needs no warning. If the next session fails too, that failure is
                 // logged.
                 Err(error) if has_worked => {
-                    log::debug!("commits are not heard: {error}; trying again");
+                    log::debug!("not receiving commit notifications: {error}; trying again");
                     PAUSE_AFTER_WORKING
                 }
                 Err(error) => {
                     self.warn_once(
                         ListenState::Failed(error.kind()),
-                        &format!("commits are not heard: {error}"),
+                        &format!("not receiving commit notifications: {error}"),
                     );
                     PAUSE_AFTER_FAILURE
                 }
@@ -177,7 +177,7 @@ impl ListenLoop {
             }
             *has_worked |= test.take_if(|(message, _)| messages.contains(message)).is_some();
             if *has_worked && self.logged.replace(ListenState::Working) != Some(ListenState::Working) {
-                log::info!("commits are heard on {}", self.listener.channel());
+                log::info!("receiving commit notifications on {}", self.listener.channel());
             }
         }
         Ok(())
@@ -193,7 +193,7 @@ impl ListenLoop {
         if has_worked {
             return format!(
                 "the session that listens on {channel} gets no notifications: a NOTIFY from another session did not arrive within \
-                 {TEST_MAX:?}; listening on a new one"
+                 {TEST_MAX:?}; reconnecting"
             );
         }
         let advice = if self.listener.is_at_outbox() {
@@ -202,7 +202,7 @@ impl ListenLoop {
             "does listen_url lead to the database that database_url leads to, and to the server directly?"
         };
         format!(
-            "listening on {channel} is of no use: a NOTIFY from another session did not arrive within {TEST_MAX:?}; \
+            "listening on {channel} does not work: a NOTIFY from another session did not arrive within {TEST_MAX:?}; \
              {advice}"
         )
     }

@@ -201,14 +201,15 @@ impl PendingWrites {
         let confirms_max = self.config.batch_rows.saturating_mul(CLAIMS_MAX).max(PENDING_MAX);
         let what = match (self.confirms.len(), self.backing_off().count()) {
             (confirms, _) if confirms > confirms_max || self.rejected().0 > PENDING_MAX as u64 => {
-                format!("{confirms} events are confirmed and cannot be marked")
+                format!("{confirms} events are confirmed and cannot be marked as PUBLISHED")
             }
             (_, deferred) if deferred > PENDING_MAX => {
                 format!("the outcomes of {deferred} events cannot be written")
             }
             _ => return Ok(()),
         };
-        let locked = || Error::new(Kind::Unavailable(Server::Database), "others hold their rows");
+        let locked =
+            || Error::new(Kind::Unavailable(Server::Database), "other transactions have locked their rows");
         Err(self.last_rejection.clone().unwrap_or_else(locked).after(&what))
     }
 }
@@ -221,7 +222,8 @@ fn applies_to(confirm: &LateConfirm, row: &Row) -> bool {
 
 /// Returns the error for a relay that had to stop before it finished writing its pending confirms.
 pub(super) fn abandoned_at_stop() -> Error {
-    let what = "writing late confirms took too long for a stop: their events may be sent again";
+    let what =
+        "the relay stopped before it could mark some confirmed events as PUBLISHED: they may be sent again";
     Error::new(Kind::Unavailable(Server::Database), what)
 }
 

@@ -132,7 +132,7 @@ impl RepeatGroup {
     fn line(&mut self, now: Instant, table: Option<&TableName>) -> LogLine {
         let (event_type, reason) = match &self.key {
             Some((event_type, reason)) => (event_type.as_deref(), reason.as_str()),
-            None => (None, "various, each of them rarer"),
+            None => (None, "various other reasons"),
         };
         let (first, last) = self.rows.unzip();
         let line = LogLine::new(self.kind.level(), self.kind.message_for_repeats())
@@ -164,9 +164,15 @@ impl FailureKind {
             Self::Dead => "event is DEAD",
             Self::Expired => "event EXPIRED",
             Self::ConnectionLost => "the broker's connection was lost; opening another",
-            Self::NoSecondSession => "going on with one claim at a time",
-            Self::ConfirmRejected => "a confirm cannot be written; it is tried again while this process runs",
-            Self::OutcomeRejected => "an outcome cannot be written; it is decided again after a back-off",
+            Self::NoSecondSession => {
+                "no further database session is available; going on with one claim at a time"
+            }
+            Self::ConfirmRejected => {
+                "a confirm cannot be written to the table; the update is retried while this process runs"
+            }
+            Self::OutcomeRejected => {
+                "an outcome cannot be written to the table; its event is tried again after a back-off"
+            }
             Self::RowsRejected => {
                 "one of several rows cannot be written, and there was no time to find which; all are tried again"
             }
@@ -180,7 +186,9 @@ impl FailureKind {
             Self::Dead => "events are DEAD",
             Self::Expired => "events EXPIRED",
             Self::ConnectionLost => "the broker's connection was lost again",
-            Self::NoSecondSession => "went on with one claim at a time again",
+            Self::NoSecondSession => {
+                "again no further database session was available; used one claim at a time"
+            }
             Self::ConfirmRejected => "confirms cannot be written",
             Self::OutcomeRejected => "outcomes cannot be written",
             Self::RowsRejected => "some of several rows cannot be written",
@@ -218,7 +226,7 @@ mod tests {
     fn the_first_failure_is_logged_at_once_and_repeats_are_counted_in_one_line_a_minute() {
         let (mut dedup, start) = (LogDedup::default(), Instant::now());
         assert!(dedup.add(failed_event("t", "312 NO_ROUTE", 7), start));
-        assert_eq!(dedup.lines(start, true), [], "it is told already");
+        assert_eq!(dedup.lines(start, true), [], "the first failure was logged already");
         for row in [9, 8, 12] {
             assert!(!dedup.add(failed_event("t", "312 NO_ROUTE", row), start + WINDOW / 2));
         }
@@ -269,7 +277,7 @@ mod tests {
         assert_eq!(logged.count(), GROUPS_MAX + 1);
         assert_eq!(dedup.groups.len(), GROUPS_MAX + 1);
         let lines = shown(&dedup.lines(start + WINDOW, false));
-        let expected = "events refused reason=\"various, each of them rarer\" count=9967 first_id=33 last_id=9999 \
+        let expected = "events refused reason=\"various other reasons\" count=9967 first_id=33 last_id=9999 \
                         see=\"outboxd list --status failed,dead\"";
         assert_eq!(lines, [expected]);
         // Groups whose minute has passed are dropped, which makes room for new groups.

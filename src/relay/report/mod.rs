@@ -203,7 +203,8 @@ impl Reporter {
     pub(super) fn saw_peers(&mut self, peers: &[(String, Vec<bool>)]) {
         let Some(split) = self.node.as_ref().and_then(|node| split::find(node, peers)) else {
             if self.split.take_if(|last| clock::since(last.seen) > SPLIT_GONE_AFTER).is_some() {
-                LogLine::new(Level::Info, "no relay with another broker is seen any more").log();
+                LogLine::new(Level::Info, "the relay that published to a different broker is no longer seen")
+                    .log();
                 self.emit(Happening::OtherBrokerGone);
             }
             return;
@@ -236,7 +237,7 @@ impl Reporter {
             return false;
         };
         if let Contact::Blocked(reason) = contact {
-            log::debug!("{}; waiting for what is in flight", crate::publisher::blocked(reason));
+            log::debug!("{}; waiting for the outstanding confirms", crate::publisher::blocked(reason));
         }
         self.emit(Happening::Contact { server, contact });
         true

@@ -36,7 +36,7 @@ impl OutageLog {
         let is_new = self.reasons.len() < REASONS_MAX && self.reasons.iter().all(|(it, _)| *it != error);
         let (level, message) = match (is_new, self.is_logged) {
             (true, false) => (Level::Error, BEGAN),
-            (true, true) => (Level::Warn, "the outage has another reason now"),
+            (true, true) => (Level::Warn, "the outage is not over, but now has another reason"),
             (false, _) => (Level::Debug, "outage continues"),
         };
         if is_new {
@@ -78,7 +78,7 @@ mod tests {
             |reason: &str, after: u32| outage_log.failed(&error(reason), start + SECOND * after).to_string();
         assert_eq!(message("refused", 0), format!("{BEGAN} error=refused"));
         assert_eq!(message("refused", 5), "outage continues error=refused");
-        assert_eq!(message("denied", 10), "the outage has another reason now error=denied");
+        assert_eq!(message("denied", 10), "the outage is not over, but now has another reason error=denied");
         for after in 11..1000 {
             let reason = if after % 2 == 0 { "refused" } else { "denied" };
             assert_eq!(message(reason, after), format!("outage continues error={reason}"));

@@ -75,7 +75,7 @@ mod tests {
             summary.add(&tally, now.checked_sub(SECOND * 2).unwrap());
             summary.line(now).map(|line| line.to_string())
         };
-        assert_eq!(line(2, tally_of(0, 0, 0)), None, "nothing was moved");
+        assert_eq!(line(2, tally_of(0, 0, 0)), None, "nothing was claimed");
         let expected = "relayed claimed=10 published=9 failed=1 seconds=2.0 per_second=4.5";
         assert_eq!(line(10, tally_of(10, 9, 1)).as_deref(), Some(expected));
         assert_eq!(line(20, tally_of(300, 300, 0)), None);

@@ -89,7 +89,7 @@ fn no_history_loses_invents_reorders_or_blames_anything() {
             }
             if let Err(panic) = catch_unwind(AssertUnwindSafe(|| record(seed, &play(seed, &total)))) {
                 next.store(seeds, Ordering::Relaxed);
-                eprintln!("again: SIM_SEED={seed} cargo test --lib relay::tests::simulation");
+                eprintln!("to reproduce: SIM_SEED={seed} cargo test --lib relay::tests::simulation");
                 resume_unwind(panic);
             }
         }
@@ -100,7 +100,7 @@ fn no_history_loses_invents_reorders_or_blames_anything() {
     });
     let [events, copies, faults, steps] =
         [&total.events, &total.copies, &total.faults, &total.steps].map(|it| it.load(Ordering::Relaxed));
-    println!("{events} events, {copies} copies, {faults} faults, {steps} steps in {seeds} histories");
+    println!("{events} events, {copies} duplicates, {faults} faults, {steps} steps in {seeds} runs");
     // A simulation without events, duplicates or faults would prove nothing.
     assert!(events > seeds * 10 && copies > seeds / 10 && faults > seeds, "{events} {copies} {faults}");
 }

@@ -15,7 +15,7 @@ const NOTICED_WITHIN: u64 = 2 * SECOND;
 pub(super) fn after_each_step(world: &mut World) {
     let is_pressed = |it: &ModelRow| it.event_type == broker::FULL && it.status == ModelStatus::Dead;
     let pressed = world.servers.rows.borrow().rows.iter().find(|it| is_pressed(it)).map(|it| it.id);
-    assert_eq!(pressed, None, "it is DEAD, and was only nacked");
+    assert_eq!(pressed, None, "an event became DEAD although the broker only nacked it");
     let sent = std::mem::take(&mut world.servers.hub.borrow_mut().broker.sent);
     for (relay, event_id) in sent {
         let lost_at = world.servers.rows.borrow().lost_at.get(&(relay, event_id.parse().unwrap())).copied();
@@ -56,7 +56,10 @@ pub(super) fn at_the_end(world: &World) -> u64 {
             _ => panic!("{row:?} is stuck"),
         }
         if !row.outside {
-            assert!(row.status == ModelStatus::Published, "{row:?} ended by itself");
+            assert!(
+                row.status == ModelStatus::Published,
+                "{row:?} was not published, although it should have been"
+            );
         }
         // An event spends an attempt only when the broker rejected that very event. Events for the exchange `GONE` are
         // exempt: once the relay knows that this exchange is missing, it fails them without sending them.
@@ -80,6 +83,6 @@ pub(super) fn at_the_end(world: &World) -> u64 {
 
     let copies = u64::try_from(hub.broker.received.len() - received.len()).unwrap();
     let most = if kind.makes_no_duplicates() { 0 } else { world.duplicates_max };
-    assert!(copies <= most, "{copies} copies, {most} at most");
+    assert!(copies <= most, "{copies} duplicates, but the faults explain at most {most}");
     copies
 }

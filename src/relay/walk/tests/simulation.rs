@@ -311,7 +311,7 @@ fn walks_come_to_their_end_and_leave_nothing_behind_that_could_be_sent() {
     let mut sent = 0;
     for seed in 0..4000 {
         let mut simulation = WalkSimulation::new(seed);
-        assert!(simulation.run(), "seed {seed}: for ever");
+        assert!(simulation.run(), "seed {seed}: a drain never ends");
         let left = simulation.left_behind();
         assert!(left.is_empty(), "seed {seed}: {left:?} are left behind");
         assert!(simulation.is_in_order(), "seed {seed}: {:?}", simulation.sent);
