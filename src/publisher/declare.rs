@@ -1,7 +1,7 @@
 //! Declares the exchanges that routes ask for with `declare`. Queues and bindings are never declared.
 //!
-//! An exchange is declared only after the broker has said that it is missing. So an existing exchange keeps its type and
-//! arguments, and using it needs no configure permission. A refused declare is cached like a missing exchange: its
+//! An exchange is declared only after the broker has said that it is missing. So an existing exchange keeps its type
+//! and arguments, and using it needs no configure permission. A refused declare is cached like a missing exchange: its
 //! events fail without being sent, other events go on, and the next claim tries again.
 
 use std::collections::BTreeMap;
@@ -21,8 +21,8 @@ const DENIED: u16 = 403;
 const INVALID: u16 = 406;
 
 impl Session {
-    /// Declares those of the routes' own exchanges that are missing, so that consumers can bind their queues before the
-    /// first event. Returns the reason for each exchange that the broker refused to declare.
+    /// Declares each missing exchange that a route names and asks to have declared, so that consumers can bind their
+    /// queues before the first event. Returns the reason for each exchange that the broker refused to declare.
     ///
     /// # Errors
     /// Fails if the connection is lost.
@@ -49,7 +49,8 @@ impl Session {
         }
     }
 
-    /// Returns the exchange to declare again, if the broker closed a channel with `error` because that exchange is gone.
+    /// Returns the exchange to declare again, if the broker closed a channel with `error` because that exchange is
+    /// gone.
     pub(super) fn deleted_exchange(
         &self,
         in_flight: &[Job],
@@ -79,7 +80,8 @@ impl Session {
         Ok(presence)
     }
 
-    /// Returns the error that declaring a missing exchange would meet for lack of a permission. Declares nothing.
+    /// Checks whether the user has the permission to declare `exchange`, without creating the exchange. Returns the
+    /// error text if the permission is missing.
     ///
     /// # Errors
     /// Fails if the connection is lost.
@@ -88,7 +90,8 @@ impl Session {
         if self.broker().product != "RabbitMQ" {
             return Ok(None);
         }
-        // A refusal without a reason shows no denial here, because this declare is refused in any case.
+        // If the broker cannot say why it rejected the declare, assume that the invalid argument was the reason, and
+        // not a missing permission.
         let invalid = (INVALID, String::new());
         let answer =
             self.request_about(exchange, invalid, |client| client.declare_exchange_invalidly(exchange, kind));
@@ -111,7 +114,8 @@ impl Session {
     }
 }
 
-/// Words a refused declare. The remedy follows the last colon, as in the text for a missing exchange.
+/// Builds the error text for a declare that the broker rejected. The remedy follows the last colon, as in the text for
+/// a missing exchange.
 fn explain(exchange: &str, error: &ChannelError) -> String {
     let remedy = match error.code {
         DENIED => "give the broker's user the configure permission on it, or declare it yourself",

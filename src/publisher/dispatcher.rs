@@ -35,9 +35,10 @@ pub(super) struct Dispatcher {
     /// The jobs that wait to be sent on a separate channel, because one of them may close its channel or end the
     /// connection.
     suspects: VecDeque<Job>,
-    /// The tests of destinations that wait for a channel of their own.
+    /// The jobs that test whether a destination sends confirms. Each waits here until it gets a channel of its own.
     waiting_tests: VecDeque<Job>,
-    /// The ids of the tests of destinations that have not ended, whether or not the relay still waits for them.
+    /// The ids of the destination tests that are still running, including those that the relay has stopped waiting for.
+    /// A destination test is one message that shows whether its queue sends confirms.
     tests: BTreeSet<JobId>,
     /// The limit on unconfirmed messages for the next worker that resends suspects. It is kept here so that the search
     /// for a faulty message can go on after the broker has closed the previous worker's channel.
@@ -103,7 +104,7 @@ impl Dispatcher {
         None
     }
 
-    /// Returns the next test of a destination, if one may be sent now.
+    /// Returns the next job that tests whether its destination sends confirms, if one may be sent now.
     pub(super) fn next_test(&mut self) -> Option<Job> {
         if self.is_open { self.waiting_tests.pop_front() } else { None }
     }
@@ -173,7 +174,8 @@ impl Dispatcher {
         }
     }
 
-    /// Gives a test of a destination the outcome `attempt` without ending it, so that its claim need not wait any longer.
+    /// Reports `attempt` as the outcome of a job that tests its destination, so that the job's claim can commit. The
+    /// test itself keeps waiting for its confirm.
     pub(super) fn stop_waiting_for_test(&mut self, id: JobId, attempt: Attempt) {
         if self.tests.contains(&id) && self.outstanding.remove(&id) {
             self.results.push_back(JobResult::Attempt(id, attempt));
@@ -199,11 +201,11 @@ impl Dispatcher {
     }
 
     /// Queues the jobs of a closed channel again. They become suspects, to be resent in small groups on a separate
-    /// channel. If the error names an exchange or a routing key, only the jobs for that destination become suspects, and
-    /// the others are resent normally.
+    /// channel. If the error names an exchange or a routing key, only the jobs for that destination become suspects,
+    /// and the others are resent normally.
     ///
-    /// The cache `exchanges` is updated too: it records a destination that the broker denied, and forgets exchanges that
-    /// may have been deleted.
+    /// The cache `exchanges` is updated too: it records a destination that the broker denied, and forgets exchanges
+    /// that may have been deleted.
     pub(super) fn resend_after_close(
         &mut self,
         in_flight: Vec<Job>,
@@ -282,7 +284,7 @@ impl Dispatcher {
         self.results.pop_front()
     }
 
-    /// Puts back results that were removed, but that the caller is still to receive.
+    /// Puts `results` back at the front of the queue, so that the caller still receives them.
     pub(super) fn restore_results(&mut self, results: Vec<JobResult>) {
         results.into_iter().rev().for_each(|result| self.results.push_front(result));
     }
@@ -297,7 +299,7 @@ impl Dispatcher {
         !self.late.is_empty()
     }
 
-    /// Returns whether this test of a destination has not ended yet.
+    /// Returns whether the job `id` is a destination test that is still running.
     pub(super) fn is_testing(&self, id: JobId) -> bool {
         self.tests.contains(&id)
     }

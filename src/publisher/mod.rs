@@ -179,7 +179,8 @@ pub(crate) enum JobResult {
     Attempt(JobId, Attempt),
     /// The broker confirmed a job after the relay had stopped waiting and the outcome was reported as unknown.
     Late(JobId, Receipt),
-    /// A test of a destination has ended in this way, after the relay had stopped waiting for it.
+    /// A job that tests whether its destination sends confirms has ended with this outcome, after the relay had stopped
+    /// waiting for the job.
     TestEnded(JobId, Attempt),
 }
 

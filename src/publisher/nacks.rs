@@ -95,9 +95,9 @@ impl Nacks {
         None
     }
 
-    /// Records an ack, which shows that the worker's channel works for this exchange and routing key. Returns the nacked
-    /// jobs that are held for the same worker, exchange and routing key. A new channel would not help them, so the caller
-    /// reports their nacks.
+    /// Records an ack, which shows that the worker's channel works for this exchange and routing key. Returns the
+    /// nacked jobs that are held for the same worker, exchange and routing key. A new channel would not help them, so
+    /// the caller reports their nacks.
     fn acked(&mut self, worker: u64, job: &Job) -> Vec<Job> {
         if self.streaks.is_empty() && self.retried.is_empty() {
             return Vec::new();

@@ -1,8 +1,8 @@
 //! Asks the broker about an exchange or a queue whose name is not in Latin-1, on a connection of its own.
 //!
-//! RabbitMQ 3.12 to 4.0.4 cannot word an error that has such a name in it. In place of closing one channel, they end the
-//! whole connection with 541 (INTERNAL_ERROR). On the publishing connection, one missing exchange would then keep the
-//! events of all routes from being sent.
+//! RabbitMQ 3.12 to 4.0.4 crash while formatting an error text that contains such a name. Instead of closing one
+//! channel, they end the whole connection with 541 (INTERNAL_ERROR). On the publishing connection, one missing exchange
+//! would then keep the events of all routes from being sent.
 
 use crate::config::Settings;
 
@@ -11,8 +11,9 @@ use super::amiquip::convert::{self, ChannelError, Closed};
 use super::{CLOSE_MAX, NodeOrder, Session};
 
 impl Session {
-    /// Makes a request about the exchange or queue `name`. If the broker cannot word its refusal, the refusal is reported
-    /// with `code` and `text`, which say how the request usually fails.
+    /// Makes a request about the exchange or queue `name`. If the broker ends the connection because it cannot format
+    /// its error text, this method returns a channel error with `code` and `text` instead. The caller passes the error
+    /// with which the request usually fails.
     pub(super) fn request_about(
         &mut self,
         name: &str,
@@ -32,7 +33,8 @@ impl Session {
         }
     }
 
-    /// Opens a second connection to the same node, if `name` needs one and the broker allows it.
+    /// Opens a second connection to the same node if `name` has characters outside Latin-1. Returns `None` if the name
+    /// has none, or if connecting fails.
     pub(super) fn connection_for(&self, name: &str) -> Option<Self> {
         if name.chars().all(|c| u8::try_from(c).is_ok()) {
             return None;

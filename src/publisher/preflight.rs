@@ -1,6 +1,6 @@
 //! Preflight checks, which run before a message is published: its exchange must exist, and its headers must fit the
-//! broker's frame size. The questions here are passive declares, which create nothing. Only `declare.rs` creates an
-//! exchange, and nothing creates a queue.
+//! broker's frame size. The checks use passive declares, which create nothing. Only `declare.rs` creates an exchange,
+//! and nothing creates a queue.
 
 use std::collections::{HashMap, HashSet};
 
@@ -55,11 +55,11 @@ const DENIED_MAX: usize = 4096;
 #[derive(Default)]
 pub(super) struct ExchangeCache {
     pub(super) known: HashMap<String, Presence>,
-    /// The pairs of exchange and routing key that a topic permission has denied, each with the broker's error. The error
-    /// is dropped when a new claim begins, because the permission may have been granted since.
+    /// The pairs of exchange and routing key that a topic permission has denied, each with the broker's error. The
+    /// error is dropped when a new claim begins, because the permission may have been granted since.
     denied_topics: HashMap<(String, String), Option<String>>,
-    /// The pairs of exchange and event type of which a message was denied, and none was accepted since. If each event has
-    /// its own routing key, the type is all that the next denied message shares with the last.
+    /// The pairs of exchange and event type for which the broker has denied a message, and has accepted none since. If
+    /// each event has its own routing key, only the type can predict that the next message will be denied too.
     denied_types: HashSet<(String, String)>,
     newest_claim: u64,
 }
@@ -76,8 +76,8 @@ impl ExchangeCache {
         Some(Attempt::refused(Reason::Denied, error))
     }
 
-    /// Returns whether the broker has denied a message like this one. Such a message is sent on a separate channel, because
-    /// a denial closes the channel, and its other unconfirmed messages then arrive twice.
+    /// Returns whether the broker has denied a message like this one. Such a message is sent on a separate channel,
+    /// because a denial closes the channel, and its other unconfirmed messages then arrive twice.
     pub(super) fn may_be_denied(&self, message: &Message) -> bool {
         self.has_denials()
             && (self.denied_topics.contains_key(&topic_of(message))

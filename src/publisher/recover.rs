@@ -99,7 +99,8 @@ impl Session {
         self.running_workers -= 1;
         match role {
             WorkerRole::Ordinary => self.dispatcher.put_back(next_job.into_iter().collect()),
-            // A test is unsent only if its connection has ended, which gives the test its outcome.
+            // A destination test stays unsent only if the connection has ended, and the test then gets its outcome
+            // together with all other jobs.
             WorkerRole::Test(_) => {}
             WorkerRole::IsolatedResend(window) => {
                 let window = match cause {
@@ -151,8 +152,8 @@ impl Session {
         }
     }
 
-    /// Gives the oldest job of a stalled channel its outcome. Its text differs from that of the later jobs, which may only
-    /// have waited behind it.
+    /// Reports the oldest job of a stalled channel as overdue. That job gets a different error text than the later
+    /// jobs, which may only have been waiting behind it.
     fn report_overdue(&mut self, in_flight: &[Job]) {
         let Some(job) = in_flight.first() else { return };
         let overdue = Attempt::unknown(&Doubt::Overdue);
@@ -175,8 +176,8 @@ impl Session {
         let Some((suspects, window)) = self.dispatcher.begin_isolated_resend() else { return };
         let (job_sender, job_receiver) = unbounded();
         for job in suspects {
-            // The broker is first asked whether the job's exchange exists. If it does not, or the destination is known to
-            // be denied, the job fails here, instead of closing another channel.
+            // The broker is first asked whether the job's exchange exists. If it does not, or the destination is known
+            // to be denied, the job fails here, instead of closing another channel.
             match self.find_or_declare_exchange(&job.message).map(|_| self.exchanges.refusal(&job.message)) {
                 Ok(None) => drop(job_sender.send(job)),
                 Ok(Some(refusal)) => self.dispatcher.record_outcome(job.id, job.refused(refusal)),

@@ -1,4 +1,4 @@
-//! Finds the message that the broker returned as unroutable, and words the error that tells the operator how to fix
+//! Finds the message that the broker returned as unroutable, and builds the error that tells the operator how to fix
 //! the route.
 //!
 //! A `basic.return` carries the message but no delivery tag. The message id alone does not identify the message

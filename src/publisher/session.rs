@@ -104,13 +104,13 @@ impl Session {
         self.start_tests();
     }
 
-    /// Gives a test of a destination the outcome `attempt`, unless it has one. The test goes on, and its end is reported as
-    /// [`JobResult::TestEnded`].
+    /// Reports `attempt` as the outcome of a job that tests its destination, unless the job already has an outcome. The
+    /// test keeps waiting for its confirm, and its end is reported as [`JobResult::TestEnded`].
     pub(crate) fn stop_waiting_for_test(&mut self, id: JobId, attempt: Attempt) {
         self.dispatcher.stop_waiting_for_test(id, attempt);
     }
 
-    /// Returns whether this test of a destination is still running on this connection.
+    /// Returns whether the job `id` is a destination test that is still running on this connection.
     pub(crate) fn is_testing(&self, id: JobId) -> bool {
         self.dispatcher.is_testing(id)
     }
@@ -184,8 +184,8 @@ impl Session {
         self.window.size.saturating_mul(self.config.workers)
     }
 
-    /// Returns the time from publish to confirm of each message that was confirmed since the last call, for at most
-    /// 20,000 messages.
+    /// Returns the latency, from publish to confirm, of each message that the broker has answered since the last call.
+    /// The list holds at most 20,000 entries.
     pub fn answers(&mut self) -> Vec<Duration> {
         std::mem::take(&mut self.answers)
     }

@@ -118,8 +118,9 @@ impl Session {
             if self.broker().product != "RabbitMQ" {
                 return Ok(None);
             }
-            // Any valid message might be routed to a queue. RabbitMQ refuses a `CC` header that is no list, but checks
-            // the write permission first, so it answers 403 if the user lacks that permission, and 406 otherwise.
+            // Any valid message might be routed to a queue. RabbitMQ rejects a `CC` header that is not a list, but
+            // checks the write permission first, so it answers 403 if the user lacks that permission, and 406
+            // otherwise.
             message.headers.insert("CC".into(), "outboxd tests its write permission".into());
         }
         self.answer_to(message)?;

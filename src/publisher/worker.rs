@@ -2,8 +2,9 @@
 //! queue, publishes them, and reports the broker's ack, nack or return for each. Its window is the number of messages
 //! that may be unconfirmed at once.
 //!
-//! A worker never retries and never ends the connection. When its channel is closed or a confirm is overdue, the
-//! worker exits and hands its unfinished jobs back to the session. `recover.rs` explains what happens to those jobs.
+//! A worker never retries and never ends the connection. When its channel is closed or a confirm is overdue, the worker
+//! exits and hands its unconfirmed and unsent jobs back to the session. `recover.rs` explains what happens to those
+//! jobs.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -50,7 +51,7 @@ pub(super) enum WorkerUpdate {
     Exited(Box<WorkerExit>),
 }
 
-/// A worker's last report, which says why the worker exited and hands back its unfinished jobs.
+/// A worker's last report, which says why the worker exited and hands back its unconfirmed and unsent jobs.
 pub(super) struct WorkerExit {
     pub(super) role: WorkerRole,
     pub(super) cause: ExitCause,
@@ -193,7 +194,8 @@ impl Session {
 }
 
 impl ChannelWorker {
-    /// Runs the worker until it has to exit, then hands every unfinished job back to the session, even after a panic.
+    /// Runs the worker until it has to exit, then hands every unconfirmed or unsent job back to the session, even after
+    /// a panic.
     fn run(mut self) {
         let worked = catch_unwind(AssertUnwindSafe(|| {
             let cause = self.work();
@@ -251,16 +253,17 @@ impl ChannelWorker {
         ExitCause::Stalled
     }
 
-    /// Returns whether the confirm of the channel's oldest message is overdue. Quick confirms of later messages do not extend the
-    /// wait, because one queue may confirm nothing while the other queues work.
+    /// Returns whether the confirm of the channel's oldest message is overdue. Quick confirms of later messages do not
+    /// extend the wait, because one queue may confirm nothing while the other queues work.
     fn is_stalled(&mut self) -> bool {
         let Some(sent_at) = self.oldest().and_then(|job| job.sent_at) else { return false };
         // During a memory or disk alarm the broker reads no messages, so the timeout starts again when the alarm ends.
         if self.shared.blocked.load(Ordering::Relaxed) {
             self.waiting_since = Instant::now();
         }
-        // On a slow link, this message waits behind those of other workers, which the client may send in any order. So
-        // the confirm of a message that has waited at least half as long shows progress, and a quick one does not.
+        // On a slow network, the oldest message waits behind the messages of other workers, which the client may send
+        // in any order. So the timeout starts again when any worker gets a confirm for a message that had waited at
+        // least half as long as this one. A quicker confirm does not show that the waiting messages are moving.
         let shows_progress = |other: &LastConfirm| {
             2 * other.received_at.duration_since(other.sent_at) >= other.received_at.duration_since(sent_at)
         };
@@ -292,8 +295,8 @@ impl ChannelWorker {
             };
             let Some(mut job) = self.next_job.take_if(fits) else { return Ok(()) };
             if job.id.claim < self.shared.abandoned_below.load(Ordering::Relaxed) {
-                // The job's claim was abandoned, so the job already has its outcome. The session must learn that no late
-                // confirm can come.
+                // The job's claim was abandoned, so the job already has its outcome. The session must learn that no
+                // late confirm can come.
                 let _ = self.shared.updates.send(WorkerUpdate::Skipped(job.id));
                 continue;
             }

@@ -49,10 +49,11 @@ pub(super) trait Connection: Sized {
     /// Returns whether the broker may still confirm a message that the relay has stopped waiting for.
     fn awaits_late(&self) -> bool;
 
-    /// Gives a test of a destination this outcome, unless it has one. The test goes on, and `receive` reports its end.
+    /// Reports `attempt` as the outcome of a job that tests its destination, unless the job already has an outcome. The
+    /// test keeps waiting for its confirm, and `receive` reports its end.
     fn stop_waiting_for_test(&mut self, job: JobId, attempt: Attempt);
 
-    /// Returns whether this test of a destination is still running on this connection.
+    /// Returns whether `job` is a destination test that is still running on this connection.
     fn is_testing(&self, job: JobId) -> bool;
 
     /// Returns how many unconfirmed messages all channels together may have at once.
@@ -86,7 +87,8 @@ impl Connector for RabbitMq {
 
     fn open_in(&self, config: &Settings, order: NodeOrder) -> Result<Session> {
         let mut session = Session::open_in(config, order)?;
-        // A refused declare is no outage, because the events of other routes can still be sent.
+        // A declare that the broker rejects does not count as an outage, because the events of other routes can still
+        // be sent.
         for refusal in session.declare_route_exchanges()? {
             log::warn!("{refusal}");
         }

@@ -1,4 +1,5 @@
-//! The size of the next claim: small at first, and then large enough to outweigh the round trips to the database. No I/O.
+//! Chooses the number of rows in the next claim. Claims start small, and grow until the round trips to the database
+//! take only a small part of their time. This file does no I/O.
 
 use std::time::Duration;
 
@@ -6,15 +7,16 @@ use crate::config::Settings;
 use crate::event::Tally;
 
 /// A new relay claims at most this many rows until it has written an outcome to the table. If the database's disk is
-/// full, no outcome can be written, and every restart sends the same events again. This limit keeps those duplicates few.
+/// full, no outcome can be written, and every restart sends the same events again. This limit keeps those duplicates
+/// few.
 pub(super) const FIRST_ROWS: usize = 64;
 
 /// For each outcome that the relay has written to the table so far, its open claims may hold this many rows. The limit
 /// grows gradually because a nearly full disk may accept a few updates and then reject all others.
 const ROWS_PER_WRITTEN_OUTCOME: usize = 16;
 
-/// The claim size does not shrink below this, nor below `window` times `workers`, which keeps every channel busy. Only a
-/// smaller `batch_rows` overrides this minimum.
+/// The claim size does not shrink below this, nor below `window` times `workers`, which keeps every channel busy. Only
+/// a smaller `batch_rows` overrides this minimum.
 const ROWS_MIN: usize = 500;
 
 /// A claim should be published within this time, because its rows stay locked and are sent again if the relay dies.
@@ -58,8 +60,8 @@ impl ClaimSize {
         self.rows.min(rows_open_max.saturating_sub(rows_open))
     }
 
-    /// Adjusts the claim size after a claim has committed. The size grows if the claim reached its limit and spent over a
-    /// tenth of its time on the database. The size shrinks if publishing or settling took too long.
+    /// Adjusts the claim size after a claim has committed. The size grows if the claim reached its limit and spent over
+    /// a tenth of its time on the database. The size shrinks if publishing or settling took too long.
     ///
     /// `windows` is the number of unconfirmed messages that all channels together may have. That number grows when the
     /// broker is far away, and a claim should be large enough to use it.

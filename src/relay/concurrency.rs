@@ -1,4 +1,5 @@
-//! The rules for how many claims a drain keeps open at once. Each open claim has a database session of its own. No I/O.
+//! Decides how many claims a drain keeps open at once. Each open claim has a database session of its own. This file
+//! does no I/O.
 
 use crate::outbox::Store;
 
@@ -11,8 +12,8 @@ pub(super) const CLAIMS_MAX: usize = 4;
 /// Claims whose events mostly wait for their ordering key do not count.
 const FULL_RATE_CLAIMS_MAX: usize = 2;
 
-/// A claim is considered too slow to keep the workers busy if fewer than this many of its events are sent or ready to be
-/// sent, while others wait for an earlier event of their ordering key.
+/// A claim is considered too slow to keep the workers busy if fewer than this many of its events are sent or ready to
+/// be sent, while others wait for an earlier event of their ordering key.
 const FULL_RATE_EVENTS_MIN: usize = 64;
 
 /// The kind of drain that the caller wants. The mode affects how many claims are open at once, and how large they are.
@@ -33,8 +34,8 @@ impl DrainMode {
     }
 }
 
-/// Returns whether the next claim should wait and reuse the database session of an open claim. A commit frees its session
-/// sooner than a new one could be opened, and a connection pooler may have no other session to give.
+/// Returns whether the next claim should wait and reuse the database session of an open claim. A commit frees its
+/// session sooner than a new one could be opened, and a connection pooler may have no other session to give.
 pub(super) fn should_wait_for_session<T: Store>(
     claims: &[OpenClaim<T>],
     mode: DrainMode,
@@ -55,8 +56,8 @@ pub(super) fn are_workers_busy<T: Store>(claims: &[OpenClaim<T>], have_windows_g
     let publishes_at_full_rate = |claim: &&OpenClaim<T>| {
         claim.is_publishing() && (claim.undecided() >= FULL_RATE_EVENTS_MIN || claim.key_queues.is_empty())
     };
-    // For a distant broker, the publisher allows more unconfirmed messages, so two whole claims can be in flight at once.
-    // A third claim is then needed, to have messages ready while the next claim's query runs.
+    // For a distant broker, the publisher allows more unconfirmed messages, so two whole claims can be in flight at
+    // once. A third claim is then needed, to have messages ready while the next claim's query runs.
     let claims_max = FULL_RATE_CLAIMS_MAX + usize::from(have_windows_grown);
     claims.iter().filter(publishes_at_full_rate).count() >= claims_max
 }

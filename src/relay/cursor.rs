@@ -34,8 +34,8 @@ pub(super) trait Cursor {
     /// Informs the cursor that an event stays in the table, because its destination is paused.
     fn paused(&mut self, _event: &Event) {}
 
-    /// Informs the cursor that a claim has committed. `left` says which of the claim's ordering keys have more events or
-    /// are blocked, and `tally` counts the claim's outcomes.
+    /// Informs the cursor that a claim has committed. `left` says which of the claim's ordering keys have more events
+    /// or are blocked, and `tally` counts the claim's outcomes.
     fn settled(&mut self, left: KeysLeft, tally: &Tally);
 
     /// Returns whether nothing is left to claim. The answer is only reliable while no claim is open.

@@ -1,9 +1,10 @@
 //! The main path. A drain first makes sure that the broker is connected. It then claims, publishes and settles events
 //! until none is due.
 //!
-//! Several claims are open at once, each on its own database session, so that the channel workers publish one claim while
-//! the previous one commits and the next one is being taken. `open_claim.rs` has the states of a claim, and `lib.rs` lists
-//! the other files of this path. This file orders the effects; `policy` decides what becomes of an event.
+//! Several claims are open at once, each on its own database session, so that the channel workers publish one claim
+//! while the previous one commits and the next one is being taken. `open_claim.rs` has the states of a claim, and
+//! `lib.rs` lists the other files of this path. This file orders the effects; `policy` decides what becomes of an
+//! event.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
@@ -55,7 +56,8 @@ const KEY_WAIT_MAX: Duration = Duration::from_secs(1);
 const DRAIN_MIN: Duration = Duration::from_secs(1);
 const DRAIN_MAX: Duration = Duration::from_secs(60);
 
-/// Claims and publishes due events, in the parts of the table that `cursor` chooses. Returns once every claim has ended.
+/// Claims and publishes due events, in the parts of the table that `cursor` chooses. Returns once every claim has
+/// ended.
 ///
 /// If the process dies in here, PostgreSQL rolls back the open claims. Their events are due again, and those that the
 /// broker had already accepted arrive twice.
@@ -96,8 +98,8 @@ pub(super) struct Drain<'a, T: Store, C> {
     /// callers have named for `Stage1`.
     cursor: &'a mut dyn Cursor,
     mode: DrainMode,
-    /// All open claims. A claim moves to the end of the list when it gets its rows or begins to commit. At most one claim
-    /// is still waiting for its rows.
+    /// All open claims. A claim moves to the end of the list when it gets its rows or begins to commit. At most one
+    /// claim is still waiting for its rows.
     claims: Vec<OpenClaim<T>>,
     phase: DrainPhase,
     began: Instant,
@@ -200,9 +202,11 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         request.write_probe = self.pending.write_probe();
         request.excluded = self.pending.excluded();
         // Skip the rows of this relay's open claims explicitly. One of them may have lost its locks unnoticed, and the
-        // new claim would then send the same events again. Until their commit, those rows also hold their keys back.
+        // new claim would then send the same events again. Until they are committed, those rows also block the later
+        // events of their ordering keys.
         request.excluded.rows.extend(self.claims.iter().flat_map(|claim| claim.rows.within(&scope)));
-        // A caller who names an event is told that its destination is paused, so such a claim has to take the event.
+        // A claim of `Stage1` takes paused events too, because the application must be told that the event's
+        // destination is paused.
         if self.mode != DrainMode::OnRequest {
             request.paused = self.destinations.paused();
         }
@@ -223,8 +227,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         self.report_outcomes();
     }
 
-    /// Collects the confirms and other outcomes that the publisher has ready. Blocks for the first one only if the drain
-    /// has nothing else to do.
+    /// Collects the confirms and other outcomes that the publisher has ready. Blocks for the first one only if the
+    /// drain has nothing else to do.
     fn receive_outcomes(&mut self) {
         if !self.is_publishing() {
             return;
@@ -237,8 +241,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         }
     }
 
-    /// Starts writing and committing each claim whose events all have an outcome. A claim whose database session is lost
-    /// cannot commit, and ends here.
+    /// Starts writing and committing each claim whose events all have an outcome. A claim whose database session is
+    /// lost cannot commit, and ends here.
     fn begin_settles(&mut self) {
         while let Some(place) = self.claims.iter().position(OpenClaim::has_all_outcomes) {
             let mut claim = self.claims.remove(place);
@@ -255,8 +259,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
 
     /// Waits briefly for the result of the claim query, if one is running.
     ///
-    /// The wait is brief because the query may be unable to finish until the other claims commit. For example, it may be
-    /// queued behind a migration that waits for their locks, or need a pooler's connection that one of them holds.
+    /// The wait is brief because the query may be unable to finish until the other claims commit. For example, it may
+    /// be queued behind a migration that waits for their locks, or need a pooler's connection that one of them holds.
     fn receive_claim(&mut self, stop: &Stop) {
         let deadline = self.wake_up_deadline();
         let Some(place) = self.claims.iter().position(OpenClaim::is_claiming) else { return };
@@ -308,7 +312,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         debug_assert!(self.claims.is_empty(), "a drain ends after all of its claims");
         let is_over = self.cursor.is_over();
         if !self.phase.is_running() {
-            // The claims may have left events unsent, behind the place that the cursor has reached.
+            // The drain ended early, so its claims may have left unsent events in a part of the table that the cursor
+            // has already passed.
             self.cursor.rewind();
         }
         if let Some(error) = self.phase.error() {
@@ -347,8 +352,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         let is_small = batch.events.len() <= FIRST_ROWS;
         claim.begin_publishing(transaction, rows, batch);
         self.claims.push(claim);
-        // A small claim is sent at once, for a low latency. A large claim is sent after the next one has been requested,
-        // so that its messages are built while the database works.
+        // A small claim is sent at once, for a low latency. A large claim is sent after the next one has been
+        // requested, so that its messages are built while the database works.
         if is_small {
             self.publish();
         }
@@ -357,8 +362,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     fn claim_failed(&mut self, scope: ClaimScope, error: Error) {
         self.next_claim_at = self.wake_up_deadline();
         self.keep_claims_alive();
-        // Another claim still has a working session, so PostgreSQL may merely have reached its connection limit. Continue
-        // with one claim at a time instead of failing.
+        // Another claim still has a working session, so PostgreSQL may merely have reached its connection limit.
+        // Continue with one claim at a time instead of failing.
         if self.phase.is_running() && error.is_transient() && !self.claims.is_empty() {
             self.phase = DrainPhase::Running { claims_max: 1 };
             self.report.no_second_session(&error);
@@ -376,8 +381,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                     claim.receive_outcome(job, attempt, self.destinations, self.config);
                 }
             }
-            // This confirm came after the relay had stopped waiting and recorded the outcome "unknown". Keep the confirm,
-            // so that a separate transaction can mark the event as PUBLISHED.
+            // This confirm came after the relay had stopped waiting and recorded the outcome "unknown". Keep the
+            // confirm, so that a separate transaction can mark the event as PUBLISHED.
             JobResult::Late(job, receipt) => {
                 let claim = self.claims.iter().find(|claim| claim.number == job.claim);
                 self.pending.confirms.keep_late(job, receipt, claim.map(|claim| &claim.rows));
@@ -386,8 +391,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         }
     }
 
-    /// Reports new outcomes to the cursor and the observers. This happens before the commit, so that an application which
-    /// waits for its event in `Stage1` gets the answer sooner.
+    /// Reports new outcomes to the cursor and the observers. This happens before the commit, so that an application
+    /// which waits for its event in `Stage1` gets the answer sooner.
     fn report_outcomes(&mut self) {
         for (row, settlement, reason) in self.claims.iter_mut().flat_map(|claim| claim.unreported.drain(..)) {
             self.cursor.decided(&row, &settlement);
@@ -512,7 +517,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         if self.phase.is_overdue() {
             self.broker.abandon(last_error::HAD_TO_GO_ON);
         }
-        // During an alarm no destination confirms, so a test shows nothing.
+        // During a memory or disk alarm the broker confirms nothing, so a missing confirm must not fail a destination's
+        // test.
         if is_open {
             for (job, attempt) in self.destinations.fail_overdue_tests() {
                 self.broker.stop_waiting_for_test(job, attempt);

@@ -24,7 +24,8 @@ use super::{Stop, Trouble};
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// A run that waits for a test of a destination looks for its confirm this often.
+/// While a run waits for the confirm of a message that tests a destination, it checks for that confirm at this
+/// interval.
 const TEST_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// The connections to both servers, and all that is remembered between drains. The simulation replaces the servers with
@@ -99,8 +100,8 @@ impl<T: Store, B: Connector> Engine<T, B> {
         }
     }
 
-    /// Looks after the tests of destinations between drains. Returns whether one has just been confirmed, so that its
-    /// destination's events should be sent now.
+    /// Collects the results of running destination tests between drains. Returns whether a test has just been
+    /// confirmed, so that its destination's events should be sent now.
     pub(super) fn watch_tests(&mut self) -> bool {
         let before = self.destinations.confirmed_late;
         if self.destinations.has_tests() {
@@ -174,7 +175,8 @@ pub(super) fn receive_late_confirms(
     destinations.keep_tests(|job| broker.is_testing(job));
 }
 
-/// Ends a test that its claim has stopped waiting for. A confirm is kept, so that the event is marked as PUBLISHED.
+/// Ends a destination test whose claim has already stopped waiting for the confirm. A confirm is kept, so that the
+/// event is marked as PUBLISHED.
 pub(super) fn end_test(
     job: JobId,
     attempt: Attempt,

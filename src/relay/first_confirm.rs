@@ -1,9 +1,9 @@
-//! Keeps a relay that can publish nothing from passing for one that works. In a rollout, a relay with a mistyped exchange
-//! would otherwise replace the working one, and then make every event DEAD.
+//! Keeps a misconfigured relay, which can publish nothing, from looking healthy. In a rollout, a relay with a mistyped
+//! exchange would otherwise replace the working one, and then make every event DEAD.
 //!
-//! Until its first confirm, a polling relay asks the broker about the destinations of its configuration, as `check` does.
-//! While all of them are rejected, it reports that as an error, and leaves their events in the table. After the first
-//! confirm the configuration has proved itself, and a refusal counts against its event as usual.
+//! Until its first confirm, a polling relay asks the broker about the destinations of its configuration, as `check`
+//! does. While all of them are rejected, it reports that as an error, and leaves their events in the table. After the
+//! first confirm the configuration has proved itself, and a refusal counts against its event as usual.
 
 use std::time::Duration;
 
@@ -39,7 +39,8 @@ impl FirstConfirm {
         Self { state: State::Asking, throttle: ASK_THROTTLE }
     }
 
-    /// Asks the broker about the destinations, if that is due. An error is the error of the tick that follows.
+    /// Asks the broker whether the configured destinations exist, unless it was asked recently or has a usable one. The
+    /// caller reports an error from here as the error of the next tick.
     pub(super) fn before_tick(&mut self, engine: &mut Engine, stop: &Stop) -> Result<()> {
         if self.state != State::Asking || !self.throttle.is_due() {
             return Ok(());
@@ -47,8 +48,9 @@ impl FirstConfirm {
         engine.receive_late();
         let session = engine.link.usable(&engine.config, stop)?;
         let mut rejected = rejected_destinations(session, &engine.config.routing);
-        // After a lost connection the tick would reconnect and send without an answer, so the question gets a second try.
-        // If the question itself ends connections, it must not keep the relay from sending for ever.
+        // If the connection was lost, check once more on a new one; otherwise the tick would reconnect and send to
+        // unchecked destinations. There is no third try, because a check that itself ends connections must not keep the
+        // relay from sending for ever.
         if matches!(session.state(), publisher::State::Lost(_)) {
             engine.receive_late();
             rejected =
@@ -64,7 +66,7 @@ impl FirstConfirm {
         Ok(())
     }
 
-    /// Takes note of a tick's outcomes. Returns whether events that were left in the table may be sent now.
+    /// Updates the state from a tick's outcomes. Returns whether events that were left in the table may be sent now.
     pub(super) fn after_tick(&mut self, engine: &mut Engine, tally: &Tally) -> bool {
         match self.state {
             State::Confirmed => return false,

@@ -1,5 +1,5 @@
 //! Keeps the order per key within a claim: only one event of each key is in flight, and the later ones wait for its
-//! confirm. No I/O.
+//! confirm. This file does no I/O.
 
 use std::collections::{HashMap, VecDeque};
 
@@ -8,7 +8,8 @@ use crate::event::Row;
 use crate::outbox::Chain;
 use crate::policy::{self, Settlement};
 
-/// The events are boxed, so that the memory of each is freed as soon as its outcome is reported.
+/// A queue of claimed events. The events are boxed, so that the memory of each is freed as soon as its outcome is
+/// reported.
 pub(super) type EventQueue = VecDeque<Box<Row>>;
 
 /// The events of one claim that wait for an earlier event with the same ordering key.
@@ -17,9 +18,11 @@ pub(super) struct KeyQueues {
     keys: Vec<KeyQueue>,
     /// Maps the id of each row that has an ordering key to that key's index in `keys`.
     places: HashMap<i64, usize>,
-    /// The keys of which the claim has locked rows that it may not send, because another claim has their first event.
+    /// The ordering keys for which this claim has locked rows but may not send them, because the key's first event is
+    /// not in this claim.
     withheld: Vec<String>,
-    /// True once all waiting events have been dropped. The drain asks for that in every round while a claim is old.
+    /// True once all waiting events have been dropped. The flag avoids repeated work, because the drain calls `release`
+    /// on an old claim in every round of its loop.
     is_released: bool,
 }
 
@@ -40,11 +43,12 @@ pub(super) enum KeyState {
     Blocked,
 }
 
-/// The ordering keys of a committed claim, each with its state. The cursor uses them to decide which keys to claim next.
+/// The ordering keys of a committed claim, each with its state. The cursor uses them to decide which keys to claim
+/// next.
 pub(super) struct KeysLeft {
     pub(super) keys: Vec<(String, KeyState)>,
-    /// The keys of which the claim had locked rows that it could not send. Other claims have skipped those rows meanwhile,
-    /// so the cursor should look at these keys again.
+    /// The ordering keys for which the claim had locked rows but could not send them. Other claims have skipped those
+    /// rows meanwhile, so the cursor should look at these keys again.
     pub(super) withheld: Vec<String>,
 }
 

@@ -1,4 +1,5 @@
-//! The limits that a caller sets on a run: a deadline and a number of events, as in `once --limit`. No I/O.
+//! The limits that a caller sets on a run: a deadline and a number of events, as in `once --limit`. This file does no
+//! I/O.
 
 use std::time::{Duration, Instant};
 
@@ -62,8 +63,8 @@ impl RunLimits {
         self.moves = self.moves.map(|left| left.saturating_sub(rows));
     }
 
-    /// Called when nothing is due in the outbox. Further events can then only come from sources, so the limit on events
-    /// is lowered to the number of rows that may still be moved from there.
+    /// Records that nothing is due in the outbox. Further events can then only come from sources, so the limit on
+    /// events is lowered to the number of rows that may still be moved from there.
     pub(super) fn outbox_is_drained(&mut self) {
         self.events = self.events.min(self.moves);
     }

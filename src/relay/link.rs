@@ -18,8 +18,8 @@ const STOP_CHECK_EVERY: Duration = Duration::from_millis(50);
 pub(super) struct BrokerLink<B: Connector> {
     connector: B,
     pub(super) connection: Option<B::Connection>,
-    /// The result of the thread that is opening a replacement for a connection whose token expires soon. This happens in the
-    /// background, so that a slow password command delays neither events nor a stop.
+    /// The result of the thread that is opening a replacement for a connection whose token expires soon. This happens
+    /// in the background, so that a slow password command delays neither events nor a stop.
     successor: Option<Receiver<Result<B::Connection>>>,
     order: NodeOrder,
 }
@@ -37,8 +37,8 @@ impl<B: Connector> BrokerLink<B> {
         let is_due = |connection: &mut B::Connection| {
             connection.needs_renewal() && !matches!(connection.state(), State::Blocked { .. })
         };
-        // Check the replacement too. If the application has not called `tick` for a long time, the replacement was opened
-        // long ago, and its own token may be about to expire.
+        // Check the replacement too. If the application has not called `tick` for a long time, the replacement was
+        // opened long ago, and its own token may be about to expire.
         while let Some(mut old) = self.connection.take_if(is_due) {
             let is_valid = old.token_expiry().is_some_and(|token_expiry| clock::now() < token_expiry.ends);
             if !old.awaits_late() {
@@ -90,8 +90,8 @@ impl<B: Connector> BrokerLink<B> {
     }
 }
 
-/// Opens a connection on another thread, so that a stop need not wait for a broker that does not answer. A thread that is
-/// left behind ends within `open_timeout`.
+/// Opens a connection on another thread, so that a stop need not wait for a broker that does not answer. A thread that
+/// is left behind ends within `open_timeout`.
 fn open<B: Connector>(
     connector: &B,
     config: &Settings,

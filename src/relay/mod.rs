@@ -1,7 +1,8 @@
-//! The relay: drains the outbox at every poll, on a thread of its own or on yours.
+//! The relay publishes the outbox's due events at every poll. It runs on a background thread or on the caller's thread.
 //!
 //! # With a loop of one's own
-//! [`Relay::run`] and [`Relay::start`] poll by themselves. A host that has a loop already calls [`Relay::tick`] in it:
+//! [`Relay::run`] and [`Relay::start`] poll by themselves. An application that already has a main loop calls
+//! [`Relay::tick`] in that loop instead. A tick publishes the events that are due, and then returns:
 //! ```no_run
 //! use std::time::{Duration, Instant};
 //! use outboxd::config::Config;
@@ -23,8 +24,8 @@
 //! # Ok(())
 //! # }
 //! ```
-//! [`Relay::drain`] is for a host that starts, publishes what is due, and exits. It also retries after errors that may
-//! pass.
+//! [`Relay::drain`] is for a program that starts, publishes the due events, and exits. It also retries after transient
+//! errors.
 //!
 //! A panic of an [observer](Relay::observed_by) reaches the caller of `tick`, `drain` or `run`, who may catch it and go
 //! on using the relay. In a relay that runs on its own thread, such a panic ends the relay, and the handle's status
@@ -88,15 +89,15 @@ use report::LogScope;
 use sources::Sources;
 use walk::Walk;
 
-/// A nudge is a request to poll at once, for example after a commit. After an error, nudges start no tick for this long,
-/// so that frequent commits do not make the relay hammer a failing server.
+/// A nudge is a request to poll at once, for example after a commit. After an error, nudges start no tick for this
+/// long, so that frequent commits do not make the relay hammer a failing server.
 const NUDGE_PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
 
 /// An idle relay wakes up this often, to check the broker's connection and to report to its observers that it is alive.
 const IDLE_WAKE_UP: Duration = Duration::from_secs(1);
 
-/// The relay checks the table for problems, such as a missing index, once in this many poll intervals, but within the two
-/// limits below. The check is rare because it takes a dozen round trips.
+/// The relay checks the table for problems, such as a missing index, once in this many poll intervals, but within the
+/// two limits below. The check is rare because it takes a dozen round trips.
 const INSPECT_POLLS: u32 = 25;
 const INSPECT_MIN: Duration = Duration::from_secs(5);
 const INSPECT_MAX: Duration = Duration::from_secs(50);
@@ -163,11 +164,11 @@ impl Relay {
         Some(&self.sources.mover).filter(|_| !self.engine.config.sources.is_empty())
     }
 
-    /// Registers a callback for everything that happens in the relay. It runs on the relay's thread. By default there is
-    /// none, and there may be several.
+    /// Registers an observer: a callback that receives every [`Happening`] of the relay, on the relay's thread. A relay
+    /// has no observer by default, and may have several.
     ///
     /// The callback must be quick, so it should only count or pass things on. While it runs, no confirm is received and
-    /// no claim is kept alive, and such a claim is lost after `claim_max_idle`.
+    /// no claim is kept alive, and PostgreSQL ends a claim that is idle for `claim_max_idle`.
     ///
     /// ```no_run
     /// use std::sync::Arc;
@@ -197,12 +198,13 @@ impl Relay {
     }
 
     /// Polls until `stop` is requested, and returns the tally of all ticks. The first poll is at once. Later polls come
-    /// at every poll interval and at every nudge (a request to poll now). With [`Config::listen`], a commit of new events
-    /// is such a nudge. Polls that a long tick missed are skipped. During an outage the relay tries again before the next
-    /// poll.
+    /// at every poll interval and at every nudge (a request to poll now). With [`Config::listen`], a commit of new
+    /// events is such a nudge. Polls that a long tick missed are skipped. During an outage the relay tries again before
+    /// the next poll.
     ///
-    /// The relay also logs a summary of each tick, and purges old events if `retention` is set. After the request to stop
-    /// it finishes or releases the events in flight, which takes `grace` at most as long as the database answers.
+    /// The relay also logs a summary of its work at most once a minute, and purges old events if `retention` is set.
+    /// After the request to stop it finishes or releases the events in flight, which takes `grace` at most as long as
+    /// the database answers.
     pub fn run(&mut self, stop: &Stop) -> Tally {
         self.run_reporting(stop, |_| {})
     }
@@ -232,8 +234,8 @@ impl Relay {
         total
     }
 
-    /// Inspects the table now and then, because a migration can harm it without causing an error, for example by dropping
-    /// an index.
+    /// Checks the table for problems at intervals, because a migration can damage the table without causing an error,
+    /// for example by dropping an index.
     fn inspect(&mut self, tick: &Tick, stop: &Stop) {
         let pause = (INSPECT_POLLS * self.engine.config.interval).clamp(INSPECT_MIN, INSPECT_MAX);
         let is_down = tick.trouble.as_ref().is_some_and(|it| !it.error.may_be_of_table());
@@ -250,7 +252,8 @@ impl Relay {
     /// Returns the time of the next tick: the next poll, or sooner if more events are due or a server has an outage.
     fn next_tick(&self, tick: &Tick, next_poll: &mut Instant) -> Instant {
         let (now, interval) = (Instant::now(), self.engine.config.interval);
-        // A tick between polls does not stand in for a poll that has become due meanwhile.
+        // A tick between two polls only continues a paused search. If a poll became due during such a tick, that poll
+        // must still run.
         while *next_poll <= now && !self.walk.is_between_polls {
             *next_poll += interval;
         }
@@ -265,8 +268,8 @@ impl Relay {
     /// Returns whether a nudge has ended the wait.
     fn idle(&mut self, tick: &Tick, next: Instant, stop: &Stop) -> bool {
         if tick.stopped || tick.trouble.is_some() {
-            // Ignore nudges (requests to poll now) for a short time, to spare the failing server. Later nudges do start a
-            // tick, because a new commit may mean that the outage is over.
+            // Ignore nudges (requests to poll now) for a short time, to spare the failing server. Later nudges do start
+            // a tick, because a new commit may mean that the outage is over.
             let earliest = next.min(Instant::now() + NUDGE_PAUSE_AFTER_ERROR);
             self.wait_in_steps(stop, earliest, |until| stop.wait_until(until));
         } else if let Some(retention) = self.engine.config.retention {
@@ -308,18 +311,18 @@ impl Relay {
             .ok()
     }
 
-    /// Publishes due events until none is left, a server fails, or `stop` is requested. This is for a host with a loop of
-    /// its own.
+    /// Publishes due events until none is left, a server fails, or `stop` is requested. This is for an application that
+    /// has its own main loop.
     ///
-    /// A tick has no other limit, so fast writers can keep it busy. The host waits between ticks, and logs the
-    /// [error](Tick::trouble) itself.
+    /// A tick has no other limit, so fast writers can keep it busy. The application has to wait between ticks, and to
+    /// log the [error](Tick::trouble) itself.
     pub fn tick(&mut self, stop: &Stop) -> Tick {
         self.tick_within(stop, None, None)
     }
 
-    /// Works like [`Relay::tick`], but claims at most `events` events, and none once `time` is over. Events in flight at
-    /// that moment are finished, or released when half of `grace` has passed after `time`. [`Tick::more`] says that one
-    /// of these limits ended the tick.
+    /// Works like [`Relay::tick`], but claims at most `events` events, and none once `time` is over. Events in flight
+    /// at that moment are finished, or released when half of `grace` has passed after `time`. [`Tick::more`] says that
+    /// one of these limits ended the tick.
     ///
     /// An event that is claimed a second time, because its connection was lost before it was sent, counts once.
     pub fn tick_within(&mut self, stop: &Stop, time: Option<Duration>, events: Option<u64>) -> Tick {
@@ -335,8 +338,8 @@ impl Relay {
         self.last_ticks_while(stop, |tick, engine| tick.more && !engine.limits.are_reached())
     }
 
-    /// Ticks until nothing is due, and retries after errors that may pass by themselves. Claims nothing after `limit` or
-    /// a request to stop, and then finishes the events in flight. This is for a host that publishes what is due and
+    /// Publishes events until none is due, and retries after transient errors. Claims nothing after `limit` or a
+    /// request to stop, and then finishes the events in flight. This is for a program that publishes the due events and
     /// exits.
     ///
     /// Returns the tally of all ticks, and the error of the last tick.
@@ -351,15 +354,16 @@ impl Relay {
         })
     }
 
-    /// Works like [`Relay::tick_while`], for a caller that will not tick again. No later tick could receive the confirm of a
-    /// test of a destination, so this method waits for it, and then sends that destination's events.
+    /// Works like [`Relay::tick_while`], for a caller that will not tick again. No later tick could receive the confirm
+    /// of a test of a destination, so this method waits for it, and then sends that destination's events.
     fn last_ticks_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &mut Engine) -> bool) -> Tick {
         let before = self.engine.destinations.confirmed_late;
         let mut tick = self.tick_while(stop, |tick, engine| {
             again(tick, engine) || (tick.trouble.is_none() && engine.wait_for_test(stop))
         });
-        // An event whose test was confirmed late has been counted twice: as unconfirmed, and then as published. But while
-        // events are paused, the tally must show that work is left.
+        // An event that was sent as a destination test and confirmed late has been counted twice: as unconfirmed, and
+        // then as published. Remove the first count. But while a destination is silent, keep one unconfirmed event in
+        // the tally, so that the caller sees that events are left.
         let destinations = &self.engine.destinations;
         let removable = tick.tally.unconfirmed.saturating_sub(destinations.is_any_silent().into());
         let counted_twice = removable.min(destinations.confirmed_late - before);
@@ -368,7 +372,8 @@ impl Relay {
         tick
     }
 
-    /// Runs ticks until `again` returns false. Returns the last tick, with its tally replaced by the sum over all ticks.
+    /// Runs ticks until `again` returns false. Returns the last tick, with its tally replaced by the sum over all
+    /// ticks.
     fn tick_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &mut Engine) -> bool) -> Tick {
         self.engine.pending.confirms.begin_run();
         (self.walk.is_thorough, self.walk.is_between_polls) = (true, false);
@@ -390,8 +395,8 @@ impl Relay {
         self.engine.probe_broker()
     }
 
-    /// Closes the broker's connection with AMQP's closing handshake, within two seconds. Dropping a relay instead closes
-    /// the socket abruptly, which RabbitMQ logs as a warning.
+    /// Closes the broker's connection with AMQP's closing handshake, within two seconds. Dropping a relay instead
+    /// closes the socket abruptly, which RabbitMQ logs as a warning.
     pub fn close(self) {
         self.engine.close();
     }

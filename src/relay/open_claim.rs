@@ -7,10 +7,10 @@
 //!    └──nothing due, an error, or a stop──► (end)
 //! ```
 //!
-//! Within a claim, each event moves from `ready` to `sent` to `settlements`. The publisher gives every sent event exactly
-//! one outcome within a deadline, so a claim always ends. If a confirm never comes, that outcome is "unknown":
-//! `policy::decide` then leaves the row unfinished, and a later drain sends the event again. An event whose destination is
-//! paused (`destinations/`) is dropped from the claim without an outcome, and its row stays as it is.
+//! Within a claim, each event moves from `ready` to `sent` to `settlements`. The publisher gives every sent event
+//! exactly one outcome within a deadline, so a claim always ends. If a confirm never comes, that outcome is "unknown":
+//! `policy::decide` then leaves the row unfinished, and a later drain sends the event again. An event whose destination
+//! is paused (`destinations/`) is dropped from the claim without an outcome, and its row stays as it is.
 //!
 //! When a claim is lost, PostgreSQL has freed its rows for other relays, so nothing more of the claim is sent. Its
 //! confirms become pending writes (`pending/`), which are written on a new session before the next claim. Its other
@@ -54,10 +54,11 @@ pub(super) struct OpenClaim<T: Store> {
     sent: HashMap<i64, Box<Row>>,
     /// These events have an outcome that the drain has not yet reported to the cursor and the observers.
     pub(super) unreported: Vec<(Box<Row>, Settlement, Option<Reason>)>,
-    /// These events were dropped because their destination is paused. The drain has not yet reported them to the cursor.
+    /// These events were dropped because their destination is paused. The drain has not yet reported them to the
+    /// cursor.
     pub(super) paused: EventQueue,
-    /// The decision on each event, such as "published" or "failed", with the id of its row. The decisions are written to
-    /// the table together, just before the commit.
+    /// The decision on each event, such as "published" or "failed", with the id of its row. The decisions are written
+    /// to the table together, just before the commit.
     pub(super) settlements: Vec<(i64, Settlement)>,
 }
 
@@ -72,8 +73,8 @@ enum ClaimState<T: Store> {
     Lost(Error),
 }
 
-/// A record of the rows that a claim has locked. If the claim is lost or its commit fails, the relay uses this record to
-/// mark the confirmed events as PUBLISHED later, on another session.
+/// A record of the rows that a claim has locked. If the claim is lost or its commit fails, the relay uses this record
+/// to mark the confirmed events as PUBLISHED later, on another session.
 pub(super) struct ClaimedRows {
     /// Maps the id of each locked row to a fingerprint of the event in that row. The id alone is not enough, because
     /// after a database restore the same id may belong to another event.
@@ -174,7 +175,8 @@ impl<T: Store> OpenClaim<T> {
 
 // These methods move the claim's events from `ready` to `sent` to `settlements`.
 impl<T: Store> OpenClaim<T> {
-    /// Turns the ready events into jobs for the publisher. An event that has expired or is invalid gets its outcome here.
+    /// Turns the ready events into jobs for the publisher. An event that has expired or is invalid gets its outcome
+    /// here.
     ///
     /// With `may_send` false the drain is winding down, and the ready events are released unsent instead.
     pub(super) fn take_jobs(
@@ -183,8 +185,8 @@ impl<T: Store> OpenClaim<T> {
         destinations: &mut Destinations,
         config: &Settings,
     ) -> Vec<Job> {
-        // Send nothing unless the last keep-alive showed that the claim is healthy. If the claim has lost its row locks,
-        // another relay may be sending the same events.
+        // Send nothing unless the last keep-alive showed that the claim is healthy. If the claim has lost its row
+        // locks, another relay may be sending the same events.
         if may_send && self.lease() != Some(Lease::Held) {
             return Vec::new();
         }
@@ -212,7 +214,8 @@ impl<T: Store> OpenClaim<T> {
                     }
                 }
                 Admission::Wait => {
-                    // The next round subtracts the whole wait again.
+                    // Restore the original time to expiry, because the next call subtracts the whole time since the
+                    // claim again.
                     row.event.expires_in = expires_in;
                     waiting.push_back(row);
                 }
@@ -226,7 +229,8 @@ impl<T: Store> OpenClaim<T> {
         jobs
     }
 
-    /// Moves an event to `sent`, and returns its job. An event that makes no valid message gets its outcome instead.
+    /// Moves an event to `sent`, and returns its job. An event from which no valid message can be built gets its
+    /// outcome instead.
     fn job_of(&mut self, mut row: Box<Row>, config: &Settings) -> Option<Job> {
         let payload = row.take_payload();
         match Message::of(&row, payload, &config.routing) {
@@ -262,8 +266,8 @@ impl<T: Store> OpenClaim<T> {
         self.record(row, settlement, reason, config);
     }
 
-    /// Stores the decision on an event. If the event was published or has expired, the next event with the same ordering
-    /// key becomes ready to be sent.
+    /// Stores the decision on an event. If the event was published or has expired, the next event with the same
+    /// ordering key becomes ready to be sent.
     fn record(&mut self, row: Box<Row>, settlement: Settlement, reason: Option<Reason>, config: &Settings) {
         debug_assert!(self.is_publishing(), "an outcome comes before the claim's settle");
         self.ready.extend(self.key_queues.next_after(row.id, &settlement, config.on_dead));

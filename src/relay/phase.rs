@@ -1,4 +1,4 @@
-//! The two phases of a drain, and the ways in which a drain ends. No I/O.
+//! The two phases of a drain, and the ways in which a drain ends. This file does no I/O.
 
 use std::time::Instant;
 

@@ -1,5 +1,5 @@
-//! Decides when rows are moved from sources (other tables of the application) into the outbox. Rows are moved only while the
-//! broker is usable.
+//! Decides when rows are moved from sources (other tables of the application) into the outbox. Rows are moved only
+//! while the broker is usable.
 //!
 //! Moving a row costs the database about as much as publishing it. So the move runs on another thread, with one of the
 //! drain's sessions, and publishing begins as soon as many rows are moved. No open claim ever waits for the move.
@@ -20,8 +20,8 @@ use super::{Happening, Stop, Tick};
 use crate::error::Result;
 use crate::source::{Flow, Moved, Mover, Unsettled};
 
-/// A drain begins beside the move once this many moved events wait for it, or after this time. Most moves are over before
-/// that, and so need no second session.
+/// While rows are still being moved, a drain starts as soon as this many moved events are waiting, or after
+/// `DRAIN_DELAY_MAX`. Most moves end sooner, and so need no second database session.
 const MANY_EVENTS: usize = 500;
 const DRAIN_DELAY_MAX: Duration = Duration::from_millis(500);
 
@@ -91,7 +91,8 @@ impl Sources {
                 halt.request();
             } else if may_drain && (unsettled.get() >= MANY_EVENTS || idle_since.elapsed() > DRAIN_DELAY_MAX)
             {
-                // A role or a pooler may allow only one session. The drain then has to wait for the mover's.
+                // A role or a pooler may allow only one session. The drain then has to wait until the move has ended
+                // and freed its session.
                 may_drain = engine.table.open_session(|| stop.requested() || !task.is_empty());
                 if may_drain {
                     end = publish(engine, DrainMode::PollWhileMoving);

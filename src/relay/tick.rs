@@ -1,4 +1,5 @@
-//! A tick: one drain, and further drains on new connections if the broker's connection is lost during it.
+//! Runs a tick. A tick consists of one drain, plus further drains on new connections if the broker's connection is lost
+//! during it.
 
 use crate::clock;
 use crate::error::Result;
@@ -28,8 +29,8 @@ impl<T: Store, B: Connector> Engine<T, B> {
         self.tick_with(cursor, mode, stop, |engine, cursor| drain(engine, cursor, mode, stop))
     }
 
-    /// Runs a tick with `first_drain` in place of its first drain. `sources.rs` uses this to move rows from source tables
-    /// into the outbox during that drain.
+    /// Runs a tick with `first_drain` in place of its first drain. `sources.rs` uses this to move rows from source
+    /// tables into the outbox during that drain.
     pub(super) fn tick_with(
         &mut self,
         cursor: &mut dyn Cursor,
@@ -53,12 +54,14 @@ impl<T: Store, B: Connector> Engine<T, B> {
             end = drain(self, cursor, mode, stop);
         }
         if end == Err(stopped_while_connecting()) {
-            // A stop is no outage, but it does not end one either.
+            // A stop during the connection attempt does not count as an outage. But if an outage had already begun, the
+            // tick still reports it.
             end =
                 self.report.health.outage().map_or(Ok(DrainEnd::Stopped), |outage| Err(outage.error.clone()));
         }
         let mut end = self.write_pending_after(end, stop);
-        // A pause may have ended as late as just now. Only a polling relay looks for that destination's events.
+        // If a paused destination has resumed during this tick, its events are still in the table, so report that more
+        // events may be due. `Stage1` does not need this, because it sends only the events that callers name.
         if end == Ok(DrainEnd::NothingDue) && self.destinations.has_resumed && mode != DrainMode::OnRequest {
             end = Ok(DrainEnd::LimitReached);
         }
@@ -74,8 +77,9 @@ impl<T: Store, B: Connector> Engine<T, B> {
         Tick { tally, stopped, more, trouble: self.report.health.outage().cloned() }
     }
 
-    /// Tries once more to write the confirms that are not in the table yet, because the process may exit after this tick.
-    /// Returns the result of the tick. If both the drain and this write failed, the drain's error is normally returned.
+    /// Tries once more to write the confirms that are not in the table yet, because the process may exit after this
+    /// tick. Returns the result of the tick. If both the drain and this write failed, the drain's error is normally
+    /// returned.
     fn write_pending_after(&mut self, end: Result<DrainEnd>, stop: &Stop) -> Result<DrainEnd> {
         if end == Err(abandoned_at_stop()) {
             return end;

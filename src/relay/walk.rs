@@ -1,18 +1,23 @@
 //! Decides where the relay's next claim looks for due events. This file does no I/O; it only reads the clock.
 //!
-//! Every claim reads a bounded span of rows, so its cost does not depend on the backlog. The spans come from five places:
+//! Every claim reads a bounded span of rows, so its cost does not depend on the backlog. The spans come from five
+//! places:
 //!
-//! - **The pass** goes to the table's end in id order, at full speed. Each drain has one. On an ordinary table it begins at
-//!   the first row, and is the whole search. If that reads many rows that cannot be sent, later passes begin at the new ids.
-//! - **Due times.** Behind the pass, one claim takes the events whose back-off or schedule has ended since the last look.
+//! - **The pass** goes to the table's end in id order, at full speed. Each drain has one. Normally the pass begins at
+//!   the first row, and no other search is needed. If it reads many rows that cannot be sent, later passes begin at the
+//!   recently inserted rows.
+//! - **Due times.** When the pass skips the older rows, one claim takes the events whose back-off or scheduled time has
+//!   ended since the previous such claim.
 //! - **The sweep** goes over the whole table in id order, and pauses after each span in which it finds little. It finds
-//!   what nothing announces, such as a late commit with a low id, or a row that was changed by hand.
+//!   the events that the other searches miss, such as a row with a low id that was committed late, or a row that was
+//!   changed by hand.
 //! - **Resumed keys.** When a claim is settled and one of its ordering keys has more events, a claim asks for that key.
-//! - **The newest end.** A busy relay looks there once a second, so that new events need not wait for a backlog.
+//! - **The newest end.** A busy relay claims the newest rows once a second, so that new events need not wait for a
+//!   backlog.
 //!
 //! For example, the rows 1 to 100,000 wait behind DEAD events, and the rows 100,001 and 100,002 have the key `a`:
 //!
-//! 1. The first pass reads twenty spans in vain. Its next claim takes both events of `a`.
+//! 1. The first pass reads twenty spans and finds nothing to send. Its next claim takes both events of `a`.
 //! 2. Later passes begin near row 100,000, and each reads a few rows. The sweep begins at row 1.
 //! 3. An operator skips the DEAD event before row 7. The sweep finds row 7 within 40 seconds, and its key is resumed.
 //!
@@ -38,55 +43,62 @@ use scan::{NewIds, Scan};
 /// The position before the table's first row. It is not zero, because ids may be negative.
 pub(super) const START: i64 = i64::MIN;
 
-/// Transactions commit in another order than they draw their ids. So passes keep looking at an id for this long after a
-/// higher one has appeared, and at a due time for this long after it has come.
+/// Transactions do not commit in the order of their ids, so a row may become visible late. Passes therefore keep
+/// reading an id for this long after a higher id has appeared, and the search by due time looks back this much further.
 const COMMIT_DELAY: Duration = Duration::from_secs(1);
 
-/// The sweep pauses this long for each row that it has read in vain, so 100,000 such rows take 40 seconds.
+/// The sweep pauses this long for each row that it has read and could not send, so 100,000 such rows take 40 seconds.
 const SWEEP_PAUSE_PER_ROW: Duration = Duration::from_micros(400);
 
-/// The sweep also pauses for this multiple of its query's time, so spans in which it finds little take 2 % of a core. That
-/// pause has a limit, because the time may be that of a stalled network.
+/// The sweep's pause is also at least this multiple of its query's duration, so that searching spans with few events
+/// uses at most 2 % of a database core. `SWEEP_PAUSE_MAX` limits that pause, because the query may have been slow only
+/// because the network stalled.
 const SWEEP_PAUSE_FACTOR: u32 = 50;
 const SWEEP_PAUSE_MAX: Duration = Duration::from_secs(10);
 
-/// The relay looks at due times at most this often, however often it polls.
+/// The relay searches for events whose back-off or scheduled time has ended at most this often, however often it polls.
 const DUE_TIMES_PAUSE: Duration = Duration::from_millis(500);
 
 /// A claim counts as small if it returns fewer events than this, or names fewer keys.
 const FEW_EVENTS: usize = 64;
 
-/// Claims at the newest end are at least a second apart, and a slow one is followed by twenty times its duration.
+/// Claims of the table's newest rows are at least a second apart. After a slow one, the pause is twenty times its
+/// duration.
 const NEWEST_THROTTLE: Throttle = Throttle::new(20, Duration::from_secs(1));
 
-/// At least this many other claims come between two at the newest end, so that the backlog moves even if all are slow.
+/// At least this many other claims run between two claims of the newest rows, so that the backlog shrinks even if every
+/// claim is slow.
 const BACKLOG_CLAIMS_MIN: u32 = 3;
 
 #[derive(Debug)]
 pub(super) struct Walk {
-    /// True if the caller expects a drain to find every due event, as `once` does. Nothing is put off then.
+    /// True if the caller expects a drain to find every due event, as `once` does. The sweep and the search by due time
+    /// then run without pauses.
     pub(super) is_thorough: bool,
-    /// True if the next drain is no poll, and only does what [`Walk::put_off_until`] has announced.
+    /// True if the next drain runs between two polls. Such a drain starts no new pass, and only continues the searches
+    /// that were paused (see [`Walk::put_off_until`]).
     pub(super) is_between_polls: bool,
     pass: Option<Scan>,
     /// True while a search of the whole table is cheap, or is needed. A pass then begins at the first row.
     passes_whole_table: bool,
     new_ids: NewIds,
     due_times: Turn,
-    /// The next look at due times covers those from this moment on.
+    /// The next search by due time covers the events that have become due since this moment.
     due_since: Instant,
     sweep: Option<Scan>,
     sweeps: Turn,
     keys: WaitingKeys,
     newest: Throttle,
     claims_since_newest: u32,
-    /// The place in which the last claim looked. The places take turns, so that none starves another.
+    /// The kind of search that the last claim served. The searches take turns, so that none starves another.
     last_place: Place,
     /// The number of rows that the pass reads for each one that it may claim. It grows where few rows can be sent.
     span_factor: usize,
-    /// True if rows have not taken their outcomes in this drain. They may still be due, so no claim looks back at them.
+    /// True if the update of some rows had no effect during this drain. Those rows may still be due, so the searches
+    /// that could find them again do not run until the next drain.
     has_lost_writes: bool,
-    /// Tells the thread that moves rows from sources how far the walk has come.
+    /// The number of events that were moved from source tables and are not settled yet. The count is shared with the
+    /// thread that moves them.
     pub(super) unsettled: Arc<Unsettled>,
 }
 
@@ -100,7 +112,8 @@ enum Place {
 
 const PLACES: [Place; 4] = [Place::Pass, Place::Keys, Place::DueTimes, Place::Sweep];
 
-/// A kind of search that each poll asks for, and that may have to wait.
+/// The schedule of the sweep, or of the search by due time: whether a poll has requested the search, and the earliest
+/// time at which it may run.
 #[derive(Debug)]
 struct Turn {
     is_wanted: bool,
@@ -130,7 +143,8 @@ impl Walk {
         }
     }
 
-    /// Returns the moment at which the search that the last drain has put off may go on.
+    /// Returns the time at which a paused search (the sweep, or the search by due time) may continue, or `None` if no
+    /// search is waiting.
     pub(super) fn put_off_until(&self) -> Option<Instant> {
         let sweep = (self.sweep.is_some() || self.sweeps.is_wanted).then_some(self.sweeps.not_before);
         let due_times = self.due_times.is_wanted.then_some(self.due_times.not_before);
@@ -148,7 +162,7 @@ impl Walk {
         }
     }
 
-    /// Returns whether a place that has work must leave its turn to another one.
+    /// Returns whether this search must let another search go first, although it has work to do.
     fn must_wait(&self, place: Place) -> bool {
         match place {
             Place::Pass | Place::Sweep => self.keys.are_many(),
@@ -191,7 +205,8 @@ impl Walk {
             self.pass.is_some_and(|pass| pass.start == START && pass.position <= sweep.position);
         if batch.more_after.is_none() {
             self.passes_whole_table |= sweep.was_cheap();
-            // The table's last events are below the new ids, so ids may have begun anew, as after a restore.
+            // If the last events in the table have lower ids than the start of the next pass, the id sequence may have
+            // been reset, for example by a restore. Passes then begin at those events.
             if let Some(first) = batch.events.first().filter(|event| event.id <= self.new_ids.after) {
                 self.new_ids = NewIds::after(first.id.saturating_sub(1));
             }
@@ -215,7 +230,7 @@ impl Cursor for Walk {
         self.has_lost_writes = false;
         let was_over = self.is_over();
         if self.pass.is_none() && self.keys.is_empty() {
-            // A short backlog is gone before the first claim at the newest end.
+            // Delay the first claim of the newest rows, so that a short backlog is sent without such a claim.
             self.newest.ran(Duration::ZERO);
         }
         if self.is_between_polls {

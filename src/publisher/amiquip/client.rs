@@ -84,8 +84,9 @@ impl Client {
         self.declare_exchange_with(exchange, kind, FieldTable::new())
     }
 
-    /// Sends a declare that RabbitMQ always refuses, because a number is no name of an alternate exchange. RabbitMQ
-    /// checks the configure permission first, so it answers 403 if the user lacks that permission, and 406 otherwise.
+    /// Sends an `exchange.declare` that RabbitMQ always rejects, because its `alternate-exchange` argument is a number
+    /// instead of a name. RabbitMQ checks the configure permission first, so it answers 403 if the user lacks that
+    /// permission, and 406 otherwise.
     pub(in crate::publisher) fn declare_exchange_invalidly(
         &mut self,
         exchange: &str,
@@ -119,7 +120,7 @@ impl Client {
         })
     }
 
-    /// Publishes a message that reaches no queue, to see whether the broker closes the channel over it.
+    /// Publishes a message that reaches no queue, to see whether the broker closes the channel because of that message.
     pub(in crate::publisher) fn publish_probe(&mut self) -> Result<(), Closed> {
         self.on_temporary_channel(|channel| {
             convert::publish(channel, &Message::probe())?;

@@ -215,7 +215,8 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
                 "the broker wants another client certificate: see certfile and keyfile in AMQP_URL",
             )
         }
-        // A TLS listener answers plain AMQP with an alert, which is no AMQP frame, or it closes or resets the connection.
+        // A TLS listener answers plain AMQP with an alert, which is not an AMQP frame, or it closes or resets the
+        // connection.
         UnexpectedSocketClose | MalformedFrame | IoErrorReadingSocket { .. } => {
             failed(unavailable, &describe(error)).with_remedy(match address.tls {
                 None => "is it RabbitMQ's port for AMQP, 5672 by default? A port for TLS needs amqps:// in AMQP_URL",

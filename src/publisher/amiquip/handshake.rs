@@ -27,15 +27,17 @@ use crate::publisher::nodes::{TimeShare, no_thread, unavailable};
 const FRAMES_QUEUED_MAX: usize = 1024;
 
 /// The highest channel number to use. Without a low limit the client would hang once its channel numbers overflowed.
-/// The limit leaves room for the tests of silent destinations, whose channels the broker may take a minute to close.
+/// The limit still leaves room for the channels on which the relay tests queues that send no confirms. The broker may
+/// take a minute to close such a channel.
 const CHANNEL_MAX: u16 = 2047;
 
 /// The client library's own connection timeout is set this much later than our deadline. Ours must expire first,
 /// because the library would report a silent broker as a failed login.
 const CLIENT_MARGIN: Duration = Duration::from_secs(5);
 
-/// RabbitMQ answers a failed login by staying silent for three seconds and then closing the connection. A close sooner
-/// than the minimum is therefore no failed login, and a failed login is expected to show by the maximum.
+/// RabbitMQ answers a failed login by staying silent for three seconds and then closing the connection. So a close
+/// before the minimum delay is not a failed login, and a failed login is expected to be reported within the maximum
+/// delay.
 const LOGIN_FAILURE_DELAY_MIN: Duration = Duration::from_millis(2500);
 const LOGIN_FAILURE_DELAY_MAX: Duration = Duration::from_secs(4);
 

@@ -1,10 +1,11 @@
-//! Says which events count as having the same destination. No I/O.
+//! Decides which events count as having the same destination. This file does no I/O.
 //!
-//! AMQP does not say to which queues a message was routed, so the relay goes by what decides the routing: the event's
-//! type, and its row's exchange and routing key, or its ordering key if the route puts that into the routing key.
+//! AMQP does not say to which queues a message was routed, so the relay compares the values that determine the routing:
+//! the event's type, and its row's exchange and routing key, or its ordering key if the route puts that into the
+//! routing key.
 //!
 //! If each order has its own routing key, no two events may ever have the same destination. So destinations whose keys
-//! begin with the same words before an id form a *group*, and a few of them stand for all:
+//! begin with the same words before an id form a *group*, and the relay tests only a few destinations of each group:
 //!
 //! | routing key | group |
 //! |---|---|
@@ -17,7 +18,8 @@ use crate::event::Event;
 use crate::outbox::DestinationText;
 use crate::route::RouteTable;
 
-/// Both texts are beginnings of the event's [`DestinationText`], so that a claim can leave such events out.
+/// An event's destination (`key`) and the group that the destination belongs to (`group`). Both are prefixes of the
+/// event's [`DestinationText`], so that the claim query can skip paused events by prefix.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Destination {
     pub(super) group: String,

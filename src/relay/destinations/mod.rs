@@ -1,20 +1,22 @@
-//! The relay's record of destinations in trouble. It decides for each event whether it is sent, is sent as a test, or stays
-//! in the table. This file does no I/O; it only reads the clock.
+//! Tracks the destinations (exchange and routing key) that fail to confirm messages, and decides for each event whether
+//! it is sent, is sent as a test, or stays in the table. This file does no I/O; it only reads the clock.
 //!
 //! A queue can be *silent*: it takes messages and never confirms them, as a quorum queue without a majority does. Its
 //! messages would keep their claims open and fill the channels, so the relay keeps them out of the way:
 //!
 //! 1. A confirm for the queue `billing` is overdue, and the publisher resets the connection. The destinations of the
-//!    unconfirmed events are now *in doubt*. Another relay, or the next run of `once`, reads the same from `last_error`.
-//! 2. While any destination is in trouble, every destination has to pass a *test* once: one of its events is sent on a
-//!    channel of its own. The queue `orders` confirms at once, so its events are sent as usual from then on.
-//! 3. `billing` does not confirm within [`PATIENCE`]. The claim is settled without that confirm, and `billing` is *paused*:
-//!    claims leave its events out, so their rows are neither locked nor written.
+//!    unconfirmed events are now *in doubt*. Another relay, or the next run of `once`, reads the same from
+//!    `last_error`.
+//! 2. While any destination is in doubt or silent, every destination has to pass a *test* once: one of its events is
+//!    sent on a channel of its own. The queue `orders` confirms at once, so its events are sent as usual from then on.
+//! 3. `billing` does not confirm within [`PATIENCE`]. The claim is settled without that confirm, and `billing` is
+//!    *paused*: claims leave its events out, so their rows are neither locked nor written.
 //! 4. The test goes on waiting on its channel, and is repeated when it ends. Its confirm marks its event as published,
 //!    and ends the pause.
 //!
-//! A relay that has published nothing yet also pauses the destinations that `check` would reject; see `first_confirm.rs`.
-//! The broker's refusals are quick and hold nothing up, so the publisher caches those for its connection.
+//! A relay that has published nothing yet also pauses the destinations that `check` would reject; see
+//! `first_confirm.rs`. The broker's refusals come quickly and delay no other event, so they are not tracked here; the
+//! publisher caches them for each connection.
 
 mod destination;
 
@@ -34,37 +36,41 @@ use crate::route::RouteTable;
 use destination::Address;
 use destination::Destination;
 
-/// A claim waits this long for the confirm of a test, and not at all if the test is likely to fail. The wait can be short,
-/// because a later confirm still counts.
+/// A claim waits this long for the confirm of a test, and not at all if the test is likely to fail. The wait can be
+/// short, because a later confirm still counts.
 const PATIENCE: Duration = Duration::from_millis(250);
 
-/// A nack that takes longer than this is treated like a timeout. A full queue nacks at once, but a quorum queue without a
-/// leader blocks the whole channel for seconds before its nack.
+/// A nack that takes longer than this is treated like a timeout. A full queue nacks at once, but a quorum queue without
+/// a leader blocks the whole channel for seconds before its nack.
 const SLOW_NACK: Duration = Duration::from_secs(5);
 
-/// While this many destinations of one group are being tested, the rest of the group is paused. Each destination of the
-/// group that has passed its test allows one more, because such a group has several queues.
+/// While this many destinations of one group are being tested, the rest of the group is paused. The limit rises by one
+/// for each destination of the group that has passed its test, because a group with both silent and working
+/// destinations must lead to several queues.
 const TESTS_PER_GROUP: usize = 8;
 
-/// A test waits for its confirm for this many times `publish_timeout`. The wait is long, because the confirm comes as soon
-/// as the destination is back, and each further test leaves a duplicate in its queue.
+/// A test waits for its confirm for this many times `publish_timeout`. The wait is long, because the confirm comes as
+/// soon as the destination is back, and each further test leaves a duplicate in its queue.
 const TEST_TIMEOUTS: u32 = 4;
 
-/// At most this many tests run at once, each with a channel and a thread. Beyond three quarters of them, only first tests
-/// begin, and those end with [`PATIENCE`]. So an untested destination soon finds room, however many are silent.
+/// At most this many tests run at once, each with a channel and a thread. Once three quarters of that number are
+/// running, only groups without a silent destination get a new test, and that test ends after [`PATIENCE`]. So an
+/// untested destination never waits long for its test, however many others are silent.
 const TESTS_MAX: usize = 64;
 
-/// The manual asks for this many channels beyond those of the workers, so a broker with a limit allows these.
+/// At most this many tests run at once after the broker's limit on channels was reached. Our manual tells operators to
+/// allow this many channels in addition to those of the workers.
 const TESTS_AT_CHANNEL_LIMIT: usize = 2;
 
-/// Groups of which nothing has passed share this many tests beyond their first, so that each of them gets a first.
+/// Groups in which no destination has passed a test may together run this many tests, not counting each group's first
+/// test. The limit keeps a few silent groups from using up all tests.
 const FURTHER_TESTS_MAX: usize = 16;
 
-/// The record holds at most this many groups, and as many destinations that have passed their tests. Events of further
+/// The relay tracks at most this many groups, and as many destinations that have passed their tests. Events of further
 /// groups are sent as usual.
 const ENTRIES_MAX: usize = 1000;
 
-/// What is done with an event that is ready to be sent.
+/// The decision on an event that is ready to be sent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Admission {
     Send,
@@ -80,8 +86,8 @@ pub(super) enum Admission {
 pub(super) struct Destinations {
     routing: RouteTable,
     publish_timeout: Duration,
-    /// The groups in trouble, each with its destinations that are in doubt or silent. A group without any is still to be
-    /// tested.
+    /// The groups that have failed to confirm, each with its destinations that are in doubt or silent. A group with no
+    /// such destination has not had its first test yet.
     troubled: BTreeMap<String, BTreeMap<String, Trouble>>,
     /// The destinations of each group that have passed a test since the last timeout.
     passed: BTreeMap<String, BTreeSet<String>>,
@@ -90,7 +96,7 @@ pub(super) struct Destinations {
     rejected: Vec<RejectedDestination>,
     /// The groups whose events were seen to go to one of the `rejected` destinations.
     rejected_groups: BTreeSet<String>,
-    /// True if a pause has ended since the last drain began, so that the table has events which that drain left out.
+    /// True if a pause has ended since the last drain began, so that the table has events which that drain skipped.
     pub(super) has_resumed: bool,
     /// The number of events that were settled as unconfirmed, and whose test was confirmed afterwards.
     pub(super) confirmed_late: u64,
@@ -109,16 +115,18 @@ struct Silence {
     since: Instant,
     address: Address,
     address_of_group: Address,
-    /// True if the destination is named by its group's address.
+    /// True if logs and metrics report the address of the whole group, such as `order.*`, instead of this destination's
+    /// own address.
     is_of_group: bool,
 }
 
 #[derive(Debug)]
 struct Test {
-    /// This is `None` if the destination has passed already, and only this event has been overdue.
+    /// The destination under test. This is `None` if the destination has already passed a test, and only this one event
+    /// had an overdue confirm.
     destination: Option<Destination>,
     version: Version,
-    /// What is recorded if the test fails. Its `since` is the start of the test.
+    /// The entry to record for the destination if the test fails. The entry's `since` is the start of the test.
     silence: Silence,
     /// How long the test's claim waits for its outcome.
     patience: Duration,
@@ -145,9 +153,9 @@ impl Destinations {
         }
     }
 
-    /// Orders ready events so that the right ones become tests. Destinations in doubt come first, because they have
-    /// probably caused the timeout, and silent ones last, so that untested ones get their turn. Within a destination, the
-    /// event with the fewest tries comes first, so that one odd event cannot fail every test.
+    /// Sorts the ready events, because the first ones are chosen as tests. Destinations in doubt come first, because
+    /// they have probably caused the timeout, and silent ones last, so that untested ones get their turn. Within a
+    /// destination, the event with the fewest tries comes first, so that one odd event cannot fail every test.
     pub(super) fn sort(&self, ready: &mut [Box<Row>]) {
         if self.troubled.is_empty() {
             return;
@@ -177,11 +185,13 @@ impl Destinations {
             // An event may be the only one of its destination that gets no confirm, for example because a header routes
             // it to another queue. It must not stall an ordinary channel again.
             Admission::Send if was_overdue && self.has_room_for_long_test() => self.test_or_wait(),
-            // A message that may end the connection goes the way of the suspects, where it backs off if it does.
+            // A message that may have ended earlier connections is not used as a test. The publisher sends it on a
+            // separate channel, and its event backs off if the connection ends again.
             Admission::Test if crate::policy::is_suspect(row) && !self.has_silent(&destination.group) => {
                 Admission::Send
             }
-            // Claims leave out only the groups in the record, and would otherwise take this event over and over.
+            // Claims skip only the groups that are tracked here. If no further group can be tracked, the event is sent,
+            // because claims would otherwise take it over and over.
             Admission::Pause if !self.record_group(&destination.group) => Admission::Send,
             admission => admission,
         }
@@ -198,7 +208,7 @@ impl Destinations {
             return Admission::Send;
         }
         let has_silent = self.has_silent(group);
-        // As long as none of its destinations is silent, one test stands for the whole group.
+        // As long as no destination of the group is silent, one test is enough for the whole group.
         if !has_silent && tests_of_group().any(|(_, test)| test.is_awaited) {
             Admission::Wait
         } else if !has_silent && passed.is_some() && self.trouble(destination).is_none() {
@@ -230,8 +240,9 @@ impl Destinations {
         self.tests.len() < self.tests_max * 3 / 4
     }
 
-    /// Allows one test at a time, and one more for each that has failed. After an outage of the whole broker, the tests
-    /// thus need only one further channel, which matters where the broker limits channels.
+    /// Returns whether a new test may start now or has to wait. One test runs at a time, plus one more for each test
+    /// whose confirm is overdue. After an outage of the whole broker, the tests thus need only one further channel,
+    /// which matters where the broker limits channels.
     fn test_or_wait(&self) -> Admission {
         let awaited = self.tests.values().filter(|test| test.is_awaited).count();
         if awaited <= self.tests.len() - awaited { Admission::Test } else { Admission::Wait }
@@ -247,7 +258,8 @@ impl Destinations {
             let is_paused = |key: &&String| {
                 self.admission(&Destination { group: group.clone(), key: (*key).clone() }) == Admission::Pause
             };
-            // The group's own text stands for all of its destinations that have no entry.
+            // The decision for the group's prefix applies to every destination of the group that has no entry of its
+            // own.
             if is_paused(&group) {
                 paused.beginnings.push(group.clone());
                 paused.exceptions.extend(self.passed.get(group).into_iter().flatten().cloned());
@@ -260,12 +272,14 @@ impl Destinations {
         paused
     }
 
-    /// Returns the rows whose message is out as a test. Claims leave them out, because their confirms may still come.
+    /// Returns the ids of the rows whose messages were sent as tests that are still running. Claims skip these rows,
+    /// because their confirms may still come.
     pub(super) fn rows_in_test(&self) -> impl Iterator<Item = i64> {
         self.tests.keys().map(|job| job.row)
     }
 
-    /// Returns the addresses that have confirmed no test for `publish_timeout`, each once.
+    /// Returns the exchange and routing key of each destination that has been silent for at least `publish_timeout`,
+    /// without duplicates.
     pub(super) fn silent(&self) -> Vec<Address> {
         let silences = self.troubled.values().flat_map(BTreeMap::values).flat_map(|trouble| &trouble.silence);
         let lasting = silences.filter(|silence| clock::since(silence.since) >= self.publish_timeout);
@@ -301,12 +315,14 @@ impl Destinations {
 
 // These methods learn about destinations from rows and outcomes.
 impl Destinations {
-    /// Puts in doubt the destinations of claimed events whose last attempt has timed out, in this process or in another.
+    /// Marks as in doubt (needing a test) the destinations of claimed events whose last attempt has timed out, in this
+    /// process or in another.
     pub(super) fn claimed(&mut self, rows: &[Row]) {
         for row in rows.iter().filter(|row| last_error::timed_out(row.last_error.as_deref())) {
             let destination = Destination::of(row, &self.routing);
             let passed = self.passed.get(&destination.group);
-            // An event that merely shared a connection with an overdue one says little, so its group's test is enough.
+            // If the event's own confirm was overdue, its own destination must have passed a test. If the event was
+            // only in flight on the same connection as an overdue event, any passed test in its group is enough.
             let is_refuted = match last_error::was_overdue(row.last_error.as_deref()) {
                 true => passed.is_some_and(|keys| keys.contains(&destination.key)),
                 false => passed.is_some(),
@@ -317,7 +333,8 @@ impl Destinations {
         }
     }
 
-    /// Learns from the outcome of an event that was claimed at `claimed_at`.
+    /// Updates the state of an event's destination from the outcome of publishing that event. `claimed_at` is the time
+    /// at which the event was claimed.
     pub(super) fn received(&mut self, job: JobId, event: &Event, attempt: &Attempt, claimed_at: Instant) {
         if let Some(test) = self.tests.get_mut(&job) {
             // A test without an answer may still be running.
@@ -333,7 +350,7 @@ impl Destinations {
             _ => false,
         };
         if has_timed_out {
-            // Queues often fall silent together, so earlier tests prove nothing any more.
+            // Several queues often stop confirming at the same time, so every destination has to be tested again.
             self.passed.clear();
             self.doubt(Destination::of(event, &self.routing));
         }
@@ -349,7 +366,8 @@ impl Destinations {
         }
     }
 
-    /// Adds the group to those in trouble. Returns false if the record has no room for it.
+    /// Starts tracking the group, if it is not tracked yet. Returns false if [`ENTRIES_MAX`] other groups are tracked
+    /// already.
     fn record_group(&mut self, group: &str) -> bool {
         if self.troubled.len() < ENTRIES_MAX && !self.troubled.contains_key(group) {
             self.troubled.insert(group.into(), BTreeMap::new());
@@ -365,8 +383,8 @@ impl Destinations {
         }
     }
 
-    /// Stops calling a destination silent that has had no event for a test in a long time. The destination stays in doubt,
-    /// so that its next event is tested.
+    /// Stops reporting a destination as silent if it has had no event to test with for a long time. The destination
+    /// stays in doubt, so that its next event is sent as a test.
     pub(super) fn forget_unused(&mut self) {
         let unused_after = 2 * TEST_TIMEOUTS * self.publish_timeout;
         let tested: Vec<&String> =
@@ -414,8 +432,8 @@ impl Destinations {
         if is_short { PATIENCE } else { TEST_TIMEOUTS * self.publish_timeout }
     }
 
-    /// Records as silent the destinations whose tests have had no answer in time. Returns those tests, each with the outcome
-    /// that its claim settles.
+    /// Marks a destination as silent if its test has not been confirmed in time. Returns each such test, with the
+    /// outcome that its claim should write to the table.
     pub(super) fn fail_overdue_tests(&mut self) -> Vec<(JobId, Attempt)> {
         let mut outcomes = Vec::new();
         for (job, test) in &mut self.tests {
@@ -439,7 +457,8 @@ impl Destinations {
         outcomes
     }
 
-    /// Gives one address to each group that is paused as a whole, or of which several keys are silent and none has passed.
+    /// Marks the groups to report under one address, such as `order.*`. A group is marked if it is paused as a whole,
+    /// or if several of its destinations are silent and none has passed a test.
     fn name_silent_groups(&mut self) {
         let is_whole = |(group, troubles): &(&String, &BTreeMap<String, Trouble>)| {
             let silent = troubles.values().filter(|trouble| trouble.silence.is_some()).count();
@@ -472,8 +491,8 @@ impl Destinations {
         if let Some(troubles) = self.troubled.get_mut(&group) {
             let trouble = troubles.remove(&key);
             self.has_resumed |= trouble.as_ref().is_none_or(|it| it.silence.is_some());
-            // The group's other silent destinations may be the same queue. Those that no test is watching are only in
-            // doubt again, so that they do not keep the whole group from being sent.
+            // The group's other silent destinations may lead to the same queue, which now works. So each of them that
+            // has no running test goes back from silent to in doubt. Otherwise they would keep the whole group paused.
             let silence = trouble.and_then(|it| it.silence);
             if silence.is_some() {
                 let tested: Vec<_> = self.tests.values().flat_map(|it| &it.destination).collect();
@@ -483,7 +502,8 @@ impl Destinations {
                     other.silence = None;
                 }
             }
-            // If the key was at most slow, the group is not silent as a whole.
+            // If this destination was never silent, or only for less than `publish_timeout`, the group's other
+            // destinations are reported under their own addresses again.
             if silence.is_none_or(|it| clock::since(it.since) < self.publish_timeout) {
                 troubles
                     .values_mut()
@@ -495,7 +515,8 @@ impl Destinations {
             }
         }
         if self.passed.values().map(BTreeSet::len).sum::<usize>() >= ENTRIES_MAX {
-            // One entry is enough for a group without silent destinations.
+            // To limit memory use, keep only one passed destination per group. A group without silent destinations
+            // needs no more than one.
             self.passed.values_mut().for_each(|keys| *keys = keys.pop_first().into_iter().collect());
         }
         if self.passed.len() >= ENTRIES_MAX {

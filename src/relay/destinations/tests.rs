@@ -1,4 +1,4 @@
-//! Leads the record through incidents, with a clock that the tests set.
+//! Tests how `Destinations` pauses and resumes destinations that send no confirms. The tests control the clock.
 
 use super::*;
 use crate::config::Config;
@@ -9,7 +9,8 @@ use crate::testing::simulated::set_clock;
 
 use Admission::{Pause, Send, Test, Wait};
 
-/// A record whose events go to a named exchange, with the number of its last event.
+/// The `Destinations` under test, whose events go to the exchange `shop`, and the id of the last row that the test has
+/// created.
 struct Scene {
     destinations: Destinations,
     last_row: i64,
@@ -23,7 +24,7 @@ impl Scene {
         Self { destinations: Destinations::new(&config), last_row: 0 }
     }
 
-    /// Starts an incident in which the confirm of an event with this routing key is overdue.
+    /// Creates a scene in which the confirm of an event with this routing key is overdue.
     fn after_a_timeout_of(routing_key: &str) -> Self {
         let mut scene = Self::new();
         let row = scene.row(routing_key);
@@ -36,7 +37,8 @@ impl Scene {
         Event { routing_key: Some(routing_key.into()), ..Event::new(self.last_row, "01", "paid") }.into()
     }
 
-    /// Offers a row as a claim does, and checks that claims leave out exactly the events that would be paused.
+    /// Asks whether `row` may be sent, as a claim does, and starts a test if that is the answer. Also asserts that the
+    /// claim query would skip the row exactly when the answer is `Pause`.
     fn offer_row(&mut self, row: &Row) -> Admission {
         let admission = self.destinations.admit(row);
         let (paused, text) = (self.destinations.paused(), DestinationText::of(row).whole());
@@ -65,7 +67,8 @@ impl Scene {
         self.receive(&row, &confirmed());
     }
 
-    /// Returns the test's job, which goes on waiting.
+    /// Starts a test for `routing_key` and lets its confirm become overdue. Returns the test's job id; the test is
+    /// still running.
     fn fail_test(&mut self, routing_key: &str) -> JobId {
         assert_eq!(self.offer(routing_key), Test);
         pass_time(PATIENCE);

@@ -99,11 +99,12 @@ pub fn preview_with(config: &Settings, limit: usize) -> Result<(Preview, Vec<Fin
 pub(crate) struct DryRun {
     pub(crate) preview: Preview,
     pub(crate) findings: Vec<Finding>,
-    /// The sources that have no pending row, as long as an application's own poller keeps up, for example.
+    /// The sources that have no pending row, for example because the application's own poller has already sent them
+    /// all.
     pub(crate) idle_sources: Vec<Source>,
 }
 
-/// The message that a source's newest row would become, although that row is not pending.
+/// An example of a source's messages, built from its newest row. A dry run shows it when the source has no pending row.
 pub(crate) struct Sample {
     pub(crate) table: TableName,
     pub(crate) event: Previewed,
@@ -119,7 +120,7 @@ pub(crate) fn sample(
 ) -> Result<Option<Sample>> {
     let found = source::sample(&mut Outbox::with(config), source, findings)?;
     Ok(found.map(|(table, mut row)| {
-        // An old row may have expired since it was sent, and its message is wanted all the same.
+        // An old row may have expired since it was sent, but the sample should still show its message.
         row.event.over_max_age = false;
         row.event.expires_in = row.event.expires_in.filter(|left| !left.is_zero());
         let (event, message) = previewed(row, config);

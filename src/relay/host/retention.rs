@@ -12,7 +12,7 @@ use crate::outbox::{self, Changes, Filter, Outbox, Purge};
 use crate::relay::Stop;
 use crate::relay::report::line::LogLine;
 
-/// An unfinished purge gets at least this much time at each poll. A single batch may take longer.
+/// A purge that is under way gets at least this much time at each poll. A single batch may take longer.
 const BUDGET_MIN: Duration = Duration::from_millis(50);
 
 /// The usual pause between two scans of the table. A failed purge is retried after this pause too.
@@ -39,13 +39,13 @@ pub(crate) struct Retention {
     /// The time that the current scan has taken so far.
     took: Duration,
     has_warned_of_kept: bool,
-    /// Whether the last purge failed.
+    /// True if the last purge failed.
     failed: bool,
 }
 
 impl Retention {
     /// Deletes events that were finished more than `retention` ago. The purge uses about half of the time until `next`,
-    /// the next poll, and an unfinished scan continues after that poll. `alive` is called while the purge waits for the
+    /// the next poll, and an incomplete scan continues after that poll. `alive` is called while the purge waits for the
     /// database.
     pub(crate) fn purge(
         &mut self,

@@ -24,7 +24,8 @@ use crate::relay::concurrency::DrainMode;
 use crate::relay::engine::Engine;
 use crate::relay::report::LogScope;
 
-/// At most this many calls wait for the thread. Further callers are told at once that their events are left to the relay.
+/// At most this many calls wait for the thread. Further callers are told at once that their events are left to the
+/// relay.
 const REQUESTS_MAX: usize = 1024;
 
 /// The idle thread wakes up this often. It then checks the broker connection, and marks as PUBLISHED any confirmed
@@ -58,8 +59,8 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Answer {
-    /// The broker has confirmed the event. Its row is marked right after this answer; if the process dies in between, the
-    /// event is sent once more.
+    /// The broker has confirmed the event. Its row is marked PUBLISHED right after this answer; if the process dies in
+    /// between, the event is sent once more.
     Published,
     /// The event had been published before this call.
     AlreadyPublished,
@@ -104,14 +105,14 @@ struct Shared {
 }
 
 impl Stage1 {
-    /// Starts the thread of stage 1, and returns at once. The thread connects at the first call of `publish_now`, so that
-    /// call takes some milliseconds longer.
+    /// Starts the thread of stage 1, and returns at once. The thread connects at the first call of `publish_now`, so
+    /// that call takes some milliseconds longer.
     ///
-    /// Stage 1 ignores `min_age`, because its events are meant to be sent now. During an outage it tries the server again
-    /// after 0.2 to 5 s, and answers the callers in between at once.
+    /// Stage 1 ignores `min_age`, because its events are meant to be sent now. During an outage it tries the server
+    /// again after 0.2 to 5 s, and until then answers every call at once with [`Answer::Left`].
     ///
     /// # Errors
-    /// The operating system cannot start a thread.
+    /// Fails if the operating system cannot start a thread.
     pub fn start(config: Config) -> Result<Self> {
         Self::start_with(config.into())
     }
@@ -119,7 +120,7 @@ impl Stage1 {
     /// Starts stage 1 like [`Stage1::start`], from the [`Settings`] that a [`Builder`](crate::config::Builder) made.
     ///
     /// # Errors
-    /// The operating system cannot start a thread.
+    /// Fails if the operating system cannot start a thread.
     pub fn start_with(mut config: Settings) -> Result<Self> {
         config.min_age = Duration::ZERO;
         let (requests, inbox) = bounded(REQUESTS_MAX);
@@ -136,15 +137,15 @@ impl Stage1 {
         Ok(Self { shared: Arc::new(Shared { requests: Some(requests), stop, thread }) })
     }
 
-    /// Publishes the events with these event ids, whose transaction must be committed. Returns one answer for each id, in
-    /// the same order, within `limit`. The call never fails: an event that is not published gets an answer that says why,
-    /// and is left to the relay.
+    /// Publishes the events with these event ids, whose transaction must be committed. Returns one answer for each id,
+    /// in the same order, within `limit`. The call never fails: an event that is not published gets an answer that says
+    /// why, and is left to the relay.
     ///
     /// The list may be empty or long, and may repeat an id. Events of one key are published in the order of their rows;
-    /// if there are more of them than `batch_rows`, name them in that order, or some are held back. Choose as `limit` the
-    /// time that the caller can spare: a second or two, since the event is safe without this call. At most 1,024 calls
-    /// wait at a time, and further calls get [`Answer::Left`] at once. An event may still be sent after `limit` has
-    /// passed.
+    /// if one key has more than `batch_rows` events, list their ids in that order, or some get [`Answer::HeldBack`].
+    /// Choose as `limit` the time that the caller can spare: a second or two, since the event is safe without this
+    /// call. At most 1,024 calls wait at a time, and further calls get [`Answer::Left`] at once. An event may still be
+    /// sent after `limit` has passed.
     pub fn publish_now<T: AsRef<str>>(&self, event_ids: &[T], limit: Duration) -> Vec<Answer> {
         if event_ids.is_empty() {
             return Vec::new();

@@ -18,8 +18,8 @@ pub(in crate::relay) struct PendingConfirms {
     pub(super) kept: BTreeMap<i64, (LateConfirm, PendingReason)>,
     /// The relay has stopped waiting for the confirms of these events, but the broker may still send them.
     expected: BTreeMap<JobId, Version>,
-    /// The number of confirms that the table first rejected and then accepted during the current run. `end_run` subtracts
-    /// them from the run's count of unwritten events.
+    /// The number of confirms that the table first rejected and then accepted during the current run. `end_run`
+    /// subtracts them from the run's count of unwritten events.
     pub(super) recovered: u64,
 }
 
@@ -128,7 +128,8 @@ impl PendingConfirms {
         tally
     }
 
-    /// Resets the counting for a new run. A run is one call of `Relay::tick` or `Relay::drain`, which returns one tally.
+    /// Resets the counting for a new run. A run is one call of `Relay::tick` or `Relay::drain`, which returns one
+    /// tally.
     pub(crate) fn begin_run(&mut self) {
         self.kept.values_mut().for_each(|(_, reason)| *reason = (*reason).min(PendingReason::Rejected));
         self.recovered = 0;

@@ -23,12 +23,12 @@ use super::open_claim::ClaimedRows;
 use super::report::Reporter;
 use confirms::{PendingConfirms, PendingReason};
 
-/// Nothing more is claimed once the table has rejected this many confirms, or this many rows are deferred. The table then
-/// seems to reject every write, and the next process would send all those events again.
+/// Nothing more is claimed once the table has rejected this many confirms, or this many rows are deferred. The table
+/// then seems to reject every write, and the next process would send all those events again.
 const PENDING_MAX: usize = 1000;
 
-/// After trying to write confirms that the table rejected before, the relay pauses for this multiple of the time that the
-/// attempt took. Slow retries thus use only a small share of the relay's time.
+/// After trying to write confirms that the table rejected before, the relay pauses for this multiple of the time that
+/// the attempt took. Slow retries thus use only a small share of the relay's time.
 const RETRY_PAUSE_FACTOR: u32 = 10;
 
 /// The outcomes that this relay has decided but could not write to the table yet.
@@ -101,9 +101,9 @@ impl PendingWrites {
         self.deferred.retain(|row, it| stale.get(row) != Some(&it.identity));
     }
 
-    /// Removes the events that this relay must not send again: those that the broker has confirmed, and those in an open
-    /// claim. Later events that share an ordering key with an event in an open claim are removed too, to keep their
-    /// order. Only a claim by event ids needs this, because the other claims skip such rows in their query.
+    /// Removes the events that this relay must not send again: those that the broker has confirmed, and those in an
+    /// open claim. Later events that share an ordering key with an event in an open claim are removed too, to keep
+    /// their order. Only a claim by event ids needs this, because the other claims skip such rows in their query.
     pub(super) fn leave_out_sent(&self, batch: &mut Batch, is_in_flight: impl Fn(i64) -> bool) {
         let mut busy_keys = HashSet::new();
         batch.events.retain(|event| {
@@ -124,7 +124,7 @@ impl PendingWrites {
     /// Keeps the outcomes that a settle could not write.
     ///
     /// # Errors
-    /// Too many writes are pending to take another claim.
+    /// Fails if too many writes are pending to take another claim.
     pub(super) fn keep_unwritten(&mut self, rows: &ClaimedRows, settled: Settled) -> Result<()> {
         self.has_published |= settled.tally.published > 0;
         let refused: HashSet<i64> = settled.refused.iter().map(|it| it.row).collect();
@@ -159,8 +159,8 @@ impl PendingWrites {
         self.deferred.insert(row, DeferredRow { identity, times, until });
     }
 
-    /// Writes the pending confirms. Confirms that the table rejected before get their own transaction and are tried less
-    /// often, because they may be many and slow.
+    /// Writes the pending confirms. Confirms that the table rejected before get their own transaction and are tried
+    /// less often, because they may be many and slow.
     pub(super) fn write(&mut self, table: &mut impl Store, report: &mut Reporter, stop: &Stop) -> Result<()> {
         let until = clock::after(self.config.grace / 4);
         let gives_up = || stop.requested() && clock::now() >= until;
@@ -196,8 +196,8 @@ impl PendingWrites {
 
     /// Fails if too many writes are pending to take another claim.
     pub(super) fn check_limits(&self) -> Result<()> {
-        // Allow as many confirms as all open claims together can hold, because a network fault can end them all at once.
-        // Those confirms cannot be written until PostgreSQL notices the lost sessions and unlocks their rows.
+        // Allow as many confirms as all open claims together can hold, because a network fault can end them all at
+        // once. Those confirms cannot be written until PostgreSQL notices the lost sessions and unlocks their rows.
         let confirms_max = self.config.batch_rows.saturating_mul(CLAIMS_MAX).max(PENDING_MAX);
         let what = match (self.confirms.len(), self.backing_off().count()) {
             (confirms, _) if confirms > confirms_max || self.rejected().0 > PENDING_MAX as u64 => {

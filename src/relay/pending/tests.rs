@@ -1,5 +1,5 @@
-//! Tests the outcomes that could not be written to the table yet. Each must apply only to its own event, be retried after
-//! a pause and be counted once, and their number must be limited.
+//! Tests the outcomes that could not be written to the table yet. Each must apply only to its own event, be retried
+//! after a pause and be counted once, and their number must be limited.
 
 use std::time::Duration;
 
@@ -191,8 +191,8 @@ fn too_many_deferred_rows_are_an_error_until_they_are_due_again() {
     let error = reject(&mut pending, dead(LIMIT)).unwrap_err();
     assert_eq!(error.to_string(), "the outcomes of 1001 events cannot be written: not this one: fix it");
     wait(2 * SECOND);
-    // Row 0 was rejected twice, so its back-off is still running. The other rows are forgotten, so rejections cannot fill
-    // the memory.
+    // Row 0 was rejected twice, so its back-off is still running. The other rows are forgotten, so rejections cannot
+    // fill the memory.
     reject(&mut pending, dead(-1)).unwrap();
     assert_eq!(pending.deferred.keys().copied().collect::<Vec<_>>(), [-1, 0]);
 }

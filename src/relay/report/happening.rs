@@ -106,8 +106,8 @@ pub enum Happening<'a> {
     },
     /// The relay that published to another broker is no longer seen.
     OtherBrokerGone,
-    /// The relay has checked the outbox table, the source tables or the broker, and reports all problems that it found. An
-    /// observer should discard the previous list that had the same `about`.
+    /// The relay has checked the outbox table, the source tables or the broker, and reports all problems that it found.
+    /// An observer should discard the previous list that had the same `about`.
     Findings {
         /// Says what was checked: `"table"` for the outbox table, `"sources"` for the application's own tables from
         /// which the relay moves rows into the outbox, `"routes"` for a configuration without a usable destination, and

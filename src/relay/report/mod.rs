@@ -1,6 +1,6 @@
-//! The rest of the relay reports everything that happens to one object, the [`Reporter`]. It counts the outcomes of each
-//! tick, tracks the state of both servers, writes the log, and calls the application's observers. The binary's metrics
-//! are such an observer.
+//! The rest of the relay reports everything that happens to one object, the [`Reporter`]. It counts the outcomes of
+//! each tick, tracks the state of both servers, writes the log, and calls the application's observers. The binary's
+//! metrics are such an observer.
 //!
 //! This module must not claim, publish or settle anything.
 
@@ -58,8 +58,8 @@ pub(super) struct Reporter {
     node: Option<ConnectedNode>,
     /// This is set while another relay on the table seems to publish to another broker.
     split: Option<SplitSighting>,
-    /// The problems that the latest checks found, by what was checked. They are kept so that a lasting problem is logged
-    /// only once.
+    /// The problems that the latest checks found, by what was checked. They are kept so that a lasting problem is
+    /// logged only once.
     findings: BTreeMap<&'static str, Vec<Finding>>,
     /// The exchange and routing key of each destination that was last reported as silent.
     silent: Vec<(String, String)>,
@@ -291,8 +291,8 @@ impl Reporter {
         let tally = std::mem::take(&mut self.tally);
         self.backing_off = 0;
         let server = error.as_ref().map_or(Server::Database, |it| it.kind().server());
-        // Record the state of the server that caused the tick's error; with no error, record the database as usable. Skip
-        // a broker error while a broker connection exists, because `broker_is` records that connection's state.
+        // Record the state of the server that caused the tick's error; with no error, record the database as usable.
+        // Skip a broker error while a broker connection exists, because `broker_is` records that connection's state.
         if server == Server::Database || !has_connection {
             let state = match &error {
                 None => ServerState::Usable,

@@ -1,11 +1,11 @@
 //! Simulates the relay's core without servers. Several relays run their real code on one table in virtual time, against
-//! models of the database and the broker. One simulated run is called a history. Its random seed determines everything in
-//! it: the settings, the events and the faults.
+//! models of the database and the broker. A random seed determines everything in a simulated run: the settings, the
+//! events and the faults.
 //!
 //! Each relay blocks where a real one would, and at each such point any relay may act, fail or die: between two
-//! statements of a claim, between two messages, between a confirm and its settle, before and after the commit. The models
-//! cover each SQL statement, triggers that keep a row unchanged, the pool of sessions, and the publisher's threads and
-//! sockets. Stage 1 is not simulated.
+//! statements of a claim, between two messages, between a confirm and its settle, before and after the commit. The
+//! models cover each SQL statement, triggers that keep a row unchanged, the pool of sessions, and the publisher's
+//! threads and sockets. Stage 1 is not simulated.
 //!
 //! Each of these defects, if put into the relay, is found within a few hundred simulated runs: settling before the
 //! confirm, ignoring returned messages, applying a multiple ack to all messages, skipping an event of a key, sending a
@@ -13,8 +13,8 @@
 //! forgetting confirms that come late or whose claim or settle is lost.
 //!
 //! `SIM_SEED=17 cargo test --lib relay::tests::simulation` runs only seed 17, and `SIM_SEEDS=1000000` runs a million
-//! seeds. `SIM_RECORD=FOLDER` writes the messages that the broker received to one file per seed. A refactoring must leave
-//! those files unchanged.
+//! seeds. `SIM_RECORD=FOLDER` writes the messages that the broker received to one file per seed. A refactoring must
+//! leave those files unchanged.
 
 mod checks;
 mod faults;
@@ -33,7 +33,8 @@ use world::World;
 /// them.
 const SEEDS: u64 = 10_000;
 
-/// Counts summed over all simulated runs. The test uses them to check that events, duplicates and faults really occurred.
+/// Counts summed over all simulated runs. The test uses them to check that events, duplicates and faults really
+/// occurred.
 #[derive(Default)]
 struct Total {
     events: AtomicU64,

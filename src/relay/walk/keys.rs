@@ -12,7 +12,7 @@ use super::FEW_EVENTS;
 /// While this many keys wait to be resumed, the pass and the sweep wait.
 pub(super) const KEYS_MANY: usize = 5000;
 
-/// While this many wait, the relay looks for no further keys at all.
+/// While this many keys wait to be resumed, all other searches wait, so that no further keys are found.
 const KEYS_MAX: usize = 20_000;
 
 /// Throttles small claims for resumed keys, because they cost as many round trips as full ones. For example, if such a
@@ -21,10 +21,11 @@ const FEW_KEYS_THROTTLE: Throttle = Throttle::new(20, Duration::ZERO);
 
 #[derive(Debug)]
 pub(super) struct WaitingKeys {
-    /// The keys whose earlier events are settled, and that have more.
+    /// The ordering keys whose earlier events are settled, and that have further events to claim.
     resumed: VecDeque<String>,
-    /// The keys of which a claim has locked rows that it could not send. Their first event may be in another relay's claim,
-    /// which has skipped those rows. But it may also be DEAD, so these keys do not share a claim with resumed ones.
+    /// The ordering keys for which a claim locked rows but could not send them. Such a key's first event may be in
+    /// another relay's claim, which has skipped those rows, so the key must be tried again. But the first event may
+    /// also be DEAD, so these keys do not share a claim with resumed keys.
     withheld: VecDeque<String>,
     small_claims: Throttle,
 }
@@ -50,7 +51,8 @@ impl WaitingKeys {
         self.resumed.len() < FEW_EVENTS && !self.small_claims.is_due()
     }
 
-    /// Takes up to `count` keys, each once. A key that an open claim has is dropped, because that claim's settle resumes it.
+    /// Takes up to `count` keys, each once. A key that an open claim has is dropped, because that claim's settle
+    /// resumes it.
     pub(super) fn take(&mut self, count: usize, busy_keys: HashSet<String>) -> Vec<String> {
         let mut left_out = busy_keys;
         let queue = if self.resumed.is_empty() { &mut self.withheld } else { &mut self.resumed };
@@ -62,7 +64,8 @@ impl WaitingKeys {
         self.resumed.extend(keys);
     }
 
-    /// Learns from a claim that asked for keys by name.
+    /// Records the result of a claim that asked for keys by name. The keys that did not fit into the claim are queued
+    /// again.
     pub(super) fn claimed_by_name(&mut self, batch: &Batch, took: Duration) {
         if batch.events.len() < FEW_EVENTS {
             self.small_claims.ran(took);
@@ -70,11 +73,12 @@ impl WaitingKeys {
         self.resume(batch.overflow.iter().cloned());
     }
 
-    /// Learns from any other claim.
+    /// Records the result of a claim that did not ask for keys by name. The keys that the claim took are removed from
+    /// the queue of resumed keys.
     pub(super) fn met(&mut self, batch: &Batch) {
         let taken: HashSet<&String> = batch.chains.iter().map(|chain| &chain.key).collect();
         self.resumed.retain(|key| !taken.contains(key));
-        // A claim without events is never settled.
+        // A claim without events is never settled, so `settled` will not queue its blocked keys.
         if batch.events.is_empty() {
             self.withhold(batch.blocked_keys.iter().cloned());
         }
@@ -86,7 +90,7 @@ impl WaitingKeys {
         self.withhold(left.withheld);
     }
 
-    /// Keys beyond the limit are left to the next pass or sweep.
+    /// Queues keys whose locked rows could not be sent. Keys beyond `KEYS_MAX` are left to the next pass or sweep.
     fn withhold(&mut self, keys: impl IntoIterator<Item = String>) {
         self.withheld.extend(keys);
         self.withheld.truncate(KEYS_MAX);

@@ -1,4 +1,4 @@
-//! Follows one way along the table in id order, and says where the next pass has to begin.
+//! Tracks the progress of one scan of the table in id order, and decides where the next pass has to begin.
 
 use std::time::{Duration, Instant};
 
@@ -7,8 +7,9 @@ use crate::outbox::{Batch, ClaimScope};
 
 use super::{COMMIT_DELAY, FEW_EVENTS};
 
-/// A search of the whole table is repeated at every poll if it has read fewer rows than this in vain, and has taken less
-/// than [`CHEAP_TIME`]. The time matters while an old snapshot keeps vacuum from removing finished rows from the index.
+/// A search of the whole table is repeated at every poll if it read fewer than this many rows that could not be sent,
+/// and took less than [`CHEAP_TIME`]. The time matters while an old snapshot keeps vacuum from removing finished rows
+/// from the index.
 const CHEAP_ROWS: usize = 200;
 const CHEAP_TIME: Duration = Duration::from_millis(20);
 
@@ -20,13 +21,13 @@ pub(super) struct Scan {
     /// The next claim looks after this id.
     pub(super) position: i64,
     rows_in_vain: usize,
-    /// The time of those of the scan's queries that found few events.
+    /// The total duration of the scan's queries that found only few events.
     time_in_vain: Duration,
-    /// The first row that was too young, or was tried during this drain. The search by due time will not find such a row, so
-    /// the next pass must begin before it.
+    /// The id of the first row that was younger than `min_age`, or was already tried during this drain. The search by
+    /// due time will not find such a row, so the next pass must begin before it.
     first_early: Option<i64>,
-    /// True if the last claim was full of neighbouring events that could all be sent. The next claim then expects the same,
-    /// and spares the server the search.
+    /// True if the last claim was filled with events that had nearly consecutive ids and could all be sent. The next
+    /// claim then simply takes the next range of ids, which saves the database a search.
     is_amid_backlog: bool,
 }
 
@@ -54,8 +55,8 @@ impl Scan {
     pub(super) fn record(&mut self, batch: &Batch) {
         let position = batch.more_after.unwrap_or(self.position);
         let ids_passed = position.abs_diff(self.position);
-        // If many of this claim's keys have further events, the next ids probably belong to those keys. The next claim would
-        // lock them in vain, because they must wait for this claim's events.
+        // If many of this claim's keys have further events, the next ids probably belong to those keys. The next claim
+        // would lock them in vain, because they must wait for this claim's events.
         let open_keys = batch.chains.iter().filter(|chain| chain.more).count();
         self.is_amid_backlog = (1..batch.events.len() as u64 * 5 / 4).contains(&ids_passed)
             && batch.rows_in_vain == 0
@@ -73,7 +74,7 @@ impl Scan {
     }
 }
 
-/// Says where the new ids begin.
+/// Tracks the id after which a pass begins when it reads only the recently inserted rows.
 #[derive(Debug)]
 pub(super) struct NewIds {
     pub(super) after: i64,
@@ -86,8 +87,8 @@ impl NewIds {
         Self { after: id, next: None }
     }
 
-    /// Moves on after a pass whose last claim saw rows up to `highest`. If the pass has met a backlog that cannot be sent,
-    /// only its last span counts as new.
+    /// Advances the start of the next pass, after a pass whose last claim saw ids up to `highest`. If that pass read
+    /// many rows that cannot be sent, the next pass repeats only its last span.
     pub(super) fn advance(&mut self, pass: &Scan, highest: Option<i64>) {
         let committed = self.next.take_if(|(_, seen)| pass.began >= *seen + COMMIT_DELAY).map(|(id, _)| id);
         let after_backlog = (!pass.was_cheap()).then_some(pass.position);

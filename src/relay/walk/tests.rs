@@ -1,5 +1,5 @@
-//! Tests where `Walk` looks, and how many rows it reads. The tests in this file run one relay on a model of a table, with a
-//! clock that they move. The `simulation` module runs several relays, which compete for the rows.
+//! Tests where `Walk` looks, and how many rows it reads. The tests in this file run one relay on a model of a table,
+//! with a clock that they move. The `simulation` module runs several relays, which compete for the rows.
 
 mod simulation;
 
@@ -30,7 +30,8 @@ fn batch_of_span(span: &[i64], rows: usize, locked: &[i64], rows_max: usize) -> 
     batch
 }
 
-/// A claim of a range of ids moves on only if it is full, and says nothing about the rows that it left.
+/// Adjusts `batch` if it is the result of a claim of an id range. Such a claim advances the position only if it is
+/// full, and reports nothing about the rows that it did not take.
 fn end_range(batch: &mut Batch, scope: &ClaimScope, rows_max: usize) {
     if let ClaimScope::Range { after, .. } = *scope {
         let last = batch.events.get(rows_max - 1).map(|event| event.id);
@@ -45,7 +46,7 @@ enum State {
     /// The row waits behind a DEAD event of its key.
     Blocked,
     BacksOffUntil(Instant),
-    /// The row becomes due at this time by its age, which no index announces.
+    /// The row reaches `min_age` at this time. The search by due time does not find such a row.
     YoungUntil(Instant),
 }
 
@@ -279,7 +280,8 @@ fn many_resumed_keys_hold_up_the_pass_but_not_the_due_times() {
     assert!(matches!(scopes, [ClaimScope::Keys(_), ClaimScope::DueTimes { .. }]), "{scopes:?}");
 }
 
-/// Such claims lock as many rows as they may, and can send none of them.
+/// This happens when another session has locked the first event of a key that has many events. Each claim then locks as
+/// many rows as it may, and can send none of them.
 #[test]
 fn the_look_at_due_times_ends_although_another_session_has_locked_the_first_event_of_a_long_key() {
     let mut walk = Model::beside(10_000).walk;

@@ -10,8 +10,8 @@ use super::world::{SECOND, World};
 /// A relay notices a lost claim within this time: one second between keep-alives, and a margin.
 const NOTICED_WITHIN: u64 = 2 * SECOND;
 
-/// Checks that an event is PUBLISHED only after a queue has taken it, that nacks alone never make an event DEAD, and that
-/// a lost claim sends nothing more.
+/// Checks that an event is PUBLISHED only after a queue has taken it, that nacks alone never make an event DEAD, and
+/// that a lost claim sends nothing more.
 pub(super) fn after_each_step(world: &mut World) {
     let is_pressed = |it: &ModelRow| it.event_type == broker::FULL && it.status == ModelStatus::Dead;
     let pressed = world.servers.rows.borrow().rows.iter().find(|it| is_pressed(it)).map(|it| it.id);

@@ -11,8 +11,8 @@ pub(super) enum FaultMix {
     Calm,
     /// Servers, relays and the network between them fail.
     Servers,
-    /// Only the database fails, and there is a single relay. The relay remembers the confirms that it could not write, so
-    /// no event may be sent twice.
+    /// Only the database fails, and there is a single relay. The relay remembers the confirms that it could not write,
+    /// so no event may be sent twice.
     Database,
     /// The broker raises resource alarms, and there is a single relay. The relay waits for the confirms that an alarm
     /// delays, so no event may be sent twice.
@@ -48,8 +48,8 @@ impl FaultMix {
     }
 }
 
-/// `strike` picks a fault by number. `ALARM` turns a broker alarm on or off, and `KEEPS` does the same for a trigger that
-/// discards the updates of one row.
+/// `strike` picks a fault by number. `ALARM` turns a broker alarm on or off, and `KEEPS` does the same for a trigger
+/// that discards the updates of one row.
 const ALARM: u64 = 9;
 const KEEPS: u64 = 13;
 
@@ -154,8 +154,8 @@ pub(super) fn strike(world: &mut World) {
     }
 }
 
-/// Models an operator who repairs or breaks the broker's exchanges and queues: switches between a broker that accepts all
-/// event types and one that rejects some.
+/// Models an operator who repairs or breaks the broker's exchanges and queues: switches between a broker that accepts
+/// all event types and one that rejects some.
 fn fix(world: &mut World) {
     if world.faults.kind.has_guilty() {
         let mut hub = world.servers.hub.borrow_mut();

@@ -128,16 +128,16 @@ pub(super) fn meddle(chance: &mut Chance, rows: &mut ModelDatabase) -> u64 {
     u64::from(rows.retry(id))
 }
 
-/// Picks a random unfinished row, and turns on or off a simulated trigger that discards updates of that row. Returns the
-/// number of duplicates that this may cause.
+/// Picks a random unfinished row, and turns on or off a simulated trigger that discards updates of that row. Returns
+/// the number of duplicates that this may cause.
 pub(super) fn keep(chance: &mut Chance, rows: &mut ModelDatabase, relays: u64) -> u64 {
     let unfinished = rows.rows.iter_mut().filter(|it| it.is_unfinished());
     let mut unfinished: Vec<_> = unfinished.collect();
     let places: Vec<usize> = (0..unfinished.len()).collect();
     let Some(place) = chance.pick(&places) else { return 0 };
     unfinished[place].is_kept = !unfinished[place].is_kept;
-    // No relay can mark the row as PUBLISHED, so each may send the event once and then remember its confirm. All of those
-    // messages but the first are duplicates.
+    // No relay can mark the row as PUBLISHED, so each may send the event once and then remember its confirm. All of
+    // those messages but the first are duplicates.
     relays - 1
 }
 

@@ -1,5 +1,5 @@
-//! Schedules the simulation in virtual time. Each relay runs until it waits for something; between two such steps, other
-//! actors take their turn, servers fail, and the relay may die.
+//! Schedules the simulation in virtual time. Each relay runs until it waits for something; between two such steps,
+//! other actors take their turn, servers fail, and the relay may die.
 
 use std::cell::RefCell;
 use std::rc::Rc;
