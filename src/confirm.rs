@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn two_messages_that_cannot_be_told_apart_are_both_returned() {
+    fn a_return_that_matches_two_messages_marks_both_as_returned() {
         let mut ledger = Ledger::default();
         ledger.sent("twin");
         ledger.sent("twin");
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn abandoning_yields_what_has_no_verdict_and_later_confirms_change_nothing() {
+    fn abandon_returns_the_unconfirmed_messages_and_later_confirms_are_ignored() {
         let mut ledger = Ledger::default();
         (1..=4).for_each(|item| ledger.sent(item));
         ledger.ack(2, false);
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn tags_go_on_counting_over_the_life_of_a_channel() {
+    fn delivery_tags_keep_rising_after_earlier_messages_are_acked() {
         let mut ledger = Ledger::default();
         ledger.sent('a');
         ledger.ack(1, false);

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn only_an_ack_for_the_same_destination_and_worker_makes_held_nacks_final() {
+    fn only_an_ack_for_the_same_destination_and_worker_cancels_the_resend_of_a_nacked_job() {
         let (mut nacks, now) = (Nacks::default(), Instant::now());
         nacks.nacked(1, job("q"), now);
         assert!(nacks.acked(2, &job("q")).is_empty() && nacks.acked(1, &job("other")).is_empty());
@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn a_destination_is_not_retried_again_before_it_acks() {
+    fn nacked_jobs_are_resent_only_once_per_destination_until_it_gets_an_ack() {
         let (mut nacks, now) = nacked_twice();
         assert!(nacks.nacked(1, job("q"), now).is_none(), "it was still on the old channel");
         assert!(nacks.nacked(2, job("q"), now + HOLD_PAUSE).is_some());
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_behind_many_keys_holds_nothing_up_and_its_channel_is_still_replaced() {
+    fn a_full_queue_with_many_routing_keys_delays_no_nack_and_its_channel_is_still_replaced() {
         let (mut nacks, now) = nacked_twice();
         assert!((0..5000).all(|key| nacks.nacked(2, job(&key.to_string()), now).is_some()));
         assert_eq!(nacks.streaks.len(), DESTINATIONS_MAX);

@@ -101,12 +101,12 @@ mod tests {
     }
 
     #[test]
-    fn innocent_suspects_take_a_round_trip_for_each_doubling() {
+    fn resending_2000_harmless_messages_takes_11_round_trips() {
         assert_eq!(send_suspects(|_| false).groups, 11);
     }
 
     #[test]
-    fn one_guilty_message_is_found_in_few_round_trips_wherever_it_stands() {
+    fn one_faulty_message_is_found_in_few_round_trips_at_any_position() {
         for guilty in 0..WINDOW {
             let cost = send_suspects(|message| message == guilty);
             assert_eq!(cost.refused, [guilty]);
@@ -116,19 +116,19 @@ mod tests {
     }
 
     #[test]
-    fn where_all_are_guilty_each_closes_one_channel() {
+    fn if_all_messages_are_faulty_each_closes_exactly_one_channel() {
         let cost = send_suspects(|_| true);
         assert_eq!((cost.refused.len(), cost.closed_channels, cost.duplicates), (WINDOW, WINDOW, 0));
     }
 
     #[test]
-    fn short_runs_of_guilty_messages_close_few_channels() {
+    fn short_runs_of_faulty_messages_close_at_most_two_channels_per_message() {
         let cost = send_suspects(|message| message % 23 >= 20);
         assert!(cost.closed_channels <= 2 * cost.refused.len(), "{cost:?}");
     }
 
     #[test]
-    fn a_window_of_one_still_sends() {
+    fn the_resend_limit_is_at_least_one_message() {
         assert_eq!(SuspectWindow::Doubling { size: 8 }.limit(1), 1);
     }
 }

@@ -74,7 +74,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_grows_only_while_the_round_trip_is_the_limit() {
+    fn the_window_grows_only_while_network_latency_is_the_bottleneck() {
         let config = Settings::defaults();
         assert_eq!(sizes(&config, 1, &[2, 50]), [256, 256], "near");
         assert_eq!(sizes(&config, 20, &[500, 25]), [256, 2000], "far, and the broker speeds up");
@@ -83,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_that_is_set_stays() {
+    fn a_window_size_that_the_user_has_set_never_changes() {
         for (window, is_window_given) in [(256, true), (10, false), (5000, false)] {
             let config = Settings { window, is_window_given, ..Settings::defaults() };
             assert_eq!(sizes(&config, 20, &[25, 500]), [window; 2]);

@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn claims_grow_only_where_a_server_is_far_and_a_backlog_is_settled_quickly() {
+    fn claims_grow_only_with_a_backlog_a_distant_server_and_fast_updates() {
         for (name, batch_rows, load, expected) in [
             ("near", 2000, NEAR, [64, 512, 512, 512]),
             ("no backlog", 2000, Load { was_full: false, ..FAR_DATABASE }, [64, 512, 512, 512]),

@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_follows_a_dead_event_in_its_claim() {
+    fn a_claim_sends_no_later_event_of_a_key_after_a_dead_one() {
         let dead = Settlement::Dead { fail_count: 3, reason: String::new() };
         for (on_dead, state) in [(OnDead::Block, KeyState::Blocked), (OnDead::Skip, KeyState::HasMore)] {
             let mut stopped = key_queues();

@@ -250,7 +250,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expired_token_is_the_fault_of_the_connection() {
+    fn an_auth_backend_error_counts_as_a_connection_error_and_not_a_channel_error() {
         let closed = |end| {
             let message =
                 format!("ACCESS_REFUSED - access to exchange 'x' in vhost '/' refused for user 'u'{end}");

@@ -41,7 +41,7 @@ fn play(seed: u64) -> Scenario {
 }
 
 #[test]
-fn every_job_has_exactly_one_true_outcome_whatever_happens() {
+fn every_job_gets_exactly_one_correct_outcome_under_random_faults() {
     let mut late = 0;
     for seed in 1..=SEEDS {
         let scenario = std::panic::catch_unwind(|| play(seed)).unwrap_or_else(|_| panic!("seed {seed}"));
@@ -58,7 +58,7 @@ fn every_job_has_exactly_one_true_outcome_whatever_happens() {
 }
 
 #[test]
-fn without_faults_only_faulty_messages_fail() {
+fn on_a_healthy_connection_only_the_messages_that_the_broker_rejects_fail() {
     for seed in 1..=SEEDS / 4 {
         let mut scenario = Scenario::new(seed);
         for claim in 1..=3 {
@@ -83,7 +83,7 @@ fn without_faults_only_faulty_messages_fail() {
 }
 
 #[test]
-fn the_first_job_of_a_connection_goes_alone() {
+fn a_new_connection_sends_only_one_job_until_the_broker_answers() {
     let mut dispatcher = Dispatcher::new();
     let job = |id| Job::new(JobId { claim: 1, row: id }, Message::probe());
     dispatcher.accept((1..=3).map(job).collect());
@@ -95,7 +95,7 @@ fn the_first_job_of_a_connection_goes_alone() {
 }
 
 #[test]
-fn an_exchange_is_blamed_when_the_broker_names_it() {
+fn a_channel_error_is_attributed_to_an_exchange_only_if_it_is_missing_or_not_writable() {
     let cases = [
         (404, "NOT_FOUND - no exchange 'a' in vhost '/'", true),
         (404, "NOT_FOUND - no exchange 'ab' in vhost '/'", false),

@@ -119,7 +119,7 @@ fn a_silent_destination_is_paused_until_its_test_is_confirmed() {
 }
 
 #[test]
-fn after_an_outage_of_the_whole_broker_one_test_stands_for_a_group() {
+fn after_a_broker_outage_one_confirmed_test_resumes_its_whole_group() {
     let mut scene = Scene::after_a_timeout_of("order.1");
     let (first, other) = (scene.row("order.1"), scene.row("user.1"));
     scene.receive(&other, &Attempt::unknown(&Doubt::Timeout(PUBLISH_TIMEOUT)));
@@ -129,7 +129,7 @@ fn after_an_outage_of_the_whole_broker_one_test_stands_for_a_group() {
 }
 
 #[test]
-fn a_few_routing_keys_stand_for_all_orders_and_are_named_once() {
+fn a_few_silent_routing_keys_pause_their_whole_group_which_is_reported_as_one_pattern() {
     let mut scene = Scene::after_a_timeout_of("us.0");
     let tests: Vec<JobId> =
         (0..TESTS_PER_GROUP).map(|order| scene.fail_test(&format!("us.{order}"))).collect();
@@ -152,7 +152,7 @@ fn a_few_routing_keys_stand_for_all_orders_and_are_named_once() {
 }
 
 #[test]
-fn a_tenant_that_has_passed_is_sent_while_its_group_is_paused() {
+fn a_routing_key_that_passed_its_test_is_sent_while_its_group_is_paused() {
     let mut scene = Scene::after_a_timeout_of("tenant-0");
     scene.fail_test("tenant-0");
     scene.fail_test("tenant-1");
@@ -167,7 +167,7 @@ fn a_tenant_that_has_passed_is_sent_while_its_group_is_paused() {
 }
 
 #[test]
-fn silent_groups_leave_room_for_the_test_of_another() {
+fn many_silent_groups_do_not_prevent_the_test_of_a_healthy_group() {
     let mut scene = Scene::after_a_timeout_of("a.0");
     for group in 'a'..='z' {
         for order in 0..TESTS_PER_GROUP {
@@ -183,7 +183,7 @@ fn silent_groups_leave_room_for_the_test_of_another() {
 }
 
 #[test]
-fn an_untested_destination_finds_room_beside_any_number_of_silent_ones() {
+fn a_new_destination_is_tested_however_many_others_are_silent() {
     for has_channel_limit in [false, true] {
         let mut scene = Scene::after_a_timeout_of("a.0");
         if has_channel_limit {
@@ -198,7 +198,7 @@ fn an_untested_destination_finds_room_beside_any_number_of_silent_ones() {
 }
 
 #[test]
-fn a_paused_group_does_not_cover_a_group_with_a_longer_beginning() {
+fn pausing_a_group_does_not_pause_a_group_with_a_longer_prefix() {
     let mut scene = Scene::after_a_timeout_of("us.0");
     for order in 0..TESTS_PER_GROUP {
         scene.fail_test(&format!("us.{order}"));
@@ -265,7 +265,7 @@ fn only_a_timeout_or_a_slow_nack_puts_a_destination_in_doubt() {
 }
 
 #[test]
-fn a_destination_without_events_is_no_longer_named_but_is_still_tested() {
+fn an_unused_destination_is_no_longer_reported_as_silent_but_its_next_event_is_a_test() {
     let mut scene = Scene::after_a_timeout_of("billing");
     let test = scene.fail_test("billing");
     scene.pass_test("orders");
@@ -278,7 +278,7 @@ fn a_destination_without_events_is_no_longer_named_but_is_still_tested() {
 }
 
 #[test]
-fn a_key_that_was_merely_slow_does_not_make_a_silent_one_stand_for_their_group() {
+fn one_silent_and_one_slow_routing_key_do_not_get_their_whole_group_reported_as_silent() {
     let mut scene = Scene::after_a_timeout_of("tenant-1");
     scene.fail_test("tenant-1");
     let slow = scene.fail_test("tenant-2");

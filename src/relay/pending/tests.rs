@@ -138,7 +138,7 @@ fn a_confirm_that_an_earlier_run_counted_as_unwritten_does_not_change_this_runs_
 }
 
 #[test]
-fn a_confirm_applies_only_to_the_same_event_before_its_next_retry() {
+fn a_pending_confirm_does_not_apply_to_another_event_or_after_a_manual_retry() {
     let (mut pending, first) = (with_pending_confirms(0), Some("re-sent by hand; was DEAD"));
     lose(&mut pending, &batch(1, 7, first));
     for (identity, last_error, sent) in
@@ -151,7 +151,7 @@ fn a_confirm_applies_only_to_the_same_event_before_its_next_retry() {
 }
 
 #[test]
-fn a_late_confirm_belongs_to_the_event_that_its_own_claim_had() {
+fn a_late_confirm_applies_to_the_original_event_even_if_the_row_id_was_reused() {
     let mut pending = with_pending_confirms(0);
     let unconfirmed = [(1, Settlement::Unconfirmed { backoff: None, reason: String::new() })];
     pending.confirms.expect_late(1, &ClaimedRows::of(&batch(1, 7, Some(last_error::RETRIED))), &unconfirmed);
@@ -170,7 +170,7 @@ fn a_pending_write_is_dropped_when_its_row_holds_another_event() {
 }
 
 #[test]
-fn a_row_is_deferred_for_longer_each_time_that_it_is_rejected_alone_until_it_is_settled() {
+fn a_rows_back_off_grows_with_each_rejection_of_its_update_and_resets_after_a_write() {
     let mut pending = with_pending_confirms(0);
     for _ in 0..2 {
         for (alone, seconds) in [(false, 2), (false, 2), (true, 2), (true, 4), (true, 5), (true, 5)] {

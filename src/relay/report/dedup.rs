@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn no_number_of_reasons_fills_the_memory_or_the_log() {
+    fn many_different_reasons_produce_a_bounded_number_of_groups_and_log_lines() {
         let (mut dedup, start) = (LogDedup::default(), Instant::now());
         let logged = (0..10_000).filter(|n| dedup.add(failed_event("t", &format!("reason {n}"), *n), start));
         // The first `GROUPS_MAX` reasons are each logged in full. All further reasons share one group, and only the

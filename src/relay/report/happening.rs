@@ -167,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_change_of_state_is_a_contact() {
+    fn a_servers_state_is_reported_only_when_it_changes() {
         let mut before = Unknown;
         for (now, expected) in [
             (Unusable("refused".into()), Some(Contact::Lost("refused"))),

@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_text_holds_the_message_and_all_pairs_on_one_line() {
+    fn a_log_line_prints_its_message_and_all_pairs_on_one_line() {
         let line = LogLine::new(Level::Warn, "events refused")
             .with("type", "order.paid")
             .with("reason", "312 NO_ROUTE: \"x\"\nlevel=error")

@@ -75,7 +75,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn no_history_loses_invents_reorders_or_blames_anything() {
+fn no_simulated_run_loses_invents_reorders_or_wrongly_fails_an_event() {
     let total = Total::default();
     if let Some(seed) = number("SIM_SEED") {
         record(seed, &play(seed, &total));
@@ -108,7 +108,7 @@ fn no_history_loses_invents_reorders_or_blames_anything() {
 
 /// The same seed must always give the same run, or a failure could not be reproduced.
 #[test]
-fn a_seed_is_one_history() {
+fn the_same_seed_gives_the_same_run() {
     for seed in 0..40 {
         let played = || history(&play(seed, &Total::default()));
         assert_eq!(played(), played(), "seed {seed}");

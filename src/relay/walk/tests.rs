@@ -143,7 +143,7 @@ impl Model {
 }
 
 #[test]
-fn on_an_ordinary_table_a_poll_is_one_claim_that_finds_everything() {
+fn with_few_blocked_rows_each_poll_finds_all_due_events_in_one_claim() {
     let mut model = Model::beside(10);
     model.rows.insert(11, State::Due);
     model.run(5 * SECOND, SECOND);
@@ -154,7 +154,7 @@ fn on_an_ordinary_table_a_poll_is_one_claim_that_finds_everything() {
 }
 
 #[test]
-fn the_rows_read_in_a_second_depend_on_neither_the_backlog_nor_the_interval() {
+fn the_rows_read_per_second_depend_on_neither_the_number_of_blocked_rows_nor_the_poll_interval() {
     for (blocked, interval) in [(20_000, SECOND), (200_000, SECOND), (20_000, SECOND / 20)] {
         let mut model = Model::beside(blocked);
         model.run(3 * SECOND, interval);
@@ -169,7 +169,7 @@ fn the_rows_read_in_a_second_depend_on_neither_the_backlog_nor_the_interval() {
 }
 
 #[test]
-fn beside_a_backlog_the_next_poll_takes_new_events_and_ended_back_offs() {
+fn with_many_blocked_rows_the_next_poll_sends_new_events_and_events_whose_back_off_has_ended() {
     let mut model = Model::beside(100_000);
     model.rows.insert(90_000, State::BacksOffUntil(clock::after(5 * SECOND)));
     model.run(4 * SECOND, SECOND);
@@ -180,7 +180,7 @@ fn beside_a_backlog_the_next_poll_takes_new_events_and_ended_back_offs() {
 }
 
 #[test]
-fn beside_a_backlog_a_commit_that_is_a_little_late_leaves_at_the_next_poll() {
+fn with_many_blocked_rows_an_event_committed_slightly_out_of_id_order_is_sent_at_the_next_poll() {
     let mut model = Model::beside(100_000);
     model.run(3 * SECOND, SECOND / 10);
     model.rows.extend((100_002..101_000).map(|id| (id, State::Due)));
@@ -191,7 +191,7 @@ fn beside_a_backlog_a_commit_that_is_a_little_late_leaves_at_the_next_poll() {
 }
 
 #[test]
-fn beside_a_backlog_an_event_leaves_as_soon_as_it_is_old_enough() {
+fn with_many_blocked_rows_an_event_is_sent_as_soon_as_it_reaches_min_age() {
     let mut model = Model::beside(100_000);
     model.rows.insert(100_001, State::YoungUntil(clock::after(10 * SECOND)));
     model.rows.insert(100_002, State::Due);
@@ -200,7 +200,7 @@ fn beside_a_backlog_an_event_leaves_as_soon_as_it_is_old_enough() {
 }
 
 #[test]
-fn the_sweep_finds_a_row_that_nothing_announces_at_any_interval() {
+fn the_sweep_finds_old_rows_that_became_due_whatever_the_poll_interval() {
     for interval in [SECOND, 30 * SECOND] {
         let mut model = Model::beside(60_000);
         model.run(3 * SECOND, SECOND);
@@ -223,7 +223,7 @@ fn a_thorough_drain_finds_every_due_row() {
 }
 
 #[test]
-fn a_poll_is_one_claim_again_once_the_backlog_is_gone() {
+fn a_poll_needs_only_one_claim_again_once_the_blocked_rows_are_gone() {
     let mut model = Model::beside(20_000);
     model.rows.values_mut().for_each(|state| *state = State::Due);
     model.run(5 * SECOND, SECOND);
@@ -234,7 +234,7 @@ fn a_poll_is_one_claim_again_once_the_backlog_is_gone() {
 }
 
 #[test]
-fn resumed_keys_are_asked_for_until_a_claim_succeeds_and_apart_from_withheld_ones() {
+fn resumed_keys_are_requested_again_after_a_failed_claim_and_separately_from_withheld_keys() {
     let mut model = Model::beside(0);
     let keys = [("a", KeyState::HasMore), ("b", KeyState::Blocked), ("c", KeyState::Finished)];
     let left =
@@ -272,7 +272,7 @@ fn a_claim_names_no_key_twice_and_none_that_an_open_claim_has() {
 }
 
 #[test]
-fn many_resumed_keys_hold_up_the_pass_but_not_the_due_times() {
+fn many_resumed_keys_delay_the_pass_but_not_the_search_by_due_time() {
     let mut walk = Model::beside(10_000).walk;
     resume(&mut walk, 0..2 * keys::KEYS_MANY);
     walk.begin();
@@ -283,7 +283,7 @@ fn many_resumed_keys_hold_up_the_pass_but_not_the_due_times() {
 /// This happens when another session has locked the first event of a key that has many events. Each claim then locks as
 /// many rows as it may, and can send none of them.
 #[test]
-fn the_look_at_due_times_ends_although_another_session_has_locked_the_first_event_of_a_long_key() {
+fn the_search_by_due_time_ends_even_if_its_claims_are_full_of_rows_that_cannot_be_sent() {
     let mut walk = Model::beside(10_000).walk;
     walk.begin();
     let mut claims = 0;

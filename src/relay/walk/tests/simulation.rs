@@ -306,7 +306,7 @@ impl WalkSimulation {
 }
 
 #[test]
-fn walks_come_to_their_end_and_leave_nothing_behind_that_could_be_sent() {
+fn competing_relays_finish_their_drains_and_send_every_sendable_event_in_key_order() {
     set_clock(Some(Instant::now()));
     let mut sent = 0;
     for seed in 0..4000 {

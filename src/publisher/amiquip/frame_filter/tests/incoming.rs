@@ -55,14 +55,14 @@ fn filtered(sent: &[u8]) -> (Vec<u8>, u32) {
 }
 
 #[test]
-fn frames_pass_however_they_are_cut() {
+fn valid_frames_pass_unchanged_however_the_reads_split_them() {
     let sizes = [0, 30, 503, 504, 505, 5_000, FRAME_MAX as usize];
     let frames = sizes.map(|size| [1, 2, 3, 8].map(|kind| frame(kind, &vec![b'x'; size])).concat()).concat();
     assert!(filtered(&frames) == (frames, FRAME_MAX));
 }
 
 #[test]
-fn bytes_that_are_no_valid_frame_fail_the_read() {
+fn reading_an_invalid_or_oversized_frame_fails() {
     let too_large = frame(METHOD, &vec![b'x'; FRAME_MAX as usize + 1]);
     for sent in [&b"HTTP/1.1 400 Bad Request"[..], b"AMQP\0\0\x09\x01", b"\x15\x03\x01\0\x02", &too_large] {
         for piece in [1, 7, usize::MAX] {
@@ -92,7 +92,7 @@ fn the_brokers_frame_max_is_recorded_and_a_heartbeat_of_zero_is_replaced() {
 }
 
 #[test]
-fn a_reason_that_is_cut_within_a_character_can_be_read() {
+fn a_truncated_utf8_character_in_a_close_reason_becomes_question_marks() {
     for class_and_method in [[0, 10, 0, 50], [0, 20, 0, 40]] {
         let close = |reason: &[u8]| {
             let length = u8::try_from(reason.len()).unwrap();
