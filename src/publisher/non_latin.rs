@@ -1,6 +1,6 @@
 //! Asks the broker about an exchange or a queue whose name is not in Latin-1, on a connection of its own.
 //!
-//! RabbitMQ 3.12 to 4.0.4 crash while formatting an error text that contains such a name. Instead of closing one
+//! RabbitMQ 3.12 to 4.0.4 cannot format an error text that contains such a name. Instead of closing one
 //! channel, they end the whole connection with 541 (INTERNAL_ERROR). On the publishing connection, one missing exchange
 //! would then keep the events of all routes from being sent.
 
