@@ -99,7 +99,7 @@ fn the_listener_follows(guarded: &mut Guarded) {
         rotate(guarded, PASSWORD);
         let environment = [source, &database_env(&trusted)].concat();
         let mut relay = guarded.start(&["--listen", "--interval", "1h"], &environment);
-        relay.wait_for_line("commits are heard on", DEADLINE);
+        relay.wait_for_line("receiving commit notifications on", DEADLINE);
         guarded.sees_published(&relay);
         rotate(guarded, &format!("{PASSWORD}-2"));
         // A drain that was already under way may publish the first event, so only the second proves that LISTEN works.

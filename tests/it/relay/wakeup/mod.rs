@@ -14,7 +14,7 @@ mod slow;
 const WOKEN: [&str; 3] = ["--listen", "--interval", "1h"];
 
 /// The relay logs this text once it receives notifications.
-const HEARD: &str = "commits are heard on outboxd_";
+const HEARD: &str = "receiving commit notifications on outboxd_";
 
 /// Returns a world whose table has the trigger from `init --notify`.
 fn world() -> World {

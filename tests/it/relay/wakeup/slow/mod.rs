@@ -40,8 +40,12 @@ fn a_listener_that_cannot_connect_warns_once_and_polling_continues() {
     let queue = world.queue();
     let nowhere = "postgres://postgres@127.0.0.1:1/x";
     let mut relay = world.start(&["-v", "--listen", "--interval", "300ms", "--listen-url", nowhere]);
-    relay.wait_for_line("level=debug msg=\"still: commits are not heard", DEADLINE);
+    relay.wait_for_line("level=debug msg=\"still: not receiving commit notifications", DEADLINE);
     let id = write(&mut world, &queue);
     is_published(&mut world, id, &relay);
-    assert_eq!(relay.output().1.matches("level=warn msg=\"commits are not heard").count(), 1, "{relay}");
+    assert_eq!(
+        relay.output().1.matches("level=warn msg=\"not receiving commit notifications").count(),
+        1,
+        "{relay}"
+    );
 }

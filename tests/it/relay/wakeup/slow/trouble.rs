@@ -69,7 +69,7 @@ fn listener_errors_name_their_cause_and_never_the_password() {
     }
     let mut relay = world.start(&[&WOKEN[..], &["--table", "no_such"]].concat());
     relay.wait_for_line(
-        "commits are not heard: table no_such does not exist: create it with: outboxd init --table",
+        "not receiving commit notifications: table no_such does not exist: create it with: outboxd init --table",
         DEADLINE,
     );
     let queue = world.queue();
