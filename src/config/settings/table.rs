@@ -46,19 +46,19 @@ settings! {
             DATABASE_URL => database.url;
         amqp_url: Secret, "URL of the RabbitMQ broker to publish to",
             AMQP_URL;
-        table = "event_outbox", "name of the outbox table, as [schema.]table",
+        table = "event_outbox", "the outbox table, as [schema.]table",
             TABLE => database.table;
-        time_zone = "none", "time zone of columns of type timestamp without time zone",
+        time_zone = "none", "time zone of timestamp columns without one",
             TIME_ZONE => database.time_zone;
         open_timeout: Duration = "10s", "timeout for connecting and logging in",
             duration!("1s" to "5m", like "10s") => database.open_timeout;
         database_password_command: Option<Secret> = "none", "shell command that prints the database password",
             COMMAND;
-        database_password_lifetime: Option<Duration> = "none", "how long a database password is valid; it is reused for half that time",
+        database_password_lifetime: Option<Duration> = "none", "how long the database's password is valid",
             duration!(none or "1s" to "30d", like "15m");
         amqp_password_command: Option<Secret> = "none", "shell command that prints the broker password",
             COMMAND;
-        amqp_password_lifetime: Option<Duration> = "none", "how long a broker password is valid; the relay reconnects before it expires",
+        amqp_password_lifetime: Option<Duration> = "none", "how long the broker's password is valid",
             duration!(none or "1s" to "30d", like "1h");
     }
     Pace {
@@ -70,11 +70,11 @@ settings! {
             duration!(none or "1s" to "3650d", like "3m or 1d");
         grace: Duration = "10s", "shutdown timeout after SIGTERM",
             duration!("1s" to "10m", like "10s");
-        listen: bool = "off", "wake the relay on each commit; min_age then defaults to 0s",
+        listen: bool = "off", "wake on each commit; min_age then defaults to 0s",
             SWITCH;
-        listen_url: Option<Secret> = "none", "URL for the LISTEN session, if not database_url",
+        listen_url: Option<Secret> = "none", "URL for LISTEN, if not database_url",
             LISTEN_URL;
-        listen_password_command: Option<Secret> = "none", "shell command that prints the password for listen_url",
+        listen_password_command: Option<Secret> = "none", "shell command that prints listen_url's password",
             COMMAND;
     }
     Claim {
@@ -86,27 +86,27 @@ settings! {
             duration!("5s" to "1h", like "60s") => database.claim_max_idle;
     }
     Publish {
-        workers: usize = "2", "number of publishing threads, each with its own channel",
+        workers: usize = "2", "publishing threads, each with one channel",
             count!(usize, "1" to "32");
-        window: usize = "256", "max. unconfirmed messages per channel; grows unless set",
+        window: usize = "256", "max. unconfirmed per channel; grows unless set",
             count!(usize, "1" to "10000");
         window_bytes: usize = "4MiB", "max. unconfirmed bytes per channel",
             size!("1KiB" to "64MiB", like "4MiB");
         publish_timeout: Duration = "15s", "timeout for a publisher confirm",
             duration!("1s" to "10m", like "15s");
-        payload_max: usize = "16MiB", "max. size of a payload; a larger event fails",
+        payload_max: usize = "16MiB", "largest payload that is sent",
             size!("1KiB" to "512MiB", like "16MiB") => routing.payload_max;
         exchange = "", "exchange for events that match no route",
             EXCHANGE => routing.fallback.exchange;
-        routing_key = "{event_type}", "routing key for events that match no route",
+        routing_key = "{event_type}", "routing key if no route matches",
             ROUTING_KEY => routing.fallback.routing_key;
     }
     Failures {
         max_failures: u32 = "3", "failed attempts until an event is DEAD",
             count!(u32, "1" to "1000");
-        on_dead: OnDead = "block", "whether a DEAD event blocks later events with its ordering key: block or skip",
+        on_dead: OnDead = "block", "block a DEAD event's key, or skip the event",
             ON_DEAD;
-        backoff_base: Duration = "30s", "max. delay before the first retry; doubles with each failure",
+        backoff_base: Duration = "30s", "max. first retry delay; then it doubles",
             duration!("1ms" to "24h", like "30s");
         backoff_max: Duration = "10m", "max. delay before any retry",
             duration!("1ms" to "24h", like "10m");
@@ -118,9 +118,9 @@ settings! {
             LOG_FORMAT;
     }
     Watching {
-        metrics_addr: Option<SocketAddr> = "none", "IP:PORT that serves metrics, health checks and a status page",
+        metrics_addr: Option<SocketAddr> = "none", "address for metrics and the status page",
             SOCKET;
-        metrics_file: Option<PathBuf> = "none", "file to write metrics to, for the textfile collector",
+        metrics_file: Option<PathBuf> = "none", "metrics file for the textfile collector",
             FILE;
     }
 }

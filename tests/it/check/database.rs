@@ -181,7 +181,7 @@ mod slow {
         let remedy = format!("select pg_terminate_backend({pid})");
         told.ends(0).is("snapshots", "warning", &["old snapshot", &format!("session {pid}"), &remedy]);
         holder.batch_execute("rollback").unwrap();
-        Told::by(&[], &environment).ends(0).is("snapshots", "ok", &["none"]);
+        Told::by(&[], &environment).ends(0).is("snapshots", "ok", &["no old snapshot"]);
     }
 
     #[test]

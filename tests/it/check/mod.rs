@@ -93,7 +93,7 @@ fn check_reports_every_item_as_ok_and_exits_with_0_on_a_healthy_setup() {
         ("clock", "this machine's"),
         ("time_zone", "the session's zone is"),
         ("pooler", "none"),
-        ("snapshots", "none"),
+        ("snapshots", "no old snapshot"),
         ("grants", "role postgres may select, update the table"),
         ("table", "event_outbox is complete, its payload is text"),
         ("status", "every status"),

@@ -50,7 +50,7 @@ fn all_invalid_settings_from_all_sources_are_reported_together() {
         "OUTBOXD_WORKERS \"many\": expected a whole number from 1 to 32",
         "interval in FILE line 1 \"soon\": expected a duration from 10ms to 24h, such as 30s, 500ms or 3m",
         "unroutable of route 1 in FILE line 6 \"drop\": expected fail or accept",
-        "event_type of route 1 in FILE line 4: missing; expected an event type, where * stands for any run of \
+        "event_type of route 1 in FILE line 4: missing; expected an event type, in which * matches any \
             characters",
     ];
     for line in expected {

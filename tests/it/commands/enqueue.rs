@@ -173,7 +173,7 @@ fn a_compressed_payload_arrives_from_a_bytea_table_with_its_properties() {
          --reply-to r --headers '{{\"a\": 1, \"x-outboxd-priority\": 9}}'"
     );
     let refused = shell(&world, &script);
-    assert!(refused.code == Some(78) && refused.stderr.contains("of type bytea"), "{refused:?}");
+    assert!(refused.code == Some(78) && refused.stderr.contains("payload column to bytea"), "{refused:?}");
     world.sql("alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8')");
     world.outboxd(&["init"]);
     assert_eq!(shell(&world, &script).stderr, "");

@@ -18,7 +18,7 @@ fn retried_published_events_are_sent_again_as_possible_duplicates() {
     let until = moment(&mut world);
     let line = ["retry", "--status", "published", "--since", "1h", "--until", &until];
     let text = says(&world, &line);
-    assert!(text.starts_with("retried 3 events\nmatched 3 events; what was purged"), "{text}");
+    assert!(text.starts_with("retried 3 events\nmatched 3 events; purged events"), "{text}");
     for id in &ids {
         assert!(holds(
             &mut world,

@@ -107,7 +107,7 @@ fn the_page_shows_each_problem_with_the_commands_to_run() {
         "Events were refused and are tried again, the oldest is 25m old",
         "outboxd list --status failed<",
         "outboxd retry --status failed<",
-        "The table refuses to mark 2 confirmed events</b><p>a trigger refuses",
+        "The table refuses to mark 2 confirmed events as published</b><p>a trigger refuses",
         "1 dead event waits for a person",
         "outboxd list --status dead",
         "3 keys are blocked",

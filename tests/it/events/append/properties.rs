@@ -114,7 +114,7 @@ fn a_binary_payload_needs_a_bytea_column_and_arrives_unchanged() {
     let event = NewEvent::new(&queue).binary_payload(&bytes[..]).ordering_key("k").ordered();
     let refusal =
         |world: &mut World| append(&mut world.client.transaction().unwrap(), &event).unwrap_err().to_string();
-    assert!(refusal(&mut world).contains("needs a payload column of type bytea"));
+    assert!(refusal(&mut world).contains("payload column to bytea"));
 
     world.sql("alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8')");
     init(&world, 0);

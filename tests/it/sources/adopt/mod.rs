@@ -119,7 +119,7 @@ fn adopt_offers_a_retention_setting_if_the_source_keeps_its_sent_rows() {
     );
     assert!(!adopt(&world, "emptied").stdout.contains("retention"));
     let file = adopt(&world, "outbox").stdout;
-    says(&file, &["audit and replay do not work"]);
+    says(&file, &["audit and replay then do not work"]);
     assert_eq!(relayed(&world, &queue, &file.replace("# retention = ", "retention = ")), ["x"]);
     assert!(world.client.query("table event_outbox", &[]).unwrap().is_empty());
 }
