@@ -1,6 +1,12 @@
 # Builds the relay from source. Run this in the repository's folder:
 #
 #   docker build -f packaging/Dockerfile -t outboxd .
+#
+# To add a tool for a password command, build an image FROM this one, and install the tool between `USER root` and
+# `USER 10001:10001`. An image of your own design also needs an init process, for the reason given at tini below.
+#
+# This file was built and run with buildah, and not with Docker. The two base images were stand-ins, made from Debian's
+# packages.
 
 # Both stages use one Debian release, because the binary is linked with its C library and its OpenSSL.
 # The compiler's version is fixed, because a later one may refuse the broker client's old parser.

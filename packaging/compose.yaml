@@ -1,6 +1,15 @@
 # PostgreSQL, RabbitMQ and the relay, to develop against. The passwords are no secret, so the ports are on loopback only.
 #
 #   docker compose -f packaging/compose.yaml up --wait
+#   amqp-declare-queue --url=amqp://app:secret@localhost -d -q order.created
+#   docker compose -f packaging/compose.yaml exec outboxd outboxd enqueue order.created '{"order": 7}'
+#
+# The relay's status page is at http://localhost:9790. The broker's page is at http://localhost:15672, with the user
+# app and the password secret.
+#
+# Compose has never started this file or the servers' images; `docker compose config` has validated the file. The
+# relay's command, variables and health check were run in its image, and `make test` runs them outside a container.
+# The servers' health checks were run against servers outside a container.
 name: outboxd
 
 services:

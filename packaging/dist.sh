@@ -1,6 +1,6 @@
 #!/bin/sh
 # Builds static binaries for Linux, and leaves their archives and SHA256SUMS in target/dist. Run it in the repository's
-# folder.
+# folder. `sha256sum -c SHA256SUMS` checks the archives.
 #
 #   ARCHS  the processors to build for (x86_64 aarch64)
 #

@@ -2,8 +2,17 @@
 #
 #   kubectl create secret generic outboxd --from-file=database_url --from-file=amqp_url
 #   kubectl apply -f packaging/kubernetes.yaml
+#   kubectl exec deployment/outboxd -- outboxd init
+#   kubectl exec deployment/outboxd -- outboxd check
 #
-# Each of the two files holds a URL. The pod becomes ready once `outboxd init` has created the table.
+# Each of the files database_url and amqp_url holds a URL. If the relay's role may not create the table, run `init`
+# elsewhere with the owner's URL. The pod becomes ready once the table exists, both servers answer, and a route works.
+#
+# Port 9790 has no password, and other pods can reach it unless a NetworkPolicy forbids that.
+#
+# No cluster has run this file; an API server with the `restricted` Pod Security Standard has validated it. The
+# container's arguments, variables, mounted files and probes were run in the image. `make test` runs the arguments,
+# variables and probes outside a container.
 apiVersion: v1
 kind: ConfigMap
 metadata:

@@ -4,6 +4,9 @@
 //! One cluster may have several addresses, so the relays compare cluster names and virtual hosts. But a cluster that
 //! was never given a name reports a node's name, such as `rabbit@host`. Two different names of that form may belong to
 //! two brokers, or to two nodes of one cluster.
+//!
+//! Two brokers with the same cluster name and virtual host cannot be told apart. A finding never stops a relay from
+//! publishing.
 
 use std::net::IpAddr;
 

@@ -4,7 +4,7 @@
 //! leader. A new channel works. A full queue causes nacks too, and the publisher cannot see which cause it is. So a
 //! nacked job is *held*: its nack is not reported yet. If the channel acks nothing for the same exchange and routing
 //! key within a second, all channels are replaced and the held jobs are published once more. Only a second nack then
-//! becomes the job's outcome.
+//! becomes the job's outcome. Other queues that are bound for such a job get a duplicate from its second attempt.
 //!
 //! If the node of the queue's former leader does not respond, such a channel takes 7 s for each nack. Waiting for all
 //! of its messages would take many minutes. A worker that is being replaced therefore waits only briefly for its last
