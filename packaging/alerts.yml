@@ -175,6 +175,7 @@ groups:
           description: "They hold back their ordering keys. See: outboxd status, which names them"
 
       # The next two need `outboxd audit --metrics-file`, at least every hour: see docs/audit.md.
+      # If you accept the loss of expired events, subtract outboxd_audit_expired_events in the first of them.
       - alert: OutboxdEventsMissing
         expr: outboxd_audit_missing_events > 0
         for: 30m
