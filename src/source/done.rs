@@ -1,5 +1,6 @@
-//! Predicts whether `done` works, by computing rows as it would leave them. It writes nothing, locks no row and runs no
-//! trigger, so a role that may only read can ask, also on a standby. What a trigger or a policy would do stays unknown.
+//! Predicts whether `done` works, by computing the rows that the update would produce. This file writes nothing, locks
+//! no row and runs no trigger, so it works for a read-only role and on a standby. It cannot predict triggers or
+//! policies.
 
 use postgres::Client;
 
@@ -14,7 +15,8 @@ use crate::outbox::sql::{Run, survey, values};
 
 const FIX_DONE: &str = "such rows are never sent; fix `done`";
 
-/// Returns why `done` would not work on some of `rows`, or `None` if it would, or if that cannot be told.
+/// Returns why `done` would not work on some of `rows`.
+/// Returns `None` if `done` would work, or if no prediction is possible.
 pub(super) fn flaw(
     pooled: &mut PooledSession,
     table: &SourceTable,
@@ -29,7 +31,7 @@ pub(super) fn flaw(
         Err(Fault::SomeRow(error)) => {
             Ok(Some(error.after("`done` fails on a pending row").with_remedy(FIX_DONE)))
         }
-        // An update can do more than this query, such as calling a function that writes.
+        // The real update may still work. For example, it may call a function that writes, which this query may not.
         Err(Fault::Table(_)) => Ok(None),
         predicted => predicted,
     }
@@ -61,8 +63,8 @@ fn predict(
     Ok(after.try_get::<_, bool>("stays_pending")?.then(|| problem("`done` leaves rows pending", remedy)))
 }
 
-/// Returns each column with its new value. Returns `None` for `delete`, for an assignment to a part of a column, and for
-/// a subquery that yields several columns.
+/// Returns each column that `done` assigns, with the SQL of its new value. Returns `None` for `delete`, for an
+/// assignment to a part of a column, and for a subquery that yields several columns.
 fn assignments(done: &str) -> Option<Vec<(String, String)>> {
     let (done, mut all) = (tokens(done), Vec::new());
     for assignment in split(&done, ",") {

@@ -71,7 +71,7 @@ impl From<postgres::Error> for Fault {
 
 pub(super) const FIX_ROW: &str = "fix the row or the [[source]], or mark the row as done";
 
-/// Returns an error that only the operator can end, by changing the `[[source]]`, the table or a row.
+/// Returns an error that lasts until the operator fixes it, by changing the `[[source]]`, the table or a row.
 pub(super) fn problem(what: impl Into<String>, remedy: impl Into<String>) -> Error {
     Error::new(Kind::Configuration, what).with_remedy(remedy)
 }

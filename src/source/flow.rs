@@ -1,19 +1,20 @@
-//! Flow control between the mover and the drain, which run on different threads. It keeps the mover from getting far ahead,
-//! because the events of other sources would wait behind that backlog.
+//! Keeps the mover from getting far ahead of the drain, which runs on another thread. A large backlog in the outbox
+//! would delay the events of other sources. The drain *has room* while few moved events wait to be published.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The mover pauses while this many moved events are unsettled. They fill the drain's open claims, and keep it busy while
-/// the mover lists its next rows.
+/// The mover pauses while this many moved events are unsettled. That is enough to fill the drain's open claims, and
+/// to keep the drain busy while the mover lists its next rows. The events of busy keys do not count, so up to 100,000
+/// more can wait (`busy_keys.rs`).
 const UNSETTLED_MAX: usize = 12_000;
 
-/// The mover returns if the drain makes no room within this time.
+/// The mover stops waiting, and returns to its caller, if the drain has no room after this time.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 
-/// A paused mover looks for room this often.
+/// A paused mover checks this often whether the drain has room.
 const WAKE_UP: Duration = Duration::from_millis(5);
 
 /// An estimate of how many moved events the drain has yet to settle.
@@ -25,14 +26,15 @@ impl Unsettled {
         self.0.load(Relaxed)
     }
 
-    /// Counts settled events, whether or not they came from a source.
+    /// Subtracts settled events from the estimate, whether or not they came from a source.
     pub(crate) fn subtract(&self, events: u64) {
         let events = usize::try_from(events).unwrap_or(usize::MAX);
-        // The closure never refuses, so the update cannot fail.
+        // The closure always returns `Some`, so the update cannot fail.
         let _ = self.0.fetch_update(Relaxed, Relaxed, |count| Some(count.saturating_sub(events)));
     }
 
-    /// Called when nothing is due. Any events that are left are scheduled, blocked, or taken by another relay.
+    /// Resets the estimate when no event is due. Any remaining events are scheduled, blocked, or taken by another
+    /// relay.
     pub(crate) fn clear(&self) {
         self.0.store(0, Relaxed);
     }
@@ -42,9 +44,9 @@ impl Unsettled {
 pub(crate) struct Flow<'a> {
     unsettled: &'a Unsettled,
     is_halted: &'a dyn Fn() -> bool,
-    /// How many rows of this call have been added to `unsettled`.
+    /// The number of this call's rows that have been added to `unsettled`.
     reported: Cell<usize>,
-    /// How many unsettled events do not count, because the mover leaves out their keys.
+    /// The number of unsettled events that do not count, because the mover leaves out their keys.
     of_busy_keys: Cell<usize>,
     has_timed_out: Cell<bool>,
 }
@@ -77,13 +79,15 @@ impl<'a> Flow<'a> {
         self.unsettled() < UNSETTLED_MAX + self.of_busy_keys.get()
     }
 
-    /// Stops counting `events` events of busy keys, until the next call. An earlier timeout says nothing about that room.
+    /// Leaves this many events of busy keys out of the count, until this method is called again. That makes room, so an
+    /// earlier timeout of `wait_for_room` is forgotten.
     pub(super) fn ignore(&self, events: usize) {
         self.of_busy_keys.set(events);
         self.has_timed_out.set(self.has_timed_out.get() && events == 0);
     }
 
-    /// Waits until the drain has room for another batch, and returns whether it has. After one timeout it waits no more.
+    /// Waits until the drain has room for another batch, and returns false if the wait times out or is halted.
+    /// After one timeout, later calls return false at once.
     pub(super) fn wait_for_room(&self) -> bool {
         let until = Instant::now() + PAUSE_MAX;
         while !self.is_halted() && !self.has_timed_out.get() {

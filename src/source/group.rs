@@ -1,5 +1,5 @@
-//! Makes one finding of those that many tenants' tables have alike, for people to read. Metrics count the findings
-//! before that. This file does no I/O.
+//! Merges the findings of tenants' tables that have the same problem, so that people read the problem only once. The
+//! metrics count the findings before they are merged. This file does no I/O.
 
 use std::collections::HashMap;
 
@@ -9,7 +9,7 @@ use crate::error::finding::Finding;
 use crate::outbox::sql::{filled, survey};
 use crate::text::{quoted, unquoted};
 
-/// Up to this many tables keep their own findings, whose statements run in any client.
+/// Findings are merged only if more than this many tables have the problem, because a merged remedy runs only in psql.
 const SEPARATE_MAX: usize = 3;
 
 /// Findings that differ only in the schema, and in the row that they name.
@@ -19,10 +19,10 @@ struct Group<'a> {
     schemas: Vec<String>,
 }
 
-/// Replaces the findings that many tables have alike by the first of them, which then says how many tables there are. If
-/// its remedy is a statement for one table, it becomes a statement for all of them.
+/// Keeps only the first finding of a problem that many tables have, and adds the number of tables to its text. If its
+/// remedy is a statement for one table, the remedy becomes a statement for all those tables.
 ///
-/// The findings may be of several sources. Those of one table must follow each other.
+/// The findings may come from several sources. The findings of one table must be adjacent.
 pub(crate) fn grouped<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Finding> {
     let (mut groups, mut places) = (Vec::<Group<'_>>::new(), HashMap::new());
     for finding in findings {
@@ -61,7 +61,7 @@ impl Group<'_> {
         }
     }
 
-    /// Returns the remedy for all schemas, given that for the first.
+    /// Turns the remedy for the first schema into a remedy for all schemas of the group.
     fn for_all(&self, remedy: &str, schema: &str) -> String {
         let template = template(remedy, schema);
         if template == remedy.replace('%', "%%") {
@@ -87,7 +87,7 @@ fn schema_of(finding: &Finding) -> Option<String> {
     TableName::parse(name)?.schema
 }
 
-/// Leaves out the values by which a text names a row, as in `id = '7'`.
+/// Returns the text without the values that identify a row, such as the `'7'` in `id = '7'`.
 fn without_row(mut text: &str) -> String {
     let mut kept = String::new();
     while let Some((before, value)) = text.split_once(" = ") {
@@ -97,7 +97,7 @@ fn without_row(mut text: &str) -> String {
     kept + text
 }
 
-/// Returns the text as a string for SQL's `format`, with the schema as its argument.
+/// Returns the text as a template for SQL's `format`, in which a placeholder stands for the schema's name.
 fn template(text: &str, schema: &str) -> String {
     let forms = [(quoted(schema), "%1$I"), (literal(schema), "%1$L"), (schema.into(), "%1$I")];
     let (mut template, mut rest, mut is_within_word) = (String::new(), text, false);

@@ -20,7 +20,7 @@ const UNINDEXED: &str = "no index serves `pending`, so each poll reads the whole
 const NOT_IN_INDEX: [&str; 9] =
     ["select", "table", "values", "ctid", "tableoid", "xmin", "xmax", "cmin", "cmax"];
 
-/// Conditions that are nested more deeply are taken or left as a whole.
+/// A condition is split at AND and OR down to this depth. A deeper part goes into the index whole or not at all.
 const DEPTH_MAX: usize = 8;
 
 /// Returns a warning with the statement to run, if finding the pending rows takes a sequential scan.
@@ -70,7 +70,8 @@ struct Scan {
 }
 
 impl Planner<'_> {
-    /// Returns as much of a condition as an index can have as its predicate. The condition implies the result.
+    /// Returns the parts of a condition that an index may have in its predicate. Every row that meets the condition
+    /// also meets the result.
     fn predicate(&mut self, condition: &[Token<'_>], depth: usize) -> Tried<Option<String>> {
         let condition = unwrapped(condition);
         for operator in ["or", "and"] {
@@ -95,7 +96,7 @@ impl Planner<'_> {
         Ok(is_useful.then_some(sql))
     }
 
-    /// Returns the first items of `order_by`, as far as an index can have them.
+    /// Returns the index's columns. They are the items of `order_by`, up to the first item that cannot be indexed.
     fn columns(&mut self) -> Tried<String> {
         let (order_by, mut columns) = (self.table.expression("order_by"), Vec::new());
         let order_by = tokens(&order_by);
@@ -112,12 +113,12 @@ impl Planner<'_> {
             };
             columns.push(format!("{column} {}", joined(direction)).trim_end().to_owned());
         }
-        // The predicate alone finds the rows, so a constant will do.
+        // If no item can be indexed, the index is on a constant, because its predicate alone finds the rows.
         Ok(if columns.is_empty() { "(1)".into() } else { columns.join(", ") })
     }
 
     fn is_indexable(&mut self, expression: &[Token<'_>]) -> Tried<bool> {
-        // A line break within a string would be printed as its escape.
+        // A string with a line break is left out too. It would be printed escaped, which would change the statement.
         if expression.iter().any(|it| it.is_any(&NOT_IN_INDEX) || it.text.contains(char::is_control)) {
             return Ok(false);
         }
@@ -134,7 +135,7 @@ impl Planner<'_> {
         }
     }
 
-    /// Returns the sequential scans of the source that a condition takes. Other tables in a subquery do not count.
+    /// Returns the sequential scans of the source in the plan for a condition. Scans of other tables are ignored.
     fn scans(&mut self, condition: &str) -> Tried<Vec<Scan>> {
         let sql = self.table.sql_with(survey::CONDITION_PLAN, &[("expression", condition)]);
         self.table.transact(self.pooled, Access::Read, move |client, table| {

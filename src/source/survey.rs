@@ -1,4 +1,4 @@
-//! Looks at sources and moves nothing: for `status`, the metrics, `check` and a dry run.
+//! Examines sources for `status`, the metrics, `check` and a dry run. This file moves no rows.
 
 use std::time::Duration;
 
@@ -38,13 +38,15 @@ pub(crate) struct Survey {
     pub(crate) name: String,
     /// The number of pending rows. This is `None` if the rows of any of the tables could not be counted.
     pub(crate) pending: Option<u64>,
-    /// The age of the oldest pending row. This is `None` if there is none, if no column tells it, or if `pending` is `None`.
+    /// The age of the oldest pending row. This is `None` if no row is pending, if the table has no column for a row's
+    /// age, or if `pending` is `None`.
     pub(crate) oldest: Option<Duration>,
-    /// An outage is an error, a stuck row a warning. Each table has its own findings.
+    /// The findings of all the source's tables. An outage is reported as an error, and a stuck row as a warning.
     pub(crate) findings: Vec<Finding>,
 }
 
-/// Counts pending rows, and tries the first ones. It needs only the privilege to read them.
+/// Counts each source's pending rows, and checks whether the first ones could be moved. The role needs only the
+/// privilege to read the rows.
 pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Survey>> {
     each_table(outbox, sources, false, |pooled, table, survey| {
         let is_idle = survey.pending == Some(0);
@@ -58,7 +60,7 @@ pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Surv
     })
 }
 
-/// Works like [`survey`], and passes to `each` the first `limit` events that moving would make due.
+/// Works like [`survey`], and calls `each` with the first `limit` events that would be due after a move.
 pub(crate) fn preview(
     outbox: &mut Outbox,
     sources: &[Source],
@@ -141,7 +143,7 @@ pub(crate) fn check(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Findi
         let (table, rows) = survey.fill(pooled, table)?;
         survey.findings.extend(advice(pooled, &table, &rows)?);
         table.transact(pooled, Access::Read, plan_done)?;
-        // A rollback does not undo all that a trigger may do.
+        // `done` is tried only on a table without triggers, because a rollback does not undo all that a trigger may do.
         if let Some(row) = rows.first().filter(|_| !table.facts.may_have_triggers).cloned() {
             table.transact(pooled, Access::Write, |client, table| try_done(client, table, row))?;
         }
@@ -169,7 +171,8 @@ fn each_table(
         let mut survey = Survey { name, pending: Some(0), ..Survey::default() };
         let idle = are_idle(&mut pooled, &Vec::from_iter(&tables))?;
         for (number, (table, is_idle)) in tables.iter().zip(idle).enumerate() {
-            // The first table shows a mistake in `done` even while no row is pending.
+            // Idle tables are skipped, except for the first, which reveals a mistake in `done` even without pending
+            // rows.
             if is_idle && !also_idle && number > 0 {
                 continue;
             }
@@ -187,7 +190,7 @@ fn each_table(
 }
 
 impl Survey {
-    /// Adds the counts of `other`, and takes its findings.
+    /// Adds the counts of `other` to this survey, and moves its findings here.
     pub(crate) fn merge(&mut self, other: &mut Self) {
         self.pending = self.pending.zip(other.pending).map(|(own, other)| own + other);
         self.oldest = self.pending.and(self.oldest.max(other.oldest));
@@ -204,7 +207,7 @@ impl Survey {
         Ok(())
     }
 
-    /// Fills in the survey of one table. Returns the table described, and the first rows that would be moved.
+    /// Fills in the survey of one table. Returns the table's description, and the first rows that would be moved.
     fn fill(
         &mut self,
         pooled: &mut PooledSession,
@@ -216,7 +219,7 @@ impl Survey {
             Turn { pooled, table: &table, held: &mut held, batch_size, moved, dry_run: Some(&mut rows) };
         let limits = TurnLimits { rows: TRIED_ROWS, without_keys: &[] };
         let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
-        // Rows are counted also while an expression fails, as they pile up then.
+        // The rows are counted even if an expression has failed, because a backlog builds up in that case.
         let mut count = |further: &[(&str, &str)]| {
             let (sql, unlistable) = (table.sql_with(survey::COUNT, further), held.unlistable.clone());
             table.transact(pooled, Access::Scan, move |client, _| Ok(client.row(&sql, values![unlistable])?))
@@ -241,7 +244,7 @@ fn privileges(client: &mut Client, table: &SourceTable) -> Tried<()> {
     Err(Fault::Table(problem("the role lacks privileges", grants).of_kind(DENIED)))
 }
 
-/// Has the server plan a table's expressions, without scanning the table. Returns the table described.
+/// Makes the server plan a table's expressions, without scanning the table. Returns the table's description.
 fn plan_events(pooled: &mut PooledSession, table: &SourceTable) -> Tried<DescribedTable> {
     let (table, batch) = (describe(pooled, table)?, SourceBatch { rows: Vec::new(), rows_max: 0 });
     table.transact(pooled, Access::Read, move |client, table| batch.examine(client, table, ""))?;
@@ -280,7 +283,8 @@ fn zoneless_times(client: &mut Client, table: &SourceTable) -> Tried<Option<Erro
     Ok(Some(problem(what, "set time_zone to the application's, or write: COLUMN at time zone 'UTC'")))
 }
 
-/// Hibernate stores a `@Lob` as a large object, and only its number in the column, even in one of type text.
+/// Returns a warning if the payloads are the numbers of large objects. Hibernate stores a `@Lob` as a large object, and
+/// writes only its number into the column, even if that column has the type text.
 fn large_objects(client: &mut Client, table: &SourceTable, rows: Vec<String>) -> Tried<Option<Error>> {
     if rows.is_empty() || !client.value::<bool>(&table.sql(survey::ARE_LARGE_OBJECTS), values![rows])? {
         return Ok(None);

@@ -1,5 +1,5 @@
-//! Splits the operator's SQL into tokens, and lists of tokens at their top level. It is no parser: the server judges
-//! every piece before we use it. This file does no I/O.
+//! Splits the operator's SQL into tokens, and splits lists of tokens at separators outside of parentheses. This is not
+//! a full parser, so the server checks every piece before it is used. This file does no I/O.
 
 use crate::text::unquoted;
 
@@ -7,7 +7,7 @@ use crate::text::unquoted;
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Token<'a> {
     pub(super) text: &'a str,
-    /// Whether white space or a comment comes before it.
+    /// This is true if white space or a comment comes before the token.
     is_spaced: bool,
 }
 
@@ -155,7 +155,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_separator_at_the_top_level_splits() {
+    fn sql_is_split_only_at_separators_outside_of_parentheses_quotes_and_comments() {
         for (sql, expected) in [
             ("a AND\n b -- and c", &["a", "b"][..]),
             ("((a and (b and c)))", &["a", "(b and c)"]),

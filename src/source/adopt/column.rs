@@ -1,4 +1,5 @@
-//! A column of the application's table: its definition, the values that were seen in it, and SQL about it. Pure.
+//! Describes a column of the application's table by its definition and its sampled values, and writes SQL that uses the
+//! column. This file does no I/O.
 
 use std::collections::BTreeSet;
 
@@ -17,13 +18,15 @@ pub(super) const JSON: &str = "json jsonb";
 pub(super) const ZERO: &str = "zero";
 pub(super) const FUTURE: &str = "future";
 
-/// An earlier time stands for "never": Go and .NET write the year 1, Npgsql `-infinity`, and others the epoch.
+/// A time before this one is a *zero time*, which stands for "never". For that, Go and .NET write the year 1, Npgsql
+/// writes `-infinity`, and others write the epoch.
 pub(super) const FIRST_REAL_TIME: &str = "'1971-01-01'";
 
-/// How many characters or bytes of a value are read.
+/// The sample reads at most this many characters or bytes of each value.
 const VALUE_MAX: usize = 128;
 
-/// The longest value, in bytes, that is printed. It is below `VALUE_MAX`, so a value that was cut is never printed.
+/// A value is printed only if it has at most this many bytes. The limit is below `VALUE_MAX`, so a value that the
+/// sample has cut is never printed.
 const CODE_MAX: usize = 64;
 
 /// A column as the catalog describes it (`adopt::COLUMNS`), with its values in the sampled rows.
@@ -39,7 +42,7 @@ pub(super) struct SourceColumn {
     pub(super) starts_set: bool,
     /// The column's default, if that is a text or a whole number.
     pub(super) default_value: Option<String>,
-    /// The values that the column's partial indexes, CHECK constraints and enum type name, in that order.
+    /// The values that appear in the column's partial indexes, CHECK constraints and enum type, in that order.
     pub(super) declared_values: Vec<String>,
     /// The quoted name of the column's sequence, if that sequence has a cache of more than one number.
     pub(super) cached_sequence: Option<String>,
@@ -60,7 +63,7 @@ pub(super) struct Seen {
     pub(super) large_objects: BTreeSet<String>,
 }
 
-/// How much of the table the sample has.
+/// Says whether the sample holds all of the table's pending rows.
 pub(super) enum Coverage {
     AllPendingRows,
     FirstPendingRows,
@@ -130,12 +133,12 @@ impl SourceColumn {
         pending.iter().chain(done).chain(counted).map(Option::as_deref).collect()
     }
 
-    /// Returns the values of the pending rows. If the poller has left none pending, the done rows stand in for them.
+    /// Returns the values of the pending rows. If no row is pending, returns the values of the done rows.
     pub(super) fn expected_values(&self) -> BTreeSet<Option<&str>> {
         if self.seen.pending.is_empty() { self.done_values() } else { self.pending_values() }
     }
 
-    /// Returns false for an empty table, which says nothing about the column.
+    /// Returns whether the column is null in every row that was read. The result is false for an empty table.
     pub(super) fn is_always_null(&self) -> bool {
         self.all_values() == BTreeSet::from([None])
     }
@@ -158,7 +161,7 @@ impl SourceColumn {
     /// Returns the condition that a flag is not true, or that any other column is null.
     pub(super) fn is_unset(&self) -> String {
         match (self.is("bool"), self.is_not_null) {
-            // The condition is written so that the old poller's partial index still serves it.
+            // The poller's partial index probably has this spelling, and can then serve the relay too.
             (true, true) => format!("not {}", self.name),
             (true, false) => format!("{} is not true", self.name),
             (false, _) => format!("{} is null", self.name),
@@ -179,7 +182,7 @@ impl SourceColumn {
         format!("{} = {}{}", self.name, if self.is("bool") { "true" } else { "now()" }, self.zone())
     }
 
-    /// Returns the condition that the column has this value, which is also an assignment unless the value is null.
+    /// Returns the condition that the column has this value. Unless the value is null, that SQL is an assignment too.
     /// Returns `None` if the value may not be printed.
     pub(super) fn equals(&self, value: Option<&str>) -> Option<String> {
         let Some(value) = value else { return Some(format!("{} is null", self.name)) };

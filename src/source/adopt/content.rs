@@ -1,12 +1,12 @@
-//! Proposes what a message is made of: its type, its payload and its headers. Pure.
+//! Proposes `event_type`, `payload` and `headers`. This file does no I/O.
 //!
-//! The values decide whether a line is filled in, but none of them is ever part of a line.
+//! The sampled values decide whether a line is filled in. They may be confidential, so no line ever quotes them.
 
 use super::column::{JSON, SourceColumn, WORDS};
 use super::line::Line;
 use super::roles::{EVENT_TYPE, PAYLOAD, PAYLOAD_KINDS, Roles};
 
-/// Base64 begins with one of these if it holds a JSON object, a serialized Java object, or gzip.
+/// A Base64 text begins with one of these prefixes if it holds a JSON object, a serialized Java object, or gzip.
 const BASE64_STARTS: [&str; 3] = ["eyJ", "rO0AB", "H4sI"];
 
 // A JSON document with these keys is probably an envelope around the message.
@@ -115,8 +115,8 @@ pub(super) fn headers(roles: &Roles<'_>) -> Option<Line> {
     Some(Line::open("headers", why, line.sql).offering(line.candidates).remarking(line.remarks))
 }
 
-/// Returns the SQL that adds a row's own headers to a JSON object; the row's win. Applications write null or an empty
-/// list for "no headers", so both count as an empty object.
+/// Returns the SQL that adds a row's own headers to a JSON object. If both have a header, the row's value is kept.
+/// Applications write null or an empty list for "no headers", so both count as an empty object.
 pub(super) fn merged(object: &str, of_row: &str) -> String {
     format!("{object} || coalesce(nullif(nullif(({of_row})::jsonb, 'null'), '[]'), '{{}}')")
 }

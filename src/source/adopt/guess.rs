@@ -1,6 +1,6 @@
-//! Puts a source together from the columns' roles and values. Pure.
+//! Builds the proposed source from the columns' roles and values. This file does no I/O.
 //!
-//! A name proposes a line. Where the rows contradict the name, the line is left open.
+//! A column's name suggests the line that uses it. If the column's values do not fit that use, the line is left open.
 
 use super::column::{Coverage, FIRST_REAL_TIME, MARKS, SourceColumn, WORDS, joined};
 use super::line::Line;
@@ -83,7 +83,7 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
     }
 }
 
-/// Leaves a line open if all columns that it reads are null in every row, because only their names speak for them.
+/// Leaves a line open if all columns that it reads are null in every row, because no value confirms the guess.
 fn open_if_always_null(line: Line, roles: &Roles<'_>) -> Line {
     let Some(sql) = &line.sql else { return line };
     let read = Vec::from_iter(roles.columns.iter().filter(|it| reads(sql, it)));
@@ -113,8 +113,9 @@ fn ordering_key(column: &SourceColumn) -> Line {
     Line::filled("ordering_key", name.clone())
 }
 
-/// The relay takes an empty routing key for unset only on the default exchange. In a table without an exchange column it
-/// would replace the route's key, and a route that accepts unroutable messages would drop the event.
+/// Proposes `routing_key`, and turns empty keys into null if the table has no exchange column. The relay ignores an
+/// empty routing key only on the default exchange. On any other, the empty key would replace the route's key, and a
+/// route that accepts unroutable messages would drop the event.
 fn routing_key(column: &SourceColumn, roles: &Roles<'_>) -> Line {
     let name = &column.name;
     if roles.exchange.is_some() || !column.all_values().contains(&Some("")) {
@@ -141,7 +142,7 @@ fn destination(key: &'static str, roles: &Roles<'_>) -> Option<Line> {
     Some(Line::open(key, format!("the poller may take it from {}", column.name), [column.name.clone()]))
 }
 
-/// A wrong deadline drops events, so the line is open wherever the time may mean something else.
+/// Proposes `expired_at`. A wrong deadline drops events, so the line is open if the time may mean something else.
 fn expired_at(column: &SourceColumn, roles: &Roles<'_>) -> Line {
     let name = &column.name;
     // A program that cannot write a null writes a zero time for "never".

@@ -1,4 +1,5 @@
-//! One key of the proposed source: its SQL, or the reasons why the user has to choose it.
+//! A line is one key of the proposed source. It holds the key's SQL, or the reasons why the user has to choose that
+//! SQL.
 
 /// The number of candidates is limited, because a long list would hide the rest of the printed file.
 const CANDIDATES_MAX: usize = 12;
@@ -36,7 +37,7 @@ impl Line {
         self
     }
 
-    /// Changes the SQL and every candidate alike.
+    /// Applies `change` to the line's SQL and to every candidate.
     pub(super) fn map(mut self, change: impl Fn(&str) -> String) -> Self {
         for sql in self.sql.iter_mut().chain(&mut self.candidates) {
             *sql = change(sql);

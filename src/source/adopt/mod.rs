@@ -1,4 +1,9 @@
-//! Reads an application's own outbox table, to propose a source for it. Changes nothing.
+//! Reads an application's own outbox table, and proposes a `[[source]]` for it. This module changes nothing in the
+//! database.
+//!
+//! The *poller* is the application's own code that has sent the table's rows so far. Each key of the proposal is a
+//! *line*. A line is either *filled* with SQL, or *open*: printed as a comment with candidates, from which the user
+//! chooses.
 
 mod column;
 mod content;
@@ -39,11 +44,12 @@ pub(crate) struct Proposal {
     pub(crate) outbox: TableName,
     /// This is true if the table already has the columns of an outbox, so that `init` could complete it.
     pub(crate) is_outbox: bool,
-    /// A count can fail for a missing privilege, or take too long.
+    /// The table's row counts. This is an error if the role lacks a privilege, or if counting took too long.
     pub(crate) counts: Result<Counts>,
 }
 
-/// Proposes a source for the table. If the name matches several tables, the first one's columns are taken for all.
+/// Proposes a source for the table. If the name matches several tables, all are assumed to have the first
+/// table's columns.
 pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal> {
     let (mut session, asked) = (SessionOpener::default().open(database)?, name.clone());
     let found = session.within_limits(WHAT, move |client| source::tables(client, &asked))?;

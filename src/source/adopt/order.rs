@@ -1,7 +1,7 @@
-//! Proposes `order_by`. Pure.
+//! Proposes `order_by`. This file does no I/O.
 //!
-//! A writer draws a serial number or a version after it has locked its key. But `now()` is the start of its
-//! transaction, so a later version can have an earlier time.
+//! A serial number or a version is preferred to a time, because a writer draws the number after it has locked its key.
+//! `now()` is the start of the writer's transaction, so a later version can have an earlier time.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use super::roles::{KEY_VERSION, Roles, SEQUENCE};
 
 const KEY: &str = "order_by";
 
-/// Whether a column that is named like a version counts the events of a key.
+/// Says whether a column that is named like a version counts the events of a key.
 enum Counting {
     Yes,
     No,
@@ -20,7 +20,8 @@ enum Counting {
 
 pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
     let list = |columns: &[&SourceColumn]| joined(columns, |it| it.name.clone(), ", ");
-    // An application may draw its numbers in blocks, so only the database's own rank above the time.
+    // A number is preferred to the creation time only if the database draws it, because an application may reserve
+    // its numbers in blocks.
     let others = match roles.serial {
         Some(serial) if serial.cached_sequence.is_none() => {
             return Some(Line::filled(KEY, serial.name.clone()));
@@ -52,7 +53,7 @@ fn counting(version: &SourceColumn, key: Option<&SourceColumn>) -> Counting {
         // A column with nulls cannot be trusted for the order, because its null rows would sort last.
         if version.all_values().len() == 1 { Counting::No } else { Counting::Unknown }
     } else if version.is_named(KEY_VERSION) && key.is_some() {
-        // One change may write several events with its version.
+        // Such a version may repeat within a key, because one change can write several events.
         Counting::Yes
     } else if repeats_in_a_key {
         if differs_in_a_key { Counting::Unknown } else { Counting::No }

@@ -1,9 +1,10 @@
-//! Proposes `pending` and `done`. Pure.
+//! Proposes `pending` and `done`. This file does no I/O.
 //!
 //! A mark is a flag or a time that the application's poller sets on a row that it has sent, such as `published_at`.
 //!
-//! A wrong `pending` sends old rows again or new ones never, and a wrong `done` destroys data. So both are filled in
-//! only from marks that have one meaning, and only if the rows give no sign that the poller tests something else too.
+//! A wrong `pending` sends old rows again or misses new ones, and a wrong `done` destroys data. So both are filled in
+//! only from marks whose meaning is certain, and only if the rows give no sign that the poller tests another column
+//! too.
 
 use std::collections::BTreeSet;
 
@@ -24,7 +25,7 @@ const TYPE: &str = "type kind operation action";
 /// These words also suggest a queue, but only as a column's whole name: `target_id` is no queue.
 const RECEIVER: &str = "target bus consumer consumergroup subscriber listener listenerid handler";
 
-/// A sign that the poller selects other rows than the marks do.
+/// A sign that the poller's query tests more than whether the marks are unset.
 struct Doubt {
     why: String,
     /// These are complete conditions for `pending` that would take this sign into account.
@@ -97,7 +98,7 @@ fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
     Some(Doubt { why, candidates: Vec::new() })
 }
 
-/// How a column without a role may narrow the poller's query.
+/// The kinds of further columns that a poller may test besides the marks.
 enum Filter {
     Attempts,
     Error,
@@ -125,7 +126,8 @@ fn filter(column: &SourceColumn) -> Option<Filter> {
     }
 }
 
-/// Schemas that began in MySQL or Oracle keep flags in numbers: `is_held`, `IsHeld`.
+/// Returns whether the column has a name such as `is_held` or `IsHeld`. Schemas that began in MySQL or Oracle store
+/// such flags as numbers.
 fn is_named_as_flag(column: &SourceColumn) -> bool {
     let name = column.name.trim_start_matches('"');
     let rest = name.strip_prefix("is").or(name.strip_prefix("Is"));
@@ -202,7 +204,8 @@ fn doubt_of_coverage(roles: &Roles<'_>, coverage: &Coverage) -> Option<Doubt> {
     Some(Doubt { why, candidates: Vec::new() })
 }
 
-/// Leaves both lines open, because only the poller's code says what a status means, and whether rows may be deleted.
+/// Proposes `pending` and `done` for a table without marks. Both lines are left open, because only the poller's code
+/// says what a status means, and whether rows may be deleted.
 fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     let why = match roles.states.as_slice() {
         [] => "no column says whether a row was sent".into(),
@@ -213,7 +216,7 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     states.retain(|it| !it.is(TIMES) || !it.is_not_null || it.has_zero_time());
     let (given_up, states): (Vec<_>, Vec<_>) =
         states.into_iter().partition(|it| it.is(MARKS) && it.is_named(GIVEN_UP));
-    // A flag with any other name gets no candidate, because either of its values may be that of the sent rows.
+    // Only a flag with a name such as `sent` gets a candidate. For another flag, either true or false could mean sent.
     let marks = Vec::from_iter(states.iter().copied().filter(|it| it.is(MARKS) && it.is_named(DONE)));
     let statuses = Vec::from_iter(states.iter().copied().filter(|it| !it.is(MARKS)));
 
@@ -224,7 +227,8 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     let mut has_status_for_done = false;
     for column in &statuses {
         let values = status::candidates(column);
-        // If rows are marked as sent although no status says so, the sent rows still have their first status.
+        // If rows are marked as sent but no status means sent, the poller does not update the status. A condition on
+        // the status would then select the sent rows too.
         if !(has_marked_rows && values.done.is_empty()) {
             pending = pending.offering(values.pending.into_iter().filter_map(|it| column.equals(it)));
         }
@@ -245,7 +249,7 @@ fn remark_on_only_value(column: &SourceColumn) -> Option<String> {
     Some(format!("{condition} in every row; if those rows were sent, that condition would send them again"))
 }
 
-/// Returns the conditions for a table that keeps no sent rows.
+/// Returns the candidates for `pending` in a table that keeps no sent rows.
 fn all_rows(given_up: &[&SourceColumn]) -> Vec<String> {
     let in_use = Vec::from_iter(given_up.iter().copied().filter(|it| !it.is_always_null()));
     let not_given_up = (!in_use.is_empty()).then(|| all_unset(&in_use));

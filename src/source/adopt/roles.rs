@@ -1,4 +1,4 @@
-//! Gives each column its role, judging only by its name and type. Pure.
+//! Decides the role of each column, such as payload or event type, from its name and type alone. This file does no I/O.
 
 use super::column::{CODES, MARKS, SourceColumn, TIMES, WORDS};
 
@@ -15,7 +15,8 @@ pub(super) const KEY_VERSION: &str = "aggregateversion aggregaterootversion stre
     aggregatesequence aggregatesequencenumber aggregateseq streamposition";
 pub(super) const SEQUENCE: &str =
     "sequence sequencenumber sequenceno sequencenum sequenceid seq seqno seqnum position";
-/// These may also be the version of the payload's format, or of the row itself.
+/// A column with one of these names may number a key's events. It may also be the version of the payload's format, or
+/// of the row itself.
 const VERSION: &str = "version revision";
 pub(super) const CREATED: &str =
     "created creation create inserted enqueued added occurred occured timestamp time";
@@ -24,7 +25,8 @@ const AVAILABLE: &str = "available scheduled scheduledfor notbefore publishat pu
 const EXPIRED: &str = "expired expiration expiry expire expires deadline validuntil validto notafter";
 pub(super) const DONE: &str = "published processed sent dispatched delivered relayed forwarded emitted handled \
     consumed completed completion done";
-/// A row with such a mark is not done, and may not be meant to be sent either.
+/// A column with one of these names marks a row that was not sent, and that the poller probably no longer tries to
+/// send.
 pub(super) const GIVEN_UP: &str = "failed dead deadletter deadlettered poison poisoned parked quarantined discarded \
     abandoned skipped cancelled canceled deleted archived permanentlyfailed failedpermanently dlq movedtodlq gaveup \
     givenup rejected ignored suppressed draft";

@@ -1,4 +1,4 @@
-//! Reads a sample of the table's rows, and counts them all. Each of the two has a time limit.
+//! Reads a sample of the table's rows, and counts all its rows. Each of those two steps has a time limit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -13,7 +13,7 @@ use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::sql::{self, Run, Values, bigint, filled, quoted_table, values};
 use crate::outbox::table::Queried;
 
-/// The sample may take this long, and so may the count, for all matching tables together.
+/// Reading the sample may take this long for all matching tables together. Counting the rows has the same limit.
 const READING_MAX: Duration = Duration::from_secs(10);
 
 // The sample has at most this many rows, from all matching tables together.
@@ -26,9 +26,10 @@ type Texts = Vec<Option<String>>;
 #[derive(Default)]
 pub(crate) struct Counts {
     pub(crate) tables: usize,
-    /// The rows that may be pending.
+    /// The number of rows that may be pending.
     pub(crate) pending: i64,
-    /// The columns that may tell pending rows from others, as a select list that has few values.
+    /// The select list by which the rows are grouped in `by_state`. It has the columns that may say whether a row is
+    /// pending. A time appears as `x is null`, so that there are few groups.
     pub(crate) states: String,
     pub(crate) by_state: BTreeMap<String, i64>,
 }
@@ -40,7 +41,7 @@ struct Reader {
     pending: String,
 }
 
-/// Gives each column the values of the sample.
+/// Reads the sample, and stores each column's values in that column.
 pub(super) fn sample(
     session: DatabaseSession,
     tables: &[TableName],
@@ -54,7 +55,7 @@ pub(super) fn sample(
     read.unwrap_or_else(|error| Coverage::Unread(error.what().into()))
 }
 
-/// Counts the rows by their state, and gives each state column the values that were counted.
+/// Counts the rows by their state, and stores the distinct values of each state column in that column.
 pub(super) fn count(
     session: DatabaseSession,
     tables: &[TableName],
@@ -102,7 +103,8 @@ fn shown(texts: &Texts) -> String {
 }
 
 impl Reader {
-    /// A row with any mark unset may be pending, so that the sample shows the rows on which the marks disagree.
+    /// Creates a reader that counts a row as pending if any of its marks is unset. The sample then includes the rows in
+    /// which only some marks are set.
     fn new(session: DatabaseSession, roles: &Roles<'_>) -> Self {
         let pending = match roles.marks() {
             [] => "true".into(),

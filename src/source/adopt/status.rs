@@ -1,4 +1,4 @@
-//! Sorts the values of a status column into candidates for `pending` and for `done`. Pure.
+//! Sorts the values of a status column into candidates for `pending` and for `done`. This file does no I/O.
 //!
 //! A poller that keeps up leaves no pending row to learn from, so the candidates also come from the catalog. A value
 //! that old rows have is no candidate for `pending`, because the relay would send the table's history again.
@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use super::column::{SourceColumn, is_among, letters};
 use super::roles::{DONE, GIVEN_UP};
 
-// As values, these words mean the same as those of `DONE` and of `GIVEN_UP`.
+// A status with a word of `SUCCEEDED` means the same as one in `DONE`. `STOPPED` extends `GIVEN_UP` in the same way.
 const SUCCEEDED: &str = "success succeeded complete finished confirmed acked";
 const STOPPED: &str = "error hold held";
 
@@ -54,8 +54,8 @@ fn is_one_of(value: Value<'_>, lists: [&str; 2]) -> bool {
     value.is_some_and(|value| lists.iter().any(|list| is_among(&letters(value), list)))
 }
 
-/// Returns the values that sent rows probably have. One is that of the oldest row. The poller may have given up on that
-/// row, so the most frequent value counts too, unless the rows have a word such as `SENT`.
+/// Returns the values that sent rows probably have. The first is the oldest row's value. The poller may have given up
+/// on that row, so the most frequent value is added, unless some row has a status such as `SENT`.
 fn old_values(status: &SourceColumn) -> Vec<Value<'_>> {
     let may_be_sent = |value: &Value<'_>| !is_initial(status, *value) && !means_stopped(*value);
     let mut old = Vec::from_iter(oldest_first(status).find(may_be_sent));
@@ -76,7 +76,8 @@ fn is_initial(status: &SourceColumn, value: Value<'_>) -> bool {
     is_default || status.is_named(DONE) && matches!(value, None | Some("0"))
 }
 
-/// Returns the values that were counted. If the count failed, the sample stands in for it.
+/// Returns the column's values, beginning with the oldest row's. They come from counting the whole table, or from the
+/// sample if the count failed.
 fn oldest_first(status: &SourceColumn) -> impl DoubleEndedIterator<Item = Value<'_>> {
     let values = if status.seen.counted.is_empty() { &status.seen.pending } else { &status.seen.counted };
     values.iter().map(Option::as_deref)

@@ -5,8 +5,9 @@ use super::guess::guess;
 use super::line::Line;
 use super::roles::Roles;
 
-/// Each column is its name, its kind, and any of `required`, `unique`, `serial`, `cached`, `set` and `default:VALUE`.
-/// After ` = ` come its values in pending rows, the oldest first, and after a `/` those in done rows.
+/// Parses the description of a table, in which commas separate the columns.
+/// A column is written as its name, its kind, and any of `required`, `unique`, `serial`, `cached`, `set` and
+/// `default:VALUE`. After ` = ` come its values in pending rows, the oldest first, and after a `/` those in done rows.
 fn columns(table: &str) -> Vec<SourceColumn> {
     let values = |text: &str| {
         Vec::from_iter(text.split_whitespace().map(|it| (it != "null").then(|| it.replace("''", ""))))
@@ -47,7 +48,7 @@ fn offer(table: &str, key: &str) -> String {
 }
 
 #[test]
-fn a_flag_or_a_time_marks_a_row_as_done() {
+fn pending_and_done_are_filled_from_a_flag_or_a_time_that_means_sent() {
     for (table, pending, done) in [
         ("is_sent bool", "is_sent is not true", "is_sent = true"),
         ("\"SENT\" bool required, urgent bool", "not \"SENT\"", "\"SENT\" = true"),
@@ -64,7 +65,7 @@ fn a_flag_or_a_time_marks_a_row_as_done() {
 }
 
 #[test]
-fn any_other_way_of_marking_is_left_to_the_user() {
+fn pending_and_done_are_open_if_no_column_clearly_means_sent() {
     for (table, states) in [
         ("payload json", ""),
         ("status text", "status"),
@@ -86,7 +87,7 @@ fn any_other_way_of_marking_is_left_to_the_user() {
 }
 
 #[test]
-fn columns_are_known_by_name_and_type() {
+fn each_key_gets_the_column_whose_name_and_type_fit() {
     for (table, key, expected) in [
         ("aggregate_type text, topic text, \"MessageType\" text", "event_type", "\"MessageType\""),
         ("content_type text, type number", "event_type", ""),
@@ -205,7 +206,7 @@ fn no_candidate_for_pending_selects_the_old_rows() {
 }
 
 #[test]
-fn done_is_offered_the_value_of_the_old_rows() {
+fn the_status_of_the_oldest_rows_is_a_candidate_for_done() {
     assert_eq!(candidates("state number = 2 2 1", "done"), ["state = 2", "delete"]);
     assert_eq!(candidates("state number = 2 2", "done"), ["state = 2", "delete"]);
     assert_eq!(candidates("status text default:TODO = TODO TODO", "done"), ["delete"]);
@@ -228,7 +229,7 @@ fn pending_is_open_if_unread_rows_could_change_it() {
 }
 
 #[test]
-fn a_version_goes_before_the_time_if_it_counts_the_events_of_a_key() {
+fn order_by_has_a_version_before_the_time_if_it_counts_the_events_of_a_key() {
     for (columns, expected) in [
         ("aggregate_id text, aggregate_version number", "aggregate_version, created_at"),
         ("aggregate_id text = a a, aggregate_version number = 1 1", "aggregate_version, created_at"),
@@ -248,7 +249,7 @@ fn a_version_goes_before_the_time_if_it_counts_the_events_of_a_key() {
 }
 
 #[test]
-fn a_line_is_open_where_the_values_contradict_the_name() {
+fn a_key_is_left_open_if_a_columns_values_do_not_fit_its_name() {
     for (table, key, expected) in [
         ("payload text = a null", "payload", "# payload"),
         ("payload text = a / null", "payload", "payload"),
