@@ -62,6 +62,7 @@ chaos-cluster: prepare ## the chaos run on a broker of three nodes; it also time
 chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=kill-switch-off for one of them
 	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --test chaos -- mutants
 
+# This installs packages of Python, Node.js and PHP. CI does not run it.
 interop: prepare ## run the recipes of docs/consumers.md against the real frameworks, which it installs
 	@sh tests/prerequisites.sh interop
 	python3 -m venv target/interop
@@ -70,6 +71,8 @@ interop: prepare ## run the recipes of docs/consumers.md against the real framew
 		amqp-connection-manager amqplib reflect-metadata rxjs
 	$(CARGO) test --locked --test interop -- --skip harness::
 
+# This runs cargo-fuzz on a stable toolchain, for the configuration, URLs, routes, headers and confirms. `make test`
+# checks the same properties on generated values.
 fuzz: ## try each fuzz target for SECONDS_MAX seconds (60)
 	@sh fuzz/run.sh "$(SECONDS_MAX)"
 
@@ -94,6 +97,7 @@ bench: ## measure the relay and write benches/FIGURES.md; ONLY="versus order" fo
 	@sh tests/prerequisites.sh bench
 	OUTBOXD_BENCH_BINARY="$(BINARY)" $(CARGO) bench --bench relay --locked -- $(ONLY)
 
+# This warns early of a compiler that will refuse the old parser in the broker's client.
 # A host that embeds the library does not get our Cargo.lock. The tests run in a copy, so that the file stays as it is.
 newest: ## build with every toolchain at hand, check for macOS, then run `make test` with the newest dependencies
 	@for toolchain in $$(rustup toolchain list 2>/dev/null | cut -d' ' -f1); do \
@@ -120,6 +124,8 @@ dist: ## build archives of static binaries in target/dist; ARCHS=x86_64 for one 
 	@sh tests/prerequisites.sh dist
 	@CARGO="$(CARGO)" ARCHS="$(ARCHS)" sh packaging/dist.sh
 
+# The root has no libraries, /dev or /proc. The check also puts the CA where Debian, Fedora, RHEL, openSUSE and Alpine
+# keep theirs.
 dist-check: ## let each binary in target/dist publish with verified TLS from an empty root
 	@sh tests/prerequisites.sh dist-check
 	$(CARGO) test --locked --test dist -- --skip harness::

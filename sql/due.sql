@@ -10,6 +10,8 @@
 --   due                               claimed, to be sent
 -- A column such as timestamp(0) may have rounded a time up. So the tests for young and tried subtract the largest
 -- possible rounding error. `settle/early.rs` keeps a drain from repeating the attempts that this rule then misses.
+-- A wrong clock strands no event, with one exception. An event that an operator retried just before the clock was set
+-- back counts as scheduled. It waits for the old time, unless someone sets its available_at to null.
 -- $min_age float8: in seconds
 -- $max_age float8: in seconds, or null
 -- $max_failures int4

@@ -1,5 +1,8 @@
 -- These statements find the due events without reading the many events that may be scheduled or in back-off. They need
 -- the indexes of schema/0016_due.sql.
+--
+-- Only claims use them. Counting the scheduled events still reads them all, as `status`, the metrics and an idle
+-- `once --json` do. A `once` that reaches its limit on events or time may read them too, to tell whether more is due.
 
 -- part: tried
 -- Yields 1 for an event that has been attempted, and otherwise 0. This is the first column of the index by due time.
@@ -63,6 +66,7 @@ with due as materialized (
 -- sampled. The events with the longest back-offs show whether the clock was set back or max_failures was lowered. The
 -- oldest events are the first to reach max_age during a back-off. A scheduled event cannot reach max_age before it is
 -- due.
+-- An event that the sample misses is handled at its due time.
 sample as (
     (
         select {state} as state

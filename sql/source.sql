@@ -74,6 +74,7 @@ hashtextextended(({ordering_key})::text collate "C", 0)
 -- Yields a hash of a row version, which is the same on a server and on its physical standbys. The row's content is
 -- included because a promoted standby reuses lost transaction ids and ctids, and so do servers that were cloned from
 -- one backup.
+-- The hash reads the row as text, so it is the same only on servers with the same TimeZone and DateStyle.
 sha256(convert_to(concat_ws(' ', {id_seed}, {row_version}, row({source}.*)), 'SQL_ASCII'))
 
 -- part: default_event_id

@@ -79,6 +79,8 @@
 //!
 //! The library installs no signal handler and reads neither the environment nor the configuration file. Its only global
 //! state is the generator that keeps event ids rising.
+//!
+//! With `default-features = false` the crate has no TLS. That saves the few MiB of memory that the system's CAs take.
 
 // The main path, from claim to PUBLISHED, in reading order. `docs/design.md` has the layers around it.
 //

@@ -3,6 +3,12 @@
 //!
 //! No event can change the structure of a body: `{payload}` stands for exactly one JSON value, and the other
 //! placeholders stand within strings and are escaped.
+//!
+//! A route's headers keep their TOML types, and placeholders are filled in within all their strings. A reserved header
+//! sets its message property here too. The limits on headers apply to the route's and the row's headers together.
+//!
+//! The headers and the body also apply to a row that names its own exchange or routing key. Stage 1 and a replay send
+//! the same message as the relay, if they have the same routes.
 
 use std::borrow::Cow;
 

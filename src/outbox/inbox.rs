@@ -100,6 +100,8 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
 /// A duplicate that arrives after its row was deleted is handled again. Choose an age above the longest possible delay
 /// of a message, including its time in queues and a manual `retry` of published events.
 ///
+/// The purge reads the whole inbox.
+///
 /// The purge covers the rows of all consumers, in transactions of 1,000 rows. It skips rows that are locked, or that a
 /// foreign key or a trigger protects. The role needs `select`, `delete` and `update` on the table.
 ///

@@ -1,5 +1,7 @@
 //! Chooses the number of rows in the next claim. Claims start small, and grow until the round trips to the database
 //! take only a small part of their time. This file does no I/O.
+//!
+//! Claims are taken one after another. Whatever its size, each costs two round trips, or three if it has ordering keys.
 
 use std::time::Duration;
 

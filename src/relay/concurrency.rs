@@ -6,6 +6,15 @@ use crate::outbox::Store;
 use super::open_claim::OpenClaim;
 
 /// A relay never has more open claims than this, which also bounds the duplicates after a crash.
+///
+/// The duplicates after a fault of the broker depend on the channels' windows instead. With the default settings, these
+/// are the most duplicates:
+///
+/// | fault | messages that are sent again | near the broker | far from it |
+/// |---|---|---|---|
+/// | a lost connection | the windows of all workers | 512 | 4,000 |
+/// | a lost connection while suspects are being resent | half a window more | 640 | 5,000 |
+/// | a message that closes its channel | two windows | 512 | 4,000 |
 pub(super) const CLAIMS_MAX: usize = 4;
 
 /// Two claims with plenty of events to send keep the channel workers busy, so the drain normally opens no further one.

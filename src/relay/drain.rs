@@ -5,6 +5,18 @@
 //! while the previous one commits and the next one is being taken. `open_claim.rs` has the states of a claim, and
 //! `lib.rs` lists the other files of this path. This file orders the effects; `policy` decides what becomes of an
 //! event.
+//!
+//! A migration that locks the table waits for the open claims, and the application's writers wait behind the migration.
+//! Three rules keep that wait to about the time of one claim:
+//!
+//! - A claim is taken on another thread. While it waits for a lock, the open claims are still published and settled.
+//! - A claim takes the table lock of its settle at its start, so no migration can get between the two
+//!   (`sql/claim.sql`).
+//! - An old claim that still waits for the broker gives way to a migration (`outbox/claim/lease.rs`). Its events are
+//!   settled as unconfirmed, and may arrive twice. The role must be able to read `pg_locks`, as all can by default.
+//!
+//! The wait is up to five seconds longer if the broker falls silent just as the relay asks for an exchange or opens a
+//! channel, because the relay first waits for that answer.
 
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};

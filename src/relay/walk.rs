@@ -22,6 +22,9 @@
 //! 3. An operator skips the DEAD event before row 7. The sweep finds row 7 within 40 seconds, and its key is resumed.
 //!
 //! All these claims together are the *walk*.
+//!
+//! Two kinds of new events still wait for a backlog: those that were written during its insert, so that their ids lie
+//! within it, and those that do not fit into the one claim a second of the newest rows.
 
 mod keys;
 mod scan;

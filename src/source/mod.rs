@@ -12,6 +12,10 @@
 //! | *backlog* | A table has a backlog if its turn has ended before its last pending row. |
 //! | *room* | The drain has room while few moved events wait to be published. A backlog is moved only then. |
 //!
+//! The relay could not publish from the table itself: retries need a failure count and a due time, and order needs
+//! rising ids. A trigger that copies each row would slow the application's transactions, and fail them once a column is
+//! renamed. A table that is created again would also lose that trigger, and nothing would report the loss.
+//!
 //! A source needs no primary key, so rows are identified by their *version*: a text made of `ctid` and `xmin`, which changes
 //! with every update.
 //!

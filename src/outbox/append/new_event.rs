@@ -146,6 +146,14 @@ impl NewEvent {
 
     /// Sets the message's priority, which is stored as the header `x-outboxd-priority`. The priority affects the order
     /// in the broker's queue, but not the order in which the relay sends events. Default: none.
+    ///
+    /// A priority overrides the order of an ordering key in the queue. Its effect depends on the queue:
+    ///
+    /// | queue | priorities | a message without a priority counts as |
+    /// |---|---|---|
+    /// | classic | only with `x-max-priority` | 0 |
+    /// | quorum, RabbitMQ 4.0 to 4.2 | up to 4 is normal, and above 4 is high | normal |
+    /// | quorum, from RabbitMQ 4.3 on | 0 to 31 | 4 |
     pub fn priority(self, priority: u8) -> Self {
         self.header(properties::PRIORITY, priority)
     }
@@ -194,6 +202,9 @@ impl NewEvent {
 
     /// Delays the event by `delay`, measured by the database's clock. The delay may be at most 100 years. Default: the
     /// event is due at once.
+    ///
+    /// The event waits in the table, so the broker does not need its delayed-message plugin, which is archived. Later
+    /// events with the same ordering key wait too.
     pub fn available_in(self, delay: Duration) -> Self {
         Self { due: Due::In(delay), ..self }
     }

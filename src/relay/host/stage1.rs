@@ -89,6 +89,9 @@ pub enum Answer {
 
 /// A handle on stage 1. It is cheap to clone, and any number of threads may use it.
 ///
+/// A relay's status, observers and counters leave out the events that stage 1 publishes, so count the answers yourself.
+/// `outboxd status` and the metrics of the backlog are read from the table, and so cover both stages.
+///
 /// Dropping the last handle ends stage 1, and waits at most a second for its thread.
 #[derive(Debug, Clone)]
 pub struct Stage1 {
