@@ -131,7 +131,8 @@ pub struct Broker {
     pub publish_timeout: Duration,
     /// The number of publishing threads. Each thread has its own channel.
     pub workers: usize,
-    /// The maximum number of unconfirmed messages on one channel.
+    /// The maximum number of unconfirmed messages on one channel. The default of 256 counts as not set, and grows for a
+    /// distant broker. `builder().set("window", 256)` keeps it at that size.
     pub window: usize,
     /// The maximum number of unconfirmed bytes on one channel. A message that is larger than this is sent alone.
     pub window_bytes: usize,

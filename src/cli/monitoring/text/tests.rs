@@ -1,4 +1,4 @@
-//! Tests of the whole metrics text, and of the table of metrics in docs/monitoring.md.
+//! Tests of the whole metrics text, and of the metrics that docs/monitoring.md names.
 
 use std::time::Instant;
 
