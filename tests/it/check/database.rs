@@ -231,6 +231,6 @@ mod slow {
         world.sql(&fix);
         told().ends(0).is("database", "ok", &["as app"]);
         world.sql("alter role app connection limit 0");
-        told().ends(69).is("database", "error", &["too many connections", "allow more"]);
+        told().ends(69).is("database", "error", &["too many connections", "raise the connection limit"]);
     }
 }
