@@ -48,7 +48,8 @@ struct First {
     received: f64,
 }
 
-/// The facts about which events reach a consumer. They come from the operator's filters and from the consumer's inbox.
+/// The facts from which the audit decides whether a consumer should have received an event. They come from the
+/// operator's filters and from the consumer's inbox.
 #[derive(Debug, Default)]
 pub(super) struct Evidence {
     types: Vec<Pattern>,

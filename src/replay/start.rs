@@ -42,8 +42,10 @@ impl Start {
         if !is_audit || objection.is_none() {
             checkpoint.span.last = fresh.last;
         }
-        // An audit lists only unhandled events. So if the interrupted run has sent some of them, they must still be in
-        // the queue, or they are lost.
+        // A resumed run skips the events before the checkpoint, and `skipped_max` is how many of them it may assume to
+        // be safe. An audit lists only events that the consumer has not handled, so a skipped event from an audit is
+        // either still in the queue or lost. At most as many as the queue holds can therefore be safe. The same limit
+        // applies if the checkpoint is too old to be trusted.
         let skipped_max = if is_audit || is_old { depth.unwrap_or(0).into() } else { u64::MAX };
         Self { checkpoint, objection: objection.filter(|_| is_old), skipped_max }
     }
