@@ -198,7 +198,7 @@ fn run(
         let table = table.clone();
         pooled.session.within_limits(WHAT, move |client| row_security::hidden(client, &table))
     })?;
-    report_hidden(hidden, "missing events would be overlooked")?;
+    report_hidden(hidden, "the audit may overlook missing events")?;
     let mut inbox = InboxReader::open(audit, outbox)?;
     let began = outbox.now()?;
     let mut evidence = survey(outbox, &mut inbox, audit, began)?;
@@ -260,7 +260,9 @@ fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64)
         let ids = rows_of(outbox, &Vec::from_iter(page.keys().cloned().map(Reference::Event)))?.concat();
         for (event, it) in publications(outbox, &ids, &mut 0)? {
             if page.get(&event.event_id).is_some_and(|received| !evidence.add(&it, *received)) {
-                let many = format!("over {DESTINATIONS_MAX} types and routing keys");
+                let many = format!(
+                    "over {DESTINATIONS_MAX} combinations of type and routing key, too many to audit at once"
+                );
                 return Err(audit.refusal(&many, "--type and --routing-key"));
             }
         }

@@ -47,7 +47,7 @@ impl<'a> InboxReader<'a> {
         reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
         if let Some(inbox) = TableName::parse("event_inbox") {
             let hidden = reader.ask(move |client| row_security::hidden(client, &inbox))?;
-            report_hidden(hidden, "handled events would count as missing")?;
+            report_hidden(hidden, "the audit may count handled events as missing")?;
         }
         if audit.inbox.is_some() {
             // The inbox's clock is read first, so the delay between the two queries can only overstate the skew. That
@@ -69,8 +69,7 @@ impl<'a> InboxReader<'a> {
                 "event_inbox in database {} has no row of consumer {:?}",
                 self.place, self.audit.consumer
             );
-            let remedy =
-                "check the name and --inbox-url; a new consumer gets its history with outboxd replay";
+            let remedy = "check --consumer and --inbox-url; if the consumer is new, send it past events with outboxd replay";
             return Err(Error::new(Kind::Configuration, what).with_remedy(remedy));
         }
         let read = |row: Fields| {
@@ -108,7 +107,8 @@ impl<'a> InboxReader<'a> {
             Some(_) => ("check the inbox's URL", "outboxd init --inbox --database-url INBOX_URL".into()),
             None => ("name the consumer's database with --inbox-url", shell::command("init --inbox", None)),
         };
-        let remedy = format!("database {} has no inbox: {other}, or create it with: {init}", self.place);
+        let remedy =
+            format!("database {} has no inbox: {other}, or create the inbox with: {init}", self.place);
         answer.map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, &remedy))
     }
 }

@@ -92,7 +92,7 @@ fn print_line(line: &Line) {
 }
 
 fn remarks(line: &Line) -> impl Iterator<Item = String> {
-    let state = if line.sql.is_some() { "" } else { " is left open" };
+    let state = if line.sql.is_some() { "" } else { " is left for you to fill in" };
     line.remarks.iter().map(move |remark| format!("{}{state}: {remark}", line.key))
 }
 
@@ -121,7 +121,7 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, .. }: &Propos
         Err(error) => note(format_args!("it is not known how many rows would be sent: {}", error.what())),
     }
     if guess.is_empty {
-        note("the table is empty, so only the names and types of its columns were looked at");
+        note("the table is empty, so only the names and types of its columns were examined");
     }
     guess.lines.iter().flat_map(remarks).for_each(note);
     if !guess.unused.is_empty() {
@@ -137,11 +137,14 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, .. }: &Propos
     if guess.get("available_at").is_some() {
         note(
             "a row that is not due yet is moved to the outbox at once, where it holds back the later events of its key; \
-             to leave it in your table, test its time in pending instead of setting available_at",
+             to keep such rows in your table, add a condition on their due time to the setting pending, and remove available_at",
         );
     }
     if *is_outbox {
-        note(format_args!("the table can also be the outbox itself: {}", shell::outboxd("init", table)));
+        note(format_args!(
+            "instead of being a source, this table can be the outbox table itself; for that, run: {}",
+            shell::outboxd("init", table)
+        ));
     }
     for (key, hint) in HINTS.iter().filter(|(key, _)| guess.get(key).is_none()) {
         note(format_args!("fill in {key}: {hint}"));

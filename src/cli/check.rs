@@ -42,8 +42,8 @@ fn configuration(gathered: &Gathered) -> Vec<Finding> {
     }
     let routes = match gathered.input.routes.len() {
         0 => String::new(),
-        1 => ", and 1 route".into(),
-        count => format!(", and {count} routes"),
+        1 => "; it has 1 route".into(),
+        count => format!("; it has {count} routes"),
     };
     let origins = origins(&gathered.input.given).join(", ");
     let valid = Finding::ok("configuration", format!("valid; given by {origins}{routes}"));

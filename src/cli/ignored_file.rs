@@ -31,7 +31,7 @@ pub(super) fn warn_at_refusal(mut warning: Option<Finding>) -> impl FnMut(Happen
             Reason::Unroutable | Reason::NoExchange | Reason::Denied | Reason::Route | Reason::TooLarge
         );
         if let Some(warning) = warning.take_if(|_| depends_on_file) {
-            log::warn!("an event was refused, and {warning}");
+            log::warn!("an event was refused, perhaps because {warning}");
         }
     }
 }

@@ -43,7 +43,7 @@ pub(super) fn denied(path: &Path) -> Problem {
         words.push("...".into());
     }
     let why = format!(
-        "this user may not read the service's settings; give your own with --config, or run: sudo outboxd {}",
+        "this user may not read the outboxd service's settings; name another configuration file with --config, or run: sudo outboxd {}",
         words.join(" ")
     );
     Problem::new(path.display(), why)

@@ -116,7 +116,7 @@ fn relay(config: Settings, asked: &Once) -> Option<RunSummary> {
 fn overdue(grace: Duration, was_signalled: bool) -> String {
     let end = if was_signalled { "the signal" } else { "--max-duration" };
     format!(
-        "still not done {grace:?} (grace) after {end}: a server does not answer, or a trigger or lock on the table \
+        "the run did not stop within {grace:?} (grace) after {end}: a server does not answer, or a trigger or lock on the table \
          delays the status updates. Events that were in flight will be sent again"
     )
 }
@@ -174,14 +174,16 @@ impl RunSummary {
     }
 
     fn text(&self, asked: &Once, min_age: Duration) -> String {
-        let left = if self.leaves_work() { "more is due" } else { "nothing more is due" };
+        let left = if self.leaves_work() { "more events are due" } else { "no more events are due" };
         match &self.backlog {
             Some(Ok(backlog)) => nothing_due(backlog, min_age, &self.backoff_note),
             _ if self.is_uncounted => format!(
-                "0 due; many scheduled, backing off or held back: {} counts them",
+                "0 due; many scheduled, backing off or held back: to count these events, run {}",
                 shell::command("status", None)
             ),
-            _ if self.at_bound => format!("{}; {} ended it, {left}", self.tally, asked.bound(&self.tally).0),
+            _ if self.at_bound => {
+                format!("{}; stopped by {}, {left}", self.tally, asked.bound(&self.tally).0)
+            }
             _ => self.tally.to_string(),
         }
     }
@@ -214,7 +216,10 @@ impl RunSummary {
 pub(super) fn nothing_due(backlog: &Backlog, min_age: Duration, backoff_note: &str) -> String {
     let young = match min_age {
         Duration::ZERO => "dated up to a minute ahead of the database's clock".into(),
-        _ => format!("younger than min_age {}: --min-age 0s sends it now", format_duration(min_age)),
+        _ => format!(
+            "younger than min_age {}: to send without waiting, use --min-age 0s",
+            format_duration(min_age)
+        ),
     };
     let reasons = [
         (backlog.young, young),
@@ -222,9 +227,12 @@ pub(super) fn nothing_due(backlog: &Backlog, min_age: Duration, backoff_note: &s
         (backlog.scheduled, "scheduled for later".into()),
         (
             backlog.held_back,
-            format!("held back by the first event of their key: {} names it", shell::command("status", None)),
+            format!(
+                "held back by the first event of their key: {} shows that event",
+                shell::command("status", None)
+            ),
         ),
-        (backlog.due, "held by another session".into()),
+        (backlog.due, "locked by another database session".into()),
     ];
     let mut text = String::from("0 due");
     for (count, reason) in reasons.iter().filter(|(count, _)| *count > 0) {
@@ -242,12 +250,12 @@ mod tests {
         let backlog = Backlog { young: 1, ..Backlog::default() };
         assert_eq!(
             nothing_due(&backlog, Duration::from_secs(30), ""),
-            "0 due; 1 younger than min_age 30s: --min-age 0s sends it now"
+            "0 due; 1 younger than min_age 30s: to send without waiting, use --min-age 0s"
         );
         let backlog = Backlog { due: 4, backing_off: 2, scheduled: 3, ..Backlog::default() };
         assert_eq!(
             nothing_due(&backlog, Duration::from_secs(30), ""),
-            "0 due; 2 failed and backing off; 3 scheduled for later; 4 held by another session"
+            "0 due; 2 failed and backing off; 3 scheduled for later; 4 locked by another database session"
         );
     }
 }

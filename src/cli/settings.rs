@@ -114,7 +114,7 @@ pub(super) fn gather(matches: &ArgMatches, environment: &Environment) -> Gathere
         installed::warn_of_variables(is_ours);
     }
     for name in names().filter(|it| is_ignored_variable(it)) {
-        log::warn!(variable = name; "{name} is set, and outboxd does not look at it: put the connection settings into DATABASE_URL");
+        log::warn!(variable = name; "{name} is set, and outboxd ignores it: put the connection settings into DATABASE_URL");
     }
     gathered
 }

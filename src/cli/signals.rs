@@ -44,14 +44,14 @@ pub(crate) fn listen(
             match grace_over {
                 Some(over) if over.send(()).is_ok() => thread::sleep(SUMMARY_MAX),
                 _ => {
-                    log::error!(grace:? = grace; "still not done after the grace period: exiting now. Events that were in flight will be sent again");
+                    log::error!(grace:? = grace; "the relay did not stop within the grace period: exiting now. Events that were in flight will be sent again");
                 }
             }
             logging::flush();
             low_level::exit(i32::from(Exit::Incomplete.code()));
         });
         if let Err(error) = timer {
-            log::error!(error:%; "starting the timer for grace failed: send a second signal if the relay does not stop");
+            log::error!(error:%; "starting the timer for the grace period failed: send a second signal if the relay does not stop");
         }
         if let Some(signal) = signals.next() {
             logging::flush();

@@ -103,7 +103,8 @@ fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<Databas
 
 /// Prints one section of the status, or the error that kept it from being read.
 fn print_part<T>(name: &str, part: &Result<T>, print: impl Fn(&T)) {
-    part.as_ref().map_or_else(|error| print::line(format_args!("\n{name} not looked at: {error}")), print);
+    part.as_ref()
+        .map_or_else(|error| print::line(format_args!("\n{name} could not be read: {error}")), print);
 }
 
 fn warn(finding: &Finding) {
@@ -333,7 +334,7 @@ fn print_blocked_keys(BlockedKeys { count, more, heads }: &BlockedKeys) {
         }
     } else if *more {
         print::line(format_args!(
-            "\nblocked keys none among the first {KEYS_MAX} that were looked at; there may be more"
+            "\nblocked keys none among the first {KEYS_MAX} keys; the other keys were not checked"
         ));
     }
 }
@@ -342,7 +343,7 @@ fn blocked_keys_json(keys: &BlockedKeys) -> Value {
     json!({ "count": keys.count, "more": keys.more, "heads": Vec::from_iter(keys.heads.iter().map(blocked_key_json)) })
 }
 
-/// Returns a line such as `  order-7: event 12 (01J..., order.paid) DEAD for 3h, 2 wait: NO_ROUTE (312): ...`
+/// Returns a line such as `  order-7: event 12 (01J..., order.paid) DEAD for 3h, 2 waiting: NO_ROUTE (312): ...`
 fn blocked_key_line(head: &BlockedKey, with_reason: bool) -> String {
     let age = head.age.map(|age| format!(" for {}", text::age(age))).unwrap_or_default();
     let due = head.due_at.as_ref().map(|at| format!(", due at {at}")).unwrap_or_default();
@@ -350,7 +351,7 @@ fn blocked_key_line(head: &BlockedKey, with_reason: bool) -> String {
     let depth = if head.depth > DEPTH_MAX { format!("{DEPTH_MAX}+") } else { head.depth.to_string() };
     let event = format!("event {id} ({event_id}, {event_type})");
     let reason = if with_reason { format!(": {}", blocking_reason(head)) } else { String::new() };
-    print::one_line(&format!("  {key}: {event} {status}{age}{due}, {depth} wait{reason}"))
+    print::one_line(&format!("  {key}: {event} {status}{age}{due}, {depth} waiting{reason}"))
 }
 
 fn blocking_reason(head: &BlockedKey) -> &str {

@@ -26,12 +26,14 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
     let (cause, remedy) = match publisher::cut_off(settings.amqp_url.expose()) {
         Some(cut_off) if idle >= cut_off => return None,
         Some(cut_off) => (
-            format!("claim_max_idle {idle:?} is below {cut_off:?}, after which the broker closes"),
-            "raise it, or lower heartbeat in AMQP_URL",
+            format!("claim_max_idle {idle:?} is below the {cut_off:?} that the broker takes to close"),
+            "raise claim_max_idle, or lower heartbeat in AMQP_URL",
         ),
         None => ("with heartbeat=0 the broker never closes".into(), "take heartbeat=0 out of AMQP_URL"),
     };
-    let text = format!("{cause} a silent connection: a relay that was frozen may send events twice");
+    let text = format!(
+        "{cause} a silent connection, so a relay that freezes and resumes may publish events that another relay has already sent"
+    );
     Some(Finding::warning("claim_max_idle", text, remedy))
 }
 
@@ -104,21 +106,23 @@ fn relays(mut table: Inspector, connected_to: &ConnectedNode) -> Finding {
         Ok(peers) => peers,
         Err(error) => return Finding::ok("relays", format!("not known: {}", error.what())),
     };
-    let none = "no relay on this table is seen to use another broker; relays behind a pooler cannot be seen";
+    let none = "found no relay on this table that uses another broker; relays behind a connection pooler cannot be detected";
     split::find(connected_to, &peers).unwrap_or_else(|| Finding::ok("relays", none))
 }
 
 /// Returns the finding that the broker's alarms are unknown, because the user may not publish the probe to the default
 /// exchange. `state` is the finding's severity.
 fn not_known(state: State, permission: impl Fn() -> String) -> Finding {
-    let text = "not known: the user may not publish to the default exchange";
+    let text = "not known: the test for alarms needs the default exchange, and the user may not publish to that exchange";
     let finding = |more| Finding { state, ..Finding::ok("alarms", format!("{text}{more}")) };
     match state {
-        State::Ok => finding(", but no event goes there"),
+        State::Ok => finding("; no event is routed there"),
         State::Warning => {
-            finding(", which receives the events whose type no route names").with_remedy(permission())
+            finding("; events that match no route would go there and be refused").with_remedy(permission())
         }
-        State::Error(_) => finding(", and events go there: they will be refused").with_remedy(permission()),
+        State::Error(_) => {
+            finding("; events are routed there, and will be refused").with_remedy(permission())
+        }
     }
 }
 
@@ -231,8 +235,9 @@ fn with_write_denials(session: &mut Session, mut targets: Vec<Target>) -> Vec<Ta
 }
 
 fn denied(why: &str) -> Finding {
-    Finding::error("exchange", Kind::Denied(Server::Broker), why)
-        .with_remedy("give the broker's user the write permission on it, or route the events elsewhere")
+    Finding::error("exchange", Kind::Denied(Server::Broker), why).with_remedy(
+        "give the broker's user the write permission on the exchange, or route the events elsewhere",
+    )
 }
 
 /// A configured exchange or queue for which the broker would refuse every event.
@@ -305,7 +310,9 @@ pub(crate) fn silent(exchange: &str, routing_key: &str) -> Finding {
     };
     Finding::warning(
         "destination",
-        format!("{destination} confirms nothing, so its events wait while the others are sent"),
+        format!(
+            "{destination} confirms nothing that the relay sends, so its events wait; other events are still sent"
+        ),
         "see rabbitmqctl list_queues name state, and for a quorum queue rabbitmq-queues quorum_status",
     )
 }

@@ -34,12 +34,14 @@ pub(super) fn look(
     });
     findings.push(clock(&server));
     let zone = inspector.zone().map(|(zone, offset)| match database.time_zone {
-        Some(_) => format!("times without a zone are read as those of {zone} (time_zone), now UTC{offset}"),
+        Some(_) => format!(
+            "timestamps without a time zone are read as {zone} (the setting time_zone), now UTC{offset}"
+        ),
         None => format!("the session's zone is {zone}, now UTC{offset}"),
     });
     let pooler = inspector.is_direct().map(|is_direct| match is_direct {
         true => "none: outboxd is connected to the server directly",
-        false => "one is in between; run outboxd check --listen to see its mode. In transaction mode, use init --print",
+        false => "outboxd is connected through a connection pooler; outboxd check --listen shows whether it is in transaction mode. If so, run the SQL from init --print instead of init",
     });
     findings.extend([Finding::tried("time_zone", zone), Finding::tried("pooler", pooler)]);
     match inspector.snapshot_holders(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS) {
@@ -59,7 +61,7 @@ pub(super) fn unchecked(item: &'static str, error: &Error) -> Finding {
     if error.kind() != Kind::Denied(Server::Database) {
         return finding;
     }
-    Finding { state: State::Warning, text: format!("not looked at: {}", finding.text), ..finding }
+    Finding { state: State::Warning, text: format!("not checked: {}", finding.text), ..finding }
 }
 
 /// Puts the needed `grant` statement into each finding about a missing privilege. The original remedy of such a finding
@@ -80,7 +82,7 @@ fn reached(address: &str, server: &ServerFacts) -> Finding {
     let standby = if server.is_standby { ", a standby" } else { "" };
     Finding::ok(
         "database",
-        format!("{address} answers as {role}{standby}, round trip {}", text::duration(*round_trip)),
+        format!("{address} accepts the login as {role}{standby}, round trip {}", text::duration(*round_trip)),
     )
 }
 
@@ -91,7 +93,7 @@ fn version(server: &ServerFacts) -> Finding {
         OLDEST.. => Finding::ok("database_version", format!("{text}; outboxd is tested on {TESTED}")),
         _ => Finding::warning(
             "database_version",
-            format!("{text} is older than {OLDEST}, which outboxd init needs"),
+            format!("{text} is too old: outboxd init needs version {OLDEST} or later"),
             format!("upgrade the server; outboxd is tested on PostgreSQL {TESTED}"),
         ),
     }

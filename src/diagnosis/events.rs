@@ -36,7 +36,7 @@ pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
         findings.extend(blocked(&keys, table));
         if findings.is_empty() {
             let scope = if sample.more || keys.more { ", among those that were read" } else { "" };
-            findings.push(Finding::ok(ITEM, format!("none is dead, backing off or blocked{scope}")));
+            findings.push(Finding::ok(ITEM, format!("no event is dead, backing off or blocked{scope}")));
         }
         findings.extend(unattended(backlog, settings).filter(|_| could_send));
         Ok(findings)
@@ -88,8 +88,13 @@ pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
 pub(crate) fn refused(sample: &BacklogSample, table: &TableName) -> Option<Finding> {
     let (backlog, at_least) = (&sample.backlog, at_least(sample.more));
     let text = match backlog.oldest_refused.map(text::age) {
-        Some(age) => format!("events were refused and are tried again, the oldest is {at_least}{age} old"),
-        None => format!("{at_least}{}", counted(backlog.backing_off, "event backs off", "events back off")?),
+        Some(age) => {
+            format!("events were refused and will be tried again; the oldest is {at_least}{age} old")
+        }
+        None => format!(
+            "{at_least}{}",
+            counted(backlog.backing_off, "event is waiting for a retry", "events are waiting for a retry")?
+        ),
     };
     let [list, retry] = ["list --status failed", RETRY_FAILED].map(|it| shell::outboxd(it, table));
     let remedy = match backlog.oldest_refused {
@@ -106,7 +111,7 @@ pub(crate) fn backoff_note(outbox: &mut Outbox, backlog: &Backlog) -> String {
     let Ok(Some(end)) = backoff_end(outbox, backlog) else { return String::new() };
     let mut note = format!(", the next is due {}", end.first);
     if end.has_failed {
-        note += &format!(": {} ends the wait", shell::outboxd(RETRY_FAILED, outbox.table()));
+        note += &format!(": to retry now, run {}", shell::outboxd(RETRY_FAILED, outbox.table()));
     }
     note
 }
@@ -123,7 +128,8 @@ pub(crate) fn overdue(sample: &BacklogSample, table: &TableName) -> Option<Findi
 /// after both servers were found usable.
 pub(crate) fn unattended(backlog: &Backlog, settings: &Settings) -> Option<Finding> {
     let once = shell::outboxd("once", &settings.database.table);
-    let text = "events have been due for several polls, and both servers are usable";
+    let text =
+        "events have been due for several poll intervals, although the database and the broker are usable";
     let remedy = format!("is a relay running? See systemctl status outboxd, or send them now with {once}");
     backlog.is_left_lying(settings.interval).then(|| Finding::warning(ITEM, text, remedy))
 }
@@ -143,7 +149,7 @@ fn strays(table: &TableName, outbox: &mut Outbox) -> Result<Vec<Finding>> {
         (
             strays.future,
             "events dated in the future",
-            "check the writer's clock, the database's, and time_zone",
+            "check the clocks of the application and the database, and the setting time_zone",
         ),
     ];
     Ok(kinds.into_iter().filter_map(warning).collect())

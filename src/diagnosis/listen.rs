@@ -27,7 +27,7 @@ pub(super) fn look(Settings { database, listen_url, .. }: &Settings) -> Vec<Find
         true => Finding::ok("trigger", "sends a NOTIFY for each statement that writes events"),
         false => Finding::warning(
             "trigger",
-            "the table has no NOTIFY trigger: events wait for the next poll, unless their writer notifies",
+            "the table has no NOTIFY trigger: events wait for the next poll, unless the application sends a NOTIFY itself",
             format!("create the trigger with: {}", shell::outboxd("init --notify", &database.table)),
         ),
     };
@@ -42,12 +42,12 @@ fn hear(listener: &mut Listener) -> Result<Finding> {
     while let Some(left) = HEARD_WITHIN.checked_sub(began.elapsed()) {
         if listener.wait(left)?.iter().any(|it| it == TEST) {
             let took = text::duration(began.elapsed());
-            return Ok(Finding::ok("notify", format!("{message} was heard after {took}")));
+            return Ok(Finding::ok("notify", format!("{message} arrived after {took}")));
         }
     }
     Ok(Finding::warning(
         "notify",
-        format!("{message} was not heard within {HEARD_WITHIN:?}: events wait for the next poll"),
-        "is a transaction pooler in between? set listen_url to an address that leads to the server directly",
+        format!("{message} did not arrive within {HEARD_WITHIN:?}: events wait for the next poll"),
+        "a connection pooler in transaction mode may be the cause; set listen_url to PostgreSQL's direct address",
     ))
 }

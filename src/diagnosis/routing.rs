@@ -192,8 +192,7 @@ impl Routed {
             _ if self.without_key > 0 => Some(Finding::warning(
                 "route",
                 format!(
-                    "{} events of type {event_type:?} have no ordering key, and {by} needs it: they are \
-                     refused",
+                    "events of type {event_type:?} ({by}) are refused if they have no ordering key, because the route uses {{ordering_key}}; events affected: {}",
                     self.without_key
                 ),
                 "give the events an ordering key, or take {ordering_key} out of the route",
@@ -214,7 +213,7 @@ pub(super) fn delayed(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Finding>
         let (exchange, _) = routed.to().filter(|(exchange, _)| !exchange.is_empty())?;
         let text = format!(
             "events of type {:?} ({}) have an x-delay header: if exchange {exchange:?} is of type x-delayed-message, \
-             they count as unroutable and are delivered at each attempt",
+             the broker returns them as unroutable but still delivers them, so every retry sends a duplicate",
             routed.event_type,
             routed.by()
         );
@@ -236,7 +235,11 @@ pub(super) fn dropping(routing: &RouteTable) -> Vec<Finding> {
              counts as published",
             name(route, number)
         );
-        Finding::warning("routes", text, "remove unroutable from the route, or name an exchange")
+        Finding::warning(
+            "routes",
+            text,
+            "remove the setting unroutable from the route, or give the route an exchange",
+        )
     };
     routing.routes.iter().zip(1..).filter(|(route, _)| drops(route)).map(warning).collect()
 }
@@ -258,11 +261,11 @@ pub(super) fn unreachable(routing: &RouteTable) -> Vec<Finding> {
             findings.push(Finding::warning(
                 "routes",
                 format!(
-                    "no event comes to {}: {} comes first and matches all its event types",
+                    "{}, is never used: the earlier {}, already matches every event type that it would match",
                     name(route, at + 1),
                     name(earlier, number)
                 ),
-                "put the narrower route first, or remove it",
+                "move the unused route above the earlier one, or remove the unused route",
             ));
         }
     }

@@ -58,8 +58,7 @@ pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) 
         };
         let (publishes, gets) = if is_certain { ("publishes", "gets") } else { ("may publish", "would get") };
         let text = format!(
-            "another relay on this table (database {who}) {publishes} to a {what} other than {ours:?}, so each {gets} \
-             only a part of the events"
+            "another relay on this table (database {who}) {publishes} to a {what} other than {ours:?}, so each {what} {gets} only a part of the events"
         );
         Some(
             Finding::warning("relays", text, if is_certain { ONE_BROKER } else { NAME_IT })
@@ -71,7 +70,7 @@ pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) 
 
 const ONE_BROKER: &str =
     "connect all relays of a table to the same broker; to reach two, see docs/scaling.md";
-const NAME_IT: &str = "connect all relays of a table to the same broker; if these are nodes of one cluster, name it with \
+const NAME_IT: &str = "connect all relays of a table to the same broker; if these are nodes of one cluster, give the cluster a name with \
     rabbitmqctl set_cluster_name NAME and restart the relays";
 
 #[cfg(test)]

@@ -99,7 +99,7 @@ fn or_unchecked(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Findi
 /// could not be read.
 pub(super) fn unknown(default: &TableName) -> Finding {
     let text = format!(
-        "not looked at: a part of the configuration could not be read, and it may name a table other than {default}"
+        "not checked: a part of the configuration could not be read, and it may name a table other than {default}"
     );
     Finding::warning("table", text, "fix that part, or name the table with --table")
 }
@@ -124,24 +124,26 @@ fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Fi
 fn elsewhere(table: &TableName, role: &str, found: &[(Grants, Vec<String>)]) -> Finding {
     let schemas: Vec<&str> = found.iter().map(|(it, _)| it.schema.as_str()).collect();
     let text = format!(
-        "table {table} does not exist in the search path of role {role}; one is in {}",
+        "table {table} does not exist in the search path of role {role}; schemas that have a table of that name: {}",
         schemas.join(", ")
     );
     let first = found.first().map(|(it, _)| it.schema.clone());
     let full = TableName { schema: first, name: table.name.clone() };
     let also: String =
         found.iter().take(1).flat_map(|(it, _)| &it.missing).map(|it| format!(", and {it}")).collect();
-    Finding::error("table", Kind::Configuration, text)
-        .with_remedy(format!("name it with --table {}{also}", shell::word(&full.to_string())))
+    Finding::error("table", Kind::Configuration, text).with_remedy(format!(
+        "name the table's schema too, with --table {}{also}",
+        shell::word(&full.to_string())
+    ))
 }
 
 fn columns(table: &TableName, payload: &str) -> Finding {
-    let text = format!("{table} is complete, its payload is {payload}");
+    let text = format!("{table} has all required columns; its payload column is {payload}");
     match payload {
         "jsonb" => Finding::warning(
             "table",
             format!("{text}, which normalises the JSON and does not keep the bytes that were written"),
-            "if consumers need the very bytes, make the column json, text or bytea",
+            "if consumers need the exact bytes, change the column's type to json, text or bytea",
         ),
         _ => Finding::ok("table", text),
     }
@@ -152,7 +154,7 @@ fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
     for (item, text) in [
         ("status", "the status column accepts every status"),
         ("append", "the append functions exist, and the table accepts their rows"),
-        ("indexes", "all are there and usable"),
+        ("indexes", "all required indexes exist and are usable"),
     ] {
         if !findings.iter().any(|it| it.item == item) {
             findings.push(Finding::ok(item, text));
@@ -173,13 +175,18 @@ fn sequence(table: &TableName, role: &str, inspector: &mut Inspector) -> Result<
     Ok(vec![match inspector.overtaking_row()? {
         Some(row) => Finding::warning(
             "sequence",
-            format!("sequence {name} may be behind: row {row} is much newer than the highest id's row"),
-            format!("as the table's owner, run {}", shell::outboxd("init", table)),
+            format!(
+                "sequence {name} may be behind: row {row} was created much later than the row with the highest id"
+            ),
+            format!(
+                "to move the sequence past the highest id, run as the table's owner: {}",
+                shell::outboxd("init", table)
+            ),
         ),
         None => Finding::ok(
             "sequence",
             format!(
-                "not looked at: role {role} lacks select on {name}; after moving the table, run {}",
+                "not checked: role {role} lacks select on {name}; if you have copied the table's rows from another database, update the sequence with: {}",
                 shell::outboxd("init", table)
             ),
         ),
@@ -194,7 +201,9 @@ fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Findin
         Finding::warning(
             "rows",
             format!("row {row}{event} cannot be read, so it is not sent"),
-            format!("write the value anew and retry the event, or skip or delete it; see: {show}"),
+            format!(
+                "overwrite the unreadable value and retry the event, or skip or delete the event; see: {show}"
+            ),
         )
     };
     let mut findings: Vec<_> = found.rows.iter().take(NAMED_MAX).map(named).collect();
@@ -202,8 +211,10 @@ fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Findin
         let text = format!("at least {} more rows cannot be read", found.rows.len() - NAMED_MAX);
         findings.push(Finding::warning("rows", text, "fix the rows listed above, then run check again"));
     } else if found.is_partial {
-        findings
-            .push(Finding::ok("rows", "there was only time to read the oldest unfinished and dead events"));
+        findings.push(Finding::ok(
+            "rows",
+            "only the oldest unfinished and dead events were checked, because the time limit was reached",
+        ));
     } else if findings.is_empty() {
         findings.push(Finding::ok("rows", "all unfinished and dead events can be read"));
     }
@@ -220,20 +231,24 @@ fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
     }
     let warnings = found.iter().map(|it| {
         let (what, fix) = match it {
-            Onlooker::Trigger(name) => {
-                (format!("trigger {name} runs at"), "limit it with: update of COLUMNS")
-            }
+            Onlooker::Trigger(name) => (
+                format!("trigger {name} runs at"),
+                "make it fire only for your own columns, with UPDATE OF column, ...",
+            ),
             Onlooker::Rule(name) => (format!("rule {name} changes"), "drop it"),
-            Onlooker::Policy(name) => (format!("policy {name} applies to"), "give the role bypassrls"),
+            Onlooker::Policy(name) => (
+                format!("policy {name} applies to"),
+                "exempt the relay's role from row security, with BYPASSRLS",
+            ),
         };
-        let kept = if deletes { "kept, or " } else { "" };
+        let kept = if deletes { "kept in the table or " } else { "" };
         let text = format!(
-            "{what} each status update by the relay; if it refuses one, that event is {kept}sent again"
+            "{what} each status update by the relay; if it rejects an update, the event is {kept}sent again"
         );
         Finding::warning(
             "settle",
             text,
-            format!("if it never refuses an update, nothing needs doing; otherwise fix it, or {fix}"),
+            format!("ignore this if it never rejects an update; otherwise correct it, or {fix}"),
         )
     });
     Ok(warnings.collect())

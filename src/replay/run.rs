@@ -362,7 +362,7 @@ impl ReplayRun<'_> {
                     let key = event.ordering_key.filter(|_| config.on_dead == OnDead::Block);
                     if key.is_some() && checkpoint.held_keys.len() >= HELD_KEYS_MAX {
                         let what = format!(
-                            "events of over {HELD_KEYS_MAX} keys were refused; row {}: {why}",
+                            "events of over {HELD_KEYS_MAX} ordering keys were refused, for example row {}: {why}",
                             event.id
                         );
                         return Err(Error::new(Kind::Configuration, what).with_remedy(

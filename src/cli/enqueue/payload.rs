@@ -53,17 +53,19 @@ impl PayloadInput {
         let (Some(content_type), None) = (content_type, header(CONTENT_ENCODING)) else { return Ok(None) };
         let (Self::Argument(text) | Self::Piped(text)) = self else {
             return Err(format!(
-                "the payload from standard input is binary, and its content type is {content_type}: \
-                 give --content-encoding, --content-type or --raw"
+                "the payload from standard input is binary, but its content type is {content_type}: describe the payload with --content-encoding or --content-type, or skip this check with --raw"
             ));
         };
         let Err(error) = serde_json::from_str::<IgnoredAny>(text) else { return Ok(None) };
         let is_argument = matches!(self, Self::Argument(_));
-        let fix =
-            if is_argument && Path::new(text).is_file() { "send a file with - < FILE" } else { "correct it" };
+        let fix = if is_argument && Path::new(text).is_file() {
+            "to send a file, give - as the payload and add < FILE"
+        } else {
+            "correct the payload"
+        };
         let another = if header(CONTENT_TYPE).is_some() { "another " } else { "" };
         let reason = format!(
-            "the payload is not JSON ({error}), and its content type is {content_type}: {fix}, or give {another}--content-type or --raw"
+            "the payload is not JSON ({error}), but its content type is {content_type}: {fix}, or give {another}--content-type, or skip this check with --raw"
         );
         if header(CONTENT_TYPE).is_some() || is_argument && is_typed_at_a_prompt() {
             Err(reason)

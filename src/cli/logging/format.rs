@@ -88,7 +88,7 @@ impl Style {
 
 /// Returns the warning that is logged in place of `count` dropped lines.
 pub(super) fn dropped(style: &Style, time: DateTime<Utc>, count: u64) -> Vec<u8> {
-    let message = "log lines were dropped: standard error was not read".into();
+    let message = "log lines were dropped: standard error was not read fast enough".into();
     let others = vec![("dropped".into(), LogValue::Bare(count.to_string()))];
     let mut line = style.write(time, Level::Warn, message, others).into_bytes();
     line.push(b'\n');
@@ -268,7 +268,7 @@ mod tests {
         let time = DateTime::from_timestamp_millis(0).unwrap();
         assert_eq!(
             String::from_utf8(dropped(&TEXT, time, 1234)).unwrap(),
-            "time=1970-01-01T00:00:00.000Z level=warn msg=\"log lines were dropped: standard error was not read\" \
+            "time=1970-01-01T00:00:00.000Z level=warn msg=\"log lines were dropped: standard error was not read fast enough\" \
              dropped=1234\n"
         );
     }

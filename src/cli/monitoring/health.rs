@@ -30,7 +30,7 @@ pub(crate) fn silence_max(open_timeout: Duration) -> Duration {
 pub(super) fn illness(numbers: &Numbers, silence_max: Duration, now: Instant) -> Option<String> {
     let silence = now.saturating_duration_since(numbers.alive);
     (silence > silence_max).then(|| {
-        format!("no sign of life for {} s, {} s are allowed", silence.as_secs(), silence_max.as_secs())
+        format!("no sign of life for {} s; the limit is {} s", silence.as_secs(), silence_max.as_secs())
     })
 }
 
@@ -102,7 +102,7 @@ mod tests {
         assert_eq!(after(most), None);
         assert_eq!(
             after(most + Duration::from_secs(1)).as_deref(),
-            Some("no sign of life for 181 s, 180 s are allowed")
+            Some("no sign of life for 181 s; the limit is 180 s")
         );
     }
 

@@ -88,7 +88,9 @@ fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
     let (listener, bound) = listener.map_err(|error| {
         let (hint, exit) = match error.kind() {
             // These two errors may be temporary: another relay is still stopping, or the network is still starting.
-            ErrorKind::AddrInUse => (": another program, or another relay, listens there", Exit::Unavailable),
+            ErrorKind::AddrInUse => {
+                (": another program, or another relay, already listens there", Exit::Unavailable)
+            }
             ErrorKind::AddrNotAvailable => (": this machine does not have that address", Exit::Unavailable),
             ErrorKind::PermissionDenied => (": use a port above 1023", Exit::Denied),
             _ => ("", Exit::Configuration),

@@ -190,7 +190,7 @@ impl Page<'_> {
         ]);
         let second = definitions(&[
             ("due now", events(|it| it.due), ""),
-            ("the oldest due for", oldest(|it| it.oldest_due), ""),
+            ("longest time due", oldest(|it| it.oldest_due), ""),
             ("held back by their key", events(|it| it.held_back), ""),
         ]);
         let third = definitions(&[
@@ -285,8 +285,8 @@ impl Page<'_> {
                 @if let Some(at) = &head.due_at { "; due at " (at) }
                 @if with_reason { ": " (head.last_error.as_deref().unwrap_or("scheduled")) }
             }
-            @if head.status != "WAITING" { (action("retry", "tries it again")) }
-            (action("skip", "gives it up: the event is never sent"))
+            @if head.status != "WAITING" { (action("retry", "retries the event")) }
+            (action("skip", "skips the event, so that it is never sent"))
         } }
     }
 

@@ -141,9 +141,9 @@ fn warn(audit: &Audit, audited: &Audited) {
     let grace = humantime::format_duration(audit.grace);
     let examples = Vec::from_iter(audited.other_examples.iter().cloned()).join(", ");
     let left_out = [
-        (on_their_way, format!("on their way, published within the last {grace} (--grace)")),
-        (not_known, "not known, older than the inbox or than its first event of that type (--since)".into()),
-        (other, format!("of another type or destination, such as {examples} (--type, --routing-key)")),
+        (on_their_way, format!("possibly still on their way, because they were published within the last {grace} (see --grace)")),
+        (not_known, "that cannot be judged, being older than the inbox or than the first handled event of their type (see --since)".into()),
+        (other, format!("of a type or destination that the consumer has never handled, such as {examples} (see --type and --routing-key)")),
     ];
     let parts =
         Vec::from_iter(left_out.iter().filter(|it| it.0 > 0).map(|(count, why)| format!("{count} {why}")));
@@ -157,19 +157,19 @@ fn warn(audit: &Audit, audited: &Audited) {
     for (count, doubt) in [
         (
             audited.new_keys,
-            "with new routing keys as not meant for this consumer, but they may be missing, because it handles many keys; name its binding, such as --routing-key '#'",
+            "as not meant for this consumer, because their routing keys are new to it; but the consumer handles many keys, so the events may be missing: give its queue's binding key, such as --routing-key '#'",
         ),
         (
             unproven,
-            "as missing, although the consumer has handled no earlier event of their type and destination; was the queue bound then?",
+            "as missing, although the consumer has handled no earlier event of their type and destination; check whether its queue was already bound when they were published",
         ),
         (
             maybe_purged,
-            "from before the inbox's oldest row as missing; if the inbox was purged without a record since then, they may have been handled",
+            "from before the inbox's oldest row as missing; they may have been handled, if their inbox rows were deleted without a record in event_inbox_purged",
         ),
         (
             maybe_missing,
-            "from before the inbox's oldest row as not known; if the inbox was not purged since then, they are missing, and --since lists them",
+            "from before the inbox's oldest row as not known; if no inbox rows were deleted, these events are missing: add --since to list them",
         ),
     ] {
         if count > 0 {
@@ -178,7 +178,7 @@ fn warn(audit: &Audit, audited: &Audited) {
     }
     if !audit.routing_keys.is_empty() && audited.checked() + other == 0 {
         print::error(
-            "warning: --routing-key matches no event; the audit needs the relay's routes to know the keys",
+            "warning: --routing-key matches no event; routing keys are computed from the routes, so run audit with the relay's configuration file",
         );
     }
 }
@@ -217,7 +217,7 @@ fn summary(audit: &Audit, audited: &Audited) -> Vec<String> {
         one_line(&format!("types{whose}: {}", audited.types.join(", "))),
     ];
     if expired > 0 {
-        lines.push(format!("past the deadline: {expired} of the missing"));
+        lines.push(format!("missing events that are past their deadline: {expired}"));
     }
     if not_known > 0 {
         let since = audited.known_since.map_or("an unknown time".into(), time);
@@ -225,7 +225,7 @@ fn summary(audit: &Audit, audited: &Audited) -> Vec<String> {
     }
     if audited.first_row.is_none_or(|row| row > 1) {
         let start = audited.first_row.map_or("is empty".into(), |row| format!("begins at row {row}"));
-        lines.push(format!("not known: what was purged from the outbox, which {start}"));
+        lines.push(format!("not checked: any events that were purged from the outbox, which now {start}"));
     }
     lines.extend(audited.next_after.map(|after| format!("there may be more: --after {after}")));
     lines

@@ -69,7 +69,8 @@ pub(super) fn perform<'a>(
     drop(progress);
     if result.is_err() && changed > 0 {
         print::error(format_args!(
-            "{done} {changed} events before the command failed; the rest is unchanged"
+            "{done} {} before the command failed; the other events are unchanged",
+            events(changed)
         ));
     }
     let changes = result?;
@@ -152,8 +153,8 @@ impl Performed<'_> {
         print::line(format_args!("{would}{} {}", self.done, events(self.count())));
         let locked = "being sent right now, or finished meanwhile";
         let locked =
-            if self.command == "purge" { "locked by another session, or gone meanwhile" } else { locked };
-        let kept = "the table kept them as they were (a foreign key, a trigger, a rule, a damaged value, or an id that rows share)";
+            if self.command == "purge" { "locked by another session, or deleted meanwhile" } else { locked };
+        let kept = "the table rejected or ignored the change; look for a foreign key, a trigger, a rule, a damaged value, or a duplicate id";
         for (count, why) in [(changes.being_sent(), locked), (changes.kept, kept)] {
             if count > 0 && !dry_run {
                 print::line(format_args!("left {}: {why}", events(count)));

@@ -41,7 +41,7 @@ pub(super) fn hints(
         // The command has done its work, so a failed search does not fail it.
         let event = search(wider, Instant::now() + SEARCH_MAX).ok()??;
         let (name, remedy) = (flag.name(), flag.remedy(&event));
-        Some(print::one_line(&format!("{name} excludes all events that would match without it: {remedy}")))
+        Some(print::one_line(&format!("{name} excludes all events that match the other filters: {remedy}")))
     };
     flags.iter().filter_map(hint).collect()
 }
@@ -91,12 +91,12 @@ impl Flag {
         };
         match self {
             Self::Type => format!(
-                "it takes one type, which is case-sensitive and has * as its only wildcard; {}",
+                "this flag takes one type, which is case-sensitive and has * as its only wildcard; {}",
                 has("type", Some(&event.event_type))
             ),
             Self::Key => {
                 format!(
-                    "it takes the exact key, without wildcards; {}",
+                    "this flag takes the exact key, without wildcards; {}",
                     has("key", event.ordering_key.as_deref())
                 )
             }
@@ -110,7 +110,7 @@ impl Flag {
                 event.id, event.status
             ),
             Self::Error => format!(
-                "it takes a part of the last error, without wildcards, or a reason such as {}; {}",
+                "this flag takes a part of the last error, without wildcards, or a reason such as {}; {}",
                 Reason::Unroutable.as_str(),
                 has("last error", event.last_error.as_deref())
             ),

@@ -153,13 +153,11 @@ fn say_if_resumed(replayed: &Replayed) {
 fn warn_of_drops(queue: &str, Replayed { dropped, maybe_dropped, .. }: &Replayed) {
     if *dropped > 0 {
         print::error(format_args!(
-            "queue {queue:?} dropped messages ({dropped}) while it had no consumer: it has a length limit or a TTL, was \
-             purged or replaced, or is read with basic.get; start its consumer, then audit and replay again with --rate"
+            "queue {queue:?} dropped messages ({dropped}) while it had no consumer; possible causes are a length limit, a TTL, a purged or replaced queue, or a reader that uses basic.get; start the queue's consumer, then audit and replay again with --rate"
         ));
     } else if *maybe_dropped > 0 {
         print::error(format_args!(
-            "warning: the consumers of queue {queue:?} fell behind; if it has a length limit or was replaced, it may \
-             have dropped messages: audit again when it is empty"
+            "warning: the consumers of queue {queue:?} fell behind; if the queue has a length limit or was replaced, the broker may have dropped messages: audit again when the queue is empty"
         ));
     }
 }
@@ -206,8 +204,14 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64) -> Vec<String> 
     let Replayed { skipped, unaccounted, .. } = *replayed;
     for (count, why) in [
         (not_found, "not in the outbox, or not PUBLISHED"),
-        (skipped - unaccounted, "before the checkpoint; if the queue lost them, replay with --restart"),
-        (unaccounted, "before the checkpoint, but they may be lost; audit and replay again"),
+        (
+            skipped - unaccounted,
+            "already covered by the interrupted replay; if the queue lost them, replay with --restart",
+        ),
+        (
+            unaccounted,
+            "already covered by the interrupted replay, but they may be lost; audit and replay again",
+        ),
         (replayed.postponed, "not part of the interrupted run; the next replay sends them"),
         (replayed.expired, "past the deadline; --no-deadline sends them"),
         (replayed.held_back, "an earlier event of the key was refused; --on-dead skip sends them"),

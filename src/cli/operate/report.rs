@@ -32,10 +32,15 @@ pub(super) fn missing(outbox: &mut Outbox, name: &str, until: Instant) -> String
         None if name == "all" => "; to retry or skip all events, use --all".into(),
         None if !holds_password(name) && is_key(outbox, name, until) => {
             let list = shell::outboxd(&format!("list --key {}", shell::word(name)), outbox.table());
-            format!("; it is an ordering key, see: {}", print::one_line(&list))
+            format!(
+                "; that is an ordering key, and this command lists its events: {}",
+                print::one_line(&list)
+            )
         }
-        None if name.contains(',') => "; give each id by itself".into(),
-        None if outbox.config.deletes_confirmed() => "; retention 0s keeps no published event".into(),
+        None if name.contains(',') => "; give the ids as separate arguments, without commas".into(),
+        None if outbox.config.deletes_confirmed() => {
+            "; with retention 0s, events are deleted as soon as they are published".into()
+        }
         None => String::new(),
     };
     // If the user typed a URL and forgot its flag, the URL arrives here as an id. Its password must not be printed.

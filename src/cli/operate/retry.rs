@@ -55,7 +55,7 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     if let Some(until) = filter.published_until {
         let now = outbox.now()?;
         let (since, until) = (filter.published_since.map(|it| it.epoch(now)), until.epoch(now));
-        refuse_if(until > now, "--until: this time is still to come; expected a time in the past")?;
+        refuse_if(until > now, "--until: this time is in the future; expected a time in the past")?;
         refuse_if(since >= Some(until), "--until: this time is not after --since, so no event can match")?;
     }
     let verb = ("retry", "retried");
@@ -70,7 +70,7 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     }
     let last_due = rate.map(|rate| retried.count().saturating_sub(1) as f64 / rate);
     if let Some(Ok(wait)) = last_due.map(Duration::try_from_secs_f64) {
-        sentences.push(format!("the last is due in {}", text::age(wait)));
+        sentences.push(format!("the last retried event is due in {}", text::age(wait)));
     }
     if filter.statuses.contains(&Status::Published) {
         let count = report::events(retried.changes.matched);
@@ -98,10 +98,10 @@ fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
             "it expired: add --status expired, with --expires-in TIME or --no-deadline".into()
         }
         Some(Status::Waiting) => {
-            format!("it is WAITING, and was not refused; see: {show}")
+            format!("it is WAITING and has not failed, so there is nothing to retry; see: {show}")
         }
         Some(Status::Failed) if !unnamed(Status::Failed) || statuses.is_empty() => {
-            format!("it was made due already; see: {show}")
+            format!("it is FAILED, but no longer backing off; see: {show}")
         }
         _ => format!("it is {}, but another filter excludes it", event.status),
     }
@@ -114,7 +114,7 @@ fn check(filter: &Filter, all: bool, deadline: Deadline) -> Result<(), Error> {
         is_unfiltered,
         "retry: say which events to retry, or use --all for every DEAD event and every FAILED event that is backing off",
     )?;
-    filter::refuse(filter, &RETRY_STATUSES, "such events cannot be retried")?;
+    filter::refuse(filter, &RETRY_STATUSES, "events of this status cannot be retried")?;
     let has = |status| filter.statuses.contains(&status);
     let is_futile = has(Status::Expired) && deadline == Deadline::Keep;
     refuse_if(
@@ -124,7 +124,6 @@ fn check(filter: &Filter, all: bool, deadline: Deadline) -> Result<(), Error> {
     let is_bounded = filter.published_since.is_some() && matches!(filter.published_until, Some(When::At(_)));
     refuse_if(
         has(Status::Published) && !is_bounded && filter.events.is_empty(),
-        "--status published: name the events with --id; or give the start with --since TIME, and the end with --until and a moment \
-         in the past, such as 2026-01-31T12:00:00Z, so that a second run does not send the same events again",
+        "--status published: name the events with --id, or give both --since and --until; --until must be a fixed time in the past, such as 2026-01-31T12:00:00Z, so that a second run does not send the same events again",
     )
 }

@@ -69,8 +69,10 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches
     });
     let mut why = shown.standing.sentence(&shell::flags("retry", Some(outbox.table())));
     if let Some(id) = retryable_backoff(&shown) {
-        why +=
-            &format!("; {} ends the wait", shell::outboxd(&format!("retry --id row:{id}"), outbox.table()));
+        why += &format!(
+            "; to retry now, run {}",
+            shell::outboxd(&format!("retry --id row:{id}"), outbox.table())
+        );
     }
     let details = Details { shown, rows, unreadable, way, message, why };
     if asked.get_flag("json") {
@@ -146,7 +148,7 @@ fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
     let age = match (&listed.created_at, listed.age) {
         (_, Some(age)) => format!(" ({} ago)", text::age(age)),
         (Some(at), None) if !at.starts_with('-') => {
-            " (still to come: are the clocks and time_zone right?)".into()
+            " (in the future: check the clocks and the setting time_zone)".into()
         }
         _ => String::new(),
     };
@@ -155,7 +157,7 @@ fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
             "exchange {:?}, routing key {:?}{}",
             way.exchange,
             way.routing_key,
-            if way.mandatory { "" } else { ", fine if no queue is bound" }
+            if way.mandatory { "" } else { ", counts as published even if no queue is bound" }
         ),
         Err(reason) => format!("cannot be sent: {reason}"),
     };
@@ -176,7 +178,9 @@ fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
         }
     }
     if rows.len() > 1 {
-        print::line(format_args!("\nthis event id has the rows {rows:?}; name another one as row:ID"));
+        print::line(format_args!(
+            "\nthe rows {rows:?} share this event id; to show another of them, give row:ID"
+        ));
     }
     print::line(format_args!("\n{}", print::one_line(&why)));
     if let Some(payload) = &shown.payload {

@@ -45,7 +45,7 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
         is_unfiltered,
         "skip: say which events to skip, or use --all for every WAITING, FAILED and DEAD event",
     )?;
-    filter::refuse(&filter, &SKIPPABLE, "such events are finished")?;
+    filter::refuse(&filter, &SKIPPABLE, "events of this status are finished and cannot be skipped")?;
     let verb = ("skip", "skipped");
     let (limit, head_only) = (filter::limit(asked), asked.get_flag("head"));
     let mut skipped =
@@ -77,7 +77,7 @@ fn about_head(outbox: &mut Outbox, key: String, changes: &Changes) -> Option<Str
     // This query only serves the explanation, so its error is ignored and does not fail the command.
     Some(match outbox.head(key).ok()?.map(|head| (head.listed.id, head.standing)) {
         Some((id, standing)) if standing.blocks_key() => {
-            format!("key {shown} is blocked by event {id}, which the other conditions exclude")
+            format!("key {shown} is blocked by event {id}, but another filter excludes that event")
         }
         Some((id, standing)) => format!("key {shown} is not blocked: its first event, {id}, is {standing}"),
         None => format!("key {shown} is not blocked: it has no unfinished event"),

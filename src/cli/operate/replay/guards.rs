@@ -25,7 +25,7 @@ const INPUT_WAIT: Duration = Duration::from_secs(3);
 pub(super) fn refuse_input() {
     let refuse = || {
         print::error(
-            "standard input is not read: add --ids - to send the events that it lists, or </dev/null to ignore it",
+            "standard input is not read by default: add --ids - to replay only the events listed there, or add </dev/null to replay without that list",
         );
         low_level::exit(Exit::Usage.code().into())
     };

@@ -66,7 +66,9 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
         }
         // A line without a line end may be truncated, and a truncated row id would name a different row.
         if !line.ends_with('\n') {
-            return Err(wrong("it has no line end, so it may be cut off: if it is complete, add one"));
+            return Err(wrong(
+                "the line does not end with a newline, so the input may be cut off: if the input is complete, add a newline",
+            ));
         }
         if let Some(found) = header.is_none().then(|| Header::parse(&line)).flatten() {
             header = Some(found);
@@ -100,7 +102,9 @@ struct Limited<'a, R> {
 impl<R: Read> Read for Limited<'_, R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         if self.gap.get() > GAP_MAX {
-            return Err(io::Error::other(format!("more than {GAP_MAX} bytes without an event")));
+            return Err(io::Error::other(format!(
+                "the input has more than {GAP_MAX} bytes in a row without an event"
+            )));
         }
         self.input.read(buffer).inspect(|count| self.gap.set(self.gap.get() + count))
     }
@@ -199,7 +203,7 @@ mod tests {
         for (text, why) in [
             ("", "is empty"),
             ("\n\r\n", "is empty"),
-            ("1\n2", "line 2: it has no line end"),
+            ("1\n2", "line 2: the line does not end with a newline"),
             ("a\0\n", "line 1: expected an id"),
             ("{}", "missing field `events`"),
             (r#"{"error":"no inbox"}"#, "a command that failed: no inbox"),
@@ -212,6 +216,8 @@ mod tests {
             assert!(error.contains(why), "{text}: {error}");
         }
         assert!(entries(io::repeat(b'a')).unwrap_err().contains("expected an id"));
-        assert!(entries(b"{\"".chain(io::repeat(b'a'))).unwrap_err().contains("bytes without an event"));
+        assert!(
+            entries(b"{\"".chain(io::repeat(b'a'))).unwrap_err().contains("bytes in a row without an event")
+        );
     }
 }

@@ -34,7 +34,7 @@ impl Header {
         let cells = cells(line, self.separator);
         let id = cells.get(self.column).filter(|it| cells.len() == self.separators + 1 && !it.is_empty());
         id.map(|id| format!("{}{id}", self.prefix))
-            .ok_or("it has no id, or its number of columns differs from the header's")
+            .ok_or("the line has no id, or its number of columns differs from the header's")
     }
 }
 
