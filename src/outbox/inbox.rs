@@ -124,7 +124,7 @@ fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u6
             .changed(sql::inbox::PURGE, values![before, rows_max = bigint(batch), consumer, event_ids])
         {
             Err(error) if is_vetoed(&error) => {
-                log::warn!("{}", failure(PURGING, &error).after("some rows are kept"));
+                log::warn!("{}", failure(PURGING, &error).after("some rows could not be purged"));
                 return Ok(purged + delete_unprotected(client, before, limit - purged)?);
             }
             Ok(deleted) if deleted < batch => return Ok(purged + deleted),

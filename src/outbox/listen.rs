@@ -96,7 +96,10 @@ impl Listener {
     /// missed.
     pub fn wait(&mut self, limit: Duration) -> Result<Vec<String>> {
         let what = "listening";
-        let mut session = self.session.take().ok_or_else(|| unavailable(what, "there is no session"))?;
+        let mut session = self
+            .session
+            .take()
+            .ok_or_else(|| unavailable(what, "the listener is not connected to the database"))?;
         let heard = session.call_for(limit + SLACK, what, move |client| hear(client, limit, what))?;
         self.session = Some(session);
         Ok(heard)

@@ -65,7 +65,12 @@ impl Session {
     /// Declares an exchange that the broker has reported as missing, and caches the result.
     pub(super) fn declare_exchange(&mut self, exchange: &str, kind: ExchangeType) -> Result<Presence> {
         self.exchanges.known.remove(exchange);
-        let denied = (DENIED, "ACCESS_REFUSED - the broker could not say why".into());
+        let denied = (
+            DENIED,
+            "probably ACCESS_REFUSED, but RabbitMQ cannot report errors for names with characters \
+            outside Latin-1"
+                .into(),
+        );
         let answer = self.request_about(exchange, denied, |client| client.declare_exchange(exchange, kind));
         let presence = match self.refusal_of(answer)? {
             None => {

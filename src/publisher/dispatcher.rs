@@ -219,7 +219,8 @@ impl Dispatcher {
         let mut suspects = Vec::new();
         for job in in_flight {
             if !self.outstanding.contains(&job.id) {
-                // The job was abandoned and has its outcome. With its channel closed, no late confirm can come.
+                // The relay has stopped waiting for this job, so it is not resent. Its channel is closed, so no late
+                // confirm can come. This call only stops tracking the job, and ends its test if it was one.
                 self.record_outcome(job.id, job.cancelled());
             } else if job.test_wait.is_some() {
                 self.waiting_tests.push_back(Job { is_suspect: true, ..job.into_resend() });

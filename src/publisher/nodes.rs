@@ -215,7 +215,7 @@ fn resolve(host: &Host, share: TimeShare) -> Result<Vec<SocketAddr>> {
         Ok(Ok(addresses)) if !addresses.is_empty() => return Ok(addresses),
         Ok(Ok(_)) => "its name resolves to no address".into(),
         Ok(Err(error)) => format!("its name does not resolve: {error}"),
-        Err(_) => return Err(share.timed_out("its address to answer")),
+        Err(_) => return Err(share.timed_out("the host name to resolve")),
     };
     Err(unavailable(format!("failed: {why}")).with_remedy(IS_IT_RUNNING))
 }
@@ -224,7 +224,7 @@ fn reach(address: SocketAddr, share: TimeShare) -> Result<TcpStream> {
     // With several nodes, the combined error already names each node, so the address is not repeated here.
     let at = if share.is_only_node { format!("{address}: ") } else { String::new() };
     socket::connect(address, share.left()).map_err(|error| match share.left().is_zero() {
-        true => share.timed_out("its address to answer"),
+        true => share.timed_out("a TCP connection"),
         false => unavailable(format!("failed: {at}{error}")).with_remedy(IS_IT_RUNNING),
     })
 }

@@ -157,7 +157,7 @@ impl Session {
                 session.start_worker(WorkerRole::Ordinary, session.job_receiver.clone(), share.left())
             {
                 if share.left().is_zero() {
-                    return Err(share.timed_out("a channel"));
+                    return Err(share.timed_out("a channel to open"));
                 }
                 return Err(opening_failed(address, &session.client.root_cause(error)));
             }

@@ -54,7 +54,7 @@ pub enum Alarms {
 /// Returns the error to report when the broker blocks publishers because of an alarm.
 pub fn blocked(reason: &str) -> Error {
     Error::new(Kind::Unavailable(Server::Broker), format!("the broker blocks publishers ({reason})"))
-        .with_remedy("free its memory or disk, see rabbitmq-diagnostics alarms")
+        .with_remedy("free memory or disk space on the broker; see rabbitmq-diagnostics alarms")
 }
 
 /// Returns the error to report when the connection to the broker has been lost.

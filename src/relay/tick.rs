@@ -17,8 +17,8 @@ use super::phase::DrainEnd;
 use super::{Stop, Tick};
 
 /// A tick reconnects at most this many times. If one message makes the broker close the connection, the publisher finds
-/// that message by resending the unconfirmed ones, and each reconnect at least halves the candidates before it. This
-/// number of halvings is enough for the largest `window`.
+/// that message by resending the unconfirmed ones. Each reconnect at least halves the number of messages that could be
+/// the faulty one, and this number of halvings is enough for the largest `window`.
 const RECONNECTS_MAX: u32 = 16;
 
 /// A tick stops reconnecting after this many new connections in a row were lost before they published anything.

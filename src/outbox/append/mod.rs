@@ -152,29 +152,34 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
     let init = init_command(table);
     match error.code().and_then(|it| it.code().get(..2)) {
         Some("22" | "23") => error_of.of_kind(Kind::Invalid),
-        _ if function == Function::LockKeys && error.code() == Some(&SqlState::T_R_DEADLOCK_DETECTED) => error_of
-            .with_remedy("retry the transaction; to avoid this, append all its events with one append_all, as its last step"),
+        _ if function == Function::LockKeys && error.code() == Some(&SqlState::T_R_DEADLOCK_DETECTED) => {
+            error_of.with_remedy(
+                "retry the transaction; to avoid such deadlocks, append all events with one append_all \
+                at the end of the transaction",
+            )
+        }
         _ if function == Function::LockKeys && error.code() == Some(&SqlState::OUT_OF_MEMORY) => {
             error_of.with_remedy("lock fewer keys in one transaction, or raise max_locks_per_transaction")
         }
         _ if function == Function::AppendBytes && error.code() == Some(&SqlState::UNDEFINED_FUNCTION) => {
-            let what = format!("table {table} takes no binary payload");
-            Error::new(error_of.kind(), what).with_remedy(format!("change the type of its payload column to bytea, then run: {init}"))
+            let what = format!("table {table} does not accept binary payloads");
+            Error::new(error_of.kind(), what)
+                .with_remedy(format!("change the type of its payload column to bytea, then run: {init}"))
         }
         // The default remedy is written for a relay's role, but an append runs with the application's role.
         _ if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => error_of.with_remedy(
-            "grant the role insert on the table and execute on its function; see docs/privileges.md",
+            "grant the application's role INSERT on the table and EXECUTE on the append function; see \
+             docs/privileges.md",
         ),
         _ if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
             error_of.with_remedy("is the transaction read-only, or the server a standby?")
         }
         // Any other error of class 42 means that the append function is out of date, or that a trigger on the table
         // fails.
-        Some("42") if error_of.remedy().is_none() => {
-            error_of.with_remedy(format!(
-                "bring table and function up to date with: {init}; or fix the table's own triggers"
-            ))
-        }
+        Some("42") if error_of.remedy().is_none() => error_of.with_remedy(format!(
+            "if a trigger on the table fails, correct that trigger; otherwise, to update the table and its \
+                 append function, run: {init}"
+        )),
         _ if error.code() == Some(&SqlState::IN_FAILED_SQL_TRANSACTION) => {
             error_of.with_remedy("an earlier statement of the transaction failed; roll it back")
         }

@@ -42,7 +42,7 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 /// assert_eq!(event.check(), Ok(()));
 /// ```
 #[derive(Debug, Clone, PartialEq)]
-#[must_use = "an event is written by append"]
+#[must_use = "the event is not written until it is passed to append"]
 pub struct NewEvent {
     pub(crate) event_type: String,
     payload: NewPayload,

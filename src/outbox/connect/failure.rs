@@ -21,13 +21,16 @@ fn init() -> String {
 
 /// Returns the remedy for a missing privilege. `check` itself replaces this remedy with the grant.
 pub(crate) fn ask_check_for_grant() -> String {
-    format!("grant it to the relay's role; {} says which grant it needs", shell::command("check", None))
+    format!(
+        "grant the missing privilege to the relay's role; {} says which grant it needs",
+        shell::command("check", None)
+    )
 }
 
 const UNAVAILABLE: Kind = Kind::Unavailable(Server::Database);
 
 pub(super) const SCHEMA_AT_POOLER: &str =
-    "behind a pooler, remove the schema from the URL, and write it as --table SCHEMA.TABLE";
+    "behind a pooler, remove the schema from the URL, and use --table SCHEMA.TABLE instead";
 
 const STANDBY: &str = "the server takes no writes; is it a standby?";
 
@@ -85,8 +88,9 @@ pub(super) fn opening_failure(
         SqlState::INSUFFICIENT_PRIVILEGE => {
             ours.with_remedy(format!("grant connect on database {} to {}", quoted(database), quoted(role)))
         }
-        SqlState::TOO_MANY_CONNECTIONS => ours
-            .with_remedy("close unused connections, or raise the connection limit; a relay uses two to four"),
+        SqlState::TOO_MANY_CONNECTIONS => ours.with_remedy(
+            "close unused connections, or raise the connection limit; a relay uses two to four connections",
+        ),
         _ => ours,
     }
 }
@@ -107,7 +111,7 @@ fn client_failure(what: &str, reason: &str) -> Error {
     let misconfigured = |remedy| error(Kind::Configuration).with_remedy(remedy);
     if reason.contains("password missing") {
         Error::new(Kind::Denied(Server::Database), format!("{what} failed: the server asks for a password"))
-            .with_remedy("give one in DATABASE_URL, PGPASSWORD or a password file")
+            .with_remedy("set the password in DATABASE_URL, PGPASSWORD or a password file")
     } else if reason.contains("server does not support TLS") {
         misconfigured(
             "set ssl = on in the server's configuration, or choose an sslmode that does not require TLS",
@@ -134,14 +138,15 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
             error.with_remedy("the database is out of memory: its log says which limit to raise")
         }
         _ if db.code().code().starts_with("53") => {
-            error.with_remedy("the database has run out of a resource: its log says which")
+            error.with_remedy("the database has run out of a resource: see the database's log for details")
         }
         SqlState::INSUFFICIENT_PRIVILEGE => error.with_remedy(ask_check_for_grant()),
-        SqlState::LOCK_NOT_AVAILABLE => error.with_remedy("another session holds the lock; pg_locks says which"),
+        SqlState::LOCK_NOT_AVAILABLE => error.with_remedy("another session holds the lock; look in pg_locks to \
+            find that session"),
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_FUNCTION
             if !is_inside(db) =>
         {
-            error.with_remedy(format!("create or complete the table with: {}", init()))
+            error.with_remedy(format!("to create the table or add its missing parts, run: {}", init()))
         }
         SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT => error.with_remedy(
             "the relay stalled for longer than claim_max_idle; other relays may have sent the events since",
@@ -150,16 +155,17 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
             error.with_remedy(format!("was a column's type changed? bring the table up to date with: {}", init()))
         }
         SqlState::INVALID_FUNCTION_DEFINITION => {
-            error.with_remedy(format!("another function has that name: rename it, then run: {}", init()))
+            error.with_remedy(format!("another function has the name of one of outboxd's functions: rename that \
+                other function, then run: {}", init()))
         }
         SqlState::INVALID_TEXT_REPRESENTATION if db.message().contains(" json") => {
-            error.with_remedy("the table takes only JSON there")
+            error.with_remedy("the value must be valid JSON")
         }
         SqlState::INVALID_CATALOG_NAME => error.with_remedy("check the database's name in DATABASE_URL"),
         SqlState::READ_ONLY_SQL_TRANSACTION => error.with_remedy(STANDBY),
         // Searching the message is safe here, because the server does not translate the names of parameters.
         SqlState::INVALID_PARAMETER_VALUE if db.message().contains("TimeZone") => {
-            error.with_remedy("the server does not know the zone: check time_zone")
+            error.with_remedy("the server does not know this time zone: check the setting time_zone")
         }
         SqlState::FEATURE_NOT_SUPPORTED if is_standby(db) => error.of_kind(UNAVAILABLE).with_remedy(STANDBY),
         SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
@@ -199,13 +205,14 @@ fn replica_identity(db: &DbError) -> String {
     let table = db.message().split('"').nth(1).map_or_else(|| "TABLE".into(), quoted);
     if *db.code() == SqlState::INVALID_COLUMN_REFERENCE {
         return format!(
-            "a publication's column list or row filter does not fit the table's replica identity; add the identity's \
-             columns to the list, or for a filter run: alter table {table} replica identity full"
+            "a publication's column list or row filter does not fit the table's replica identity; for a column \
+             list, add the replica identity's columns to the list; for a row filter, run: alter table {table} \
+             replica identity full"
         );
     }
     format!(
-        "a published table needs a replica identity; run: alter table {table} replica identity default \
-         (full, if its primary key is missing or deferrable)"
+        "a table in a logical replication publication needs a replica identity; run: alter table {table} \
+         replica identity default (write full instead of default if the primary key is missing or deferrable)"
     )
 }
 

@@ -80,7 +80,7 @@ fn log_in(
     let mut hint = None;
     if let Some(password) = &address.password {
         options.password(password);
-        hint = address.password_variable.map(|variable| format!("the password is that of {variable}"));
+        hint = address.password_variable.map(|variable| format!("the password was taken from {variable}"));
     } else if let Some(path) = &address.password_file {
         let key = PasswordKey {
             host: &server.host,
@@ -91,7 +91,7 @@ fn log_in(
         match passfile::password(path, &key) {
             Ok(Some(password)) => {
                 options.password(password);
-                hint = Some(format!("the password is that of the password file {}", path.display()));
+                hint = Some(format!("the password was taken from the password file {}", path.display()));
             }
             Ok(None) => {}
             Err(why) => hint = Some(why),

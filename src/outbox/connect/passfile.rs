@@ -42,7 +42,7 @@ pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<Stri
     }
     let file = fs::File::open(path).map_err(|error| ignored(error.to_string()))?;
     if metadata.permissions().mode() & 0o077 != 0 {
-        return Err(ignored("others may read it; its mode must be 0600".into()));
+        return Err(ignored("other users have access to the file; its mode must be 0600".into()));
     }
     let mut bytes = Vec::new();
     file.take(FILE_MAX).read_to_end(&mut bytes).map_err(|error| ignored(error.to_string()))?;
@@ -50,7 +50,7 @@ pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<Stri
     match find(&String::from_utf8_lossy(&bytes), key) {
         Some(password) => Ok(Some(password)),
         None => Err(format!(
-            "no line of the password file {} is for host {}, port {}, database {} and user {}",
+            "no line of the password file {} matches host {}, port {}, database {} and user {}",
             path.display(),
             key.host,
             key.port,

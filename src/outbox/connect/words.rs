@@ -102,7 +102,9 @@ pub(crate) fn value(code: &str) -> &'static str {
         "22001" => "a value is too long for its type",
         "22003" => "a number is out of range",
         "22007" | "22008" | "22009" => "a date or time is invalid or out of range",
-        "22021" | "22P05" => "a character is invalid in an encoding or cannot be converted",
+        "22021" | "22P05" => {
+            "a text has bytes that are invalid in its encoding, or a character that the target encoding lacks"
+        }
         "22P02" | "22P03" => "a value has an invalid format for its type",
         _ => "a value is invalid",
     }

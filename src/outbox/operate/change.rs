@@ -245,7 +245,7 @@ impl Edit {
             while let Some(part) = parts.next() {
                 let Some(error) = self.change(outbox, part, began, &mut changes)? else { continue };
                 let Some(&row) = parts.split(part) else { continue };
-                why_kept.get_or_insert(error.after(&format!("kept row {row}")));
+                why_kept.get_or_insert(error.after(&format!("row {row} was left unchanged")));
                 changes.kept += 1;
                 // A kept row does not count towards the limit. Otherwise the same rows could use up the limit of every
                 // run.

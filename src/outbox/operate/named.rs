@@ -68,7 +68,7 @@ fn meant(name: &str, mut found: Vec<(Reference, Vec<i64>)>) -> Result<Vec<i64>> 
         format!("{} for row {row}{more}", way(name, reading, row))
     });
     let ways = ways.collect::<Vec<_>>().join(", or ");
-    Err(Error::new(Kind::Invalid, format!("{name} is the name of two events"))
+    Err(Error::new(Kind::Invalid, format!("{name} is ambiguous: it matches more than one event"))
         .with_remedy(format!("use {ways}")))
 }
 

@@ -128,7 +128,7 @@ impl BadValue {
                 "it holds bytes that cannot be converted to UTF-8"
             }
             Cause::Encoding => "it holds bytes that are not UTF-8",
-            Cause::Constraint if deletes => "a constraint or a trigger protects it",
+            Cause::Constraint if deletes => "a constraint or a trigger prevents its deletion",
             _ => return None,
         };
         Some(Self { why, error: failure(what, error) })

@@ -148,7 +148,9 @@ impl RefusalGroup {
     /// passed.
     pub(crate) fn deadline_note(&self) -> Option<String> {
         let count = self.past_deadline;
-        (count > 0).then(|| format!("{count} past the deadline: add --expires-in TIME or --no-deadline"))
+        (count > 0).then(|| {
+            format!("{count} past the deadline: to retry those too, add --expires-in TIME or --no-deadline")
+        })
     }
 
     /// Returns the arguments of the command that retries the group, quoted for a shell.

@@ -117,11 +117,13 @@ impl Standing {
     #[doc(hidden)]
     pub fn sentence(&self, at_table: &str) -> String {
         match self {
-            Self::Due => "due now: the next poll takes it, if a relay runs".into(),
-            Self::Sending => "being sent right now: another session holds its row".into(),
+            Self::Due => "due now: a running relay will send it at its next poll".into(),
+            Self::Sending => "being sent right now: another session has locked its row".into(),
             Self::Young(moment) => format!("not due: younger than min_age, due {moment}"),
-            Self::BackingOff(moment) => format!("not due: backs off after its last attempt, due {moment}"),
-            Self::Scheduled(moment) => format!("not due: its available_at is to come, due {moment}"),
+            Self::BackingOff(moment) => {
+                format!("not due: waiting to be retried after a failed attempt, due {moment}")
+            }
+            Self::Scheduled(moment) => format!("not due: its available_at is in the future, due {moment}"),
             Self::HeldBack { id, status, because } => format!(
                 "held back by event {id} of its key ({status}), which is {}",
                 because.sentence(at_table)
@@ -179,8 +181,8 @@ mod tests {
         for (status, state, expected) in [
             ("WAITING", "due", "due now"),
             ("WAITING", "young", "younger than min_age, due at T (in 1m 30s)"),
-            ("FAILED", "backing_off", "backs off after its last attempt, due at T"),
-            ("FAILED", "scheduled", "its available_at is to come"),
+            ("FAILED", "backing_off", "waiting to be retried after a failed attempt, due at T"),
+            ("FAILED", "scheduled", "its available_at is in the future"),
             ("FAILED", "expired", "the next poll marks it EXPIRED"),
             ("WAITING", "over_max_age", "older than max_age; the next poll marks it EXPIRED"),
             ("FAILED", "at_limit", "the next poll marks it DEAD"),

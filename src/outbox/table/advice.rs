@@ -109,12 +109,13 @@ fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
     let zone: String = client.row(sql::session::ZONE, values![])?.try_get("name")?;
     let (table, columns) = (&shape.table, names.join(", "));
     let what = format!(
-        "table {table} holds times without a zone ({columns}), which are read as those of the session's zone {zone}"
+        "table {table} has timestamp columns without a time zone ({columns}); their values are read in the \
+         session's time zone, {zone}"
     );
     Ok(Some(Finding::warning(
         "time_zone",
         what,
-        "set time_zone to the zone of the application that writes them",
+        "set time_zone to the time zone in which the application writes these columns",
     )))
 }
 

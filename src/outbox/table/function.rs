@@ -172,7 +172,7 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
             }
             FunctionState::Missing => ("is missing, so every append through it fails", ""),
             FunctionState::Outdated => ("is out of date, or depends on its caller's search_path", ""),
-            FunctionState::Foreign => ("does not append to this table", "rename it, then "),
+            FunctionState::Foreign => ("does not append to this table", "rename that function, then "),
         };
         return Ok(Some(Finding::warning(
             "append",
@@ -180,8 +180,10 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
             format!("{first}run {init}"),
         )));
     }
-    let what =
-        format!("plain appends work, but this version's {} must still be installed", earlier.join(", "));
+    let what = format!(
+        "plain appends work, but these functions are missing or from an older outboxd: {}",
+        earlier.join(", ")
+    );
     Ok((!earlier.is_empty())
         .then(|| Finding::warning("append", what, format!("as the table's owner, run {init}"))))
 }
@@ -193,7 +195,8 @@ pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Findi
     let Some(row) = rows.first() else { return Ok(None) };
     let theirs: &str = row.try_get("signature")?;
     let what = format!(
-        "function {theirs} shares its name with outboxd's, so a call may be ambiguous or reach the wrong one"
+        "function {theirs} has the same name as outboxd's append function, so a call may be ambiguous or reach \
+         the wrong one"
     );
     Ok(Some(Finding::warning("append", what, "rename the application's function, and update its callers")))
 }

@@ -27,7 +27,11 @@ pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
         "table {}: no unique index covers {cause}, and unfinished rows that share an id become DEAD",
         shape.table
     );
-    Some(Finding::warning("columns", what, format!("never use an id twice, or fix it with: {verb} {fix}")))
+    Some(Finding::warning(
+        "columns",
+        what,
+        format!("make sure that no id is used twice, or fix it with: {verb} {fix}"),
+    ))
 }
 
 /// Returns warnings about the unfinished rows whose id is null or shared with another row.
@@ -48,7 +52,11 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> 
             ),
         };
         let count: i64 = row.try_get("count")?;
-        Ok(Finding::warning("events", format!("table {table}: rows {which} are not sent ({count})"), remedy))
+        Ok(Finding::warning(
+            "events",
+            format!("table {table}: rows {which} are not sent ({count} found)"),
+            remedy,
+        ))
     });
     flaws.collect()
 }

@@ -34,7 +34,10 @@ pub(super) fn missing(table: &TableName) -> Error {
 
 /// Returns the remedy for an event id that is too long for its column.
 pub(crate) fn widen_event_id(table: &TableName) -> String {
-    format!("widen event_id with: alter table {} alter event_id type text", super::sql::quoted_table(table))
+    format!(
+        "to allow longer event ids, run: alter table {} alter event_id type text",
+        super::sql::quoted_table(table)
+    )
 }
 
 fn no_outbox(table: &TableName, why: &str, remedy: &str) -> Error {

@@ -40,7 +40,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Findi
         let plan: &str = row.try_get(0)?;
         if !plan.contains("Relation Name") {
             warn(
-                format!("no partition takes an event that becomes {status} now"),
+                format!("no partition would accept an event whose status changes to {status} now"),
                 "add a partition for that status, or a default partition",
             );
         } else if matches!(status, "WAITING" | "FAILED" | "DEAD") {
@@ -50,7 +50,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Findi
     let row = client.row(&with_parts(sql::partition::FLAWS), values![table = &quoted, plans])?;
     if let Some(name) = row.try_get::<_, Option<&str>>("ranged")? {
         let what =
-            format!("dropping a partition of a range, such as {name}, takes its unfinished events along");
+            format!("dropping a range partition, such as {name}, also deletes the unsent events in it");
         warn(
             what,
             "drop only partitions without WAITING, FAILED or DEAD events, or partition by status (docs/database.md)",

@@ -252,7 +252,8 @@ impl Init<'_> {
             log::warn!("{suggestion}");
         } else if !sequence.is_readable {
             log::warn!(
-                "sequence {} was not looked at, as the role may not read it: if the table was moved, run init as its owner",
+                "sequence {} was not checked, because the role may not read it: if the table was copied or \
+                 restored, run init as the table's owner",
                 sequence.name
             );
         }
@@ -285,7 +286,7 @@ impl Init<'_> {
 
     fn name_taken(&self, what: &str) -> Error {
         Error::new(Kind::Configuration, format!("{what} table {}", self.table))
-            .with_remedy(format!("rename it, then run: {}", self.command("")))
+            .with_remedy(format!("rename that object, then run: {}", self.command("")))
     }
 
     /// Runs `work`. After a lock timeout or a deadlock, waits for the transactions that use the table and tries again,
@@ -293,7 +294,7 @@ impl Init<'_> {
     fn patiently<T>(&mut self, work: impl Fn(&mut Client) -> Queried<T>) -> Result<T> {
         let (what, started) = (format!("init of table {}", self.table), Instant::now());
         let remedy =
-            "run it as the role that owns the table, or as a role that may create tables in its schema";
+            "run init as the role that owns the table, or as a role that may create tables in its schema";
         let failed = |error| failure_needing(&what, &error, remedy);
         let blocked = [Some(&SqlState::LOCK_NOT_AVAILABLE), Some(&SqlState::T_R_DEADLOCK_DETECTED)];
         loop {

@@ -33,13 +33,14 @@ impl Sequence {
         let (what, remedy) = match self {
             Self { falls: true, .. } => (
                 format!("sequence {name} counts down, so new events overtake older ones of their key"),
-                "give it a positive increment, and restart it above the highest id".into(),
+                "give the sequence a positive increment, and restart it above the highest id".into(),
             ),
             Self { near_end: Some(last), .. } => (
                 format!(
-                    "sequence {name} is at {last}, with hardly any ids left: at its end, appends fail or ids repeat"
+                    "sequence {name} is at {last}, with hardly any ids left: when they run out, appends fail \
+                     or ids repeat"
                 ),
-                "make the column id and the sequence bigint, or raise the sequence's maxvalue".into(),
+                "change the id column and the sequence to bigint, or raise the sequence's maxvalue".into(),
             ),
             Self { behind: Some(id), advance, .. } => (
                 format!(
@@ -48,7 +49,8 @@ impl Sequence {
                 match advance {
                     Some(_) => format!("run {init}"),
                     None => format!(
-                        "advancing it would leave hardly any ids; renumber or delete that row, or widen the column and the sequence, then run {init}"
+                        "advancing the sequence would leave hardly any ids; renumber or delete the row with \
+                         that id, or change the id column and the sequence to bigint, then run {init}"
                     ),
                 },
             ),

@@ -174,7 +174,7 @@ pub(in crate::publisher) fn describe(error: &amiquip::Error) -> String {
 pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) -> Error {
     use amiquip::Error::*;
     const AT_LIMIT: &str =
-        "raise the limit, or close unused connections; the relay needs workers + 2 channels";
+        "raise the limit, or close unused connections; the relay needs one channel per worker, plus 2";
     let (denied, unavailable) = (Kind::Denied(Server::Broker), Kind::Unavailable(Server::Broker));
     let failed = |kind, why: &str| Error::new(kind, format!("failed: {why}"));
     let vhost = &address.vhost;
@@ -203,24 +203,27 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
                 .with_remedy("check the broker's certificate, and cacertfile in AMQP_URL")
         }
         #[cfg(feature = "tls")]
-        TlsHandshake { source } => {
-            failed(unavailable, &format!("the TLS handshake: {source}")).with_remedy(
-                "is it a port for TLS? RabbitMQ's is 5671 by default; a port without TLS needs amqp:// in AMQP_URL",
-            )
-        }
+        TlsHandshake { source } => failed(unavailable, &format!("the TLS handshake: {source}")).with_remedy(
+            "does this port use TLS? RabbitMQ's TLS port is 5671 by default; a port without TLS needs \
+                 amqp:// in AMQP_URL",
+        ),
         // With TLS 1.3 the broker rejects a client certificate only after the handshake, so the alert arrives as a
         // read error.
-        IoErrorReadingSocket { source } if source.to_string().contains("alert") => {
-            failed(Kind::Configuration, &source.to_string()).with_remedy(
-                "the broker wants another client certificate: see certfile and keyfile in AMQP_URL",
-            )
-        }
+        IoErrorReadingSocket { source } if source.to_string().contains("alert") => failed(
+            Kind::Configuration,
+            &source.to_string(),
+        )
+        .with_remedy(
+            "the broker requires a client certificate that it trusts: check certfile and keyfile in AMQP_URL",
+        ),
         // A TLS listener answers plain AMQP with an alert, which is not an AMQP frame, or it closes or resets the
         // connection.
         UnexpectedSocketClose | MalformedFrame | IoErrorReadingSocket { .. } => {
             failed(unavailable, &describe(error)).with_remedy(match address.tls {
-                None => "is it RabbitMQ's port for AMQP, 5672 by default? A port for TLS needs amqps:// in AMQP_URL",
-                Some(_) => "is it RabbitMQ's port for AMQP over TLS, 5671 by default?",
+                None => {
+                    "is this RabbitMQ's AMQP port (5672 by default)? A TLS port needs amqps:// in AMQP_URL"
+                }
+                Some(_) => "is this RabbitMQ's port for AMQP over TLS (5671 by default)?",
             })
         }
         ForkFailed { .. } => failed(Kind::Internal, &describe(error)),

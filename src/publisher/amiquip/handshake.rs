@@ -86,7 +86,7 @@ impl Handshake {
             result = connected.recv_deadline(login_fails_by);
         }
         result
-            .unwrap_or_else(|_| Err(share.timed_out("the broker's answer to the connection")))
+            .unwrap_or_else(|_| Err(share.timed_out("the broker to complete the handshake")))
             .inspect_err(|_| kill.pull())
     }
 

@@ -395,7 +395,8 @@ impl Destinations {
                 if clock::since(trouble.seen) < unused_after || tested.contains(&key) {
                     return true;
                 }
-                // A routing key may be used only once, such as `order.17`, so only a few unused entries are kept.
+                // Some routing keys, such as `order.17`, occur once and never again. Their entries would pile up, so
+                // only a few unused entries are kept.
                 trouble.silence = None;
                 kept += 1;
                 kept <= TESTS_PER_GROUP

@@ -202,7 +202,12 @@ impl Cursor for Requests {
     }
 
     fn paused(&mut self, event: &Event) {
-        self.answer(&event.event_id, &Answer::Left("its destination confirms nothing".into()));
+        self.answer(
+            &event.event_id,
+            &Answer::Left(
+                "sending is paused, because the broker confirms nothing for the event's destination".into(),
+            ),
+        );
     }
 
     fn settled(&mut self, left: KeysLeft, _: &Tally) {

@@ -199,7 +199,7 @@ impl ListenLoop {
         let advice = if self.listener.is_at_outbox() {
             "is a transaction pooler in between? set listen_url to an address that leads to the server directly"
         } else {
-            "does listen_url lead to the database that database_url leads to, and to the server directly?"
+            "check that listen_url names the same database as database_url, and does not go through a pooler"
         };
         format!(
             "listening on {channel} does not work: a NOTIFY from another session did not arrive within {TEST_MAX:?}; \

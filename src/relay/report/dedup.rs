@@ -165,16 +165,18 @@ impl FailureKind {
             Self::Expired => "event EXPIRED",
             Self::ConnectionLost => "the broker's connection was lost; opening another",
             Self::NoSecondSession => {
-                "no further database session is available; going on with one claim at a time"
+                "no further database session is available; continuing with one batch of events at a time"
             }
             Self::ConfirmRejected => {
-                "a confirm cannot be written to the table; the update is retried while this process runs"
+                "a confirmed event's status cannot be written to the table; the update is retried while this \
+                 process runs"
             }
             Self::OutcomeRejected => {
                 "an outcome cannot be written to the table; its event is tried again after a back-off"
             }
             Self::RowsRejected => {
-                "one of several rows cannot be written, and there was no time to find which; all are tried again"
+                "several rows cannot be written because one of them is rejected, and there was no time to find \
+                 which; all are tried again"
             }
         }
     }
@@ -187,11 +189,11 @@ impl FailureKind {
             Self::Expired => "events EXPIRED",
             Self::ConnectionLost => "the broker's connection was lost again",
             Self::NoSecondSession => {
-                "again no further database session was available; used one claim at a time"
+                "again no further database session was available; continued with one batch of events at a time"
             }
-            Self::ConfirmRejected => "confirms cannot be written",
-            Self::OutcomeRejected => "outcomes cannot be written",
-            Self::RowsRejected => "some of several rows cannot be written",
+            Self::ConfirmRejected => "the status of confirmed events cannot be written to the table",
+            Self::OutcomeRejected => "outcomes of events cannot be written to the table",
+            Self::RowsRejected => "again several rows cannot be written because one of them is rejected",
         }
     }
 

@@ -14,7 +14,7 @@ use super::line::{LogLine, rounded};
 /// changing number would be logged as a new reason at every retry.
 const REASONS_MAX: usize = 8;
 
-pub(crate) const BEGAN: &str = "outage began: nothing is claimed and no attempt is spent until that is over";
+pub(crate) const BEGAN: &str = "outage began: sending is paused until it ends, and events use up no attempts";
 
 /// Remembers what was logged about one server. If the server keeps failing and recovering, each reason is logged only
 /// once a minute.
