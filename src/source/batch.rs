@@ -1,8 +1,8 @@
 //! Moves a batch. One transaction locks the rows, appends their events, and marks or deletes the rows. If the process dies
 //! before the commit, the rows are still pending and the outbox has none of their events.
 //!
-//! An ordinary batch is moved in one statement. A batch in which something is wrong is moved step by step, which finds out
-//! what becomes of each row.
+//! A batch is normally moved in one statement. If something is wrong with one of its rows, the batch is moved step by
+//! step instead, which finds an outcome for each row.
 
 use std::collections::{HashMap, HashSet};
 
@@ -26,7 +26,7 @@ use crate::outbox::table::{init_command, widen_event_id};
 pub(super) enum RowOutcome {
     /// The row is moved.
     Moved,
-    /// The row is moved, and the outbox has had its event before. Someone has set the row back to pending.
+    /// The row is moved for a second time: someone has set it back to pending, and the outbox already has its event.
     MovedAgain { event_id: String },
     /// The row is locked, or follows a held row of its ordering key.
     Held,
@@ -44,10 +44,10 @@ impl RowOutcome {
     }
 }
 
-/// The rows for one transaction. Its methods return the outcomes of the first rows, at least of one, and leave the other rows
-/// to the next batch.
+/// The rows that one transaction tries to move. A method may handle only the first few rows (at least one). It returns
+/// their outcomes, and the other rows are left to the next batch.
 pub(super) struct SourceBatch {
-    /// The rows in their order. A row that comes with an outcome is not tried.
+    /// The rows, in the order in which they must be moved. A row whose outcome is already known is not tried.
     pub(super) rows: Vec<(PendingRow, Option<RowOutcome>)>,
     /// At most this many of the rows are moved.
     pub(super) rows_max: usize,
@@ -61,8 +61,8 @@ impl SourceBatch {
         table.facts.allows_one_statement && self.rows.iter().all(|(_, outcome)| outcome.is_none())
     }
 
-    /// Moves the rows before the first one that is locked, has changed or cannot become an event, in one round trip.
-    /// Fails with [`Fault::SomeRow`] if anything is wrong with the first row, or with writing any row.
+    /// Moves rows in one round trip, and stops at the first row that is locked, has changed or cannot become an event.
+    /// Fails with [`Fault::SomeRow`] if even the first row cannot be moved, or if writing any row fails.
     pub(super) fn move_in_one_statement(
         &self,
         pooled: &mut PooledSession,
@@ -116,7 +116,7 @@ impl SourceBatch {
         Ok(outcomes)
     }
 
-    /// Decides the outcomes, and writes nothing.
+    /// Decides the outcome of each row, without writing anything.
     pub(super) fn examine(
         &self,
         client: &mut Client,
@@ -137,7 +137,8 @@ impl SourceBatch {
             if !outcome.is_moved() {
                 held_keys.extend(row.key);
             } else if event_ids.len() >= self.rows_max || !event_ids.insert(event_id) {
-                // A repeated id begins the next batch, which compares its row with the event of this one.
+                // This row has the same event id as an earlier row of the batch. It is left to the next batch, which
+                // can compare it with the earlier row's event in the outbox.
                 break;
             }
             outcomes.push(outcome);
@@ -145,8 +146,8 @@ impl SourceBatch {
         Ok(outcomes)
     }
 
-    /// Fills the first `count` rows into a statement that reads them. They are a literal and no parameter, because a statement
-    /// with parameters cannot share a round trip with BEGIN and COMMIT.
+    /// Returns `statement` with the batch's first `count` rows filled in. The rows are written as an SQL literal
+    /// instead of a parameter, because a statement with parameters cannot share a round trip with BEGIN and COMMIT.
     fn sql(&self, table: &SourceTable, statement: &str, count: usize, further: &[(&str, &str)]) -> String {
         let rows = self.rows.iter().take(count);
         let versions =
@@ -157,12 +158,13 @@ impl SourceBatch {
     }
 }
 
-/// Returns the lock that `done` would take anyway, so that the application waits no more than it must.
+/// Returns the locking clause for the rows. It takes the same lock as the `done` statement, and no stronger one, so
+/// that the application is blocked as little as possible.
 fn row_lock(table: &SourceTable) -> &'static str {
     if table.source.deletes() { "for update skip locked" } else { "for no key update skip locked" }
 }
 
-/// Converts a `state` of the statement `examine`.
+/// Converts the `state` that the SQL statement `examine` returns for a row into that row's outcome.
 fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) -> RowOutcome {
     let stuck = |what: &str, remedy: &str| RowOutcome::Stuck(Some(problem(what, remedy)));
     match state {
@@ -185,8 +187,8 @@ fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) -> RowOutco
     }
 }
 
-/// Returns the fault for an error in writing the outbox. The rows have been examined by then, so the usual advice to mark
-/// a row as done would lose a good event.
+/// Converts an error from writing to the outbox into a fault. Its remedy never advises marking the row as done, as
+/// other faults do: the row has passed examination, so that would lose a good event.
 fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error) -> Tried<Fault> {
     let outage = |what, remedy| Ok(Fault::Table(problem(what, remedy)));
     if error.code() == Some(&SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED) {
@@ -194,7 +196,7 @@ fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error
         return outage("the outbox's sequence has no ids left", remedy.into());
     }
     if let Some(db) = error.as_db_error().filter(|db| *db.code() == SqlState::UNIQUE_VIOLATION) {
-        // The error has aborted the transaction, and the catalog can only be read in another.
+        // The error has aborted the transaction, so a new one is needed to read the catalog.
         client.batch_execute("rollback and chain")?;
         let index =
             values![schema = db.schema().unwrap_or_default(), index = db.constraint().unwrap_or_default()];
@@ -213,7 +215,8 @@ fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error
     })
 }
 
-/// Applies `done`, and makes sure that no row is pending afterwards: it would be sent for ever.
+/// Applies `done` to the rows, and fails if any of them is still pending afterwards, because that row would be sent
+/// again and again.
 pub(super) fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> Tried<()> {
     let changed = client.rows(&table.done(), values![rows])?;
     let mut faults: HashMap<_, _> =

@@ -7,8 +7,8 @@ use std::time::Duration;
 pub(super) const FIRST_ROWS: usize = 128;
 const GROWTH: usize = 4;
 
-/// Batches are sized to take this long, because a migration waits for them. If listing the rows is slow, a batch may take
-/// `LIST_FACTOR` times as long as that did.
+/// Batches are sized to take only this long, because a migration has to wait for their locks. If the query that lists
+/// the rows is slow, a batch may take `LIST_FACTOR` times as long as that query.
 const BATCH_TIME: Duration = Duration::from_millis(150);
 const LIST_FACTOR: u32 = 4;
 
@@ -18,7 +18,8 @@ const SMALL_BATCH_TIME: Duration = Duration::from_secs(5);
 
 pub(super) struct BatchSize {
     pub(super) rows: usize,
-    /// This is true after a batch in which something was wrong, because one statement would probably fail again.
+    /// This is true if the next batch should be moved step by step. The last batch met a problem, so moving in one
+    /// statement would probably fail again.
     pub(super) is_step_by_step: bool,
 }
 
@@ -28,13 +29,14 @@ impl Default for BatchSize {
     }
 }
 
-/// Returns how long a batch should take in a turn that needed `listing` to list its rows.
+/// Returns how long a batch should take. `listing` is the time that the turn needed to list its pending rows.
 pub(super) fn batch_time(listing: Duration) -> Duration {
     BATCH_TIME.max(listing * LIST_FACTOR)
 }
 
 impl BatchSize {
-    /// Adapts the size to a batch of `rows` rows. A batch that was quick because few rows were pending says nothing.
+    /// Adjusts the size after a batch of `rows` rows took the time `took`. A batch that was quick only because few rows
+    /// were pending does not change the size.
     pub(super) fn adapt(&mut self, rows: usize, took: Duration, time_max: Duration) {
         let rows_within = |time: Duration| {
             usize::try_from(rows as u128 * time.as_micros() / took.as_micros().max(1)).unwrap_or(usize::MAX)

@@ -1,4 +1,4 @@
-//! Finds the ordering keys that use up the drain's room, so that the mover can go past them.
+//! Finds the *busy* ordering keys, which have so many events waiting in the outbox that the mover would have to pause.
 //!
 //! The events of one key are published one at a time. So an import of one account can keep thousands of events waiting
 //! for minutes, while the drain is nearly idle. The mover then leaves the further rows of that key in the source, and
@@ -17,15 +17,17 @@ use crate::outbox::sql::{Run, bigint, session, source, values};
 /// A key is busy if at least this many of its events wait in the outbox.
 const BUSY_MIN: usize = 1000;
 
-/// At most this many events are counted, which bounds the query and the events that busy keys can add to the outbox.
+/// The search for busy keys counts at most this many events. That limits the cost of the query, and also the number of
+/// events that busy keys can add to the outbox.
 const COUNTED_MAX: usize = 100_000;
 
-/// Listing the rows of other keys reads all pending rows of the busy ones, so it gets about a tenth of the time.
+/// To list the rows of other keys, the server must read past all pending rows of the busy keys. That is slow, so it is
+/// limited to about a tenth of the time.
 const THROTTLE: Throttle = Throttle::new(10, Duration::from_secs(1));
 
 pub(super) struct BusyKeys {
     throttle: Throttle,
-    /// This is set while turns leave busy keys out.
+    /// The time at which turns began to leave out the busy keys, or `None` if no key is left out now.
     left_out_since: Option<Instant>,
 }
 
@@ -45,18 +47,19 @@ impl BusyKeys {
         let began = Instant::now();
         let found = find(pooled, flow.unsettled().min(COUNTED_MAX));
         self.throttle.ran(began.elapsed());
-        // If the outbox is locked, for example, the next turn reports that.
+        // A fault such as a locked outbox is ignored here, because the next turn meets and reports it.
         let (hashes, events) = found.or_else(|fault| fault.outage().map(|_| (Vec::new(), 0)))?;
         flow.ignore(events);
         self.left_out_since = (!hashes.is_empty()).then_some(began);
         Ok(hashes)
     }
 
-    /// Ends what [`BusyKeys::leave_out`] began. The turns since then have moved `rows` rows.
+    /// Stops leaving out the busy keys. `rows` is the number of rows that were moved since [`BusyKeys::leave_out`].
     pub(super) fn take_back(&mut self, flow: &Flow, rows: usize) {
         flow.ignore(0);
         if let Some(since) = self.left_out_since.take() {
-            // The time of turns that moved many rows was well spent, and earns no long pause.
+            // If the turns moved many rows, their time was not wasted, so it does not count towards the throttle's
+            // pause.
             self.throttle.ran(if rows < BUSY_MIN { since.elapsed() } else { Duration::ZERO });
         }
     }

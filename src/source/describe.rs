@@ -1,5 +1,6 @@
-//! Reads from the catalog what the statements need to know of a source's table and of the outbox, and refuses a table
-//! that cannot be a source. Each turn reads it anew, because a migration may have changed either table.
+//! Reads facts about a source's table and the outbox from PostgreSQL's catalog, such as column types and triggers, and
+//! rejects a table that cannot be a source. Each turn reads the facts again, because a migration may have changed
+//! either table.
 
 use std::ops::Deref;
 
@@ -12,18 +13,22 @@ use crate::config::{Source, TableName};
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, from_row, source, values};
 
-/// These columns of the statement `describe` are pieces of SQL. Each is the value of the placeholder with its name.
+/// The catalog query `describe` returns a piece of SQL in each of these columns. Each piece replaces the placeholder of
+/// the same name in the statements of `sql/source.sql`.
 const PLACEHOLDERS: [&str; 7] =
     ["source_oid", "id_seed", "payload_type", "event_type_type", "event_id_max", "row_name", "written_at"];
 
-/// A table whose statements also have the catalog's values filled in. All statements but `has_pending` need them.
+/// A source's table together with the facts that [`describe`] has read from the catalog, such as the type of the
+/// outbox's payload column. Those facts fill placeholders in the statements of `sql/source.sql`, so a table must be
+/// described before its rows are listed or moved. Only the statement `has_pending` works without them.
 pub(super) struct DescribedTable {
     table: SourceTable,
     pub(super) facts: TableFacts,
 }
 
 pub(super) struct TableFacts {
-    /// This is false if either table has rules, or if no unique index would notice an event id that the outbox has already.
+    /// This is true if a batch may be moved in one statement. It is false if the source's table or the outbox has rules
+    /// (CREATE RULE), or if no unique index of the outbox would reject a duplicate event id.
     pub(super) allows_one_statement: bool,
     /// This is true if the table has triggers or foreign keys, or has partitions or children, which may have their own.
     pub(super) may_have_triggers: bool,

@@ -31,7 +31,8 @@ pub(super) fn flaw(
         Err(Fault::SomeRow(error)) => {
             Ok(Some(error.after("`done` fails on a pending row").with_remedy(FIX_DONE)))
         }
-        // The real update may still work. For example, it may call a function that writes, which this query may not.
+        // The prediction failed, but the real update may still work. For example, `done` may call a function that
+        // writes, which this read-only query is not allowed to do.
         Err(Fault::Table(_)) => Ok(None),
         predicted => predicted,
     }
@@ -54,7 +55,8 @@ fn predict(
         parts.push((name, described.try_get::<_, Option<&str>>(name)?.unwrap_or("null")));
     }
     let after = client.row(&table.sql_with(survey::AFTER_DONE, &parts), values![rows])?;
-    // Even a read-only transaction would deliver the notifications of a function in `done` at its commit.
+    // Roll back, because `done` may call a function that runs NOTIFY, and even a read-only transaction would deliver
+    // that notification at its commit.
     client.batch_execute("rollback and chain")?;
     if let Some(constraint) = after.try_get::<_, Option<&str>>("violated")? {
         return Ok(Some(problem(format!("`done` violates {constraint}"), FIX_DONE)));

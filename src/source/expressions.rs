@@ -1,5 +1,6 @@
-//! Finds the key of a `[[source]]` whose SQL fails, for the whole table or on single rows. It also suggests quotes where
-//! they are probably missing. A batch is one statement with all expressions, so its error does not say which is wrong.
+//! Finds out which key of a `[[source]]` has failing SQL, either for the whole table or on single rows, and suggests
+//! quotes where they are probably missing. A batch evaluates the SQL of all keys in one statement, so the batch's error
+//! does not name the key.
 
 use postgres::Client;
 use postgres::error::{DbError, ErrorPosition, SqlState};
@@ -29,8 +30,8 @@ enum Form {
     Value(&'static str),
 }
 
-/// The keys that hold SQL, in the order in which they are tried. `done` comes last, because a role that may only read
-/// cannot plan it.
+/// The keys of a `[[source]]` that hold SQL, in the order in which they are tried. `done` comes last, because the
+/// server refuses to plan an update for a read-only role.
 const KEYS: [(&str, Form); 13] = [
     ("pending", Form::Condition),
     ("event_type", Form::Value("text")),
@@ -55,9 +56,9 @@ const OFTEN_CONSTANT: [&str; 3] = ["event_type", "exchange", "routing_key"];
 
 const FIT: &str = "make the [[source]] fit the table";
 
-/// Returns a fault that names the key, if the server cannot plan one of the table's expressions alone. Otherwise
-/// returns `fault`. It costs a round trip for each key, so call it only for a fault that ends a table's turn. The table
-/// need not be described.
+/// Has the server plan the SQL of each `[[source]]` key separately, and returns a fault that names the key that fails.
+/// Returns `fault` unchanged if none fails. This costs a round trip for each key, so call it only for a fault that ends
+/// a table's turn. The caller need not have called `describe`.
 pub(super) fn with_key(pooled: &mut PooledSession, table: &SourceTable, fault: Fault) -> Fault {
     let (Fault::Table(error) | Fault::SomeRow(error)) = &fault else { return fault };
     // A table that cannot be a source at all is a worse problem than any expression.
@@ -108,11 +109,11 @@ fn keys_set(table: &SourceTable) -> impl Iterator<Item = (&'static str, Form)> {
     KEYS.into_iter().filter(|(key, _)| table.source.get(key).is_some())
 }
 
-/// Says where [`stuck_rows`] looks.
+/// Says which rows and expressions [`stuck_rows`] tries.
 pub(super) enum Among {
-    /// It tries all expressions on these row versions.
+    /// All expressions are tried, on the rows with these versions.
     Rows(Vec<String>),
-    /// It tries the expressions of the query that lists rows, on the whole table.
+    /// Only `pending`, `order_by` and `ordering_key` are tried, on the whole table.
     Unlistable,
 }
 
@@ -148,7 +149,8 @@ pub(super) fn stuck_rows(
     })
 }
 
-/// Returns a value that fails on a row exactly if the key's SQL does. `done` has none, because it writes.
+/// Returns an SQL expression that fails on exactly those rows on which the key's SQL fails. Returns `None` for `done`,
+/// which cannot be tried without writing.
 fn on_one_row(table: &SourceTable, key: &str, form: Form) -> Option<String> {
     let sql = table.expression(key);
     match form {
@@ -160,7 +162,8 @@ fn on_one_row(table: &SourceTable, key: &str, form: Form) -> Option<String> {
     }
 }
 
-/// Words the error from its SQLSTATE alone, because the server's own message may quote the payload.
+/// Builds the error for a key whose SQL fails on a row. It uses only the SQLSTATE, because the server's own message may
+/// quote the payload.
 fn error_on_row(table: &SourceTable, key: &str, code: &str) -> Error {
     if key != "payload" || code != SqlState::CHARACTER_NOT_IN_REPERTOIRE.code() {
         return problem(format!("`{key}` fails: {} (SQLSTATE {code})", words::value(code)), FIX_ROW);
@@ -183,13 +186,14 @@ struct Place<'a> {
 impl<'a> Place<'a> {
     fn of(error: &'a DbError, statement: &'a str) -> Option<Self> {
         let &ErrorPosition::Original(position) = error.position()? else { return None };
-        // The server counts characters, from 1.
+        // The server gives the position in characters, not bytes, and counts from 1.
         let (offset, _) = statement.char_indices().nth(usize::try_from(position).ok()?.checked_sub(1)?)?;
         let (before, rest) = statement.split_at_checked(offset)?;
         Some(Self { code: error.code(), before: tokens(before), rest: tokens(rest) })
     }
 
-    /// Suggests double quotes, if one of `names` stands here without them: a name with capitals, or a reserved word.
+    /// Suggests double quotes if the error points at one of `names`. Those names need quotes in SQL, because they have
+    /// capitals or are reserved words.
     fn double_quotes(&self, names: &[String]) -> Option<String> {
         let word = match (self.code, self.rest.as_slice()) {
             (&SqlState::UNDEFINED_COLUMN, [_, dot, column, ..]) if dot.is(".") => column,
@@ -204,7 +208,8 @@ impl<'a> Place<'a> {
         Some(format!(r#"this name needs SQL's double quotes, each written as \" in a TOML string: {name}"#))
     }
 
-    /// Suggests single quotes, if the server has probably taken a text for a name. `sql` is the value of `key`.
+    /// Suggests single quotes if the user probably meant a string constant, which the server read as a column's name.
+    /// `sql` is the value of `key`.
     fn single_quotes(&self, key: &str, sql: &str) -> Option<String> {
         let advice = format!("{FIT}; a constant needs SQL's single quotes");
         if OFTEN_CONSTANT.contains(&key) && sql.chars().all(|c| c.is_alphanumeric() || "._-/".contains(c)) {

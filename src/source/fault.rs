@@ -45,7 +45,8 @@ impl From<postgres::Error> for Fault {
     fn from(error: postgres::Error) -> Self {
         let general = failure("moving rows", &error);
         let Some(db) = error.as_db_error() else { return Self::Session(general) };
-        // An error with a position in the statement arose before any row was read, so its message cannot quote a row.
+        // An error that points at a position in the statement was raised before any row was read. Its message is safe
+        // to show, because it cannot quote a row.
         let is_placed = matches!(db.position(), Some(ErrorPosition::Original(_)));
         let message = if is_placed { db.message().into() } else { words(db) };
         let text = format!("{message} (SQLSTATE {})", db.code().code());
@@ -53,7 +54,8 @@ impl From<postgres::Error> for Fault {
         let of_settings = Self::Table(problem(&text, "make the [[source]] fit the table"));
         let is_lock_timeout = *db.code() == SqlState::LOCK_NOT_AVAILABLE;
         match Cause::of(&error) {
-            // A trigger's RAISE may use any SQLSTATE, and a policy rejects a row with the SQLSTATE of a missing privilege.
+            // A trigger or a policy has rejected a row. The SQLSTATE cannot show that: RAISE may use any code, and a
+            // policy uses the code of a missing privilege. So the server's routine is tested instead.
             _ if matches!(db.routine(), Some("exec_stmt_raise" | "ExecWithCheckOptions")) => of_row,
             // The row refers to a large object that no longer exists.
             _ if *db.code() == SqlState::UNDEFINED_OBJECT && db.routine() == Some("inv_open") => of_row,

@@ -6,9 +6,9 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// The mover pauses while this many moved events are unsettled. That is enough to fill the drain's open claims, and
-/// to keep the drain busy while the mover lists its next rows. The events of busy keys do not count, so up to 100,000
-/// more can wait (`busy_keys.rs`).
+/// The mover pauses while this many moved events still wait for the drain. That is enough to fill the drain's open
+/// claims, and to keep the drain busy while the mover lists its next rows. The events of busy keys do not count, so up
+/// to 100,000 more can wait (`busy_keys.rs`).
 const UNSETTLED_MAX: usize = 12_000;
 
 /// The mover stops waiting, and returns to its caller, if the drain has no room after this time.
@@ -40,11 +40,11 @@ impl Unsettled {
     }
 }
 
-/// The mover's end of the flow control, for one call of `Mover::move_rows`.
+/// Tells the mover when to wait for the drain. One `Flow` lasts for one call of `Mover::move_rows`.
 pub(crate) struct Flow<'a> {
     unsettled: &'a Unsettled,
     is_halted: &'a dyn Fn() -> bool,
-    /// The number of this call's rows that have been added to `unsettled`.
+    /// The number of moved rows that `report` has already added to `unsettled`.
     reported: Cell<usize>,
     /// The number of unsettled events that do not count, because the mover leaves out their keys.
     of_busy_keys: Cell<usize>,
@@ -66,7 +66,7 @@ impl<'a> Flow<'a> {
         (self.is_halted)()
     }
 
-    /// Tells the drain that this call has moved `rows` rows in all.
+    /// Adds the newly moved rows to the count of unsettled events. `rows` is the total since this `Flow` was created.
     pub(super) fn report(&self, rows: usize) {
         self.unsettled.0.fetch_add(rows.saturating_sub(self.reported.replace(rows)), Relaxed);
     }
@@ -79,8 +79,8 @@ impl<'a> Flow<'a> {
         self.unsettled() < UNSETTLED_MAX + self.of_busy_keys.get()
     }
 
-    /// Leaves this many events of busy keys out of the count, until this method is called again. That makes room, so an
-    /// earlier timeout of `wait_for_room` is forgotten.
+    /// Stops counting `events` unsettled events, which belong to busy keys, until this method is called again. The
+    /// drain may then have room again, so an earlier timeout of `wait_for_room` is forgotten.
     pub(super) fn ignore(&self, events: usize) {
         self.of_busy_keys.set(events);
         self.has_timed_out.set(self.has_timed_out.get() && events == 0);

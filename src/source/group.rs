@@ -9,7 +9,8 @@ use crate::error::finding::Finding;
 use crate::outbox::sql::{filled, survey};
 use crate::text::{quoted, unquoted};
 
-/// Findings are merged only if more than this many tables have the problem, because a merged remedy runs only in psql.
+/// Findings are merged only if more than this many tables have the problem. A merged remedy is less convenient, because
+/// it needs psql's `\gexec`.
 const SEPARATE_MAX: usize = 3;
 
 /// Findings that differ only in the schema, and in the row that they name.
@@ -77,8 +78,8 @@ impl Group<'_> {
     }
 }
 
-/// Returns the schema of the table that a finding is about. `Finding` is released and cannot gain a field, so this
-/// reads the texts of `SourceTable::outage` and `row_security::hidden_from`.
+/// Returns the schema of the table that a finding is about. `Finding` is a released public type and cannot gain a field
+/// for it, so the schema is parsed from the texts that `SourceTable::outage` and `row_security::hidden_from` write.
 fn schema_of(finding: &Finding) -> Option<String> {
     let (name, _) = match finding.item {
         "source" => finding.text.strip_prefix("source ")?.split_once(": ")?,

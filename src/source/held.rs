@@ -1,21 +1,24 @@
 //! Remembers a table's held rows and their ordering keys. This file does no I/O.
 //!
-//! The next turns do not list these rows, and so get past any number of them. When a turn comes to the table's last
-//! pending row, the table *starts over*: it forgets the held rows, so that they are tried again.
+//! Later turns leave the held rows out of their lists, so held rows never keep the rows behind them from being listed.
+//! When a turn reaches the table's last pending row, the table *starts over*: it forgets the held rows, so that they
+//! are tried again.
 
 use std::cmp::Reverse;
 use std::collections::{HashMap, HashSet};
 
 use crate::error::Error;
 
-/// A table has at most this many held rows and keys. They take some megabytes, and go to the server with each turn.
+/// At most this many held rows and keys are remembered for a table. They take some megabytes, and are sent to the
+/// server in each turn.
 pub(super) const HELD_MAX: usize = 100_000;
 
 /// The log names at most this many stuck rows of a table. Those rows are tried again each time the table starts over.
 const LOGGED_MAX: usize = 20;
 
-/// Trying a stuck row may cost a transaction. So only one in `RETRY_SHARE` of the other stuck rows is tried each time, and
-/// at most `RETRIED_MAX` of them. The rows that have waited longest come first.
+/// Retrying a stuck row may cost a transaction. So of the stuck rows that the log does not name, only one in
+/// `RETRY_SHARE` is retried when the table starts over, and at most `RETRIED_MAX`. The rows that have waited longest
+/// come first.
 const RETRY_SHARE: usize = 5;
 const RETRIED_MAX: usize = 1000;
 
@@ -30,7 +33,7 @@ pub(super) struct PendingRow {
 pub(super) struct Held {
     /// The versions of the held rows that have no ordering key.
     pub(super) rows: Vec<String>,
-    /// The keys of the other held rows. Every later row with such a key is held too.
+    /// The hashes of the held rows' ordering keys. Every later row with one of these keys is held too.
     pub(super) keys: HashSet<i64>,
     /// The stuck rows on which `pending`, `order_by` or `ordering_key` fails. They would fail the query that lists rows.
     pub(super) unlistable: Vec<String>,
@@ -42,9 +45,11 @@ pub(super) struct Held {
     count: usize,
     /// This is true if a held row can probably be moved at the next try.
     is_brief: bool,
-    /// All stuck rows. The number says how often the table has started over without trying the row.
+    /// The versions of all stuck rows. Each maps to the number of times that the table has started over without
+    /// retrying the row.
     stuck: HashMap<String, u32>,
-    /// The rows that were stuck before the table started over, and that are not tried this time. The numbers are as in `stuck`.
+    /// The stuck rows that are not retried until the table next starts over. As in `stuck`, each maps to the number of
+    /// retries that it has missed.
     not_retried: HashMap<String, u32>,
 }
 
@@ -57,7 +62,8 @@ impl Held {
         }
     }
 
-    /// Holds a row that need not wait for the next poll.
+    /// Holds a row whose obstacle will probably be gone in a moment, so that it is retried without waiting for the next
+    /// poll.
     pub(super) fn hold_briefly(&mut self, row: &PendingRow) {
         self.hold(row);
         self.is_brief = true;
@@ -85,7 +91,8 @@ impl Held {
         self.count + self.not_retried.len()
     }
 
-    /// Returns whether more rows were moved than held. Trying the held rows again then at most doubles the work.
+    /// Returns whether more rows were moved than held since the table started over. If so, retrying the held rows is
+    /// affordable: it at most doubles the work.
     pub(super) fn are_outnumbered(&self) -> bool {
         self.moved_past > self.count
     }
@@ -97,7 +104,7 @@ impl Held {
     /// Forgets the held rows. Returns whether some of them can probably be moved at once.
     pub(super) fn start_over(&mut self) -> bool {
         let Self { mut stuck, logged, is_brief, .. } = std::mem::take(self);
-        // Every stuck row that was tried again has been moved, so the cause is probably fixed for the others too.
+        // If no retried row is still stuck, the cause is probably fixed for the stuck rows that were not retried, too.
         if logged.is_empty() {
             return is_brief || !stuck.is_empty();
         }

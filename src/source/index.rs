@@ -20,7 +20,8 @@ const UNINDEXED: &str = "no index serves `pending`, so each poll reads the whole
 const NOT_IN_INDEX: [&str; 9] =
     ["select", "table", "values", "ctid", "tableoid", "xmin", "xmax", "cmin", "cmax"];
 
-/// A condition is split at AND and OR down to this depth. A deeper part goes into the index whole or not at all.
+/// To find its indexable parts, `pending` is split at AND and OR down to this depth of nesting. A part that is nested
+/// deeper goes into the index's predicate whole or not at all.
 const DEPTH_MAX: usize = 8;
 
 /// Returns a warning with the statement to run, if finding the pending rows takes a sequential scan.
@@ -38,7 +39,8 @@ pub(super) fn missing(pooled: &mut PooledSession, table: &DescribedTable) -> Tri
     if unindexed.is_empty() {
         return Ok(None);
     }
-    // Partitions get the index of their parent. Tables that merely inherit do not.
+    // An index on a partitioned table also covers its partitions. With plain inheritance, each child needs its own
+    // index.
     let is_partitioned = table.facts.is_partitioned;
     if is_partitioned {
         unindexed = vec![table.found.name.clone()];
@@ -118,7 +120,8 @@ impl Planner<'_> {
     }
 
     fn is_indexable(&mut self, expression: &[Token<'_>]) -> Tried<bool> {
-        // A string with a line break is left out too. It would be printed escaped, which would change the statement.
+        // SQL with a line break in a string is also treated as not indexable. The break would be printed as an escape,
+        // which would change the meaning of the proposed statement.
         if expression.iter().any(|it| it.is_any(&NOT_IN_INDEX) || it.text.contains(char::is_control)) {
             return Ok(false);
         }
@@ -129,7 +132,7 @@ impl Planner<'_> {
         });
         match planned {
             Ok(plan) => Ok(is_node(&plan, "Result") && plan.get("Plans").is_none()),
-            // This piece of SQL is not a complete expression.
+            // The server rejects this piece of SQL, as it does if the piece is not a complete expression.
             Err(Fault::Table(error) | Fault::SomeRow(error)) if !error.is_transient() => Ok(false),
             Err(fault) => Err(fault),
         }

@@ -22,10 +22,11 @@ use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::pool::PooledSession;
 
-/// The mover returns after this time, so that its findings are reported. A turn that has begun is finished first.
+/// `move_rows` returns after this time, so that its caller can report the findings. A turn that has begun is finished
+/// first.
 const MOVING_MAX: Duration = Duration::from_secs(10);
 
-/// A turn may move at least this many rows, because fewer are not worth its round trips.
+/// A turn's row limit is never lower than this, because a smaller turn is not worth its round trips.
 const TURN_ROWS_MIN: usize = 100;
 
 /// A table is known by the number of its source and by its name, because two sources may share a table.
@@ -88,7 +89,7 @@ impl Mover {
             }
             self.busy_keys.take_back(flow, moved.rows - moved_before);
             outbox.pool.idle.push(pooled);
-            // Turns that have left keys out cannot tell that no row can be moved.
+            // If busy keys were left out, moving nothing proves nothing: those keys may still have rows to move.
             let found_nothing = moved.rows == moved_before && busy_keys.is_empty();
             if found_nothing || !self.has_more() || !goes_on(&moved) {
                 return Ok(moved);
@@ -96,7 +97,7 @@ impl Mover {
         }
     }
 
-    /// Returns whether rows may be left that could be moved now. That is also so before the first turn.
+    /// Returns whether there may be more rows that could be moved now. The result is also true before the first turn.
     pub(crate) fn has_more(&self) -> bool {
         self.tables.is_empty() || !self.queue.is_empty() || self.tables.values().any(|it| it.state.has_more())
     }
@@ -136,17 +137,19 @@ impl Mover {
                 self.queue.push_back((id, table));
             }
         }
-        // Most tables have nothing new, and one query finds that out for many of them.
+        // Most tables have no pending rows. One query checks many tables at once, which saves giving each a turn.
         let idle = are_idle(pooled, &caught_up.iter().map(|(_, table)| table).collect::<Vec<_>>())?;
         self.queue
             .extend(caught_up.into_iter().zip(idle).filter_map(|(it, is_idle)| (!is_idle).then_some(it)));
-        // Backlogs come last, because they may have to wait for the drain. The one that has waited longest goes first.
+        // Tables with a backlog come last, because they may have to wait for the drain. Among them, the table whose
+        // last turn is longest ago goes first.
         let place = |id: &TableId| self.tables.get(id).map(|it| (it.state.has_more(), it.last_turn));
         self.queue.make_contiguous().sort_by_key(|(id, _)| place(id));
         Ok(())
     }
 
-    /// Shares `rows_left` between the next turn and the tables that are still in the queue.
+    /// Returns the limits of the next turn, which gets its share of `rows_left`. The rest is kept for the other tables
+    /// in the queue.
     fn limits_of_next_turn(&self, rows_left: usize) -> TurnLimits<'static> {
         let rows_left = rows_left.min(LISTED_MAX);
         TurnLimits {
@@ -178,11 +181,13 @@ impl TableMemory {
         flow.report(moved.rows);
         self.state = match result {
             Ok(state) => state,
-            // Reading past a long backlog of busy keys may time out. The next ordinary turn reports any real fault.
+            // A turn that leaves out busy keys may time out while it reads past their rows, which is no outage. If the
+            // fault is real, the next ordinary turn reports it.
             Err(Fault::Table(_)) if !limits.without_keys.is_empty() => TableState::Backlog,
             Err(fault) => {
                 if moved.rows > moved_before {
-                    // The table has worked since any earlier lock or outage, so this fault is a new one.
+                    // This turn moved rows before it failed, so any earlier lock or outage has ended, and this fault is
+                    // a new one.
                     self.state = TableState::Backlog;
                 }
                 self.held.start_over();
@@ -205,7 +210,8 @@ impl TableMemory {
         let (held, batch_size) = (&mut self.held, &mut self.batch_size);
         let mut turn = Turn { pooled, table, held, batch_size, moved, dry_run: None };
         let end = turn.run(limits, between_batches)?;
-        // Beside an endless backlog no turn comes to the last row, but the held rows must still get another try.
+        // If the backlog never ends, no turn reaches the last row. So the table also starts over, and retries its held
+        // rows, once more rows were moved than held.
         let starts_over = end == TurnEnd::LastRow || turn.held.are_outnumbered();
         if starts_over || self.warnings.is_empty() {
             self.warnings = turn.warnings()?;
@@ -216,7 +222,7 @@ impl TableMemory {
         Ok(if has_more { TableState::Backlog } else { TableState::CaughtUp })
     }
 
-    /// `began` is the start of the statement that failed.
+    /// Returns the table's state after a fault. `began` is the time at which the failed statement started.
     fn state_after(&self, fault: Fault, table: &SourceTable, began: Instant) -> Result<TableState> {
         if let Fault::Locked(error) = fault {
             return Ok(self.state.after_lock_timeout(table.outage(error), began));

@@ -1,14 +1,15 @@
-//! The state in which its last turn has left a table. It decides when the table gets its next turn. This file does no
-//! I/O; it only reads the clock.
+//! The state of a source's table after a turn: caught up, with a backlog, locked, or in an outage. The state decides
+//! when the table gets its next turn. This file does no I/O; it only reads the clock.
 
 use std::time::{Duration, Instant};
 
 use crate::error::finding::Finding;
 
-/// A table that is locked for longer than this has an outage.
+/// A lock on a table is reported as an outage once it has lasted longer than this.
 const LOCKED_MAX: Duration = Duration::from_secs(2);
 
-/// If a statement fails only after `SLOW`, its table gets no turn for `SLOW_PAUSE`, so that it does not slow the others.
+/// If a statement runs for longer than `SLOW` and then fails, its table gets no turn for `SLOW_PAUSE`, so that the
+/// table does not delay the other tables.
 const SLOW: Duration = Duration::from_secs(5);
 const SLOW_PAUSE: Duration = Duration::from_secs(60);
 

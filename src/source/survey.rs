@@ -24,7 +24,8 @@ use crate::outbox::claim::fetch;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, claim_values, inspect, survey, values};
 
-/// A survey tries this many rows of each table. That is enough, because stuck rows gather at the front.
+/// A survey examines this many of each table's first pending rows. That is enough to find stuck rows, because they stay
+/// at the front while other rows are moved.
 const TRIED_ROWS: usize = 200;
 
 const SAMPLE_REMEDY: &str = "run this again while a row is pending, or on a copy of the database";
@@ -60,7 +61,8 @@ pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Surv
     })
 }
 
-/// Works like [`survey`], and calls `each` with the first `limit` events that would be due after a move.
+/// Works like [`survey`], and also calls `each` with the first `limit` events that would be due if the pending rows
+/// were moved now.
 pub(crate) fn preview(
     outbox: &mut Outbox,
     sources: &[Source],
@@ -79,9 +81,9 @@ pub(crate) fn preview(
     })
 }
 
-/// Returns the event that the source's newest row would become if it were pending, with the name of that row's table. Of a
-/// source with several tables, it takes the first table that has a row. If that row cannot be read, a warning is added
-/// to `findings`.
+/// Returns the event that the source's newest row would become if it were pending, with the name of that row's table.
+/// If the source has several tables, the first table that has a row is used. If the row cannot be read, a warning is
+/// added to `findings`.
 pub(crate) fn sample(
     outbox: &mut Outbox,
     source: &Source,
@@ -89,7 +91,7 @@ pub(crate) fn sample(
 ) -> Result<Option<(TableName, Row)>> {
     let (mut found, mut has_tried) = (None, false);
     let surveys = each_table(outbox, std::slice::from_ref(source), true, |pooled, table, _| {
-        // Without an index, looking for the newest row reads the whole table. So it is not repeated for each tenant.
+        // Without an index, finding the newest row reads the whole table. So only one tenant's table is tried.
         if std::mem::replace(&mut has_tried, true) {
             return Ok(());
         }
@@ -119,7 +121,8 @@ fn reversed(order_by: &str) -> String {
     Vec::from_iter(items).join(", ")
 }
 
-/// Returns a row as a claim would fetch it after its move. Returns `None` if the row has changed, or would not be due.
+/// Returns the event that a source's row would become, with the columns that the drain's claim would fetch. Returns
+/// `None` if the row has changed, or if its event would not be due.
 fn as_event(
     pooled: &mut PooledSession,
     table: &DescribedTable,
@@ -171,8 +174,8 @@ fn each_table(
         let mut survey = Survey { name, pending: Some(0), ..Survey::default() };
         let idle = are_idle(&mut pooled, &Vec::from_iter(&tables))?;
         for (number, (table, is_idle)) in tables.iter().zip(idle).enumerate() {
-            // Idle tables are skipped, except for the first, which reveals a mistake in `done` even without pending
-            // rows.
+            // Tables without pending rows are skipped. The first table is always examined, because that reveals a
+            // mistake in `done` even if no row is pending.
             if is_idle && !also_idle && number > 0 {
                 continue;
             }
@@ -219,14 +222,15 @@ impl Survey {
             Turn { pooled, table: &table, held: &mut held, batch_size, moved, dry_run: Some(&mut rows) };
         let limits = TurnLimits { rows: TRIED_ROWS, without_keys: &[] };
         let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
-        // The rows are counted even if an expression has failed, because a backlog builds up in that case.
+        // The pending rows are counted even if an expression has failed, because that is when they pile up.
         let mut count = |further: &[(&str, &str)]| {
             let (sql, unlistable) = (table.sql_with(survey::COUNT, further), held.unlistable.clone());
             table.transact(pooled, Access::Scan, move |client, _| Ok(client.row(&sql, values![unlistable])?))
         };
         let counted = count(&[]).or_else(|_| count(&[("created_at", "null")]))?;
         let oldest = counted.try_get::<_, Option<f64>>("oldest")?;
-        // The only error among the findings is row security that hides the rows, and so falsifies the count.
+        // An error among these findings can only mean that row security hides rows, in which case the count would be
+        // wrong.
         let is_hidden =
             findings.as_ref().map_or(table.found.has_row_security, |all| all.iter().any(Finding::is_error));
         self.pending = (!is_hidden).then_some(counted.try_get::<_, i64>("pending")?.unsigned_abs());

@@ -13,7 +13,7 @@ use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, Statements, Values, quoted_table, source, values};
 use crate::outbox::table::Queried;
 
-/// One query asks this many tables for pending rows. If the query fails, each of them is looked at alone.
+/// One query checks this many tables for pending rows. If that query fails, each of its tables is examined separately.
 const ASKED_MAX: usize = 50;
 
 /// One table of a source.
@@ -65,8 +65,9 @@ pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> R
 }
 
 impl SourceTable {
-    /// Returns the tables of a source. A schema that lacks the table is left out, because it may just be being set up,
-    /// unless it `had` the table earlier. If nothing is left, the result is one table that does not exist.
+    /// Returns the tables of a source. A matching schema that lacks the table is left out, because it may belong to a
+    /// tenant that is still being set up. But if `had` says that the table existed earlier, it is returned as missing.
+    /// If no table is found at all, the result is one missing table.
     pub(super) fn all(
         pooled: &mut PooledSession,
         config: &Arc<Settings>,
@@ -109,7 +110,8 @@ impl SourceTable {
     /// Returns the operator's SQL for a key of the `[[source]]`, or that key's default.
     pub(super) fn expression(&self, key: &str) -> String {
         match self.source.get(key) {
-            // The line break ends a trailing comment.
+            // The SQL may end in a `--` comment. The added line break keeps that comment from swallowing the rest of
+            // the statement.
             Some(sql) => sql.replace("{schema}", &self.found.schema_literal) + "\n",
             None if key == "order_by" => "age(xmin) desc".into(),
             None => "null".into(),
@@ -121,18 +123,19 @@ impl SourceTable {
         self.placeholders.push((name, sql));
     }
 
-    /// Returns the parameters with which statements on the catalog name this table and the outbox.
+    /// Returns the names of this table and of the outbox, as parameters for queries on the catalog.
     pub(super) fn names(&self) -> Values<'_> {
         let (source, outbox) = (quoted_table(&self.found.name), quoted_table(&self.config.database.table));
         values![].or(&values![source, outbox, schema = &self.found.name.schema])
     }
 
-    /// Returns the statement for this table.
+    /// Returns the statement `text` with this table's placeholders filled in.
     pub(super) fn sql(&self, text: &str) -> String {
         self.sql_with(text, &[])
     }
 
-    /// Returns the statement for this table, with further placeholders that take precedence.
+    /// Works like [`Self::sql`], and also fills in the placeholders of `further`, which take precedence over the
+    /// table's.
     pub(super) fn sql_with(&self, text: &str, further: &[(&str, &str)]) -> String {
         let own = self.placeholders.iter().map(|(name, value)| (*name, value.as_str()));
         self.statements.with(text, &further.iter().copied().chain(own).collect::<Vec<_>>())
@@ -151,7 +154,7 @@ impl SourceTable {
         Finding { state: State::Warning, ..self.outage(error) }
     }
 
-    /// Does `work` in a transaction. It runs on the session's thread, and so gets a copy of this table.
+    /// Runs `work` in a transaction. `work` runs on the session's thread, and so is given a copy of this table.
     pub(super) fn transact<T: Send + 'static>(
         &self,
         pooled: &mut PooledSession,

@@ -111,7 +111,7 @@ pub(super) fn is_in_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == '$' || !c.is_ascii()
 }
 
-/// Returns what follows the white space or the comment at the start, if there is one.
+/// Returns the rest of `sql` after its leading white space or comment, or `None` if it begins with neither.
 fn after_space(sql: &str) -> Option<&str> {
     if let Some(comment) = sql.strip_prefix("--") {
         return Some(comment.trim_start_matches(|c| c != '\n' && c != '\r'));
@@ -128,7 +128,7 @@ fn after_space(sql: &str) -> Option<&str> {
     Some(rest)
 }
 
-/// Returns what follows the first token, or `None` if that is a quote without an end.
+/// Returns the rest of `sql` after its first token, or `None` if that token opens a quote that is never closed.
 fn after_token(sql: &str) -> Option<&str> {
     let mut chars = sql.chars();
     match (chars.next()?, chars.as_str()) {

@@ -1,5 +1,5 @@
-//! Runs the transactions on a source's table. They have short limits, and any fault rolls them back, so that the session
-//! stays usable for the next table.
+//! Runs the transactions on a source's table. Each has short timeouts, and is rolled back on any fault, so that the
+//! session stays usable for the next table.
 
 use postgres::{Client, SimpleQueryMessage, SimpleQueryRow};
 

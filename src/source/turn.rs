@@ -1,5 +1,5 @@
-//! One table's turn: it lists the first pending rows, and moves them in batches. Rows that cannot be moved are held, and
-//! the turn goes on behind them.
+//! Runs one table's turn, which lists the first pending rows and moves them in batches. A row that cannot be moved is
+//! held, and the turn continues with the rows after it.
 
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
@@ -25,14 +25,15 @@ pub(super) const LISTED_MAX: usize = 40_000;
 /// A turn ends after this time, because other tables or other ordering keys may be waiting.
 const TURN_MAX: Duration = Duration::from_secs(2);
 
-/// A turn may always last this many times as long as it took to list its rows, so that a slow scan is not repeated often.
+/// If listing the rows was slow, a turn may exceed `TURN_MAX` and last this many times as long as the listing, so that
+/// the slow scan is not repeated often.
 const LIST_FACTOR: u32 = 10;
 
-/// The rows that turns have moved.
+/// Counts the rows that turns have moved.
 #[derive(Default)]
 pub(crate) struct Moved {
     pub(crate) rows: usize,
-    /// How many of those rows had been moved before, and the event id of one of them.
+    /// The number of rows that were moved for a second time. `repeated_id` is the event id of one of them.
     pub(crate) repeats: u64,
     pub(crate) repeated_id: Option<String>,
 }
@@ -63,7 +64,7 @@ pub(super) struct Turn<'a> {
     pub(super) dry_run: Option<&'a mut Vec<PendingRow>>,
 }
 
-/// The errors that failed batches have shown among the rows that the turn has yet to move.
+/// The errors that are already known, from failed batches, for rows that the turn has not reached yet.
 #[derive(Default)]
 struct ErrorsAhead {
     by_version: HashMap<String, Error>,
@@ -74,14 +75,15 @@ struct ErrorsAhead {
 columns!(Listed: version, key);
 
 impl Turn<'_> {
-    /// Moves rows until the last pending one, or until a limit. After each batch, `goes_on` gets the number of rows that all
-    /// turns have moved, and says whether another batch may follow.
+    /// Moves rows until none is left to try, or until a limit is reached. After each batch, `goes_on` is called with
+    /// the total number of rows that all turns have moved, and returns whether another batch may follow.
     pub(super) fn run(&mut self, limits: TurnLimits<'_>, goes_on: &dyn Fn(usize) -> bool) -> Tried<TurnEnd> {
         let (began, goal) = (Instant::now(), self.moved.rows + limits.rows);
         let asked = (limits.rows + self.held.expected() + 1).min(LISTED_MAX);
         let listed = self.list(asked, limits.without_keys)?;
         if listed.is_empty() {
-            // An empty batch shows a renamed column before any row has to wait for it.
+            // Running an empty batch checks the operator's SQL, so a mistake such as a renamed column is reported
+            // before it delays any row.
             self.run_step_by_step(SourceBatch { rows: Vec::new(), rows_max: 0 })?;
         }
         let listing = began.elapsed();
@@ -110,7 +112,8 @@ impl Turn<'_> {
             Err(Fault::SomeRow(_)) => {}
             listed => return listed,
         }
-        // An expression of the query has failed on some row. The next query must keep away from such rows.
+        // An expression in the listing query has failed on some row. Find all such rows, so that the next query can
+        // exclude them.
         self.held.unlistable.clear();
         for (row, why) in expressions::stuck_rows(self.pooled, self.table, Among::Unlistable)? {
             self.held.hold_stuck(&row, Some(why));
@@ -142,8 +145,8 @@ impl Turn<'_> {
         })
     }
 
-    /// Runs a batch of the first rows of `rest` that moves at most `rows_max` of them, and returns the outcomes. A batch
-    /// that fails because of a row is tried again, each time in a way that comes closer to that row.
+    /// Moves at most `rows_max` of the first rows of `rest` as one batch, and returns their outcomes. If the batch
+    /// fails because of a row, it is retried in ways that narrow down which row is at fault.
     fn run_batch(
         &mut self,
         rest: &[PendingRow],
@@ -180,7 +183,8 @@ impl Turn<'_> {
                     let stuck = expressions::stuck_rows(self.pooled, self.table, Among::Rows(rows))?;
                     errors.by_version.extend(stuck.into_iter().map(|(row, why)| (row.version, why)));
                 }
-                // No expression fails, so a write does: `done`, a trigger or a constraint. Halving finds the row.
+                // No expression fails, so the error comes from a write: `done`, a trigger or a constraint. Halving the
+                // batch repeatedly finds the row.
                 Err(Fault::SomeRow(_)) if size > 1 => self.batch_size.rows = size / 2,
                 Err(Fault::SomeRow(why)) => return Ok(vec![RowOutcome::Stuck(Some(why))]),
                 Err(fault) => return Err(fault),
@@ -188,7 +192,8 @@ impl Turn<'_> {
         }
     }
 
-    /// Returns the outcome of a row that the batch need not try.
+    /// Returns a row's outcome if it is known without trying the row, for example because the row's ordering key is
+    /// held.
     fn outcome_beforehand(&self, row: &PendingRow, errors: &ErrorsAhead) -> Option<RowOutcome> {
         if row.key.is_some_and(|key| self.held.keys.contains(&key)) {
             return Some(RowOutcome::Held);
@@ -217,7 +222,8 @@ impl Turn<'_> {
             }
             RowOutcome::Held => self.held.hold(row),
             RowOutcome::Changed => self.held.hold_briefly(row),
-            // The unfinished event may be one that has just been moved, and that the drain is about to publish.
+            // The row's earlier event may have been moved just now, and would then be published in a moment. So the row
+            // is retried soon.
             RowOutcome::EventUnfinished if self.held.moved_past > 0 => self.held.hold_briefly(row),
             RowOutcome::EventUnfinished => self.held.hold(row),
             RowOutcome::Stuck(why) => self.held.hold_stuck(row, why),

@@ -14,12 +14,12 @@ pub(super) const MARKS: &str = "bool timestamptz timestamp";
 pub(super) const CODES: &str = "text enum number";
 pub(super) const JSON: &str = "json jsonb";
 
-// The sample has each time as one of the words `zero`, `future` and `past`, and never the time itself.
+// In the sample, each timestamp is replaced by one of the words `zero`, `future` and `past`.
 pub(super) const ZERO: &str = "zero";
 pub(super) const FUTURE: &str = "future";
 
-/// A time before this one is a *zero time*, which stands for "never". For that, Go and .NET write the year 1, Npgsql
-/// writes `-infinity`, and others write the epoch.
+/// A time before this date is a *zero time*, which programs write in place of null to mean "never". Go and .NET write
+/// the year 1, Npgsql writes `-infinity`, and others write the epoch.
 pub(super) const FIRST_REAL_TIME: &str = "'1971-01-01'";
 
 /// The sample reads at most this many characters or bytes of each value.
@@ -33,7 +33,7 @@ const CODE_MAX: usize = 64;
 pub(super) struct SourceColumn {
     /// The name is already quoted if SQL requires that.
     pub(super) name: String,
-    /// The kind of the column's type is `text`, `enum`, `number`, or else the name of the base type.
+    /// The column's type, simplified to `text`, `enum` or `number`. Any other type has the name of its base type here.
     pub(super) kind: String,
     pub(super) is_not_null: bool,
     pub(super) is_unique: bool,
@@ -49,15 +49,16 @@ pub(super) struct SourceColumn {
     pub(super) seen: Seen,
 }
 
-/// A column's values, as [`SourceColumn::reading`] gives them. All columns have the sampled rows in the same order.
+/// The values that were read from a column, in the form that [`SourceColumn::reading`] selects. The sampled rows are in
+/// the same order for every column.
 #[derive(Default)]
 pub(super) struct Seen {
     /// These values are from the rows that are not marked as sent. If the table has no column such as `published_at`
     /// that marks them, all rows count as pending.
     pub(super) pending: Vec<Option<String>>,
     pub(super) done: Vec<Option<String>>,
-    /// These values come from counting the whole table, because the sample of a large table has only old rows.
-    /// The value of the oldest row comes first.
+    /// The distinct values that were found while counting all rows, beginning with the oldest row's. They are needed
+    /// because the sample of a large table has only old rows.
     pub(super) counted: Vec<Option<String>>,
     /// The values that are numbers of existing large objects.
     pub(super) large_objects: BTreeSet<String>,
@@ -67,7 +68,7 @@ pub(super) struct Seen {
 pub(super) enum Coverage {
     AllPendingRows,
     FirstPendingRows,
-    /// Reading failed, for this reason.
+    /// The rows could not be read. The text is the error.
     Unread(String),
 }
 
@@ -111,7 +112,8 @@ impl SourceColumn {
         } else if self.is("bytea") {
             format!("encode(substring({name} for {VALUE_MAX}), 'hex')")
         } else if self.is(JSON) {
-            // The server cannot read only the beginning of a document, so a large one is taken for an object.
+            // The server cannot read only the beginning of a JSON value, so a large value is not read, and is assumed
+            // to be an object.
             format!(
                 "case when pg_column_size({name}) > 8192 then '{{}}' else left({name}::text, {VALUE_MAX}) end"
             )
@@ -147,8 +149,8 @@ impl SourceColumn {
         self.is(TIMES) && self.all_values().contains(&Some(ZERO))
     }
 
-    /// Returns `at time zone 'UTC'` for a `timestamp` column whose name ends in "utc". The clause serves for reading and
-    /// for writing the column.
+    /// Returns the SQL `at time zone 'UTC'` for a `timestamp` column whose name ends in "utc", and otherwise an empty
+    /// string. The same clause is right for reading and for writing the column.
     pub(super) fn zone(&self) -> &'static str {
         let is_utc = self.is("timestamp") && self.letters().strip_suffix("utc").is_some();
         if is_utc { " at time zone 'UTC'" } else { "" }
@@ -158,10 +160,12 @@ impl SourceColumn {
         format!("{}{}", self.name, self.zone())
     }
 
-    /// Returns the condition that a flag is not true, or that any other column is null.
+    /// Returns an SQL condition that is true while this column is unset: not true for a boolean, and null for other
+    /// types.
     pub(super) fn is_unset(&self) -> String {
         match (self.is("bool"), self.is_not_null) {
-            // The poller's partial index probably has this spelling, and can then serve the relay too.
+            // The poller's partial index probably says `not column`. With the same wording, the relay can use that
+            // index too.
             (true, true) => format!("not {}", self.name),
             (true, false) => format!("{} is not true", self.name),
             (false, _) => format!("{} is null", self.name),
@@ -177,13 +181,13 @@ impl SourceColumn {
         }
     }
 
-    /// Returns the assignment that sets a flag or a time.
+    /// Returns the SQL assignment that sets this column: a boolean to true, and a timestamp to `now()`.
     pub(super) fn set(&self) -> String {
         format!("{} = {}{}", self.name, if self.is("bool") { "true" } else { "now()" }, self.zone())
     }
 
-    /// Returns the condition that the column has this value. Unless the value is null, that SQL is an assignment too.
-    /// Returns `None` if the value may not be printed.
+    /// Returns the SQL `column = value`, which serves as a condition or as an assignment, or `column is null` for a
+    /// null. Returns `None` if the value may be confidential (see `is_code`).
     pub(super) fn equals(&self, value: Option<&str>) -> Option<String> {
         let Some(value) = value else { return Some(format!("{} is null", self.name)) };
         let is_bare = self.is("bool") || self.is("number") && value.parse::<i64>().is_ok();
@@ -200,9 +204,9 @@ pub(super) fn letters(text: &str) -> String {
     text.to_lowercase().replace(|c: char| !c.is_alphanumeric(), "")
 }
 
-/// Returns whether a value may be printed. A column that is named `state` can hold a document instead of a status, and a
-/// `destination` a person's address or a URL with a token. This also keeps out `{schema}`, which the relay
-/// would replace.
+/// Returns whether a value looks like a short code, and so is safe to print. Other values may be confidential: a column
+/// named `state` can hold a document, and one named `destination` an email address or a URL with a token. Rejecting
+/// braces also rejects the text `{schema}`, which the relay would replace as a placeholder.
 pub(super) fn is_code(value: &str) -> bool {
     value.len() <= CODE_MAX && !value.contains(['{', '[', '<', '@']) && !value.contains("://")
 }

@@ -1,6 +1,7 @@
 //! Proposes `event_type`, `payload` and `headers`. This file does no I/O.
 //!
-//! The sampled values decide whether a line is filled in. They may be confidential, so no line ever quotes them.
+//! The sampled values decide whether a key is filled in or left to the user. Those values may be confidential, so the
+//! proposal never quotes them.
 
 use super::column::{JSON, SourceColumn, WORDS};
 use super::line::Line;
@@ -83,7 +84,8 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
     {
         open("holds base64, which the poller may decode", &[format!("decode({name}, 'base64')")])
     } else if roles.event_type.is_none() && !inner.is_empty() {
-        // Without a column for the type, the poller probably has to parse the document.
+        // The table has no column for the event type, so the poller probably parses the JSON, and may send only a part
+        // of it.
         open("may be an envelope, which the poller unwraps", &inner)
     } else if let Some(rival) = rival {
         open(&format!("and {} could both be the body", rival.name), &[]).offering([rival.name.clone()])
@@ -137,7 +139,8 @@ fn headers_column(column: &SourceColumn) -> Line {
     )
 }
 
-/// Returns the SQL that extracts a key, for each of the `keys` that every sampled document has near its beginning.
+/// Returns an SQL expression `column ->> 'key'` for each of the `keys` that occurs near the beginning of every sampled
+/// JSON value.
 fn members(column: &SourceColumn, keys: &str) -> Vec<String> {
     let values = column.expected_values();
     let is_in_all = |key: &&str| {
@@ -162,7 +165,8 @@ fn is_traceparent(text: &str) -> bool {
     text.split('-').map(str::len).eq([2, 32, 16, 2])
 }
 
-/// Returns whether the bytes are not UTF-8 text. They are only the beginning of a value, so the last character may be cut.
+/// Returns whether the hex-encoded bytes are not UTF-8 text. The sample holds only the beginning of a value, so an
+/// incomplete last character does not count.
 fn is_binary(hex: &str) -> bool {
     let pairs = (0..hex.len()).step_by(2).filter_map(|at| hex.get(at..at + 2));
     let bytes = Vec::from_iter(pairs.filter_map(|it| u8::from_str_radix(it, 16).ok()));

@@ -1,25 +1,28 @@
 //! Builds the proposed source from the columns' roles and values. This file does no I/O.
 //!
-//! A column's name suggests the line that uses it. If the column's values do not fit that use, the line is left open.
+//! A column's name suggests which key of the `[[source]]` should use the column. If the column's values do not fit that
+//! use, the key is left open for the user to choose.
 
 use super::column::{Coverage, FIRST_REAL_TIME, MARKS, SourceColumn, WORDS, joined};
 use super::line::Line;
 use super::roles::Roles;
 use super::{content, order, progress};
 
-/// A column with such a name says where a row goes, but not whether that is an exchange or a routing key.
+/// A column with one of these names says where a row is sent, but the name does not show whether the value is an
+/// exchange or a routing key.
 const DESTINATION: &str = "topic topicname destination destinationname queue queuename channel subject route";
 
-/// In CAP and other frameworks, a column with such a name says when a finished row may be deleted.
+/// In outbox frameworks such as CAP, a column with one of these names says when a sent row may be deleted.
 const EXPIRES: &str = "expires expire";
 
 pub(crate) struct Guess {
     pub(crate) lines: Vec<Line>,
-    /// The columns that no filled line reads.
+    /// The columns that the proposed SQL does not use.
     pub(crate) unused: Vec<String>,
-    /// The unused columns that describe the event rather than its delivery, so that the poller may send them as headers.
+    /// The unused columns that describe the event rather than its delivery. The poller may be sending them as headers.
     pub(crate) possible_headers: Vec<String>,
-    /// This is true if `order_by` is only a time, which the rows of a transaction may share.
+    /// This is true if `order_by` is only a timestamp. Rows of one transaction may then tie, which leaves their order
+    /// undefined.
     pub(crate) may_tie: bool,
     /// This is true if the table has no rows, so that the proposal rests on names and types alone.
     pub(crate) is_empty: bool,
@@ -42,7 +45,8 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
     let unless_null = |line: Option<Line>| line.map(|line| open_if_always_null(line, roles));
     (ordering_key, headers) = (unless_null(ordering_key), unless_null(headers));
     if has_tenants {
-        // Tenants share one outbox. Their keys must not hold each other back, and consumers must tell them apart.
+        // All tenants share one outbox. So the schema is added to the ordering key, to keep one tenant from blocking
+        // another, and to the headers, to let consumers tell the tenants apart.
         ordering_key = ordering_key.map(|it| it.map(|sql| format!("{{schema}} || '/' || {sql}")));
         headers = Some(with_tenant(headers));
     }
@@ -83,7 +87,8 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
     }
 }
 
-/// Leaves a line open if all columns that it reads are null in every row, because no value confirms the guess.
+/// Turns a filled line into an open one, for the user to decide, if its SQL reads only columns that are null in every
+/// row. No value then confirms that the SQL is right.
 fn open_if_always_null(line: Line, roles: &Roles<'_>) -> Line {
     let Some(sql) = &line.sql else { return line };
     let read = Vec::from_iter(roles.columns.iter().filter(|it| reads(sql, it)));
@@ -142,7 +147,8 @@ fn destination(key: &'static str, roles: &Roles<'_>) -> Option<Line> {
     Some(Line::open(key, format!("the poller may take it from {}", column.name), [column.name.clone()]))
 }
 
-/// Proposes `expired_at`. A wrong deadline drops events, so the line is open if the time may mean something else.
+/// Proposes `expired_at`. A wrong deadline would drop events, so the choice is left to the user if the column may be
+/// something other than a deadline.
 fn expired_at(column: &SourceColumn, roles: &Roles<'_>) -> Line {
     let name = &column.name;
     // A program that cannot write a null writes a zero time for "never".

@@ -1,7 +1,8 @@
 //! Proposes `order_by`. This file does no I/O.
 //!
-//! A serial number or a version is preferred to a time, because a writer draws the number after it has locked its key.
-//! `now()` is the start of the writer's transaction, so a later version can have an earlier time.
+//! A serial number or a version column is preferred to a timestamp. A writer gets its number only after it has locked
+//! its ordering key, so the numbers of one key are in order. But `now()` is the start of the writer's transaction, so a
+//! later event can have an earlier timestamp.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +12,7 @@ use super::roles::{KEY_VERSION, Roles, SEQUENCE};
 
 const KEY: &str = "order_by";
 
-/// Says whether a column that is named like a version counts the events of a key.
+/// Says whether a column with a name like `version` numbers the events of each ordering key, and so gives their order.
 enum Counting {
     Yes,
     No,
@@ -20,8 +21,8 @@ enum Counting {
 
 pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
     let list = |columns: &[&SourceColumn]| joined(columns, |it| it.name.clone(), ", ");
-    // A number is preferred to the creation time only if the database draws it, because an application may reserve
-    // its numbers in blocks.
+    // A numeric id is preferred to the creation time only if the database assigns it. An application may reserve its
+    // own ids in blocks, and then they are not in order.
     let others = match roles.serial {
         Some(serial) if serial.cached_sequence.is_none() => {
             return Some(Line::filled(KEY, serial.name.clone()));
@@ -53,7 +54,8 @@ fn counting(version: &SourceColumn, key: Option<&SourceColumn>) -> Counting {
         // A column with nulls cannot be trusted for the order, because its null rows would sort last.
         if version.all_values().len() == 1 { Counting::No } else { Counting::Unknown }
     } else if version.is_named(KEY_VERSION) && key.is_some() {
-        // Such a version may repeat within a key, because one change can write several events.
+        // A name like `aggregate_version` is evidence enough, even if a value repeats within an ordering key: one
+        // change of an aggregate can write several events with the same version.
         Counting::Yes
     } else if repeats_in_a_key {
         if differs_in_a_key { Counting::Unknown } else { Counting::No }

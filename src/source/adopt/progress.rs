@@ -25,10 +25,10 @@ const TYPE: &str = "type kind operation action";
 /// These words also suggest a queue, but only as a column's whole name: `target_id` is no queue.
 const RECEIVER: &str = "target bus consumer consumergroup subscriber listener listenerid handler";
 
-/// A sign that the poller's query tests more than whether the marks are unset.
+/// A reason to suspect that the poller selects its rows by more than an unset mark such as `published_at`.
 struct Doubt {
     why: String,
-    /// These are complete conditions for `pending` that would take this sign into account.
+    /// The conditions that are offered for `pending` because of this doubt. Each is complete by itself.
     candidates: Vec<String>,
 }
 
@@ -60,7 +60,7 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     [pending.offering([unset]), done]
 }
 
-/// Returns whether `done` marks a row, or has a candidate that does.
+/// Returns whether the proposed `done`, or any candidate for it, keeps the row instead of deleting it.
 pub(super) fn may_keep_rows(done: &Line) -> bool {
     done.sql.iter().chain(&done.candidates).any(|it| *it != delete())
 }
@@ -69,7 +69,8 @@ fn all_unset(marks: &[&SourceColumn]) -> String {
     joined(marks, unset, " and ")
 }
 
-/// Returns the condition that a mark is not set. It covers zero times if the sampled rows have any.
+/// Returns the SQL condition that a mark such as `published_at` is not set. If the sample has times such as the year 1
+/// in that column, those count as not set too.
 fn unset(mark: &SourceColumn) -> String {
     if mark.has_zero_time() { mark.is_unset_or_zero() } else { mark.is_unset() }
 }
@@ -98,7 +99,7 @@ fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
     Some(Doubt { why, candidates: Vec::new() })
 }
 
-/// The kinds of further columns that a poller may test besides the marks.
+/// The kinds of columns that a poller's query may test in addition to a mark such as `published_at`.
 enum Filter {
     Attempts,
     Error,
@@ -134,10 +135,10 @@ fn is_named_as_flag(column: &SourceColumn) -> bool {
     rest.is_some_and(|it| it.starts_with(|c: char| c == '_' || c.is_uppercase()))
 }
 
-/// Returns a doubt if the column's values suggest that the poller tests it.
+/// Returns a `Doubt` if the column's values suggest that the poller's query filters on this column.
 ///
-/// While a poller keeps up, the only pending rows are those that it skips. So a flag is also suspect if the pending
-/// rows all have one value, and the done rows another.
+/// If the poller has no backlog, the only pending rows are those that it skips on purpose. So a flag also raises a
+/// doubt if all pending rows have one value and all sent rows another.
 fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, marks_unset: &str) -> Option<Doubt> {
     let (name, pending, done) = (&column.name, column.pending_values(), column.done_values());
     let each_value = || column.all_values().into_iter().filter_map(|it| column.equals(it)).collect();
@@ -171,8 +172,8 @@ fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, marks_unset: &str) 
     Some(Doubt { why, candidates: conditions.iter().map(|it| format!("{marks_unset} and {it}")).collect() })
 }
 
-/// Returns conditions that a row has attempts left. The poller's limit may be in another column, or it may be the
-/// highest count that a pending row has reached.
+/// Returns SQL conditions of the form `attempts < limit`, one for each guess at the poller's retry limit. The guesses
+/// are columns such as `max_retries`, and the highest number of attempts in any pending row.
 fn below_limit(attempts: &SourceColumn, roles: &Roles<'_>) -> Vec<String> {
     let columns =
         roles.rest.iter().filter(|it| it.is("number") && it.mentions(ATTEMPTS) && it.mentions(LIMIT));
@@ -204,8 +205,8 @@ fn doubt_of_coverage(roles: &Roles<'_>, coverage: &Coverage) -> Option<Doubt> {
     Some(Doubt { why, candidates: Vec::new() })
 }
 
-/// Proposes `pending` and `done` for a table without marks. Both lines are left open, because only the poller's code
-/// says what a status means, and whether rows may be deleted.
+/// Proposes `pending` and `done` for a table that has no clear mark such as `published_at`. Both are left for the user
+/// to choose, because only the poller's code says what a status means, and whether rows may be deleted.
 fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     let why = match roles.states.as_slice() {
         [] => "no column says whether a row was sent".into(),
@@ -227,8 +228,8 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     let mut has_status_for_done = false;
     for column in &statuses {
         let values = status::candidates(column);
-        // If rows are marked as sent but no status means sent, the poller does not update the status. A condition on
-        // the status would then select the sent rows too.
+        // If some rows are marked as sent, but none of the status values means "sent", the poller evidently does not
+        // update the status. A `pending` that tests the status would then select the sent rows too.
         if !(has_marked_rows && values.done.is_empty()) {
             pending = pending.offering(values.pending.into_iter().filter_map(|it| column.equals(it)));
         }
@@ -256,13 +257,14 @@ fn all_rows(given_up: &[&SourceColumn]) -> Vec<String> {
     not_given_up.into_iter().chain(["true".into()]).collect()
 }
 
-/// Returns the conditions that the marks are not set: first all of them together, then each alone.
+/// Returns candidates for `pending`: first the condition that all marks (such as `published_at`) are unset, then one
+/// condition for each mark.
 fn unmarked_rows<'a>(
     mut marks: Vec<&'a SourceColumn>,
     given_up: &[&'a SourceColumn],
     states: &[&SourceColumn],
 ) -> Vec<String> {
-    // If no row has a mark although another column is in use, the poller may never set that mark.
+    // A mark that is set in no row, while another state column is in use, is probably one that the poller never sets.
     let is_in_use = |column: &&SourceColumn| is_ever_set(column, &column.all_values());
     if states.iter().any(is_in_use) {
         marks.retain(is_in_use);

@@ -2,7 +2,7 @@
 
 use super::column::{CODES, MARKS, SourceColumn, TIMES, WORDS};
 
-// In each list the likeliest name comes first.
+// The following lists hold the column names that suggest each role, with the likeliest name first.
 pub(super) const PAYLOAD: &str =
     "payload body content data serializedpayload serializeddata serializedevent event message";
 pub(super) const PAYLOAD_KINDS: &str = "text json jsonb bytea xml oid";
@@ -51,11 +51,12 @@ pub(super) struct Roles<'a> {
     pub(super) expired: Found<'a>,
     pub(super) serial: Found<'a>,
     pub(super) version: Found<'a>,
-    /// This is a numeric id that the application assigns. It may reserve such ids in blocks, so they prove no order.
+    /// A numeric id that the application assigns. The application may reserve ids in blocks, so they may be out of
+    /// order.
     pub(super) number: Found<'a>,
     /// The columns that may tell pending rows from others.
     pub(super) states: Vec<&'a SourceColumn>,
-    /// The columns that have none of these roles.
+    /// The columns that were given no role.
     pub(super) rest: Vec<&'a SourceColumn>,
 }
 
@@ -102,8 +103,9 @@ impl<'a> Roles<'a> {
         roles
     }
 
-    /// Returns the state columns if they can only mean "sent": a flag, a time, or one of each, that a new row does not
-    /// have set. Two columns of one kind may stand for two steps of the poller, so then it returns none.
+    /// Returns the table's marks: state columns whose only possible meaning is "sent", and which are unset in a new
+    /// row. There may be one flag, one timestamp, or one of each. Two flags or two timestamps may stand for two steps
+    /// of the poller, so the result is then empty.
     pub(super) fn marks(&self) -> &[&'a SourceColumn] {
         let starts_unset =
             |it: &SourceColumn| !it.starts_set && (it.is("bool") || it.is(TIMES) && !it.is_not_null);

@@ -28,8 +28,8 @@ pub(crate) struct Counts {
     pub(crate) tables: usize,
     /// The number of rows that may be pending.
     pub(crate) pending: i64,
-    /// The select list by which the rows are grouped in `by_state`. It has the columns that may say whether a row is
-    /// pending. A time appears as `x is null`, so that there are few groups.
+    /// The SQL expressions by which `by_state` groups the rows: one for each column that may say whether a row is
+    /// pending. A timestamp is reduced to `x is null`, so that there are few groups.
     pub(crate) states: String,
     pub(crate) by_state: BTreeMap<String, i64>,
 }
@@ -68,7 +68,7 @@ pub(super) fn count(
         |it: &SourceColumn| if it.is(TIMES) { format!("({})::text", it.is_unset()) } else { it.reading() };
     let readings = joined(&roles.states, reading, ", ");
     let labels = Vec::from_iter(roles.states.iter().map(|it| label(it)));
-    // Without a column for the age of a row, its position in the table is the best evidence.
+    // If no column shows how old a row is, the row's physical position (`ctid`) is the best guess.
     let age = roles.serial.or(roles.created).or(roles.number).map_or("ctid", |it| &it.name).to_owned();
     let mut counts = Counts { tables: tables.len(), states: labels.join(", "), ..Counts::default() };
     for table in tables {
@@ -155,7 +155,7 @@ impl Reader {
         parameters: Values<'static>,
         read: fn(&Row) -> Queried<T>,
     ) -> Result<Vec<T>> {
-        // A timeout of 0 would mean none.
+        // The timeout is at least 1 ms, because PostgreSQL takes 0 to mean no timeout.
         let milliseconds = self.deadline.saturating_duration_since(Instant::now()).as_millis().max(1);
         let limits = filled(sql::adopt::LIMITS, &[("milliseconds", &milliseconds.to_string())]);
         self.session.within_limits(what, move |client| {

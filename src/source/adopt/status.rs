@@ -1,20 +1,23 @@
 //! Sorts the values of a status column into candidates for `pending` and for `done`. This file does no I/O.
 //!
-//! A poller that keeps up leaves no pending row to learn from, so the candidates also come from the catalog. A value
-//! that old rows have is no candidate for `pending`, because the relay would send the table's history again.
+//! If the poller has no backlog, no row shows the status of a pending row. So candidates also come from the column's
+//! definition in the catalog. A status that old rows have is never offered for `pending`, because the relay would then
+//! send the table's history again.
 
 use std::collections::BTreeMap;
 
 use super::column::{SourceColumn, is_among, letters};
 use super::roles::{DONE, GIVEN_UP};
 
-// A status with a word of `SUCCEEDED` means the same as one in `DONE`. `STOPPED` extends `GIVEN_UP` in the same way.
+// These words extend two lists of `roles.rs` for status values: `SUCCEEDED` extends `DONE`, and `STOPPED` extends
+// `GIVEN_UP`.
 const SUCCEEDED: &str = "success succeeded complete finished confirmed acked";
 const STOPPED: &str = "error hold held";
 
 type Value<'a> = Option<&'a str>;
 
-/// Each list has the likeliest value first, and may repeat values.
+/// The status values that are offered for `pending` and for `done`. Each list has the likeliest value first, and may
+/// repeat values.
 pub(super) struct Candidates<'a> {
     pub(super) pending: Vec<Value<'a>>,
     pub(super) done: Vec<Value<'a>>,
@@ -30,7 +33,8 @@ pub(super) fn candidates(status: &SourceColumn) -> Candidates<'_> {
     if done.is_empty() {
         done.extend(old.iter().filter(|it| it.is_some() && values.contains(it)));
     }
-    // Even the default is left out if every row has it, because the poller may never change this column.
+    // A value that every row has is not offered for `pending`, even if it is the default, because the poller may never
+    // change this column.
     let only = only_value(status);
     values.retain(|it| !means_sent(*it) && !old.contains(it) && Some(*it) != only);
     Candidates { pending: values, done }
@@ -54,8 +58,9 @@ fn is_one_of(value: Value<'_>, lists: [&str; 2]) -> bool {
     value.is_some_and(|value| lists.iter().any(|list| is_among(&letters(value), list)))
 }
 
-/// Returns the values that sent rows probably have. The first is the oldest row's value. The poller may have given up
-/// on that row, so the most frequent value is added, unless some row has a status such as `SENT`.
+/// Returns the status values that sent rows probably have. The first is the oldest row's status. That row may be one
+/// that the poller gave up on, so the most frequent status is returned too, unless some row has an obvious status such
+/// as `SENT`.
 fn old_values(status: &SourceColumn) -> Vec<Value<'_>> {
     let may_be_sent = |value: &Value<'_>| !is_initial(status, *value) && !means_stopped(*value);
     let mut old = Vec::from_iter(oldest_first(status).find(may_be_sent));
@@ -70,7 +75,8 @@ fn old_values(status: &SourceColumn) -> Vec<Value<'_>> {
     old
 }
 
-/// Returns whether a new row has this value: the column's default, or null or 0 in a column such as `published`.
+/// Returns whether a newly inserted row would have this value: the column's default, or null or 0 in a column such as
+/// `published`.
 fn is_initial(status: &SourceColumn, value: Value<'_>) -> bool {
     let is_default = value.is_some() && value == status.default_value.as_deref();
     is_default || status.is_named(DONE) && matches!(value, None | Some("0"))
