@@ -66,11 +66,13 @@ impl Config {
     pub fn from_given(given: &[Given], routes: &[GivenRoute]) -> Result<Self, Problems> {
         let settings = read(given, routes).all()?;
         if settings.routing.routes.iter().any(RouteEntry::has_envelope) {
-            let why = "a Config cannot hold headers or a body (it has no fields for those keys); pass the route to Config::builder().toml()";
+            let why = "the Config struct has no fields for the route keys headers and body; pass the \
+                route to Config::builder().toml()";
             return Err(Problems(vec![Problem::new("route", why)]));
         }
         if settings.routing.routes.iter().any(|route| route.declare.is_some()) {
-            let why = "a Config cannot hold declare (it has no field for that key); pass the route to Config::builder().toml()";
+            let why = "the Config struct has no field for the route key declare; pass the route to \
+                Config::builder().toml()";
             return Err(Problems(vec![Problem::new("route", why)]));
         }
         Ok(Self::of(settings))

@@ -27,7 +27,7 @@ impl TlsFile<'_> {
     pub(crate) fn trust(&self, builder: &mut TlsConnectorBuilder) -> Result<()> {
         let roots = Certificate::stack_from_pem(&self.read()?).map_err(|error| self.unusable(error))?;
         if roots.is_empty() {
-            return Err(self.unusable("holds no certificate in PEM"));
+            return Err(self.unusable("holds no certificate in PEM format"));
         }
         roots
             .into_iter()
@@ -42,7 +42,7 @@ impl TlsFile<'_> {
     pub(crate) fn identity(&self, key_file: &TlsFile<'_>) -> Result<Identity> {
         let (chain, key) = (self.read()?, key_file.read()?);
         let public = X509::from_pem(&chain).and_then(|it| it.public_key());
-        let public = public.map_err(|_| self.unusable("holds no certificate in PEM"))?;
+        let public = public.map_err(|_| self.unusable("holds no certificate in PEM format"))?;
         // Pass an empty passphrase; otherwise OpenSSL would prompt on the terminal for an encrypted key's passphrase.
         let key =
             PKey::private_key_from_pem_passphrase(&key, b"").or_else(|_| PKey::private_key_from_der(&key));
@@ -66,7 +66,8 @@ impl TlsFile<'_> {
     pub(crate) fn identity(&self, key_file: &TlsFile<'_>) -> Result<Identity> {
         Identity::from_pkcs8(&self.read()?, &key_file.read()?).map_err(|error| {
             let key = shell_word(key_file.path);
-            let convert = format!("the key must be PKCS#8 in PEM: openssl pkey -in {key} -out plain.key");
+            let convert =
+                format!("convert the key to PKCS#8 in PEM format: openssl pkey -in {key} -out plain.key");
             key_file.unusable(format!("cannot be used with {}: {error}", self.path)).with_remedy(convert)
         })
     }
@@ -75,7 +76,7 @@ impl TlsFile<'_> {
         let mut bytes = Vec::new();
         match File::open(self.path).and_then(|file| file.take(FILE_MAX + 1).read_to_end(&mut bytes)) {
             Ok(length) if length as u64 > FILE_MAX => {
-                Err(self.unusable(format!("more than {FILE_MAX} bytes")))
+                Err(self.unusable(format!("has more than {FILE_MAX} bytes")))
             }
             Ok(_) => Ok(bytes),
             Err(error) => Err(self.unusable(error)),

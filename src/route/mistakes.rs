@@ -42,7 +42,10 @@ fn in_type(route: &RouteEntry) -> Option<Mistake> {
     } else if holds_variable(pattern) {
         ("a literal $", NOT_EXPANDED.into())
     } else if meant != pattern {
-        ("a literal #", format!("write {meant}; the wildcard of routes is *, and it matches dots too"))
+        (
+            "a literal #",
+            format!("write {meant}; in event_type the only wildcard is *, which also matches dots"),
+        )
     } else {
         return None;
     };
@@ -71,7 +74,8 @@ fn in_exchange(route: &RouteEntry) -> Option<Mistake> {
     let remedy = if holds_variable(exchange) {
         NOT_EXPANDED
     } else if placeholders::expand(exchange, Err).is_err() {
-        "an exchange takes no placeholder; write a [[route]] for each exchange, or set the row's exchange"
+        "placeholders are not replaced in an exchange's name; write a [[route]] for each exchange, or set \
+         each event's exchange column"
     } else {
         return None;
     };
@@ -130,8 +134,8 @@ mod tests {
             (".*", "x", "k", Some("not a regular expression")),
             ("order.#", "x", "k", Some("write order.*")),
             ("${PREFIX}.*", "x", "k", Some("not expanded")),
-            ("a", "{event_type}", "k", Some("takes no placeholder")),
-            ("a", "${event_type}", "k", Some("takes no placeholder")),
+            ("a", "{event_type}", "k", Some("not replaced")),
+            ("a", "${event_type}", "k", Some("not replaced")),
             ("a", "${EXCHANGE}", "k", Some("not expanded")),
             ("a", "x", "order.*", Some("binding")),
             ("a", "x", "#", Some("binding")),

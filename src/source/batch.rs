@@ -110,7 +110,10 @@ impl SourceBatch {
         };
         let revived = if sent_before.is_empty() { 0 } else { changed(source::RESEND)? };
         if revived + changed(source::APPEND)? < rows.len() as u64 {
-            return Err(Fault::SomeRow(problem("the outbox skipped its event", "check its triggers")));
+            return Err(Fault::SomeRow(problem(
+                "inserting the row's event into the outbox had no effect",
+                "check whether a trigger on the outbox discards the insert",
+            )));
         }
         mark(client, table, &rows)?;
         Ok(outcomes)
@@ -192,7 +195,8 @@ fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) -> RowOutco
 fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error) -> Tried<Fault> {
     let outage = |what, remedy| Ok(Fault::Table(problem(what, remedy)));
     if error.code() == Some(&SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED) {
-        let remedy = "make the column id and the sequence bigint, or raise the sequence's maxvalue";
+        let remedy =
+            "change the outbox's id column and its sequence to bigint, or raise the sequence's maxvalue";
         return outage("the outbox's sequence has no ids left", remedy.into());
     }
     if let Some(db) = error.as_db_error().filter(|db| *db.code() == SqlState::UNIQUE_VIOLATION) {
@@ -201,15 +205,16 @@ fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error
         let index =
             values![schema = db.schema().unwrap_or_default(), index = db.constraint().unwrap_or_default()];
         if db.constraint().is_some() && client.value(source::IS_ON_ID, index.or(&table.names()))? {
-            let what = "the outbox's sequence is behind its ids, as after logical replication or a copy";
+            let what = "the outbox's sequence returns ids that are already in use, as happens after \
+                logical replication or copying the table";
             return outage(what, format!("run {}", init_command(&table.config.database.table)));
         }
     }
     Ok(match Fault::from(error) {
         Fault::SomeRow(error) => Fault::SomeRow(
             error
-                .after("the outbox rejects its event")
-                .with_remedy("fix the outbox, the row or the [[source]]"),
+                .after("the outbox table rejected the row's event")
+                .with_remedy("fix the outbox's constraint or trigger, the row, or the [[source]]"),
         ),
         fault => fault,
     })
@@ -219,8 +224,10 @@ fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error
 /// again and again.
 pub(super) fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> Tried<()> {
     let changed = client.rows(&table.done(), values![rows])?;
-    let mut faults: HashMap<_, _> =
-        rows.iter().map(|it| (*it, "a trigger or a policy skips `done`")).collect();
+    let mut faults: HashMap<_, _> = rows
+        .iter()
+        .map(|it| (*it, "a trigger or a row security policy keeps `done` from changing the row"))
+        .collect();
     let mut marked = Vec::new();
     for row in &changed {
         match (row.try_get("version")?, row.try_get("is_pending")?) {
@@ -243,5 +250,5 @@ pub(super) fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> T
 }
 
 fn not_done(what: &str) -> Error {
-    problem(what, "the move was rolled back; `done` must make `pending` false")
+    problem(what, "the row was not sent; make sure that `pending` is false for a row after `done` is applied")
 }

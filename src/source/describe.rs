@@ -48,7 +48,8 @@ impl Deref for DescribedTable {
 }
 
 pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Tried<DescribedTable> {
-    let unusable = |what| Fault::Table(problem(what, "check `table` of the [[source]]; case counts"));
+    let unusable =
+        |what| Fault::Table(problem(what, "check `table` in the [[source]]; the name is case-sensitive"));
     if !table.found.exists {
         return Err(unusable("the table does not exist"));
     }
@@ -59,7 +60,9 @@ pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Tried
             has_ids = table.source.get("event_id").is_some()
         ];
         let row = client.rows(source::DESCRIBE, values.or(&table.names()))?.pop();
-        let row = row.ok_or_else(|| unusable("it is a view, a foreign table or the relay's own outbox"))?;
+        let row = row.ok_or_else(|| {
+            unusable("a source cannot be a view, a foreign table or the relay's own outbox")
+        })?;
         if table.source.deletes() {
             refuse_cascade(client, table)?;
         }
@@ -92,7 +95,7 @@ fn refuse_cascade(client: &mut Client, table: &SourceTable) -> Tried<()> {
             let key: &str = row.try_get("foreign_key")?;
             return Err(Fault::Table(problem(
                 format!("foreign key {key} would delete pending rows of {name} before they are sent"),
-                "mark rows instead of deleting them, or make the key on delete set null",
+                "make `done` mark rows instead of deleting them, or change the foreign key to ON DELETE SET NULL",
             )));
         }
     }

@@ -13,7 +13,7 @@ use crate::error::Error;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, survey, values};
 
-const FIX_DONE: &str = "such rows are never sent; fix `done`";
+const FIX_DONE: &str = "fix `done` in the [[source]]; a row on which it fails is never sent";
 
 /// Returns why `done` would not work on some of `rows`.
 /// Returns `None` if `done` would work, or if no prediction is possible.
@@ -61,7 +61,7 @@ fn predict(
     if let Some(constraint) = after.try_get::<_, Option<&str>>("violated")? {
         return Ok(Some(problem(format!("`done` violates {constraint}"), FIX_DONE)));
     }
-    let remedy = "such rows are never sent; `done` must make `pending` false";
+    let remedy = "change `done` so that it makes `pending` false; until then, these rows are not sent";
     Ok(after.try_get::<_, bool>("stays_pending")?.then(|| problem("`done` leaves rows pending", remedy)))
 }
 

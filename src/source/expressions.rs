@@ -54,7 +54,7 @@ const USED_FOR_LISTING: [&str; 3] = ["pending", "order_by", "ordering_key"];
 /// The keys whose value is often a constant.
 const OFTEN_CONSTANT: [&str; 3] = ["event_type", "exchange", "routing_key"];
 
-const FIT: &str = "make the [[source]] fit the table";
+const FIT: &str = "correct the SQL in the [[source]] to fit the table's columns";
 
 /// Has the server plan the SQL of each `[[source]]` key separately, and returns a fault that names the key that fails.
 /// Returns `fault` unchanged if none fails. This costs a round trip for each key, so call it only for a fault that ends
@@ -171,7 +171,10 @@ fn error_on_row(table: &SourceTable, key: &str, code: &str) -> Error {
     let init = init_command(&table.config.database.table);
     problem(
         "payload is not UTF-8 text",
-        format!("let the outbox take any bytes with: {}; then run: {init}", table.sql(source::TAKE_BYTES)),
+        format!(
+            "to allow binary payloads, change the outbox's payload column to bytea: {}; then run: {init}",
+            table.sql(source::TAKE_BYTES)
+        ),
     )
 }
 

@@ -51,7 +51,8 @@ impl From<postgres::Error> for Fault {
         let message = if is_placed { db.message().into() } else { words(db) };
         let text = format!("{message} (SQLSTATE {})", db.code().code());
         let of_row = Self::SomeRow(problem(&text, FIX_ROW));
-        let of_settings = Self::Table(problem(&text, "make the [[source]] fit the table"));
+        let of_settings =
+            Self::Table(problem(&text, "correct the SQL in the [[source]] to fit the table's columns"));
         let is_lock_timeout = *db.code() == SqlState::LOCK_NOT_AVAILABLE;
         match Cause::of(&error) {
             // A trigger or a policy has rejected a row. The SQLSTATE cannot show that: RAISE may use any code, and a
@@ -71,7 +72,8 @@ impl From<postgres::Error> for Fault {
     }
 }
 
-pub(super) const FIX_ROW: &str = "fix the row or the [[source]], or mark the row as done";
+pub(super) const FIX_ROW: &str =
+    "fix the row or the [[source]], or mark the row as done so that it is never sent";
 
 /// Returns an error that lasts until the operator fixes it, by changing the `[[source]]`, the table or a row.
 pub(super) fn problem(what: impl Into<String>, remedy: impl Into<String>) -> Error {

@@ -69,7 +69,7 @@ impl Group<'_> {
             return remedy.into();
         }
         if !tokens(remedy).first().is_some_and(|it| it.is_any(&["create", "grant", "alter"])) {
-            return format!("{remedy}; and likewise in the other schemas");
+            return format!("{remedy}; do the same in the other affected schemas");
         }
         let schemas = Vec::from_iter(self.schemas.iter().map(|it| literal(it))).join(", ");
         let query =

@@ -14,7 +14,7 @@ use crate::outbox::claim::fetch::StoredBytes;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, quoted_table, survey, values};
 
-const UNINDEXED: &str = "no index serves `pending`, so each poll reads the whole table";
+const UNINDEXED: &str = "no index covers the condition `pending`, so each poll reads the whole table";
 
 /// An index can use neither a subquery nor a system column.
 const NOT_IN_INDEX: [&str; 9] =
@@ -31,8 +31,8 @@ pub(super) fn missing(pooled: &mut PooledSession, table: &DescribedTable) -> Tri
         return Ok(None);
     }
     let Some(predicate) = planner.predicate(&tokens(&pending), 0)? else {
-        let remedy = "add a condition to `pending` that has no subquery and no function such as now(), \
-            or index a column that it compares";
+        let remedy = "add a condition to `pending` that an index can use (without subqueries or functions \
+            such as now()), or index a column that `pending` compares";
         return Ok(Some(problem(UNINDEXED, remedy)));
     };
     let mut unindexed = Vec::from_iter(planner.scans(&predicate)?.into_iter().map(|scan| scan.table));
@@ -55,7 +55,8 @@ pub(super) fn missing(pooled: &mut PooledSession, table: &DescribedTable) -> Tri
         ];
         table.sql_with(survey::PENDING_INDEX, &parts)
     };
-    let caution = if is_partitioned { " (creating one on a partitioned table blocks writes)" } else { "" };
+    let caution =
+        if is_partitioned { " (creating an index on a partitioned table blocks writes)" } else { "" };
     let statements = Vec::from_iter(unindexed.iter().map(statement));
     Ok(Some(problem(format!("{UNINDEXED}{caution}"), statements.join("; "))))
 }

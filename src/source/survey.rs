@@ -106,8 +106,9 @@ pub(crate) fn sample(
         }
         Ok(())
     })?;
-    let as_warning =
-        |it: Finding| Finding::warning("source", format!("no sample: {}", it.text), SAMPLE_REMEDY);
+    let as_warning = |it: Finding| {
+        Finding::warning("source", format!("could not build a sample message: {}", it.text), SAMPLE_REMEDY)
+    };
     findings.extend(surveys.into_iter().flat_map(|it| it.findings).map(as_warning));
     Ok(found)
 }
@@ -283,8 +284,13 @@ fn zoneless_times(client: &mut Client, table: &SourceTable) -> Tried<Option<Erro
     if table.config.database.time_zone.is_some() || zoneless.is_empty() {
         return Ok(None);
     }
-    let what = format!("times without a zone are read in the session's zone ({zoneless})");
-    Ok(Some(problem(what, "set time_zone to the application's, or write: COLUMN at time zone 'UTC'")))
+    let what =
+        format!("timestamps without a time zone are read in the database session's time zone ({zoneless})");
+    Ok(Some(problem(
+        what,
+        "set time_zone to the zone in which the application writes them, or name the zone in the \
+         [[source]], as in: COLUMN at time zone 'UTC'",
+    )))
 }
 
 /// Returns a warning if the payloads are the numbers of large objects. Hibernate stores a `@Lob` as a large object, and
@@ -299,6 +305,6 @@ fn large_objects(client: &mut Client, table: &SourceTable, rows: Vec<String>) ->
     };
     Ok(Some(problem(
         "the first pending payloads are numbers of large objects, and consumers would get only those numbers",
-        format!("to send the objects' contents, write as `payload`: {cast}"),
+        format!("to send the objects' contents, set `payload` in the [[source]] to: {cast}"),
     )))
 }

@@ -254,7 +254,10 @@ impl Turn<'_> {
                 findings.push(table.warning(why.after(&format!("the row with {name} stays pending"))));
             }
             if stuck > names.len() {
-                findings.push(table.warning(problem("further rows stay pending", FIX_ROW)));
+                findings.push(table.warning(problem(
+                    "more rows than those named here cannot be moved, and stay pending",
+                    FIX_ROW,
+                )));
             }
             Ok(findings)
         })

@@ -84,7 +84,7 @@ fn syntax_problem(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     let at_error = text.get(span.start..).unwrap_or_default().chars().take(1);
     let in_line = text.lines().nth(line - 1).unwrap_or_default().trim_start_matches('\u{feff}');
     match at_error.chain(in_line.chars()).find_map(lookalike) {
-        Some(stray) => Problem::new(subject, format!("{}; the line holds {stray}", error.message())),
+        Some(stray) => Problem::new(subject, format!("{}; the line contains {stray}", error.message())),
         None if error.message().contains("duplicate") => {
             let advice = duplicate_advice(text.get(span).unwrap_or_default(), before);
             Problem::new(subject, format!("{}{advice}", error.message()))

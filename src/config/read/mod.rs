@@ -285,7 +285,7 @@ fn type_conflict(
     let earlier = *types.entry(exchange.into()).or_insert(kind);
     (earlier != kind).then(|| {
         let why = format!(
-            "an earlier route declares the same exchange as {}; an exchange has one type",
+            "an earlier route declares this exchange with the type {}; declare the same type in both routes",
             earlier.name()
         );
         Problem::new(given.place("declare", &given.origin), why)

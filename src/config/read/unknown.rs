@@ -38,7 +38,7 @@ const QUEUE: &str = "queue queues queue_name";
 /// Returns the error for an unknown setting.
 pub(super) fn setting(given: &Given) -> String {
     if let Some(stray) = given.name.chars().find_map(lookalike) {
-        return format!("unknown; the name holds {stray}");
+        return format!("unknown; the name contains {stray}");
     }
     let name = normalized(&given.name);
     let did_you_mean =
@@ -55,7 +55,10 @@ pub(super) fn setting(given: &Given) -> String {
     } else if is_among(&name, QUEUE) {
         Some("to send to one queue, set routing_key to its name, and set no exchange".into())
     } else if is_among(&name, "url host port user username password vhost") {
-        Some("each server has one URL, which holds its address and login: database_url and amqp_url".into())
+        Some(
+            "give the address and login as part of a URL: database_url for PostgreSQL, amqp_url for RabbitMQ"
+                .into(),
+        )
     } else if is_among(&name, "log log_level") {
         Some("set the log level with -v or RUST_LOG".into())
     } else {

@@ -115,7 +115,9 @@ impl PasswordCommand {
 
     fn timed_out(&self, server: Server, stderr: &str) -> Error {
         self.error(Kind::Unavailable(server), &format!("did not end within open_timeout{stderr}"))
-            .with_remedy("the command cannot ask for input; if it is only slow, raise open_timeout")
+            .with_remedy(
+                "make sure that the command does not wait for input; if it is just slow, raise open_timeout",
+            )
     }
 
     fn error(&self, kind: Kind, why: &str) -> Error {
@@ -156,7 +158,7 @@ fn redacted_stderr(stderr: &str, secrets: &str) -> String {
     let words = last.iter().rev().flat_map(|line| line.split_whitespace());
     let words = words.map(|word| if is_secret(word) { "(hidden)" } else { word });
     let text: String = words.flat_map(|word| word.chars().chain([' '])).take(STDERR_CHARS_MAX).collect();
-    if text.is_empty() { text } else { format!(", and said {:?}", text.trim_end()) }
+    if text.is_empty() { text } else { format!(", and wrote {:?} to stderr", text.trim_end()) }
 }
 
 /// Returns whether a word looks like a key, a `name=value` pair, a secret in JSON, or a URL with credentials.
@@ -200,7 +202,7 @@ mod tests {
             (r#"sent {"Password":"pw"}"#, "sent (hidden)"),
             ("1\n2\n3\n4\n5\n6\u{1b}", "2 3 4 5 6\u{1b}"),
         ] {
-            assert_eq!(redacted_stderr(stderr, "hunter2\n"), format!(", and said {expected:?}"));
+            assert_eq!(redacted_stderr(stderr, "hunter2\n"), format!(", and wrote {expected:?} to stderr"));
         }
         assert!(redacted_stderr(&"word ".repeat(1000), "").len() < STDERR_CHARS_MAX + 20);
     }

@@ -101,7 +101,7 @@ impl Login {
         // A password may really hold `${NAME}`, so it is suspected only if the login was denied.
         let password = password_in(&self.url).filter(|_| !matches!(error.kind(), Kind::Denied(_)));
         if holds_variable(&self.url.replacen(password.unwrap_or_default(), "", 1)) {
-            what = format!("{what}; {name} seems to name a variable ({NOT_EXPANDED})");
+            what = format!("{what}; {name} seems to contain an environment variable ({NOT_EXPANDED})");
         }
         error.remedy().map(renamed).into_iter().fold(Error::new(error.kind(), what), Error::with_remedy)
     }

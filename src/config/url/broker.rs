@@ -108,7 +108,8 @@ impl BrokerAddress {
         // because Celery writes the default virtual host as `//`.
         if path.contains('/') && path != "/" {
             return Err(
-                "has a / in its virtual host: write it as %2F, or remove what follows if that is an exchange"
+                "has a / in its virtual host: write the / as %2F; if the part after it is an exchange's \
+                 name, remove that part"
                     .into(),
             );
         }
@@ -161,7 +162,9 @@ impl BrokerAddress {
                 }
                 name if is_among(name, IGNORED) => {}
                 "server_name_indication" if value == "disable" => {
-                    return Err("server_name_indication: write the name in the broker's certificate instead of disable".into());
+                    return Err("server_name_indication: disable is not supported; give the host name that \
+                        the broker's certificate was issued for"
+                        .into());
                 }
                 "verify" if tls.is_none() => {
                     return Err(
@@ -171,7 +174,9 @@ impl BrokerAddress {
                 }
                 "verify" if value == "verify_peer" => {}
                 "verify" => {
-                    return Err("verify: write verify_peer, the only supported value, and name your own CA with cacertfile".into());
+                    return Err("verify: only verify_peer is supported; to trust your own CA, give its \
+                        certificate with cacertfile"
+                        .into());
                 }
                 name => {
                     let files = tls.as_mut();
@@ -193,7 +198,8 @@ impl BrokerAddress {
                             ));
                         }
                     };
-                    *file.ok_or(format!("{name} needs amqps://"))? = Some(value.into());
+                    *file.ok_or(format!("{name} needs a URL that begins with amqps://"))? =
+                        Some(value.into());
                 }
             }
         }

@@ -21,13 +21,15 @@ pub(super) fn event_type(roles: &Roles<'_>) -> Line {
     match roles.event_type {
         None => {
             let inner = roles.payload.into_iter().flat_map(|it| members(it, TYPE_KEYS));
-            Line::open("event_type", "no column is named like a type".into(), inner).offering(others)
+            Line::open("event_type", "no column has a name that suggests an event type".into(), inner)
+                .offering(others)
         }
         Some(column) if column.is_always_null() => {
             Line::open("event_type", format!("{} is null in every row", column.name), others)
         }
         Some(column) if is_ever_null(column) || column.expected_values().contains(&Some("")) => {
-            let why = format!("{} is null or empty in some rows, which could not be sent", column.name);
+            let why =
+                format!("{} is null or empty in some rows, and the relay cannot send such rows", column.name);
             Line::open("event_type", why, [column.name.clone()]).offering(others)
         }
         Some(column) => Line::filled("event_type", column.name.clone()),
@@ -43,7 +45,7 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
     let others =
         roles.rest.iter().filter(|it| is_document(it) && !it.is_always_null()).map(|it| it.name.clone());
     let Some(column) = roles.payload else {
-        return Line::open("payload", "no column is named like a payload".into(), others);
+        return Line::open("payload", "no column has a name that suggests a payload".into(), others);
     };
     let name = &column.name;
     if column.is_always_null() {
@@ -63,15 +65,17 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
     if !column.is("oid") && (large_objects > 0 || column.is("number")) {
         let as_oid = format!("{name}::oid");
         if large_objects > 0 && large_objects == values.len() && !is_ever_null(column) {
-            let remark = format!("{name} holds the numbers of large objects, and their contents are sent");
+            let remark =
+                format!("{name} holds the OIDs of large objects; the relay sends the objects' contents");
             return Line::filled("payload", as_oid).remarking([remark]);
         }
-        open("may hold the numbers of large objects", &[as_oid])
+        open("may hold the OIDs of large objects rather than the payloads themselves", &[as_oid])
     } else if is_ever_null(column) {
-        open("is null in some rows, which could not be sent", &[]).offering(others)
+        open("is null in some rows, and the relay cannot send such rows", &[]).offering(others)
     } else if column.is("bytea") && values.iter().any(|it| is_binary(it)) {
         open(
-            "is binary: if the poller sends it unchanged, the outbox needs a bytea column and the route a content_type",
+            "is binary: to send these bytes unchanged, the outbox's payload column must be bytea, and the \
+             route needs a content_type",
             &[],
         )
     } else if column.is(JSON) && values.iter().any(|it| it.starts_with('"')) {
@@ -86,9 +90,9 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
     } else if roles.event_type.is_none() && !inner.is_empty() {
         // The table has no column for the event type, so the poller probably parses the JSON, and may send only a part
         // of it.
-        open("may be an envelope, which the poller unwraps", &inner)
+        open("may wrap the real payload, and the poller may send only that inner part", &inner)
     } else if let Some(rival) = rival {
-        open(&format!("and {} could both be the body", rival.name), &[]).offering([rival.name.clone()])
+        open(&format!("and {} could each be the payload", rival.name), &[]).offering([rival.name.clone()])
     } else {
         Line::filled("payload", name.clone())
     }
@@ -113,7 +117,7 @@ pub(super) fn headers(roles: &Roles<'_>) -> Option<Line> {
     if traceparent.all_values().into_iter().flatten().all(is_traceparent) {
         return Some(line);
     }
-    let why = format!("{} is empty or no W3C trace context in some rows", traceparent.name);
+    let why = format!("{} is empty in some rows, or is not a valid W3C trace context", traceparent.name);
     Some(Line::open("headers", why, line.sql).offering(line.candidates).remarking(line.remarks))
 }
 
@@ -134,7 +138,7 @@ fn headers_column(column: &SourceColumn) -> Line {
     }
     Line::open(
         "headers",
-        format!("{} is not known to hold only JSON objects", column.name),
+        format!("{} may hold values that are not JSON objects, which headers must be", column.name),
         [column.name.clone()],
     )
 }

@@ -112,7 +112,9 @@ fn reads(sql: &str, column: &SourceColumn) -> bool {
 fn ordering_key(column: &SourceColumn) -> Line {
     let name = &column.name;
     if column.expected_values().contains(&Some("")) {
-        let why = format!("{name} is empty in some rows, which would all wait for each other");
+        let why = format!(
+            "{name} is empty in some rows; those rows would share one ordering key, and be sent one at a time"
+        );
         return Line::open("ordering_key", why, [format!("nullif({name}, '')")]);
     }
     Line::filled("ordering_key", name.clone())
@@ -136,15 +138,20 @@ fn with_tenant(headers: Option<Line>) -> Line {
     let tenant = "jsonb_build_object('tenant', {schema})";
     match headers {
         Some(line) if line.sql.is_some() => line.map(|sql| content::merged(tenant, sql)),
-        Some(open) => Line::filled("headers", tenant.into())
-            .remarking(open.remarks.iter().map(|why| format!("only the tenant is sent, because {why}"))),
+        Some(open) => Line::filled("headers", tenant.into()).remarking(
+            open.remarks.iter().map(|why| format!("only the tenant header is sent, because {why}")),
+        ),
         None => Line::filled("headers", tenant.into()),
     }
 }
 
 fn destination(key: &'static str, roles: &Roles<'_>) -> Option<Line> {
     let column = roles.rest.iter().find(|it| it.is(WORDS) && it.is_named(DESTINATION))?;
-    Some(Line::open(key, format!("the poller may take it from {}", column.name), [column.name.clone()]))
+    Some(Line::open(
+        key,
+        format!("the poller may take the {key} from the column {}", column.name),
+        [column.name.clone()],
+    ))
 }
 
 /// Proposes `expired_at`. A wrong deadline would drop events, so the choice is left to the user if the column may be
@@ -165,12 +172,13 @@ fn expired_at(column: &SourceColumn, roles: &Roles<'_>) -> Line {
     let line = if is_set_when_done || column.is_named(EXPIRES) && roles.marks().is_empty() {
         Line::open(
             "expired_at",
-            format!("{name} may be a deadline, or say when a sent row can be deleted"),
+            format!("{name} may be a deadline for sending, or may only say when a sent row can be deleted"),
             [sql],
         )
     } else {
-        let remark =
-            format!("a row is not sent after its {name}; remove the line if that time is no deadline");
+        let remark = format!(
+            "a row is not sent after its {name}; remove expired_at if that time is not a deadline for sending"
+        );
         Line::filled("expired_at", sql).remarking([remark])
     };
     line.remarking(zone_warning(column))
@@ -182,6 +190,10 @@ fn has_zone(time: &SourceColumn) -> bool {
 
 fn zone_warning(time: &SourceColumn) -> Option<String> {
     let name = &time.name;
-    (!has_zone(time))
-        .then(|| format!("{name} has no zone: set time_zone, unless it is in the database's zone"))
+    (!has_zone(time)).then(|| {
+        format!(
+            "{name} is a timestamp without time zone: set time_zone, unless its values are \
+            in the database's time zone"
+        )
+    })
 }

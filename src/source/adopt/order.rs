@@ -35,7 +35,10 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
     let line = match roles.version.map(|it| (it, counting(it, roles.ordering_key))) {
         Some((version, Counting::Yes)) => Line::filled(KEY, with_version(version)),
         Some((version, Counting::Unknown)) => {
-            let why = format!("{} goes first if it counts the events of one ordering key", version.name);
+            let why = format!(
+                "sort by {} first only if that column numbers the events of each ordering key",
+                version.name
+            );
             Line::open(KEY, why, [with_version(version)]).offering(without_version)
         }
         Some((_, Counting::No)) | None => Line::filled(KEY, without_version?),

@@ -42,7 +42,8 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     doubts.extend(roles.rest.iter().filter_map(|it| doubt_of_column(it, roles, &unset)));
     doubts.extend(doubt_of_coverage(roles, coverage));
     if doubts.is_empty() {
-        let remark = filter_names(roles).map(|names| format!("if the poller also tests {names}, add that"));
+        let remark = filter_names(roles)
+            .map(|names| format!("if the poller also filters on {names}, add that condition to `pending`"));
         return [Line::filled("pending", unset).remarking(remark), Line::filled("done", set)];
     }
     let mut pending = Line { key: "pending", sql: None, remarks: Vec::new(), candidates: Vec::new() };
@@ -53,7 +54,7 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
         true => Line::filled("done", set),
         false => Line::open(
             "done",
-            "no marked row was seen, so the poller may delete rows".into(),
+            "no row is marked as sent, so the poller may be deleting rows instead of marking them".into(),
             [set, delete()],
         ),
     };
@@ -158,15 +159,17 @@ fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, marks_unset: &str) 
             (format!("rows differ in {name}, and the poller may send only some of them"), each_value())
         }
         Filter::Flag if pending.len() > 1 || !done.is_empty() && !pending.is_subset(&done) => {
-            (format!("rows differ in {name}, and the poller may test it"), each_value())
+            (format!("rows differ in {name}, and the poller may filter on that column"), each_value())
         }
         Filter::Time if pending.contains(&Some(FUTURE)) => {
-            let why = format!("pending rows have a future time in {name}, and the poller may wait for it");
+            let why =
+                format!("pending rows have a future time in {name}, and the poller may wait until that time");
             (why, vec![format!("({name} is null or {} <= now())", column.value())])
         }
-        Filter::Time if is_set_on_pending && pending.union(&done).any(|it| !is_set(column, *it)) => {
-            (format!("only some rows have {name} set, and the poller may test it"), vec![unset(column)])
-        }
+        Filter::Time if is_set_on_pending && pending.union(&done).any(|it| !is_set(column, *it)) => (
+            format!("only some rows have {name} set, and the poller may filter on that column"),
+            vec![unset(column)],
+        ),
         _ => return None,
     };
     Some(Doubt { why, candidates: conditions.iter().map(|it| format!("{marks_unset} and {it}")).collect() })
@@ -195,10 +198,12 @@ fn filter_names(roles: &Roles<'_>) -> Option<String> {
 
 fn doubt_of_coverage(roles: &Roles<'_>, coverage: &Coverage) -> Option<Doubt> {
     let why = match coverage {
-        Coverage::Unread(error) => format!("no line could be compared with the rows: {error}"),
+        Coverage::Unread(error) => {
+            format!("the table's rows could not be read to verify this proposal: {error}")
+        }
         Coverage::FirstPendingRows => {
             let names = filter_names(roles)?;
-            format!("too many rows are pending to read them all, and the poller may test {names}")
+            format!("too many rows are pending to read them all, and the poller may also filter on {names}")
         }
         Coverage::AllPendingRows => return None,
     };
@@ -210,7 +215,10 @@ fn doubt_of_coverage(roles: &Roles<'_>, coverage: &Coverage) -> Option<Doubt> {
 fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     let why = match roles.states.as_slice() {
         [] => "no column says whether a row was sent".into(),
-        states => format!("only the poller knows how it uses {}", joined(states, |it| it.name.clone(), ", ")),
+        states => format!(
+            "only the poller's code can tell which values of {} mean that a row was sent",
+            joined(states, |it| it.name.clone(), ", ")
+        ),
     };
     let mut states = roles.states.clone();
     // A time that is set in every row cannot tell sent rows from pending ones.
@@ -247,7 +255,10 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
 
 fn remark_on_only_value(column: &SourceColumn) -> Option<String> {
     let condition = column.equals(status::only_value(column)?)?;
-    Some(format!("{condition} in every row; if those rows were sent, that condition would send them again"))
+    Some(format!(
+        "{condition} in every row; if those rows were already sent, using that condition as `pending` \
+         would send them again"
+    ))
 }
 
 /// Returns the candidates for `pending` in a table that keeps no sent rows.

@@ -140,7 +140,7 @@ impl DatabaseAddress {
             let suspects = used.iter().filter(|(keyword, _)| !matches!(*keyword, "password" | "passfile"));
             match suspects.map(|(_, variable)| *variable).collect::<Vec<_>>().as_slice() {
                 [] => reason,
-                named => format!("{reason} (in effect from the environment: {})", named.join(", ")),
+                named => format!("{reason} (these environment variables also apply: {})", named.join(", ")),
             }
         })?;
         address.password_variable =
