@@ -54,7 +54,7 @@ groups:
           severity: page
         annotations:
           summary: "outboxd cannot use the {{ $labels.server }}"
-          description: "Nothing is claimed and no attempt is spent until that is over. See: outboxd status"
+          description: "Sending is paused, and events use up no attempts, until that is over. See: outboxd status"
 
       - alert: OutboxdBrokerBlocked
         expr: outboxd_broker_blocked == 1

@@ -30,7 +30,7 @@ fn audit_exits_with_75_if_unhandled_events_have_new_routing_keys() {
     let folder = tempfile::tempdir().unwrap();
     let metrics = folder.path().join("audit.prom");
     let audit = format!("{AUDIT} --metrics-file {}", metrics.display());
-    shop.says(75, &audit, &["0 missing", "2 events with new routing keys", "--routing-key '#'"]);
+    shop.says(75, &audit, &["0 missing", "2 events as not meant for this consumer", "--routing-key '#'"]);
     assert!(std::fs::read_to_string(metrics).unwrap().contains("success{consumer=\"billing\"} 0"));
     finds(&shop, "--routing-key '#'", &[21, 22]);
     shop.handled("id > 20");
@@ -70,7 +70,8 @@ mod slow {
         shop.set("published_at = now() where id = 4");
         let audit = "outboxd audit --consumer billing --json";
         let said = shop.run(0, audit).stderr;
-        let parts = ["1 on their way", "1 not known", "1 of another type"];
+        let parts =
+            ["1 possibly still on their way", "1 that cannot be judged", "1 of a type or destination"];
         assert!(said.lines().count() == 1 && parts.iter().all(|it| said.contains(it)), "{said}");
         finds(&shop, "--since 2d", &[1, 4]);
         shop.handled("id <> 2");
@@ -109,7 +110,7 @@ mod slow {
 
         let mut shop = hourly(4, "id in (1, 4)");
         shop.sql("delete from event_outbox where id = 1");
-        shop.says(75, AUDIT, &["2 missing", "was the queue bound then?"]);
+        shop.says(75, AUDIT, &["2 missing", "whether its queue was already bound"]);
     }
 
     #[test]

@@ -89,7 +89,7 @@ fn audit_reports_manually_deleted_inbox_rows_as_missing_only_with_the_since_flag
     shop.sql("update event_inbox set received_at = now() - interval '29 days' where event_id = 'e5'");
     shop.sql("delete from event_inbox where received_at < now() - interval '30 days'");
     shop.json(0, AUDIT, json!({ "missing": 0, "not_known": 999, "maybe_missing": 995 }));
-    shop.says(0, &pipe(), &["sent 0", "warning: counted 995 events", "--since lists them"]);
+    shop.says(0, &pipe(), &["sent 0", "warning: counted 995 events", "add --since to list them"]);
     shop.says(75, &format!("{AUDIT} --since 41d"), &["999 missing", "may have been handled"]);
     shop.set("published_at = now() - interval '28 days' where id = 9");
     assert_eq!(missing(shop.json(75, AUDIT, json!({ "maybe_purged": 0 }))), named([9]));

@@ -102,7 +102,7 @@ fn replay_with_ids_sends_exactly_the_listed_events_and_nothing_from_broken_input
         (AUDIT.into(), 64, "add --json", &[]),
         ("outboxd list".into(), 64, "add --json", &[]),
         ("outboxd list --json --limit 1".into(), 0, "with --after 1", &["1"]),
-        ("echo 1".into(), 64, "the name of two events", &[]),
+        ("echo 1".into(), 64, "matches more than one event", &[]),
         ("echo none".into(), 66, "sent 0", &[]),
     ] {
         shop.says(code, &format!("{input} | {REPLAY} --ids -"), &[words]);

@@ -167,5 +167,10 @@ fn declare_works_through_the_builder_and_is_rejected_by_config_from_given() {
 
     let text = format!("database_url = \"postgres://h/d\"\namqp_url = \"amqp://h\"\n{routes}");
     let (given, routes) = parse_toml(&text, "o.toml").unwrap();
-    assert!(Config::from_given(&given, &routes).unwrap_err().to_string().contains("cannot hold declare"));
+    assert!(
+        Config::from_given(&given, &routes)
+            .unwrap_err()
+            .to_string()
+            .contains("no field for the route key declare")
+    );
 }

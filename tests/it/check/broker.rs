@@ -14,7 +14,7 @@ fn check_warns_if_claim_max_idle_is_shorter_than_the_brokers_heartbeat_timeout()
     Told::of(&world, &["--claim-max-idle", "10s"]).ends(0).is(
         "claim_max_idle",
         "warning",
-        &["10s is below 30s", "raise it"],
+        &["10s is below the 30s", "raise claim_max_idle"],
     );
     let url = format!("{}?heartbeat=0", world.amqp_url);
     told(&world, &url).ends(0).is("claim_max_idle", "warning", &["heartbeat=0"]);
@@ -50,7 +50,11 @@ mod slow {
             let seen = told(&world, &rabbit.url());
             (seen.output.code == Some(69)).then_some(seen)
         });
-        seen.is("alarms", "error", &["blocks publishers", "free its memory"]).is("indexes", "ok", &[]);
+        seen.is("alarms", "error", &["blocks publishers", "free memory or disk space"]).is(
+            "indexes",
+            "ok",
+            &[],
+        );
         // The alarm is the only error, because `check` looks up the exchanges before it tests for alarms.
         seen.is("exchange", "ok", &["amq.topic"]);
         assert_eq!(seen.document["errors"], 1);
@@ -65,14 +69,10 @@ mod slow {
         told(&world, &url).ends(77).is("exchange", "error", &["amq.topic", "write permission"]);
         rabbit.set_permissions("/", "app", ["^$", "^amq.topic$", "^$"]);
         // At first all events use another exchange. Once the table is empty, new events would use the default exchange.
-        told(&world, &url).ends(0).is(
-            "alarms",
-            "warning",
-            &["not publish to the default exchange", "no route names"],
-        );
+        told(&world, &url).ends(0).is("alarms", "warning", &["needs the default exchange", "match no route"]);
         world.sql("delete from event_outbox");
         let seen = told(&world, &url);
-        seen.ends(77).is("broker", "ok", &["as app"]).is("alarms", "error", &["events go there"]);
+        seen.ends(77).is("broker", "ok", &["as app"]).is("alarms", "error", &["events are routed there"]);
         // The suggested command is enough to fix the error.
         let remedy = seen.about("alarms").remove(0).2;
         let (_, command) = remedy.split_once("rabbitmqctl ").unwrap();

@@ -20,7 +20,7 @@ fn check_finds_the_database_writable_despite_default_transaction_read_only() {
 fn check_reports_an_unknown_time_zone_as_a_separate_error() {
     let world = World::new();
     let told = Told::of(&world, &["--time-zone", "Mars/Olympus"]);
-    told.ends(78).is("time_zone", "error", &["Mars/Olympus", "check time_zone"]);
+    told.ends(78).is("time_zone", "error", &["Mars/Olympus", "check the setting time_zone"]);
     told.is("plan", "ok", &[]).is("table", "ok", &[]);
     let told = Told::of(&world, &["--time-zone", "Asia/Tokyo"]);
     told.ends(0).is("time_zone", "ok", &["Asia/Tokyo", "UTC+09:00"]);
@@ -46,7 +46,7 @@ fn check_detects_a_pooler_and_reports_it_as_ok() {
     let pooler = Pooler::to(port(&world.database.url), &[]);
     world.database.url = pooler.url(&world.database.name);
     let told = Told::of(&world, &[]);
-    told.ends(0).is("pooler", "ok", &["one is in between", "--listen", "init --print"]).is(
+    told.ends(0).is("pooler", "ok", &["through a connection pooler", "--listen", "init --print"]).is(
         "plan",
         "ok",
         &["query uses the index"],
@@ -55,7 +55,7 @@ fn check_detects_a_pooler_and_reports_it_as_ok() {
     let pooler =
         Pooler::to(port(&Servers::shared().database().url), &["ignore_startup_parameters = options"]);
     world.database.url = pooler.url(&world.database.name);
-    Told::of(&world, &[]).ends(0).is("pooler", "ok", &["one is in between"]);
+    Told::of(&world, &[]).ends(0).is("pooler", "ok", &["through a connection pooler"]);
 }
 
 #[test]
@@ -63,7 +63,7 @@ fn check_tests_notify_delivery_and_warns_of_a_missing_trigger() {
     let world = World::new();
     let told = Told::of(&world, &["--listen"]);
     told.ends(0).is("trigger", "warning", &["no NOTIFY trigger", "outboxd init --notify"]);
-    told.is("notify", "ok", &["outboxd_", "was heard after"]);
+    told.is("notify", "ok", &["outboxd_", "arrived after"]);
     let made = outboxd_on(&world.database.url, &["init", "--notify"]);
     assert_eq!(made.code, Some(0), "{made:?}");
     Told::of(&world, &["--listen"]).ends(0).is("trigger", "ok", &["NOTIFY"]);
@@ -191,8 +191,12 @@ mod slow {
         let pooler = Pooler::to(port(&direct), &[]);
         world.database.url = pooler.url(&world.database.name);
         let told = Told::of(&world, &["--listen"]);
-        told.ends(0).is("notify", "warning", &["was not heard within 5s", "set listen_url"]);
-        Told::of(&world, &["--listen", "--listen-url", &direct]).ends(0).is("notify", "ok", &["was heard"]);
+        told.ends(0).is("notify", "warning", &["did not arrive within 5s", "set listen_url"]);
+        Told::of(&world, &["--listen", "--listen-url", &direct]).ends(0).is(
+            "notify",
+            "ok",
+            &["arrived after"],
+        );
         let nowhere = format!("postgres://app:{}@127.0.0.1:1/app", PASSWORD);
         let told = Told::of(&world, &["--listen", "--listen-url", &nowhere]);
         told.ends(69).is("notify", "error", &["127.0.0.1:1"]).is("alarms", "ok", &[]);

@@ -87,7 +87,7 @@ fn check_reports_every_item_as_ok_and_exits_with_0_on_a_healthy_setup() {
     told.ends(0);
     for (item, words) in [
         ("configuration", "valid; given by DATABASE_URL, AMQP_URL"),
-        ("database", "answers as postgres, round trip"),
+        ("database", "accepts the login as postgres, round trip"),
         ("database_version", &format!("PostgreSQL {postgres}")),
         ("writable", "takes writes"),
         ("clock", "this machine's"),
@@ -95,15 +95,15 @@ fn check_reports_every_item_as_ok_and_exits_with_0_on_a_healthy_setup() {
         ("pooler", "none"),
         ("snapshots", "no old snapshot"),
         ("grants", "role postgres may select, update the table"),
-        ("table", "event_outbox is complete, its payload is text"),
+        ("table", "event_outbox has all required columns; its payload column is text"),
         ("status", "every status"),
-        ("indexes", "all are there"),
+        ("indexes", "all required indexes exist"),
         ("settle", "no trigger, rule or policy"),
         ("plan", "query uses the index event_outbox_unfinished"),
         ("broker", "accepts the login as guest, without TLS"),
         ("broker_version", &format!("RabbitMQ {rabbit}; outboxd is tested on")),
         ("alarms", "none"),
-        ("events", "none is dead"),
+        ("events", "no event is dead"),
     ] {
         told.is(item, "ok", &[words]);
     }

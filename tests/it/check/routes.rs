@@ -92,9 +92,9 @@ fn check_reports_events_without_the_ordering_key_that_their_route_needs() {
     world.insert("order.paid", "{}");
     let told = Told::of(&world, &[]);
     told.ends(78).is("route", "error", &["order.paid", "needs {ordering_key}"]);
-    told.is("routes", "warning", &["no event comes to route 2, order.paid", "route 1, order.*"]);
+    told.is("routes", "warning", &["route 2, order.paid, is never used", "route 1, order.*"]);
     world.insert_with("order.paid", "{}", "ordering_key", "'order-7'");
-    Told::of(&world, &[]).ends(0).is("route", "warning", &["1 events", "no ordering key"]);
+    Told::of(&world, &[]).ends(0).is("route", "warning", &["events affected: 1", "no ordering key"]);
 }
 
 #[test]

@@ -182,7 +182,7 @@ fn check_skips_the_default_table_if_the_config_file_is_unreadable() {
         let check = |further: &[&str]| Told::by(&[&["--config", file], further].concat(), &urls);
         let told = check(&["--listen"]);
         told.ends(78).is("configuration", "error", &[file]).is("database", "ok", &[]);
-        told.is("table", "warning", &["not looked at", "a table other than event_outbox", "--table"]);
+        told.is("table", "warning", &["not checked", "a table other than event_outbox", "--table"]);
         assert!(!told.output.stdout.contains("outboxd init"), "{:?}", told.output);
         for item in ["grants", "indexes", "settle", "trigger", "notify"] {
             told.lacks(item);

@@ -30,7 +30,7 @@ fn check_reports_a_missing_incomplete_or_incompatible_table_with_the_remedy() {
 fn check_warns_that_a_jsonb_payload_column_does_not_keep_the_exact_bytes() {
     let mut world = World::new();
     world.sql("alter table event_outbox alter payload type jsonb using payload::jsonb");
-    Told::of(&world, &[]).ends(0).is("table", "warning", &["jsonb", "the very bytes"]);
+    Told::of(&world, &[]).ends(0).is("table", "warning", &["jsonb", "the exact bytes"]);
 }
 
 #[test]
@@ -160,7 +160,11 @@ mod slow {
         assert!(found.iter().any(|it| it.1 == "role app lacks usage on the table's schema"), "{found:?}");
         // The error distinguishes a table in another schema from a table that does not exist.
         let told = Told::by(&[], &environment);
-        told.ends(78).is("table", "error", &["one is in shop", "--table shop.event_outbox", "grant usage"]);
+        told.ends(78).is(
+            "table",
+            "error",
+            &["a table of that name: shop", "--table shop.event_outbox", "grant usage"],
+        );
         let grants = "grant usage on schema shop to app; grant select, update on shop.event_outbox to app";
         world.sql(grants);
         Told::by(&["--table", "shop.event_outbox"], &environment).is("grants", "ok", &[]).ends(0);
@@ -206,7 +210,7 @@ mod slow {
         told().ends(0).is(
             "settle",
             "warning",
-            &["policy own applies to each status update by the relay; if it refuses one"],
+            &["policy own applies to each status update by the relay; if it rejects an update"],
         );
         // The table's owner and superusers bypass row security.
         Told::of(&world, &[]).is("settle", "ok", &[UNSEEN]);
@@ -239,7 +243,7 @@ mod slow {
         for (sql, words) in [
             (
                 "create trigger \"Touch\" before update on event_outbox for each row execute function pass()",
-                "trigger \"Touch\" runs at each status update by the relay; if it refuses one, that event is sent again -> if it never refuses",
+                "trigger \"Touch\" runs at each status update by the relay; if it rejects an update, the event is sent again -> ignore this if it never rejects",
             ),
             (
                 "create constraint trigger late after update of payload, status on event_outbox
@@ -252,7 +256,7 @@ mod slow {
             ),
         ] {
             world.sql(sql);
-            Told::of(&world, &[]).ends(0).is("settle", "warning", &[words, "if it never refuses"]);
+            Told::of(&world, &[]).ends(0).is("settle", "warning", &[words, "if it never rejects"]);
             let fix =
             "drop trigger if exists \"Touch\" on event_outbox; drop trigger if exists late on event_outbox;
             drop rule if exists kept on event_outbox";

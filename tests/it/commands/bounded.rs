@@ -120,17 +120,20 @@ mod slow {
     fn once_gives_up_on_a_frozen_database_after_max_duration_plus_grace() {
         let ended = beside_a_frozen_database(&["--max-duration", "5s"], |_| {});
         assert!(
-            ended.stderr.contains("outboxd: still not done 1s (grace) after --max-duration"),
+            ended.stderr.contains("outboxd: the run did not stop within 1s (grace) after --max-duration"),
             "{ended:?}"
         );
-        assert!(ended.stdout.contains("--max-duration 5s ended it, more is due"), "{ended:?}");
+        assert!(ended.stdout.contains("stopped by --max-duration 5s, more events are due"), "{ended:?}");
     }
 
     /// A run that a signal ends must still print its summary.
     #[test]
     fn once_prints_its_summary_if_a_signal_ends_it_while_the_database_is_frozen() {
         let ended = beside_a_frozen_database(&[], |relay| relay.signal("TERM"));
-        assert!(ended.stderr.contains("outboxd: still not done 1s (grace) after the signal"), "{ended:?}");
+        assert!(
+            ended.stderr.contains("outboxd: the run did not stop within 1s (grace) after the signal"),
+            "{ended:?}"
+        );
         assert!(ended.stdout.starts_with("claimed ") && ended.stdout.lines().count() == 1, "{ended:?}");
         let ended = beside_a_frozen_database(&["--json"], |relay| relay.signal("INT"));
         let document: serde_json::Value = serde_json::from_str(&ended.stdout).unwrap();
@@ -151,7 +154,7 @@ mod slow {
         world.sql(sql);
         let ended = start(&world, &["--max-duration", "4s", "--grace", "1s"]).wait(DEADLINE);
         assert_eq!(ended.code, Some(69), "{ended:?}");
-        let expected = "outboxd: still not done 1s (grace) after --max-duration: a server does not answer, or a trigger \
+        let expected = "outboxd: the run did not stop within 1s (grace) after --max-duration: a server does not answer, or a trigger \
             or lock on the table delays the status updates. Events that were in flight will be sent again\n";
         assert!(ended.stderr.ends_with(expected), "{ended:?}");
     }

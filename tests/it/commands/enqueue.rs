@@ -127,7 +127,7 @@ fn enqueue_in_a_script_stores_a_non_json_payload_with_a_warning() {
     let deep = "[".repeat(500) + &"]".repeat(500);
     let cases = [
         (&["t", "{secret: 7}"][..], "is not JSON (key must be a string at line 1 column 2)"),
-        (&["t", "Cargo.toml"], "send a file with - < FILE"),
+        (&["t", "Cargo.toml"], "give - as the payload and add < FILE"),
         (&["t", ""], "--raw"),
         (&["t", "{secret: 7}", "--raw"], ""),
         (&["t", "a,b", "--content-type", "text/csv"], ""),

@@ -26,7 +26,10 @@ fn once_leaves_an_event_younger_than_min_age_and_says_why() {
     let queue = world.queue();
     let id = world.insert_with(&queue, "{}", "created_at", "clock_timestamp()");
     let output = world.once(&[], 0);
-    assert_eq!(output.stdout, "0 due; 1 younger than min_age 30s: --min-age 0s sends it now\n");
+    assert_eq!(
+        output.stdout,
+        "0 due; 1 younger than min_age 30s: to send without waiting, use --min-age 0s\n"
+    );
     let row = world.row(id);
     assert_eq!((row.status.as_str(), row.attempted), ("WAITING", false), "{row:?}");
     world.once(&["--min-age", "0s"], 0);
@@ -47,9 +50,9 @@ fn once_lists_each_reason_why_events_are_not_due() {
     let key = |status: &str| format!("'{status}', now() - interval '1 hour', 'order-7'");
     world.insert_with("x", "{}", "status, created_at, ordering_key", &key("DEAD"));
     world.insert_with("x", "{}", "status, created_at, ordering_key", &key("WAITING"));
-    let expected = "0 due; 1 younger than min_age 30s: --min-age 0s sends it now; 1 failed and backing off, \
-        the next is due at infinity: outboxd retry --status failed ends the wait; \
-        1 scheduled for later; 1 held back by the first event of their key: outboxd status names it\n";
+    let expected = "0 due; 1 younger than min_age 30s: to send without waiting, use --min-age 0s; 1 failed and backing off, \
+        the next is due at infinity: to retry now, run outboxd retry --status failed; \
+        1 scheduled for later; 1 held back by the first event of their key: outboxd status shows that event\n";
     assert_eq!(world.once(&[], 0).stdout, expected);
 }
 

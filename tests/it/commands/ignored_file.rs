@@ -35,5 +35,6 @@ fn commands_warn_that_outboxd_toml_in_the_current_folder_is_not_read() {
     world.insert_many(&nobody, 3);
     assert_eq!(warnings("once", &world.env()), 1);
     world.end_backoff();
-    start_in(&folder, "run", &world.env()).wait_for_line(&format!("refused, and {WARNING}"), DEADLINE);
+    start_in(&folder, "run", &world.env())
+        .wait_for_line(&format!("refused, perhaps because {WARNING}"), DEADLINE);
 }

@@ -26,14 +26,17 @@ fn once_claims_no_more_than_max_events() {
     world.insert_many(&queue, 30);
     // The run has several claims open at once, and the last one is smaller.
     let output = world.once(&["--max-events", "17", "--batch-rows", "5"], 75);
-    assert_eq!(output.stdout, "claimed 17: published 17; --max-events 17 ended it, more is due\n");
+    assert_eq!(output.stdout, "claimed 17: published 17; stopped by --max-events 17, more events are due\n");
     assert_eq!((world.published(), world.count("WAITING")), (17, 13));
     assert_eq!(world.broker.queue_len(&queue), 17);
     let touched = "select count(*) from event_outbox where id > 17 and last_retried_at is not null";
     assert_eq!(world.client.query_one(touched, &[]).unwrap().get::<_, i64>(0), 0);
     // This run reaches its limit with the last due event.
     let output = world.once(&["--max-events", "13"], 0);
-    assert_eq!(output.stdout, "claimed 13: published 13; --max-events 13 ended it, nothing more is due\n");
+    assert_eq!(
+        output.stdout,
+        "claimed 13: published 13; stopped by --max-events 13, no more events are due\n"
+    );
     assert_eq!(world.once(&["--max-events", "13"], 0).stdout, "0 due\n");
 }
 

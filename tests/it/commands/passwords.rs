@@ -13,7 +13,7 @@ fn a_failed_password_command_is_reported_with_its_stderr_but_never_the_password(
         (
             "echo PW; echo token PW has expired >&2; exit 3",
             69,
-            r#"3), and said "token (hidden) has expired""#,
+            r#"3), and wrote "token (hidden) has expired" to stderr"#,
         ),
         ("set -x; test PW = x", 69, "failed (exit status: 1)"),
         ("echo PW; kill -s KILL $$", 69, "SIGKILL"),

@@ -53,7 +53,7 @@ fn status_prints_the_counts_the_backlog_and_the_state_of_both_servers() {
         "too young 1 (min_age 30s)",
         "back-off 1",
         "scheduled 1",
-        "warning: events have been due for several polls, and both servers are usable: is a relay running? See \
+        "warning: events have been due for several poll intervals, although the database and the broker are usable: is a relay running? See \
          systemctl status outboxd, or send them now with outboxd once",
     ] {
         assert!(lines.iter().any(|line| line == expected), "{expected:?} in {output:?}");

@@ -108,7 +108,7 @@ fn large_rows_arrive_complete_even_if_only_one_database_session_is_allowed() {
     world.sql(&sql);
     world.database.url = role.url;
     let output = world.once(&["--batch-rows", "50", "--batch-bytes", "64KiB"], 0);
-    assert!(output.stderr.contains("going on with one claim at a time"), "{output:?}");
+    assert!(output.stderr.contains("continuing with one batch of events at a time"), "{output:?}");
     let messages = world.broker.drain_ready(&queue);
     let large = messages.iter().filter(|it| it.text().len() == 20000 && it.headers.contains_key("large"));
     assert_eq!((messages.len(), large.count()), (400, 10));

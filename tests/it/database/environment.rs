@@ -134,17 +134,17 @@ fn a_failed_database_login_says_where_the_password_came_from() {
     let name = &world.database.name;
     let url = format!("postgres://app@127.0.0.1:{}/{name}", server.port());
     let output = enqueue(&[("DATABASE_URL", &url), ("PGPASSWORD", "wrong")], 77);
-    assert!(output.stderr.contains("the password is that of PGPASSWORD"), "{output:?}");
+    assert!(output.stderr.contains("the password was taken from PGPASSWORD"), "{output:?}");
 
     let home = Home::with(&format!("127.0.0.1:{}:{name}:app:wrong\n", server.port()));
     let file = home.file();
     let output = enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 77);
-    let expected = format!("the password is that of the password file {}", file.display());
+    let expected = format!("the password was taken from the password file {}", file.display());
     assert!(output.stderr.contains(&expected), "{output:?}");
 
     home.write("127.0.0.1:1:other:app:right\n");
     let output = enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 77);
-    let expected = format!("no line of the password file {} is for host 127.0.0.1", file.display());
+    let expected = format!("no line of the password file {} matches host 127.0.0.1", file.display());
     assert!(output.stderr.contains(&expected), "{output:?}");
     assert!(!output.stderr.contains("right") && !output.stderr.contains("wrong"), "{output:?}");
 }
@@ -152,11 +152,7 @@ fn a_failed_database_login_says_where_the_password_came_from() {
 #[test]
 fn an_unsupported_pg_variable_is_named_in_the_error() {
     let output = enqueue(&[("PGSERVICE", "app"), ("PGSSLCRL", "")], 78);
-    assert_eq!(
-        output.stderr.matches("PGSERVICE is set, and outboxd does not look at it").count(),
-        1,
-        "{output:?}"
-    );
+    assert_eq!(output.stderr.matches("PGSERVICE is set, and outboxd ignores it").count(), 1, "{output:?}");
     assert!(!output.stderr.contains("PGSSLCRL") && output.stderr.contains("PGHOST"), "{output:?}");
 }
 
@@ -211,12 +207,13 @@ mod slow {
         home.write(&line);
         home.mode(0o644);
         let output = enqueue(&[("DATABASE_URL", &url), ("HOME", home.path())], 77);
-        let expected =
-            format!("the password file {file} is ignored: others may read it; its mode must be 0600");
+        let expected = format!(
+            "the password file {file} is ignored: other users have access to the file; its mode must be 0600"
+        );
         assert!(output.stderr.contains(&expected), "{output:?}");
         let output = enqueue(&[("DATABASE_URL", &url)], 77);
         assert!(
-            output.stderr.contains("give one in DATABASE_URL, PGPASSWORD or a password file"),
+            output.stderr.contains("set the password in DATABASE_URL, PGPASSWORD or a password file"),
             "{output:?}"
         );
     }

@@ -29,7 +29,7 @@ fn the_relay_skips_a_standby_and_uses_it_after_its_promotion() {
         (follower.query_one(published, &[]).unwrap().get::<_, i64>(0) == 1).then_some(())
     });
     primary.kill();
-    let line = relay.wait_for_line("nothing is claimed and no attempt is spent", DEADLINE);
+    let line = relay.wait_for_line("sending is paused until it ends", DEADLINE);
     let (last, of_standby) = (world.database.url.clone(), format!("127.0.0.1:{}", standby.port()));
     wait_until(&format!("both are tried:\n{relay}"), DEADLINE, || {
         (lines(&relay, "msg=\"outage continues\"") > 3).then_some(())

@@ -67,7 +67,7 @@ fn a_pooler_with_one_server_connection_is_enough_for_a_relay() {
     let queue = world.queue();
     world.insert_many(&queue, 10 * EVENTS);
     let output = world.once(&["--batch-rows", "60"], 0);
-    assert!(!output.stderr.contains("going on with one claim at a time"), "{output:?}");
+    assert!(!output.stderr.contains("continuing with one batch of events at a time"), "{output:?}");
     assert_eq!(world.published(), 10 * EVENTS);
     assert_eq!(world.arrivals(&queue).len() as i64, 10 * EVENTS);
 }

@@ -61,7 +61,7 @@ fn a_row_whose_update_is_rejected_is_sent_once_and_blocks_no_other_row() {
         }
         assert_eq!(world.row(bad).status, "WAITING");
         assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 5, "{relay}");
-        let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
+        let line = relay.wait_for_line("a confirmed event's status cannot be written", DEADLINE);
         assert!(line.contains("not this one") && line.contains(&format!("id={bad} ")), "{line}");
         assert!(line.contains("fix that, or the row"), "{line}");
         assert_eq!(lines(&relay, "outage"), 0, "{relay}");
@@ -123,7 +123,7 @@ fn a_row_whose_update_a_trigger_silently_skips_is_not_sent_again() {
     }
     assert_eq!(world.row(bad).status, "WAITING");
     assert_eq!(world.arrivals(&queue).len(), 1 + 5, "{relay}");
-    let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
+    let line = relay.wait_for_line("a confirmed event's status cannot be written", DEADLINE);
     assert!(line.contains("silently undone") && line.contains(&format!("id={bad} ")), "{line}");
     world.sql(MEND);
     world.wait_for_published_by(&relay, 1 + 5);
@@ -321,7 +321,7 @@ fn the_successor_of_an_unwritten_confirmed_row_is_found_behind_locked_keys() {
     let bad = world.insert_with(&queue, "{}", columns, "'2020-01-01', 'k'");
     world.sql(&refusals(bad)[0]);
     let mut relay = world.start(&[&RUN[..], &["--batch-rows", "1"]].concat());
-    relay.wait_for_line("a confirm cannot be written", DEADLINE);
+    relay.wait_for_line("a confirmed event's status cannot be written", DEADLINE);
     // Each key gets two events. None is due until the test has locked the first event of each key.
     let sql = "insert into event_outbox (event_id, event_type, payload, created_at, ordering_key)
         select lpad(n::text, 26, '0'), $1, '{}', clock_timestamp() + interval '50 seconds', 'held ' || n % $2::bigint
@@ -364,7 +364,7 @@ mod slow {
             for _ in 0..3 {
                 goes_on(&mut world, &queue, &relay);
             }
-            let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
+            let line = relay.wait_for_line("a confirmed event's status cannot be written", DEADLINE);
             assert!(line.contains(code) && line.contains(&format!("id={bad} ")), "{line}");
             assert_eq!(lines(&relay, "outage"), 0, "{relay}");
             assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 3, "{relay}");
@@ -389,7 +389,7 @@ mod slow {
             }
             assert_eq!(world.row(bad).status, "WAITING", "{relay}");
             assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 5, "{relay}");
-            let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
+            let line = relay.wait_for_line("a confirmed event's status cannot be written", DEADLINE);
             assert!(line.contains(&format!("id={bad} ")), "{line}");
             world.sql(MEND);
             world.wait_for_published_by(&relay, EVENTS + 1 + 5);

@@ -26,7 +26,7 @@ fn once_counts_a_row_as_published_if_a_later_attempt_to_write_it_succeeds() {
     world.sql(&format!("create sequence tries; {refusal}"));
     let output = world.once(&[], 0);
     assert_eq!(output.stdout, "claimed 1: published 1\n", "{output:?}");
-    assert!(output.stderr.contains("a confirm cannot be written"), "{output:?}");
+    assert!(output.stderr.contains("a confirmed event's status cannot be written"), "{output:?}");
     assert_eq!(world.row(bad).status, "PUBLISHED");
 }
 
@@ -67,7 +67,7 @@ fn a_do_instead_rule_is_reported_as_an_outage_and_not_blamed_on_a_row() {
 #[test]
 fn an_error_inside_a_trigger_gets_no_advice_meant_for_the_relays_own_statements() {
     for (dies, own) in [
-        ("perform 'x'::json", "takes only JSON"),
+        ("perform 'x'::json", "must be valid JSON"),
         ("raise 'no' using errcode = '25006'", "is it a standby"),
         ("perform * from nowhere", "outboxd init"),
     ] {
@@ -125,7 +125,9 @@ mod slow {
         world.sql(&hangs.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")));
         let mut relay = world.start(&RUN);
         world.wait_for_published_by(&relay, MANY);
-        for (words, id) in [("a confirm cannot be written", bad), ("an outcome cannot be written", lost)] {
+        for (words, id) in
+            [("a confirmed event's status cannot be written", bad), ("an outcome cannot be written", lost)]
+        {
             let line = relay.wait_for_line(words, DEADLINE * 2);
             assert!(line.contains(&format!("id={id} ")) && line.contains("57014"), "{line}");
         }
@@ -174,7 +176,7 @@ mod slow {
         let mut relay = world.start(&RUN);
         let line = relay.wait_for_line("no time to find which", DEADLINE);
         assert!(line.contains(" rows=") && line.contains("fix that, or the row"), "{line}");
-        assert_eq!(lines(&relay, "a confirm cannot be written"), 0, "{relay}");
+        assert_eq!(lines(&relay, "a confirmed event's status cannot be written"), 0, "{relay}");
         assert_eq!(world.arrivals(&queue).len() as i64, MANY, "{relay}");
     }
 }

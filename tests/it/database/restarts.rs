@@ -16,7 +16,7 @@ fn restarted_by(signal: &str) {
     let mut batch = Batch::unconfirmed(world, &[]);
     server.stop_by(signal);
     batch.broker.heal();
-    batch.relay.wait_for_line("nothing is claimed and no attempt is spent", DEADLINE);
+    batch.relay.wait_for_line("sending is paused until it ends", DEADLINE);
     server.restart();
     batch.world.client = batch.world.database.connect();
     batch.relay.wait_for_line("the database is usable again after", DEADLINE);
@@ -60,7 +60,7 @@ mod slow {
         world.client = elsewhere.connect();
         // This call waits for a minute at most.
         server.stop_by("TERM");
-        relay.wait_for_line("nothing is claimed and no attempt is spent", DEADLINE);
+        relay.wait_for_line("sending is paused until it ends", DEADLINE);
         server.restart();
         world.client = wait_until("a session", DEADLINE, || Some(world.database.connect()));
         goes_on(&mut world, &queue, &relay);

@@ -198,7 +198,10 @@ fn an_unknown_time_zone_exits_with_78_and_a_clear_error() {
         let output = Proc::run(OUTBOXD, &arguments, &amqp, DEADLINE);
         let told = format!("{}{}", output.stdout, output.stderr);
         assert_eq!(output.code, Some(78), "{output:?}");
-        assert!(told.contains("the server does not know the zone: check time_zone"), "{output:?}");
+        assert!(
+            told.contains("the server does not know this time zone: check the setting time_zone"),
+            "{output:?}"
+        );
     }
     let quoted = world.outboxd(&["enqueue", "x", "--time-zone", "UTC'; drop table event_outbox; --"]);
     assert!(quoted.stderr.contains("expected none, or a time zone"), "{quoted:?}");

@@ -157,7 +157,7 @@ fn an_unusable_metrics_addr_makes_the_relay_exit_and_a_public_one_logs_a_warning
     let output = world.start(&["--metrics-addr", &addr]).wait(DEADLINE);
     assert_eq!(output.code, Some(69), "{output:?}");
     assert!(output.stderr.contains(&format!("listening on metrics_addr {addr} failed")), "{output:?}");
-    assert!(output.stderr.contains("another program, or another relay, listens there"), "{output:?}");
+    assert!(output.stderr.contains("another program, or another relay, already listens there"), "{output:?}");
     // In a network namespace of its own, the relay opens nothing to the machine's network.
     let isolated = |addr: &str| {
         let arguments = ["--map-root-user", "--net", OUTBOXD, "run", "--metrics-addr", addr];

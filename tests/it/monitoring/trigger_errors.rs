@@ -96,7 +96,7 @@ mod slow {
             let id = world.insert(&queue, PAYLOAD);
             world.sql(&trigger);
             let (mut relay, address) = shown(&world, &["-vv"]);
-            let line = relay.wait_for_line("a confirm cannot be written", DEADLINE);
+            let line = relay.wait_for_line("a confirmed event's status cannot be written", DEADLINE);
             assert!(line.contains(words), "{trigger}: {line}");
             // `init` cannot create an object that a trigger misses, so the line must not advise it.
             assert!(!line.contains("outboxd init"), "{trigger}: {line}");

@@ -21,8 +21,8 @@ fn timestamp_columns_without_a_zone_cause_a_warning_until_time_zone_is_set() {
         world.database.name
     );
     world.sql(&sql);
-    let expected = "table event_outbox holds times without a zone (created_at), which are read as those of the session's \
-                    zone America/New_York: set time_zone";
+    let expected = "table event_outbox has timestamp columns without a time zone (created_at); their values are read \
+                    in the session's time zone, America/New_York: set time_zone";
     for command in ["init", "once"] {
         let output = world.outboxd(&[command]);
         assert_eq!(output.stderr.matches(expected).count(), 1, "{output:?}");
@@ -39,7 +39,8 @@ fn timestamp_columns_without_a_zone_cause_a_warning_until_time_zone_is_set() {
     world.sql(insert);
     let text = says(&world, &["show", "1"]);
     assert!(
-        text.contains("(still to come: are the clocks and time_zone right?)") && !text.contains("0s ago"),
+        text.contains("(in the future: check the clocks and the setting time_zone)")
+            && !text.contains("0s ago"),
         "{text}"
     );
     assert!(json(&world, &["show", "1"])["age_seconds"].is_null());
@@ -58,8 +59,8 @@ fn status_warns_of_a_missing_invalid_or_different_index() {
     let output = world.outboxd(&["once"]);
     assert!(output.stderr.contains("lacks the index"), "{output:?}");
     world.sql("create index event_outbox_held on event_outbox (id)");
-    assert!(warnings(&world)[0].contains("is not the index that outboxd makes"));
-    assert!(world.outboxd(&["init"]).stderr.contains("is not the index that outboxd makes"));
+    assert!(warnings(&world)[0].contains("is not the index that outboxd needs"));
+    assert!(world.outboxd(&["init"]).stderr.contains("is not the index that outboxd needs"));
     world.sql("drop index event_outbox_held");
     assert_eq!(says(&world, &["init"]), "table event_outbox has what it lacked\n");
     assert_eq!(warnings(&world), [""; 0]);
@@ -76,7 +77,8 @@ fn init_only_warns_if_the_status_column_rejects_skipped() {
     world.sql(sql);
     let made = world.outboxd(&["init"]);
     assert_eq!(made.code, Some(0));
-    for part in ["does not take SKIPPED", "drop constraint \"my check\"", "outboxd skip needs it"] {
+    for part in ["does not accept SKIPPED", "drop constraint \"my check\"", "outboxd skip needs this status"]
+    {
         assert!(made.stderr.contains(&as_logged(part)), "{part}: {made:?}");
     }
 }

@@ -94,7 +94,7 @@ fn commands_work_on_a_table_with_nullable_columns_and_an_enum_status() {
             fail_count bigint)";
     world.sql(sql);
     let made = world.outboxd(&["init"]);
-    assert!(made.code == Some(0) && made.stderr.contains("without a zone"), "{made:?}");
+    assert!(made.code == Some(0) && made.stderr.contains("without a time zone"), "{made:?}");
     for (n, values) in ROWS.iter().enumerate() {
         let sql = format!(
             "insert into event_outbox (event_id, event_type, payload, status, fail_count, created_at, published_at)

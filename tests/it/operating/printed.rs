@@ -47,7 +47,7 @@ mod slow {
                 run(&["enqueue", "nowhere", "--ordering-key", key]);
             }
             assert!(paste(&run(&["once", "--max-failures", "1"]).stderr, "list", "\"").contains("DEAD"));
-            let status = paste(&run(&["once"]).stdout, "status", " names it");
+            let status = paste(&run(&["once"]).stdout, "status", " shows that event");
             assert!(paste(&status, "list", "\n").contains("DEAD"));
             assert!(paste(&run(&["check"]).stdout, "list", ";").contains("DEAD"));
             assert!(paste(&run(&["show", "row:1"]).stdout, "skip", " to give").starts_with("skipped 1"));

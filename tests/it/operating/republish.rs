@@ -50,10 +50,10 @@ fn retrying_published_events_by_time_needs_since_and_a_fixed_until_in_the_past()
     let id = write(&mut world, PUBLISHED);
     let before = contents(&mut world);
     for (arguments, hint) in [
-        (&["--since", "3h"][..], "--until and a moment"),
-        (&["--until", "2026-01-31T12:00:00Z"], "--since TIME"),
-        (&["--since", "3h", "--until", "1s"], "--until and a moment"),
-        (&["--since", "3h", "--until", "2999-01-31T12:00:00Z"], "still to come"),
+        (&["--since", "3h"][..], "--until must be a fixed time"),
+        (&["--until", "2026-01-31T12:00:00Z"], "both --since and --until"),
+        (&["--since", "3h", "--until", "1s"], "--until must be a fixed time"),
+        (&["--since", "3h", "--until", "2999-01-31T12:00:00Z"], "in the future"),
         (&["--since", "3h", "--until", "2026-01-31T12:00:00Z"], "not after --since"),
         (&["--since", "yesterday"], "expected a duration"),
     ] {

@@ -27,8 +27,8 @@ fn show_explains_why_an_event_is_or_is_not_due() {
     let cases = [
         (WAITING, "due", "due now"),
         (("created_at", "now()"), "young", "younger than min_age, due at 2"),
-        (FAILED, "backing_off", "backs off after its last attempt, due at 2"),
-        (SCHEDULED, "scheduled", "its available_at is to come, due at 2"),
+        (FAILED, "backing_off", "waiting to be retried after a failed attempt, due at 2"),
+        (SCHEDULED, "scheduled", "its available_at is in the future, due at 2"),
         (("available_at", "'infinity'"), "scheduled", "due at infinity"),
         (DEAD, "dead", "outboxd retry --id"),
         (PUBLISHED, "finished", "finished: PUBLISHED"),
@@ -54,7 +54,7 @@ fn show_reports_a_locked_event_as_being_sent() {
     let (head, follower) = (write_keyed(&mut world, "k", WAITING), write_keyed(&mut world, "k", WAITING));
     assert_eq!(state(&world, follower, "due now"), "due");
     let relay = sending(&world, head);
-    assert_eq!(state(&world, head, "another session holds its row"), "sending");
+    assert_eq!(state(&world, head, "another session has locked its row"), "sending");
     assert_eq!(
         state(&world, follower, &format!("event {head} of its key (WAITING), which is being sent")),
         "held_back"
@@ -67,8 +67,8 @@ fn show_names_the_event_that_holds_a_later_one_back() {
     let mut world = World::new();
     for (key, head, part) in [
         ("a", DEAD, "(DEAD), which is dead and holds its key back"),
-        ("b", FAILED, "(FAILED), which is not due: backs off"),
-        ("c", SCHEDULED, "(WAITING), which is not due: its available_at is to come"),
+        ("b", FAILED, "(FAILED), which is not due: waiting to be retried"),
+        ("c", SCHEDULED, "(WAITING), which is not due: its available_at is in the future"),
         ("d", ("created_at", "now()"), "(WAITING), which is not due: younger than min_age"),
     ] {
         write_keyed(&mut world, key, PUBLISHED);

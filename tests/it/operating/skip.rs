@@ -76,7 +76,7 @@ fn skip_head_changes_nothing_if_the_key_is_not_blocked() {
         assert_eq!(json(&world, &line)["examples"][0]["id"], head);
         let again = says(&world, &line);
         let why = format!(
-            "skipped 0 events\nkey {key} is not blocked: its first event, {}, is due now: the next poll takes it, if a relay runs\n",
+            "skipped 0 events\nkey {key} is not blocked: its first event, {}, is due now: a running relay will send it at its next poll\n",
             followers[0]
         );
         assert_eq!(again, why);
@@ -100,7 +100,10 @@ fn skip_head_leaves_a_first_event_that_does_not_match_the_other_filters() {
     {
         let line = [&["skip", "--key", "k", "--head"], arguments].concat();
         let text = says(&world, &line);
-        assert!(text.contains(&format!("is blocked by event {head}, which the other")), "{line:?}: {text}");
+        assert!(
+            text.contains(&format!("is blocked by event {head}, but another filter")),
+            "{line:?}: {text}"
+        );
     }
     assert_eq!([world.row(head).status, world.row(dead).status], ["FAILED", "DEAD"]);
     says(&world, &["skip", "--key", "k", "--head", "--id", &head_text]);
@@ -131,7 +134,10 @@ fn a_change_that_a_trigger_cancels_is_reported_as_kept_and_not_as_being_sent() {
         (&["purge", "--older-than", "0s", "--status", "dead"], "purged"),
     ] {
         let text = says(&world, command);
-        assert!(text.starts_with(&format!("{done} 0 events\nleft 1 event: the table kept")), "{text}");
+        assert!(
+            text.starts_with(&format!("{done} 0 events\nleft 1 event: the table rejected or ignored")),
+            "{text}"
+        );
         let document = json(&world, command);
         assert_eq!((&document["kept"], &document["being_sent"]), (&json!(1), &json!(0)), "{document}");
     }

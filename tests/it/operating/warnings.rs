@@ -61,7 +61,7 @@ fn status_lists_each_blocked_key_with_the_event_that_blocks_it() {
     assert!(text.contains("\nDEAD               2  see: outboxd list --status dead\n"), "{text}");
     assert!(text.contains("\nblocked keys 3, each with the event that holds it back\n"), "{text}");
     let line = format!("  dead: event {dead} ({}, some.type) DEAD for 50m", world.row(dead).event_id);
-    assert!(text.contains(&line) && text.contains(", 2 wait: 312 NO_ROUTE\n"), "{text}");
+    assert!(text.contains(&line) && text.contains(", 2 waiting: 312 NO_ROUTE\n"), "{text}");
 }
 
 #[test]
@@ -169,7 +169,7 @@ fn old_snapshots_lists_a_session_whose_details_the_role_may_not_see() {
     // The role can also run `show`.
     let id = write(&mut world, WAITING).to_string();
     let shown = outboxd_on(&role.url, &["show", &id]);
-    assert!(shown.stdout.ends_with("due now: the next poll takes it, if a relay runs\n"), "{shown:?}");
+    assert!(shown.stdout.ends_with("due now: a running relay will send it at its next poll\n"), "{shown:?}");
     drop(watcher);
     let sql = format!("drop owned by {0}; drop role {0}", role.name);
     world.sql(&sql);

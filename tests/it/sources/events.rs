@@ -142,7 +142,7 @@ fn once_moves_at_most_max_events_rows_and_a_dry_run_moves_none() {
     app.sql("insert into app (body) select n from generate_series(1, 150) as n");
     says(&app.once(&["--dry-run"], 0).stdout, &["publish ", &app.queue, "the first 100 of 150"]);
     assert_eq!((app.pending(), app.count("WAITING")), (150, 0));
-    says(&app.once(&["--max-events", "20"], 75).stdout, &["ended it, more is due"]);
+    says(&app.once(&["--max-events", "20"], 75).stdout, &["stopped by --max-events 20, more events are due"]);
     app.once(&["--max-events", "30", "--min-age", "1h"], 75);
     assert_eq!((app.pending(), app.count("WAITING"), app.published()), (100, 30, 20));
     app.once(&["--max-events", "130"], 0);

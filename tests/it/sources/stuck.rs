@@ -84,7 +84,7 @@ mod slow {
     fn a_trigger_that_skips_undoes_or_rejects_done_holds_back_only_that_rows_key() {
         let mut app = App::new(&[]);
         for (trigger, body, why) in [
-            ("trigger t before update on app", "", "skips `done`"),
+            ("trigger t before update on app", "", "keeps `done` from changing the row"),
             (
                 "trigger t after update on app",
                 "update app set sent = false where id = new.id;",

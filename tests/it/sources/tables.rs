@@ -132,7 +132,7 @@ fn done_delete_is_rejected_if_it_would_cascade_to_pending_rows() {
     let mut app = App::new(&[("done", "delete")]);
     app.sql("alter table app add parent int references app on delete cascade");
     app.sql("insert into app (body, parent) values ('first', null), ('second', 1)");
-    says(&app.once(&["--batch-rows", "1"], 78).stderr, &["app_parent_fkey", "on delete set null"]);
+    says(&app.once(&["--batch-rows", "1"], 78).stderr, &["app_parent_fkey", "ON DELETE SET NULL"]);
     assert_eq!(app.pending(), 2);
 }
 
@@ -186,7 +186,7 @@ fn a_row_that_the_outbox_rejects_is_reported_without_advice_to_mark_it_done() {
          insert into app (body) values ('too long'), ('b')",
     );
     let log = app.once(&[], 75).stderr;
-    says(&log, &["id = '1'", "the outbox rejects its event", "short"]);
+    says(&log, &["id = '1'", "the outbox table rejected the row's event", "short"]);
     assert!(!log.contains("mark the row as done"), "{log}");
     assert_eq!(app.bodies(), ["b"]);
 }

@@ -287,7 +287,7 @@ fn init_reports_another_relation_that_has_the_name_of_its_index() {
         database.connect().batch_execute(other).unwrap();
         let refused = init(&database, &[], 78);
         let expected = "outboxd: \"event_outbox_unfinished\" exists and is not an index of table event_outbox: \
-            rename it, then run: outboxd init\n";
+            rename that object, then run: outboxd init\n";
         assert_eq!(refused.stderr, expected);
     }
 }
@@ -303,11 +303,11 @@ fn init_rejects_an_incompatible_table_with_the_reason_and_does_not_change_it() {
         ("alter column created_at type text", "column created_at is text, not timestamp with time zone"),
         (
             "add check (status in ('WAITING', 'PUBLISHED', 'FAILED'))",
-            "its column status does not take DEAD, EXPIRED",
+            "its status column does not accept DEAD, EXPIRED",
         ),
         (
             "alter column status drop default, alter column status type three using 'WAITING'::three",
-            "its column status does not take DEAD, EXPIRED",
+            "its status column does not accept DEAD, EXPIRED",
         ),
     ];
     for (change, reason) in cases {

@@ -24,7 +24,7 @@ fn without_access_to_the_sequence_init_says_so_and_check_infers_a_lag_from_the_r
     );
     world.sql(&sql);
     world.insert_many("t", 2);
-    assert!(init(&world, 0).contains("was not looked at"));
+    assert!(init(&world, 0).contains("was not checked"));
     assert!(!complaints(&world).contains("sequence"));
     world.sql("update event_outbox set created_at = 'yesterday' where id = 2");
     assert!(complaints(&world).contains("may be behind: row 1 "));

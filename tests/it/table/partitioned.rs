@@ -198,7 +198,7 @@ mod slow {
                 assert!(!world.once(&[], 0).stderr.contains("warn"));
                 assert_eq!((world.published(), world.arrivals(&queue).len()), (10, 10));
                 let said = complaints(&world);
-                let of_ranges = said.matches("takes its unfinished events along").count();
+                let of_ranges = said.matches("also deletes the unsent events in it").count();
                 assert_eq!((said.lines().count(), of_ranges), (warnings, warnings), "{said}");
             }
         }
@@ -246,10 +246,10 @@ mod slow {
             ("drop index event_outbox_unfinished", "may read all 9 MiB"),
             (
                 "drop table event_outbox_published_default",
-                "no partition takes an event that becomes PUBLISHED",
+                "no partition would accept an event whose status changes to PUBLISHED",
             ),
             ("grant select on event_outbox_unpublished to public", "event_outbox_unpublished from public"),
-            ("alter table event_outbox_unpublished add check (status <> 'DEAD')", "does not take DEAD"),
+            ("alter table event_outbox_unpublished add check (status <> 'DEAD')", "does not accept DEAD"),
             (
                 "alter table event_outbox_unpublished drop constraint event_outbox_unpublished_pkey",
                 "begins with id",

@@ -241,7 +241,10 @@ mod slow {
         let last = output.stderr.lines().last().unwrap();
         assert!(last.starts_with("outboxd: connecting to broker broker.example:5672/ "), "{last}");
         if silent.is_some() {
-            assert!(last.contains("waited longer than open_timeout 3s for its address to answer"), "{last}");
+            assert!(
+                last.contains("waited longer than open_timeout 3s for the host name to resolve"),
+                "{last}"
+            );
         }
         assert!(!output.stderr.contains(PASSWORD), "{output:?}");
     }

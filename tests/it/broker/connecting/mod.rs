@@ -29,11 +29,11 @@ const IN_TIME: Duration = Duration::from_secs(30);
 /// Each way in which a broker can fail to answer, with the step that the error must name. Some steps can end by our
 /// timeout or by the client's, which are equally long, so either text is accepted.
 const WAYS: [(Behaviour, &[&str]); 7] = [
-    (Behaviour::SynSwallowed, &["for its address to answer", "timed out"]),
-    (Behaviour::Silent, &["for the broker's answer to the connection"]),
-    (Behaviour::Drip, &["for the broker's answer to the connection"]),
-    (Behaviour::StallAfterStart, &["for the broker's answer to the connection"]),
-    (Behaviour::StallAfterTune, &["for the broker's answer to the connection"]),
+    (Behaviour::SynSwallowed, &["for a TCP connection", "timed out"]),
+    (Behaviour::Silent, &["for the broker to complete the handshake"]),
+    (Behaviour::Drip, &["for the broker to complete the handshake"]),
+    (Behaviour::StallAfterStart, &["for the broker to complete the handshake"]),
+    (Behaviour::StallAfterTune, &["for the broker to complete the handshake"]),
     (Behaviour::Garbage, &["failed: the server does not speak AMQP 0-9-1"]),
     (Behaviour::HangUp, &["closed"]),
 ];

@@ -45,7 +45,7 @@ const EVENTS: i64 = 6_000;
 const SLOW_EVENTS: i64 = 3_000;
 
 /// The text that the relay logs once when a broker outage begins.
-const DOWN: &str = "nothing is claimed and no attempt is spent until that is over";
+const DOWN: &str = "sending is paused until it ends, and events use up no attempts";
 
 /// The text that the relay logs when the outage ends.
 const UP: &str = "the broker is usable again after";

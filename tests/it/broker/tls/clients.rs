@@ -31,7 +31,7 @@ fn a_missing_or_untrusted_client_certificate_fails_the_connection() {
         assert!(last.starts_with("outboxd: connecting to broker localhost:"), "{output:?}");
         // With TLS 1.3 the refusal comes after the handshake, and with a reset that may destroy its reason.
         match output.code {
-            Some(78) => assert!(last.contains("see certfile and keyfile in AMQP_URL"), "{last}"),
+            Some(78) => assert!(last.contains("check certfile and keyfile in AMQP_URL"), "{last}"),
             code => assert_eq!(code, Some(69), "{output:?}"),
         }
         assert!(!last.contains(PASSWORD), "{last}");

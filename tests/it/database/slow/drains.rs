@@ -74,7 +74,7 @@ fn is_ended_in_a_drain(end: fn(&mut Postgres)) {
     let mut relay = world.start(&RUN);
     is_draining(&mut world);
     end(&mut server);
-    relay.wait_for_line("nothing is claimed and no attempt is spent until that is over", DEADLINE);
+    relay.wait_for_line("sending is paused until it ends, and events use up no attempts", DEADLINE);
     server.restart();
     world.client = world.database.connect();
     relay.wait_for_line("the database is usable again after", DEADLINE);

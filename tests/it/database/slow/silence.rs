@@ -74,7 +74,7 @@ fn a_session_at_rest_behind_a_black_hole_is_replaced() {
     relay.wait_for_line("claimed=1 published=1 took=", DEADLINE);
     database.swallow(Direction::ToServer, true);
     database.swallow(Direction::ToClient, true);
-    let line = relay.wait_for_line("nothing is claimed and no attempt is spent", DEADLINE);
+    let line = relay.wait_for_line("sending is paused until it ends", DEADLINE);
     assert!(line.contains("connecting to database"), "{line}");
     database.heal();
     database.reset();

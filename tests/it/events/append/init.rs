@@ -51,7 +51,7 @@ fn init_does_not_replace_an_unrelated_function_named_outbox_append() {
     let before = definition(&mut client);
     let refused = outboxd_on(&database.url, &["init"]);
     let expected = "outboxd: function \"public\".\"outbox_append\" exists and does not append to table event_outbox: \
-        rename it, then run: outboxd init\n";
+        rename that object, then run: outboxd init\n";
     assert_eq!((refused.code, refused.stderr.as_str()), (Some(78), expected));
     assert_eq!(definition(&mut client), before);
     // The tables `outbox` and `event_outbox` would both name their function `outbox_append`.

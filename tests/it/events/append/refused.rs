@@ -87,7 +87,7 @@ fn an_insert_that_the_table_rejects_is_reported_without_the_payload() {
     drop(tx);
     assert_eq!(refused.kind(), Kind::Invalid);
     let expected = "writing an event into event_outbox failed: a value has an invalid format for its type, and the \
-        database's log says which (SQLSTATE 22P02): the table takes only JSON there";
+        database's log says which (SQLSTATE 22P02): the value must be valid JSON";
     assert_eq!(refused.to_string(), expected);
     let refused = world.outboxd(&["enqueue", "t", "{secret"]);
     assert_eq!((refused.code, refused.stderr), (Some(78), format!("outboxd: {expected}\n")));
@@ -110,7 +110,9 @@ fn append_advises_init_if_the_function_is_missing() {
     let refused = append(&mut tx, &NewEvent::new("t")).unwrap_err();
     assert_eq!(refused.kind(), Kind::Configuration);
     assert!(
-        refused.to_string().contains("create or complete the table with: outboxd init (with --table"),
+        refused
+            .to_string()
+            .contains("to create the table or add its missing parts, run: outboxd init (with --table"),
         "{refused}"
     );
 }
@@ -126,7 +128,7 @@ fn an_error_in_a_trigger_or_function_gives_advice_and_omits_the_payload() {
         let mut tx = client.transaction().unwrap();
         append(&mut tx, &NewEvent::new("t").payload("secret")).unwrap_err().to_string()
     };
-    let remedy = "bring table and function up to date with: outboxd init; or fix the table's own triggers";
+    let remedy = "if a trigger on the table fails, correct that trigger; otherwise, to update the table and its append function, run: outboxd init";
     let expected = |code: &str| {
         format!(
             "writing an event into event_outbox failed: a trigger or another function failed, and the database's log \

@@ -227,7 +227,10 @@ fn a_relay_logs_only_once_that_events_wait_for_min_age() {
     world.outboxd(&["enqueue", &queue]);
     let mut relay = world.start(&["--interval", "20ms", "--min-age", "10m"]);
     let line = relay.wait_for_line("waiting: ", DEADLINE);
-    assert!(line.contains("0 due; 1 younger than min_age 10m: --min-age 0s sends it now"), "{line}");
+    assert!(
+        line.contains("0 due; 1 younger than min_age 10m: to send without waiting, use --min-age 0s"),
+        "{line}"
+    );
     world.insert(&queue, "{}");
     relay.wait_for_line("msg=relayed", DEADLINE);
     assert_eq!(relay.kill().stderr.matches("waiting: ").count(), 1);

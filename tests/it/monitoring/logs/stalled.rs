@@ -65,7 +65,10 @@ fn an_unread_log_does_not_block_publishing_and_dropped_lines_are_counted() {
     let count = |line: &str| line.rsplit_once(" dropped=").and_then(|(_, count)| count.parse::<usize>().ok());
     let dropped: usize = told.lines().filter_map(count).sum();
     assert_eq!(about("msg=started"), 1, "{told}");
-    assert!(about("level=warn msg=\"log lines were dropped: standard error was not read\"") >= 1, "{told}");
+    assert!(
+        about("level=warn msg=\"log lines were dropped: standard error was not read fast enough\"") >= 1,
+        "{told}"
+    );
     // Each "event not confirmed" line was either written or counted as dropped.
     assert!(about("msg=\"event not confirmed\"") + dropped >= usize::try_from(EVENTS).unwrap(), "{dropped}");
     assert_eq!(about("msg=stopped"), 1, "what comes after is written: {told}");

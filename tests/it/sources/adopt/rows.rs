@@ -21,7 +21,10 @@ fn adopt_suggests_a_pending_condition_that_excludes_abandoned_rows() {
         insert into outbox values ('new', null, 0, null), ('given up', null, 5, 'secret')",
     );
     let output = adopt(&world, "outbox");
-    says(&output.stderr, &["at most 2 rows", "pending is left open: pending rows have attempts in retries"]);
+    says(
+        &output.stderr,
+        &["at most 2 rows", "pending is left for you to fill in: pending rows have attempts in retries"],
+    );
     assert!(!format!("{output:?}").contains("secret"), "{output:?}");
     assert_eq!(relayed(&world, &queue, &choosing(&output.stdout, &["pending = "])), ["new"]);
 }
@@ -115,7 +118,7 @@ fn adopt_casts_large_object_oids_and_leaves_a_binary_payload_to_the_user() {
         ("big", "\npayload = \"payload::oid\""),
         ("mixed", "\n# payload = \"payload::oid\""),
         ("digits", "\npayload = \"payload\""),
-        ("bytes", "\n# payload is left open: payload is binary"),
+        ("bytes", "\n# payload is left for you to fill in: payload is binary"),
     ] {
         says(&adopt(&world, table).stdout, &[line]);
     }
@@ -158,7 +161,7 @@ mod slow {
         assert_eq!(output.code, Some(0), "{output:?}");
         says(
             &output.stdout,
-            &["no line could be compared with the rows", "# pending = \"sent is not true\""],
+            &["rows could not be read to verify this proposal", "# pending = \"sent is not true\""],
         );
     }
 }

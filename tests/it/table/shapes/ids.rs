@@ -88,9 +88,12 @@ fn rows_with_a_null_id_are_reported_and_do_not_stop_other_rows() {
     let (mut world, queue) = world_with("drop id, add id bigint");
     write(&mut world, "event_outbox", &queue, "(null, 'a', 'WAITING', 'k'), (1, 'b', 'WAITING', 'k')");
     for said in [init(&world, 0), complaints(&world)] {
-        assert!(said.contains("get a null id") && said.contains("with a null id are not sent (1)"), "{said}");
+        assert!(
+            said.contains("get a null id") && said.contains("with a null id are not sent (1 found)"),
+            "{said}"
+        );
     }
-    assert!(world.once(&[], 0).stderr.contains("with a null id are not sent (1)"));
+    assert!(world.once(&[], 0).stderr.contains("with a null id are not sent (1 found)"));
     assert_eq!(world.arrivals(&queue), ["b"]);
 }
 

@@ -149,7 +149,7 @@ mod slow {
             ("add version int not null", "column version: it is required"),
             ("add tenant required", "column tenant: domain required"),
             ("alter event_id type varchar(20)", "too short, so the append function"),
-            ("alter expired_at set not null", "column expired_at: it takes no null"),
+            ("alter expired_at set not null", "column expired_at: it is declared NOT NULL"),
             ("alter last_retried_at set not null, alter last_retried_at set default now()", "retry fails"),
             ("add last_error tiny", "fewer than 64"),
             ("add sent date, add check (status <> 'PUBLISHED' or sent is not null)", "as PUBLISHED"),
@@ -161,7 +161,7 @@ mod slow {
             (
                 "add x int; create table a () inherits (event_outbox);
                 create table b (check (status <> 'DEAD')) inherits (a)",
-                "DEAD (constraint b_status_check forbids the row in child table b)",
+                "DEAD (constraint b_status_check rejects the row that outboxd writes in child table b)",
             ),
             ("add check (fail_count < 3)", "some events as DEAD"),
             (
@@ -251,14 +251,14 @@ mod slow {
     fn init_rejects_a_table_that_forbids_the_relays_updates_and_prints_sql_that_fixes_it() {
         let mut world = World::new();
         for (change, words) in [
-            ("add check (status ~ '^(WAIT|FAIL|PUB)')", "does not take DEAD, EXPIRED"),
-            ("add check (status = lower(status)) not valid", "does not take WAITING, FAILED"),
-            ("alter status type nested", "does not take DEAD (domain nested"),
-            ("alter status type three using null", "does not take DEAD, EXPIRED"),
-            ("alter status type char(7)", "does not take PUBLISHED"),
-            ("add foreign key (status) references states", "does not take DEAD, EXPIRED"),
+            ("add check (status ~ '^(WAIT|FAIL|PUB)')", "does not accept DEAD, EXPIRED"),
+            ("add check (status = lower(status)) not valid", "does not accept WAITING, FAILED"),
+            ("alter status type nested", "does not accept DEAD (domain nested"),
+            ("alter status type three using null", "does not accept DEAD, EXPIRED"),
+            ("alter status type char(7)", "does not accept PUBLISHED"),
+            ("add foreign key (status) references states", "does not accept DEAD, EXPIRED"),
             ("drop status, add status text generated always as ('WAITING') stored", "generated"),
-            ("add last_error text not null default ''", "last_error: it takes no null"),
+            ("add last_error text not null default ''", "last_error: it is declared NOT NULL"),
             ("add last_error required default ''", "last_error: domain required"),
             ("add check (status <> 'DEAD' and payload is not null)", "as DEAD"),
         ] {

@@ -22,7 +22,7 @@ fn recovers(behaviour: Behaviour) {
     let hostile = Hostile::start(behaviour);
     world.amqp_url = with_port(&world.amqp_url, hostile.port());
     let mut relay = world.start(&HASTY);
-    relay.wait_for_line("nothing is claimed and no attempt is spent until that is over", DEADLINE);
+    relay.wait_for_line("sending is paused until it ends, and events use up no attempts", DEADLINE);
     // The relay retries without logging again. A server that drops SYN packets cannot count the attempts.
     if behaviour != Behaviour::SynSwallowed {
         wait_until("another try", DEADLINE, || (hostile.accepted() > 2).then_some(()));

@@ -137,7 +137,7 @@ fn ends_within_its_grace(scene: Scene, fault: Fault<'_>) {
     relay.signal("TERM");
     let ended = relay.wait(GRACE_MAX);
     assert_eq!((ended.code, ended.signal), (Some(0), None), "{ended:?}");
-    assert!(!ended.stderr.contains("still not done after the grace"), "{ended:?}");
+    assert!(!ended.stderr.contains("did not stop within the grace"), "{ended:?}");
     let published = world.published();
     assert!(published < inserted, "all were sent before the signal");
     assert_eq!(world.count("WAITING"), inserted - published);

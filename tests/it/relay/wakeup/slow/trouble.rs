@@ -60,7 +60,7 @@ fn listener_errors_name_their_cause_and_never_the_password() {
     let nobody = url.replacen("postgres://postgres@", "postgres://nobody:hunter2@", 1);
     for (listen_url, expected) in [
         (&nobody, "check user and password in --listen-url; polling every 1h meanwhile"),
-        (&other.url, "does listen_url lead to the database that database_url leads to"),
+        (&other.url, "check that listen_url names the same database as database_url"),
     ] {
         let mut relay = world.start(&[&WOKEN[..], &["--listen-url", listen_url]].concat());
         relay.wait_for_line(expected, DEADLINE);
