@@ -118,7 +118,7 @@ fn modules_have_no_import_cycles() {
 
 /// Decisions rest on types. Only the files that turn a foreign or stored text into a value may search it for words.
 #[test]
-fn only_boundary_modules_search_strings_for_words() {
+fn only_modules_that_parse_external_text_search_strings_for_literal_words() {
     let borders = [
         // This file parses text that the table has stored.
         "event/last_error.rs",

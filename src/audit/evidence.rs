@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_that_may_predate_the_oldest_inbox_row_is_doubtful() {
+    fn the_inbox_does_not_cover_an_event_that_may_be_older_than_its_oldest_row() {
         let evidence = evidence(1001.0, 5000.0);
         for (created, published, expected) in
             [(999.0, 1001.0, false), (1000.0, 1001.0, true), (0.0, 1060.0, true)]

@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn the_verbose_flag_is_counted_before_and_after_the_command_name() {
+    fn the_verbose_flag_raises_verbosity_whether_it_precedes_or_follows_the_command() {
         for (line, verbose) in [(&["run"][..], 0), (&["run", "-v"], 1), (&["-vv", "run"], 2)] {
             assert_eq!(parsed(line).unwrap().get_count("verbose"), verbose, "{line:?}");
         }

@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_count_returns_the_total_and_progress_that_were_set() {
+    fn a_progress_counter_returns_the_total_and_the_amount_done_that_it_was_given() {
         let count = Count::default();
         assert_eq!(count.total(), None);
         for total in [WorkTotal::Exactly(0), WorkTotal::About(3), WorkTotal::MoreThan(u64::MAX)] {

@@ -41,7 +41,7 @@ mod tests {
     const SECOND: Duration = Duration::from_secs(1);
 
     #[test]
-    fn a_task_is_due_again_after_a_multiple_of_its_duration_or_the_shortest_pause() {
+    fn a_throttled_task_pauses_in_proportion_to_its_run_time_but_at_least_for_the_minimum() {
         for (took, pause) in [(SECOND, 10 * SECOND), (Duration::ZERO, 2 * SECOND)] {
             let (start, mut throttle) = (Instant::now(), Throttle::new(10, 2 * SECOND));
             set_clock(Some(start));

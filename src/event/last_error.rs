@@ -244,7 +244,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_text_for_the_column_loses_nul_and_is_cut_at_a_character_boundary() {
+    fn text_for_last_error_is_stripped_of_nul_bytes_and_cut_at_a_character_boundary() {
         let cases =
             [("a\0b", 2, "ab"), ("aé", 2, "a"), ("aé", 3, "aé"), ("é", 0, ""), ("a", usize::MAX, "a")];
         for (text, max, expected) in cases {
@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_stored_text_of_each_missing_confirm_is_classified_correctly() {
+    fn the_cause_of_a_missing_confirm_can_be_read_back_from_last_error() {
         let second = Duration::from_secs(1);
         // The columns are: the doubt, whether it is a timeout, and whether the message itself was overdue.
         for (doubt, is_timeout, is_overdue) in [
@@ -316,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn the_timeouts_of_older_relays_are_recognised() {
+    fn timeout_texts_written_by_older_relays_are_recognised_as_timeouts() {
         for text in [
             "unconfirmed x1: connection lost: its workers are stuck",
             "unconfirmed x2: no confirm within 30s, on a separate channel",

@@ -216,7 +216,7 @@ mod tests {
     use super::Tally;
 
     #[test]
-    fn zero_counts_are_omitted_except_claimed_and_published() {
+    fn a_tally_omits_counts_of_zero_except_for_claimed_and_published() {
         let names = |tally: Tally| tally.counts().map(|(name, _)| name).collect::<Vec<_>>();
         assert_eq!(names(Tally::default()), ["claimed", "published"]);
         assert_eq!(

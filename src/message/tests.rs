@@ -71,7 +71,7 @@ fn the_exchange_and_routing_key_of_a_row_override_its_route() {
 }
 
 #[test]
-fn an_empty_text_overrides_the_route_unless_the_destination_would_be_blank() {
+fn a_rows_empty_exchange_or_routing_key_overrides_the_route_unless_both_would_be_empty() {
     // Each case has the route, the row, and the message's exchange, routing key and `mandatory`.
     let cases = [
         (("news", "key"), (Some(""), Some("")), ("news", "key", false)),
@@ -131,7 +131,7 @@ fn an_event_that_amqp_cannot_carry_is_invalid() {
 }
 
 #[test]
-fn an_event_that_does_not_fit_its_route_or_payload_max_fails_but_is_not_invalid() {
+fn an_unusable_ordering_key_or_an_oversized_payload_makes_an_event_refused_and_not_invalid() {
     let no_key = Event { event_type: "keyed.a".into(), ordering_key: None, ..event() };
     let long_key = Event { event_type: "keyed.a".into(), ordering_key: Some("x".repeat(256)), ..event() };
     for event in [no_key, long_key] {

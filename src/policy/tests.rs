@@ -72,7 +72,7 @@ fn with_max_failures_1_a_failure_makes_an_event_dead_but_a_nack_does_not() {
 }
 
 #[test]
-fn attempts_without_a_confirm_are_counted_in_a_row_and_back_off_from_the_third() {
+fn an_event_backs_off_from_its_third_consecutive_unconfirmed_attempt() {
     let mut event = event(0, None);
     assert!(!goes_alone(&event));
     for (in_a_row, backoff_s) in [(1, None), (2, None), (3, Some(30)), (4, Some(60)), (5, Some(100))] {
@@ -89,7 +89,7 @@ fn attempts_without_a_confirm_are_counted_in_a_row_and_back_off_from_the_third()
 }
 
 #[test]
-fn events_that_shared_a_lost_connection_are_counted_and_do_not_back_off() {
+fn an_event_does_not_back_off_after_losing_a_connection_that_other_events_also_used() {
     let row = Row::from(event(0, Some("unconfirmed x7: connection lost: reset")));
     let shared =
         Attempt { is_shared: true, ..Attempt::unknown(&last_error::Doubt::ConnectionLost("reset".into())) };
@@ -101,7 +101,7 @@ fn events_that_shared_a_lost_connection_are_counted_and_do_not_back_off() {
 }
 
 #[test]
-fn an_event_is_a_suspect_after_three_lost_connections() {
+fn an_event_is_suspected_of_breaking_the_connection_after_three_lost_connections() {
     for (last_error, expected) in [
         (None, false),
         (Some("NO_ROUTE"), false),
@@ -117,7 +117,7 @@ fn an_event_is_a_suspect_after_three_lost_connections() {
 }
 
 #[test]
-fn an_expired_or_exhausted_event_ends_without_being_sent() {
+fn an_event_past_its_deadline_or_failure_limit_becomes_expired_or_dead_without_being_sent() {
     let sendable = event(2, Some("NO_ROUTE"));
     assert_eq!(end(&sendable, &RETRY), None);
     let alive = Event { expires_in: Some(Duration::from_millis(1)), ..sendable.clone() };
@@ -133,7 +133,7 @@ fn an_expired_or_exhausted_event_ends_without_being_sent() {
 }
 
 #[test]
-fn the_next_event_of_a_key_follows_only_a_finished_event_or_a_dead_one_with_on_dead_skip() {
+fn a_key_is_unblocked_only_when_its_event_is_published_expired_or_dead_under_on_dead_skip() {
     let mut ledger = Ledger::default();
     ledger.sent(());
     let (_, verdict) = ledger.ack(1, false).remove(0);

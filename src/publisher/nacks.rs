@@ -202,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn nacked_jobs_are_resent_only_once_per_destination_until_it_gets_an_ack() {
+    fn after_one_resend_a_destinations_nacked_jobs_are_not_resent_until_an_ack_arrives() {
         let (mut nacks, now) = nacked_twice();
         assert!(nacks.nacked(1, job("q"), now).is_none(), "it was still on the old channel");
         assert!(nacks.nacked(2, job("q"), now + HOLD_PAUSE).is_some());
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_with_many_routing_keys_delays_no_nack_and_its_channel_is_still_replaced() {
+    fn nacks_for_thousands_of_routing_keys_of_a_full_queue_are_reported_without_delay() {
         let (mut nacks, now) = nacked_twice();
         assert!((0..5000).all(|key| nacks.nacked(2, job(&key.to_string()), now).is_some()));
         assert_eq!(nacks.streaks.len(), DESTINATIONS_MAX);

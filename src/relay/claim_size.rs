@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn few_rows_are_claimed_until_the_table_has_accepted_an_outcome() {
+    fn claims_stay_small_until_the_first_outcome_has_been_written_to_the_table() {
         assert_eq!([0, 60, 64].map(|rows_open| up_to(2000).next(rows_open)), [64, 4, 0]);
     }
 }

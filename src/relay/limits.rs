@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn claimed_events_count_against_the_limit_unless_they_are_refunded() {
+    fn claimed_events_use_up_the_event_limit_of_a_run_unless_they_are_given_back() {
         let mut limits = RunLimits::new(None, Some(700));
         assert_eq!((limits.claimable(), limits.are_reached()), (700, false));
         limits.claimed(500);

@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_same_rows_or_the_same_name_share_a_checkpoint() {
+    fn two_replays_share_a_checkpoint_only_if_they_have_the_same_rows_or_the_same_name() {
         let of = |rows: Rows| rows.selection(&Filter::default());
         assert_eq!(of(rows(&[1, 2])), of(rows(&[2, 1])));
         assert_ne!(of(rows(&[1, 2])), of(rows(&[2])));

@@ -238,7 +238,7 @@ mod tests {
     use crate::config::Source;
 
     #[test]
-    fn every_key_of_a_source_but_its_table_has_a_form() {
+    fn every_source_setting_except_table_is_listed_as_an_sql_expression() {
         let with_form = BTreeSet::from(KEYS.map(|(key, _)| key));
         assert_eq!(with_form, Source::keys().filter(|key| *key != "table").collect());
     }

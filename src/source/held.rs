@@ -123,7 +123,7 @@ mod tests {
     use crate::source::fault::problem;
 
     #[test]
-    fn every_stuck_row_is_tried_again_within_five_polls_but_not_at_each() {
+    fn stuck_rows_take_turns_so_that_each_is_retried_within_five_polls() {
         let rows = Vec::from_iter((0..500).map(|n| PendingRow { version: n.to_string(), key: None }));
         let (mut held, mut last_tried) = (Held::default(), [0; 500]);
         for poll in 0..20 {

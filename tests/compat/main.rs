@@ -60,7 +60,7 @@ fn earlier_relays_work_on_an_original_table_after_todays_init() {
 
 /// The run on a release's own table shows that the frozen messages are the ones that the release sent.
 #[test]
-fn earlier_relays_send_the_frozen_messages_from_their_own_table_and_from_todays() {
+fn earlier_relays_send_the_expected_messages_from_both_their_own_and_the_current_table() {
     for relay in relays_since("bc84988") {
         Scene { relay, ..Scene::empty() }.after_init().relays_as_configured();
         Scene { relay, ..Scene::empty().after_init() }.relays_as_configured();
@@ -69,7 +69,7 @@ fn earlier_relays_send_the_frozen_messages_from_their_own_table_and_from_todays(
 
 /// The run on a release's own table shows that the frozen exchanges, dry run and event ids match that release.
 #[test]
-fn earlier_relays_declare_preview_and_derive_event_ids_as_frozen() {
+fn earlier_relays_produce_the_expected_exchanges_previews_and_event_ids() {
     for relay in relays_since("0263ad9") {
         Scene { relay, ..Scene::empty() }.after_init().declares_previews_and_sends();
         Scene { relay, ..Scene::empty().after_init() }.declares_previews_and_sends();

@@ -84,7 +84,7 @@ fn own_virtual_host() -> String {
 }
 
 #[test]
-fn the_dry_run_of_the_page_on_routes_prints_what_the_page_shows() {
+fn the_dry_run_example_in_the_routes_manual_prints_the_documented_output() {
     let page = include_str!("../../docs/routes.md");
     let mut world = World::new();
     world.configure(page.split_once("```toml").unwrap().1.split_once("```").unwrap().0);
@@ -93,7 +93,7 @@ fn the_dry_run_of_the_page_on_routes_prints_what_the_page_shows() {
 }
 
 #[test]
-fn the_purge_of_the_page_on_the_database_prints_what_the_page_shows() {
+fn the_purge_example_in_the_database_manual_prints_the_documented_output() {
     follow(&World::new(), include_str!("../../docs/database.md"));
 }
 

@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_queue_drops_lines_and_reports_their_count_in_their_place() {
+    fn a_full_log_queue_replaces_dropped_lines_with_one_line_that_gives_their_number() {
         let queue = queue();
         let half = "x".repeat(BYTES_MAX / 2);
         for line in [&half, &half, "lost", "lost", "lost"] {

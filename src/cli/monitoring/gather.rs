@@ -209,7 +209,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_pause_after_a_slow_read_is_long_but_ends_before_the_figures_are_stale() {
+    fn slower_reads_of_the_table_are_followed_by_longer_pauses_up_to_a_limit() {
         for (took_ms, events, seconds) in [(2, 5000, 2), (200, 3, 4), (2000, 5000, 140), (20_000, 5000, 480)]
         {
             let pause = pause_after(Duration::from_millis(took_ms), events);

@@ -419,7 +419,7 @@ fn setting_names_are_unique_and_determine_the_flag_and_the_variable() {
 }
 
 #[test]
-fn an_invalid_setting_leaves_the_other_parts_valid() {
+fn an_invalid_setting_invalidates_only_its_own_part_of_the_configuration() {
     let right = [
         ("database_url", "postgres://h/d"),
         ("amqp_url", "amqp://h"),

@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn standard_error_is_reported_without_secrets() {
+    fn secrets_are_hidden_in_the_stderr_of_a_password_command() {
         for (stderr, expected) in [
             ("\nUnable to locate\ncredentials.\n", "Unable to locate credentials."),
             ("+ key other\nrefused 'hunter2'", "refused (hidden)"),
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_database_reuses_a_password_and_only_within_its_lifetime() {
+    fn a_password_is_cached_only_for_database_logins_and_only_until_it_expires() {
         let (hour, instant) = (Some(Duration::from_secs(3600)), Some(Duration::from_nanos(1)));
         for (server, lifetime, is_reused) in [
             (Server::Database, hour, true),

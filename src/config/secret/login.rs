@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_failed_login_with_a_long_token_mentions_its_length() {
+    fn the_error_for_a_failed_login_warns_that_a_very_long_token_may_be_too_long() {
         for (bytes, expected) in [(3000, false), (5000, true)] {
             let secret = Secret::new(format!("amqp://u:{}@mq", "x".repeat(bytes)));
             let login = secret.login(Server::Broker, Duration::ZERO).unwrap();

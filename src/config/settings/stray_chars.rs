@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn stray_characters_at_either_end_are_named() {
+    fn the_error_names_the_stray_characters_at_the_start_or_end_of_a_value() {
         for (text, expected) in [
             ("", None),
             ("x", None),

@@ -289,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn commas_separate_hosts_but_not_credentials_and_a_bad_host_list_is_rejected() {
+    fn commas_in_a_broker_url_separate_hosts_but_do_not_split_credentials() {
         let address = BrokerAddress::parse("amqp://u,v:p,q@a:1,[::1]:2,c,a:1/x,y?heartbeat=3").unwrap();
         assert_eq!(address.to_string(), "a:1,[::1]:2,c:5672/x,y");
         assert_eq!((&*address.user, &*address.password, address.heartbeat_s), ("u,v", "p,q", 3));

@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_that_quote_no_value_or_come_from_a_raise_are_kept() {
+    fn a_database_error_keeps_its_text_if_it_quotes_no_value_or_comes_from_a_raise_statement() {
         for (code, routine, is_inside) in [
             ("42P07", None, false),
             ("53100", Some("mdextend"), false),

@@ -217,7 +217,7 @@ fn claims_leave_out_a_destination_whose_test_was_abandoned() {
 }
 
 #[test]
-fn no_claim_waits_for_a_repeated_test_and_only_a_quick_nack_ends_the_pause() {
+fn a_paused_destination_resumes_after_a_quick_nack_but_not_after_a_slow_one() {
     let mut scene = Scene::after_a_timeout_of("billing");
     let test = scene.fail_test("billing");
     pass_time(2 * SLOW_NACK);
@@ -248,7 +248,7 @@ fn one_event_without_a_confirm_does_not_pause_a_destination_that_confirms_others
 }
 
 #[test]
-fn only_a_timeout_or_a_slow_nack_puts_a_destination_in_doubt() {
+fn a_destination_needs_a_test_only_after_a_timeout_or_a_slow_nack() {
     let lost = Attempt::unknown(&Doubt::ConnectionLost("reset".into()));
     for (attempt, took, expected) in [
         (Attempt::unknown(&Doubt::WorkersStuck), Duration::ZERO, Test),
@@ -265,7 +265,7 @@ fn only_a_timeout_or_a_slow_nack_puts_a_destination_in_doubt() {
 }
 
 #[test]
-fn an_unused_destination_is_no_longer_reported_as_silent_but_its_next_event_is_a_test() {
+fn a_silent_destination_is_no_longer_reported_once_it_has_gone_unused() {
     let mut scene = Scene::after_a_timeout_of("billing");
     let test = scene.fail_test("billing");
     scene.pass_test("orders");

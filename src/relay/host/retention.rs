@@ -131,7 +131,7 @@ mod tests {
     use crate::error::Kind;
 
     #[test]
-    fn a_scan_continues_where_it_stopped_and_is_followed_by_a_pause() {
+    fn an_unfinished_purge_scan_resumes_at_once_while_a_finished_one_is_followed_by_a_pause() {
         let mut retention = Retention::default();
         let now = Instant::now();
         let stopped = Changes { changed: 5, stopped_at: Some(70), ..Changes::default() };

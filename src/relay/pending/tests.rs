@@ -114,7 +114,7 @@ fn rejected_confirms_are_written_separately_and_after_a_pause() {
 }
 
 #[test]
-fn each_event_is_counted_once() {
+fn retrying_the_write_of_a_pending_confirm_does_not_count_its_event_twice() {
     let mut pending = with_pending_confirms(5);
     // The table rejects row 0 when its claim commits, so that row is already counted. In the write that follows, row 2
     // succeeds, rows 0 and 1 are rejected, row 3 is locked, and another relay has finished row 4.
@@ -129,7 +129,7 @@ fn each_event_is_counted_once() {
 }
 
 #[test]
-fn a_confirm_that_an_earlier_run_counted_as_unwritten_does_not_change_this_runs_count() {
+fn a_confirm_left_unwritten_by_an_earlier_run_is_not_counted_as_unwritten_again() {
     let mut pending = with_pending_confirms(0);
     reject(&mut pending, confirm(0)).unwrap();
     pending.confirms.begin_run();
@@ -138,7 +138,7 @@ fn a_confirm_that_an_earlier_run_counted_as_unwritten_does_not_change_this_runs_
 }
 
 #[test]
-fn a_pending_confirm_does_not_apply_to_another_event_or_after_a_manual_retry() {
+fn a_pending_confirm_is_ignored_if_its_row_holds_another_event_or_was_retried_by_hand() {
     let (mut pending, first) = (with_pending_confirms(0), Some("re-sent by hand; was DEAD"));
     lose(&mut pending, &batch(1, 7, first));
     for (identity, last_error, sent) in

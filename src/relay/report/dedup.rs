@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_failure_is_logged_at_once_and_repeats_are_counted_in_one_line_a_minute() {
+    fn repeats_of_a_logged_failure_are_summarised_in_one_line_per_minute() {
         let (mut dedup, start) = (LogDedup::default(), Instant::now());
         assert!(dedup.add(failed_event("t", "312 NO_ROUTE", 7), start));
         assert_eq!(dedup.lines(start, true), [], "the first failure was logged already");

@@ -158,7 +158,7 @@ mod tests {
 
     /// An outage of one server must neither end nor hide an outage of the other server.
     #[test]
-    fn each_servers_outage_begins_and_ends_on_its_own() {
+    fn database_outages_and_broker_outages_are_logged_independently() {
         let database = || Some(Error::new(Kind::Unavailable(Server::Database), "refused"));
         let mut health = Health::default();
         let mut lines_after = |result: Option<Error>, broker_is_usable: bool| -> Vec<String> {

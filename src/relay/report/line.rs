@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn the_key_values_include_the_message() {
+    fn a_log_line_exposes_its_message_as_the_msg_field() {
         let line = LogLine::new(Level::Info, "relayed").with("published", 7_u64).with("type", "t");
         let message = line.get(Key::from_str("msg")).unwrap().to_borrowed_str().map(str::to_owned);
         assert_eq!(message.as_deref(), Some("relayed"));

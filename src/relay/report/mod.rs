@@ -323,7 +323,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_check_that_misses_the_other_relay_does_not_end_the_warning() {
+    fn the_warning_about_a_relay_on_another_broker_ends_only_after_that_relay_is_long_gone() {
         let mut report =
             Reporter { node: Some(ConnectedNode::of("amqp://a", "shop")), ..Reporter::default() };
         report.saw_peers(&[("other".into(), vec![false; 5])]);

@@ -234,7 +234,7 @@ fn a_poll_needs_only_one_claim_again_once_the_blocked_rows_are_gone() {
 }
 
 #[test]
-fn resumed_keys_are_requested_again_after_a_failed_claim_and_separately_from_withheld_keys() {
+fn the_keys_of_a_failed_claim_are_requested_again_in_a_claim_of_their_own() {
     let mut model = Model::beside(0);
     let keys = [("a", KeyState::HasMore), ("b", KeyState::Blocked), ("c", KeyState::Finished)];
     let left =
@@ -262,7 +262,7 @@ fn resume(walk: &mut Walk, keys: impl IntoIterator<Item = impl ToString>) {
 }
 
 #[test]
-fn a_claim_names_no_key_twice_and_none_that_an_open_claim_has() {
+fn a_claim_omits_duplicate_keys_and_keys_held_by_another_open_claim() {
     let mut walk = Model::beside(0).walk;
     let busy_keys = || HashSet::from(["busy".to_owned()]);
     resume(&mut walk, ["a", "busy", "a", "b"]);
@@ -272,7 +272,7 @@ fn a_claim_names_no_key_twice_and_none_that_an_open_claim_has() {
 }
 
 #[test]
-fn many_resumed_keys_delay_the_pass_but_not_the_search_by_due_time() {
+fn the_search_by_due_time_gets_its_turn_even_while_many_keys_wait_to_be_claimed() {
     let mut walk = Model::beside(10_000).walk;
     resume(&mut walk, 0..2 * keys::KEYS_MANY);
     walk.begin();

@@ -48,7 +48,7 @@ fn offer(table: &str, key: &str) -> String {
 }
 
 #[test]
-fn pending_and_done_are_filled_from_a_flag_or_a_time_that_means_sent() {
+fn adopt_derives_pending_and_done_from_a_boolean_or_timestamp_column_that_means_sent() {
     for (table, pending, done) in [
         ("is_sent bool", "is_sent is not true", "is_sent = true"),
         ("\"SENT\" bool required, urgent bool", "not \"SENT\"", "\"SENT\" = true"),
@@ -65,7 +65,7 @@ fn pending_and_done_are_filled_from_a_flag_or_a_time_that_means_sent() {
 }
 
 #[test]
-fn pending_and_done_are_open_if_no_column_clearly_means_sent() {
+fn adopt_leaves_pending_and_done_unset_if_no_column_clearly_means_sent() {
     for (table, states) in [
         ("payload json", ""),
         ("status text", "status"),
@@ -87,7 +87,7 @@ fn pending_and_done_are_open_if_no_column_clearly_means_sent() {
 }
 
 #[test]
-fn each_key_gets_the_column_whose_name_and_type_fit() {
+fn adopt_picks_the_column_for_each_source_setting_by_name_and_type() {
     for (table, key, expected) in [
         ("aggregate_type text, topic text, \"MessageType\" text", "event_type", "\"MessageType\""),
         ("content_type text, type number", "event_type", ""),
@@ -113,7 +113,7 @@ fn each_key_gets_the_column_whose_name_and_type_fit() {
 }
 
 #[test]
-fn pending_is_open_where_the_poller_may_test_another_column() {
+fn adopt_leaves_pending_unset_if_the_old_poller_may_also_filter_on_another_column() {
     for (column, condition) in [
         ("retry_count number required = 0 5 / 0", "retry_count < 5"),
         ("attempts number = 3 3 / 0", "coalesce(attempts, 0) < 3"),
@@ -134,7 +134,7 @@ fn pending_is_open_where_the_poller_may_test_another_column() {
 }
 
 #[test]
-fn pending_is_filled_where_other_columns_only_describe_the_event() {
+fn adopt_sets_the_pending_condition_if_the_other_columns_only_describe_the_event() {
     for column in [
         "retries number = 0 0 / 4, max_retries number = 5 3 / 5",
         "error text = null '' / timeout",
@@ -149,7 +149,7 @@ fn pending_is_filled_where_other_columns_only_describe_the_event() {
 }
 
 #[test]
-fn the_values_of_marks_and_statuses_become_candidates() {
+fn adopt_suggests_pending_and_done_expressions_from_the_values_in_status_columns() {
     let zero = "sent_at < '1971-01-01'";
     for (table, pending, done) in [
         ("sent_at timestamptz = zero / past", &*format!("# (sent_at is null or {zero})"), "sent_at = now()"),
@@ -179,7 +179,7 @@ fn candidates(table: &str, key: &str) -> Vec<String> {
 }
 
 #[test]
-fn no_candidate_for_pending_selects_the_old_rows() {
+fn adopt_suggests_no_pending_condition_that_would_resend_old_rows() {
     for (table, expected) in [
         ("state number = 2 2 2", &[][..]),
         ("state number = 2 2 1", &["state = 1"]),
@@ -221,7 +221,7 @@ fn a_column_that_is_null_in_every_row_is_neither_payload_nor_type() {
 }
 
 #[test]
-fn pending_is_open_if_unread_rows_could_change_it() {
+fn adopt_leaves_pending_unset_if_rows_that_it_did_not_read_could_change_the_condition() {
     let is_open = |table, coverage| find(table, "pending", &coverage).unwrap().sql.is_none();
     assert!(is_open("sent bool", Coverage::Unread("timeout".into())));
     assert!(is_open("sent bool = false, retries number = 0", Coverage::FirstPendingRows));
@@ -229,7 +229,7 @@ fn pending_is_open_if_unread_rows_could_change_it() {
 }
 
 #[test]
-fn order_by_has_a_version_before_the_time_if_it_counts_the_events_of_a_key() {
+fn adopt_orders_by_a_version_column_first_if_that_column_numbers_each_keys_events() {
     for (columns, expected) in [
         ("aggregate_id text, aggregate_version number", "aggregate_version, created_at"),
         ("aggregate_id text = a a, aggregate_version number = 1 1", "aggregate_version, created_at"),
@@ -249,7 +249,7 @@ fn order_by_has_a_version_before_the_time_if_it_counts_the_events_of_a_key() {
 }
 
 #[test]
-fn a_key_is_left_open_if_a_columns_values_do_not_fit_its_name() {
+fn adopt_leaves_a_setting_unset_if_the_matching_column_holds_unexpected_values() {
     for (table, key, expected) in [
         ("payload text = a null", "payload", "# payload"),
         ("payload text = a / null", "payload", "payload"),

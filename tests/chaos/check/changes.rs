@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[test]
-    fn a_counted_outage_or_a_stale_write_is_a_violation() {
+    fn raising_fail_count_for_an_outage_or_overwriting_a_newer_status_is_a_violation() {
         let cases = [
             ("I7", event("a", Fate::Kept).failed(1)),
             ("I7", event("a", Fate::Nobody).failed(1).published()),

@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn events_behind_others_of_their_key_do_not_lower_the_median() {
+    fn events_queued_behind_others_of_their_key_do_not_lower_the_median_wait() {
         let mut events = thirty(ONSET, 3_000);
         events.extend((30..100).map(|id| waiting(id, ONSET, 3_000).row(id, "0")));
         assert_eq!(broken(events, None), "I18");
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn a_scheduled_event_waits_only_from_when_it_is_due() {
+    fn the_wait_of_a_scheduled_event_is_measured_from_its_due_time() {
         let mut scheduled = waiting(1, 500, 10_000);
         scheduled.attempt.due_in = 3_000;
         assert_eq!(broken(vec![scheduled], None), "");

@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn an_event_of_another_queue_may_arrive_first_but_not_during_a_silence() {
+    fn overtaking_an_event_of_another_queue_is_a_violation_only_while_that_queue_is_silent() {
         for (silence, expected) in [((900, 1200), "I6"), ((900, 1050), ""), ((1050, 1200), "")] {
             let mut first = event("a", Fate::Kept).row(1, "k").published();
             first.attempt.queue = crate::setting::STALLING.into();

@@ -67,7 +67,7 @@ mod tests {
     }
 
     #[test]
-    fn recovery_is_timed_from_the_end_of_overlapping_faults_to_the_struck_relays_next_publish() {
+    fn recovery_time_runs_from_the_end_of_overlapping_faults_until_the_affected_relay_publishes() {
         let mut facts = facts();
         facts.faults =
             vec![fault("BrokerKill", None, 1100, 1150), fault("BrokerRoadSlow", Some(2), 1140, 1160)];

@@ -38,7 +38,7 @@ fn audit_exits_with_75_if_unhandled_events_have_new_routing_keys() {
 }
 
 #[test]
-fn a_row_with_a_blank_destination_is_audited_by_its_route() {
+fn audit_uses_the_route_of_a_row_whose_destination_is_blank() {
     let mut shop = Shop::with(3);
     shop.set("exchange = '', routing_key = ''");
     shop.set("event_type = 'order.refunded' where id = 3");
@@ -53,7 +53,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn audit_ignores_events_from_before_a_type_was_bound_even_if_one_was_replayed() {
+    fn audit_ignores_events_older_than_the_binding_of_their_type_even_after_a_replay() {
         let mut shop = hourly(5, "id in (1, 4)");
         shop.set("event_type = 'order.refunded' where id > 1");
         finds(&shop, "", &[5]);
@@ -100,7 +100,7 @@ mod slow {
     }
 
     #[test]
-    fn missing_events_stay_missing_when_handled_ones_are_retried_or_purged() {
+    fn audit_still_finds_missing_events_after_handled_events_are_retried_or_purged() {
         let mut shop = hourly(4, "false");
         shop.handled("id <= 2");
         shop.set("published_at = now() where id = 1");

@@ -70,7 +70,7 @@ fn a_long_audit_is_paged_and_continues_with_the_after_flag() {
 
 /// After the purge, the inbox's oldest row is that of a replayed old event, and the rows of later events are gone.
 #[test]
-fn audit_does_not_report_purged_inbox_rows_as_missing_after_a_replay() {
+fn audit_does_not_report_an_event_as_missing_if_its_inbox_row_was_purged() {
     let mut shop = Shop::with(5);
     shop.handled("id <= 4");
     shop.sql("update event_inbox set received_at = now() - interval '1 hour' where event_id <> 'e1'");
@@ -141,7 +141,7 @@ fn the_audit_metrics_file_reports_the_counts_or_the_failure() {
 }
 
 #[test]
-fn audit_and_replay_work_on_the_original_table_and_an_older_inbox() {
+fn audit_and_replay_work_on_old_outbox_and_inbox_schemas_after_init() {
     let mut shop = Shop::on(World::on(Servers::shared().database(), Servers::shared().amqp_url()));
     shop.sql(
         "drop table event_inbox_purged;

@@ -45,7 +45,7 @@ fn count(client: &mut Client) -> i64 {
 }
 
 #[test]
-fn first_time_is_true_once_per_consumer_and_event() {
+fn the_first_time_function_returns_true_only_once_per_consumer_and_event() {
     let database = consumer();
     let mut client = database.connect();
     let received = ["billing", "billing", "shipping"].map(|name| receive(&mut client, name, "01J"));

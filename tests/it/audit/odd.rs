@@ -70,7 +70,7 @@ fn an_inbox_purge_and_an_open_consumer_transaction_do_not_block_each_other() {
 }
 
 #[test]
-fn above_read_committed_a_concurrently_handled_duplicate_gives_a_transient_error() {
+fn a_concurrent_duplicate_gives_a_transient_error_at_isolation_levels_above_read_committed() {
     let database = consumer();
     let (mut client, mut other) = (database.connect(), database.connect());
     for level in [IsolationLevel::RepeatableRead, IsolationLevel::Serializable] {

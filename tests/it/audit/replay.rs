@@ -127,7 +127,7 @@ fn replay_obeys_its_rate_limit_and_shows_progress_on_a_terminal() {
 
 /// The test follows the steps of docs/audit.md, and writes events between the steps.
 #[test]
-fn a_new_consumer_gets_its_history_and_then_live_events_without_a_gap() {
+fn a_new_consumer_misses_no_event_between_the_replayed_history_and_live_events() {
     let mut shop = Shop::new();
     let ((exchange, _), live) = (fan_out(&shop), shop.world.queue());
     let write = |shop: &mut Shop, first: i64| {

@@ -50,7 +50,7 @@ fn replay_limits_each_window_to_window_bytes() {
 }
 
 #[test]
-fn a_replay_that_loses_its_broker_queue_or_lock_fails_and_skips_no_event() {
+fn a_replay_fails_without_skipping_events_if_the_broker_or_the_queue_or_the_lock_is_lost() {
     let mut shop = Shop::with(10);
     let ((proxy, url), mut config) = (proxied(&shop), with_window(&shop, 2));
     config.broker.url = Secret::new(url);
@@ -108,7 +108,7 @@ fn replay_discards_all_checkpoints_of_a_queue_that_is_missing() {
 }
 
 #[test]
-fn a_resumed_replay_says_so_includes_newer_events_and_distrusts_an_old_checkpoint() {
+fn a_resumed_replay_continues_after_the_checkpoint_and_includes_newer_events() {
     let mut shop = Shop::with(10);
     interrupt(&shop, None);
     shop.add(11, 13);
@@ -123,7 +123,7 @@ fn a_resumed_replay_says_so_includes_newer_events_and_distrusts_an_old_checkpoin
 }
 
 #[test]
-fn messages_lost_before_a_replay_resumes_are_counted_and_sent_by_the_next_replay() {
+fn a_resumed_replay_reports_lost_messages_as_unaccounted_and_the_next_replay_sends_them() {
     let mut shop = Shop::with(10);
     shop.handled("id = 1");
     interrupt(&shop, audited(2..=10));
@@ -137,7 +137,7 @@ fn messages_lost_before_a_replay_resumes_are_counted_and_sent_by_the_next_replay
 }
 
 #[test]
-fn events_purged_during_a_replay_are_counted_as_gone() {
+fn a_replay_reports_events_that_are_purged_while_it_runs_as_gone() {
     let mut shop = Shop::with(6);
     let mut replay = Replay::to(&shop.queue);
     replay.rows = audited(1..=7);
@@ -213,7 +213,7 @@ mod slow {
 
     /// The test uses a transaction pooler, where a session-level lock would outlive the replay that took it.
     #[test]
-    fn a_running_replay_locks_others_out_and_can_be_resumed_after_it_is_killed() {
+    fn a_replay_blocks_other_replays_until_it_is_killed_and_can_then_be_resumed() {
         let mut shop = Shop::with(1000);
         shop.handled("id <= 300");
         let pooler = Pooler::to(url::Url::parse(&shop.world.database.url).unwrap().port().unwrap(), &[]);

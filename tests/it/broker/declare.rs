@@ -35,7 +35,7 @@ fn log_in_without_configure(world: &mut World) -> String {
 }
 
 #[test]
-fn a_relay_declares_exchanges_of_all_types_at_start_and_other_commands_do_not() {
+fn a_starting_relay_declares_exchanges_of_all_four_types() {
     let world = world();
     let exchanges = ["topic", "direct", "fanout", "headers"].map(|kind| (unique(kind), kind));
     world.configure(&exchanges.each_ref().map(|(name, kind)| route(kind, name, kind)).concat());
@@ -94,7 +94,7 @@ fn an_exchange_named_in_a_row_is_declared_only_if_its_route_sets_declare() {
 }
 
 #[test]
-fn an_exchange_deleted_under_a_running_relay_is_declared_again_and_costs_no_attempt() {
+fn a_running_relay_declares_a_deleted_exchange_again_without_failing_an_event() {
     let mut world = world();
     let exchange = unique("deleted");
     world.configure(&(route("*", &exchange, "topic") + ACCEPT));
@@ -113,7 +113,7 @@ fn an_exchange_deleted_under_a_running_relay_is_declared_again_and_costs_no_atte
 }
 
 #[test]
-fn a_missing_configure_permission_is_named_and_stops_no_other_route() {
+fn a_missing_configure_permission_fails_only_the_events_of_the_affected_route() {
     let mut world = world();
     let (queue, exchange) = (world.queue(), unique("forbidden"));
     let user = log_in_without_configure(&mut world);
@@ -138,7 +138,7 @@ fn a_missing_configure_permission_is_named_and_stops_no_other_route() {
 }
 
 #[test]
-fn a_deleted_exchange_that_may_not_be_declared_fails_its_event_once() {
+fn an_event_fails_once_if_its_exchange_was_deleted_and_the_relay_may_not_declare_exchanges() {
     let mut world = world();
     let exchange = unique("deleted");
     world.broker.declare_exchange(&exchange, ExchangeType::Topic);
@@ -155,7 +155,7 @@ fn a_deleted_exchange_that_may_not_be_declared_fails_its_event_once() {
 }
 
 #[test]
-fn declare_works_through_the_builder_and_is_rejected_by_config_from_given() {
+fn stage_1_declares_the_exchange_of_a_route_from_the_config_builder() {
     let mut world = world();
     let exchange = unique("stage1");
     let routes = route("*", &exchange, "direct") + ACCEPT;

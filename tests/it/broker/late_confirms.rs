@@ -39,7 +39,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn an_isolated_resend_after_a_long_idle_time_is_sent_only_once() {
+    fn an_unconfirmed_event_is_resent_only_once_after_the_relay_was_idle_for_long() {
         let mut world = World::new();
         let queue = world.queue();
         world.insert(&queue, "{}");

@@ -83,7 +83,7 @@ fn events_that_an_earlier_relay_left_unconfirmed_are_resent_in_growing_groups() 
 }
 
 #[test]
-fn connections_that_are_cut_in_a_row_make_no_event_back_off() {
+fn repeated_connection_cuts_do_not_make_any_event_back_off() {
     const CUTS: u64 = 4;
     let (mut world, proxy) = far_world(ROUND_TRIP);
     let queue = world.queue();
@@ -129,7 +129,7 @@ mod slow {
 
     /// RabbitMQ 3.10 ends the connection over this routing key; later versions return the message.
     #[test]
-    fn only_the_event_that_closes_the_connection_is_failed_within_a_single_run() {
+    fn a_single_run_fails_only_the_event_that_makes_the_broker_close_the_connection() {
         let (mut world, proxy) = far_world(Duration::from_millis(10));
         let queue = world.queue();
         world.insert_many(&queue, 700);

@@ -70,7 +70,7 @@ fn marks(world: &World, queue: &str) -> Vec<bool> {
 
 /// An exchange without a binding answers as one of type `x-delayed-message` does, which needs a plugin.
 #[test]
-fn a_returned_delayed_event_names_the_setting_and_is_resent_as_a_possible_duplicate() {
+fn a_returned_event_with_an_x_delay_header_is_resent_as_a_possible_duplicate() {
     let mut world = World::new();
     let queue = world.queue();
     let values = r#"'2020-01-01', 'amq.direct', '{"x-delay": 5000}'"#;

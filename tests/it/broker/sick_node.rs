@@ -96,7 +96,7 @@ fn with_a_slowly_nacking_channel(url: &str) -> String {
 }
 
 #[test]
-fn a_confirm_timeout_is_not_counted_as_a_lost_connection() {
+fn the_duplicates_metric_labels_a_confirm_timeout_as_no_confirm_and_not_as_a_lost_connection() {
     let mut world = World::new();
     let queue = world.queue();
     let id = world.insert(&queue, "{}");
@@ -204,12 +204,12 @@ mod slow {
     }
 
     #[test]
-    fn isolated_resends_move_off_a_channel_that_nacks_slowly() {
+    fn the_relay_leaves_a_slowly_nacking_channel_while_resending_unconfirmed_events() {
         gets_past_slow_nacks(Some("unconfirmed x1: connection lost: no confirm within publish_timeout 15s"));
     }
 
     #[test]
-    fn a_refusal_right_after_a_nack_keeps_the_duplicate_header() {
+    fn an_event_that_was_nacked_and_then_unroutable_is_resent_with_the_possible_duplicate_header() {
         let faults: [fn(&Broker, &str); 2] = [|it, name| it.unbind(name, name, ""), Broker::delete_exchange];
         for fault in faults {
             let mut world = World::new();

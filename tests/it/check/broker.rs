@@ -39,7 +39,7 @@ mod slow {
     }
 
     #[test]
-    fn check_exits_with_69_during_an_alarm_and_reports_missing_permissions() {
+    fn check_reports_broker_alarms_and_missing_broker_permissions_as_errors() {
         let rabbit = breakable();
         let mut world = World::with_broker(&rabbit.url());
         told(&world, &rabbit.url()).ends(0).is("alarms", "ok", &["takes messages"]);

@@ -59,7 +59,7 @@ fn check_detects_a_pooler_and_reports_it_as_ok() {
 }
 
 #[test]
-fn check_tests_notify_delivery_and_warns_of_a_missing_trigger() {
+fn check_with_the_listen_flag_warns_of_a_missing_notify_trigger() {
     let world = World::new();
     let told = Told::of(&world, &["--listen"]);
     told.ends(0).is("trigger", "warning", &["no NOTIFY trigger", "outboxd init --notify"]);
@@ -94,7 +94,7 @@ fn check_suggests_the_grant_for_a_revoked_catalog_or_function() {
 }
 
 #[test]
-fn check_gives_general_grant_advice_if_a_missing_privilege_prevents_the_session() {
+fn check_advises_a_grant_if_a_missing_privilege_prevents_opening_a_database_session() {
     let mut world = World::new();
     let role = world.create_role("select, update");
     // Every new session calls this function.

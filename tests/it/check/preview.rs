@@ -61,7 +61,7 @@ fn a_dry_run_lists_the_first_hundred_events_and_counts_the_rest() {
 }
 
 #[test]
-fn a_dry_run_omits_events_of_a_blocked_key_and_needs_no_broker() {
+fn a_dry_run_omits_the_events_of_a_blocked_ordering_key() {
     let mut world = World::new();
     let queue = world.queue();
     let hour = "now() - interval '1 hour'";
@@ -172,7 +172,7 @@ fn a_json_dry_run_prints_one_document_for_many_events_no_events_or_an_error() {
 }
 
 #[test]
-fn a_dry_run_warns_of_payloads_that_are_not_json_although_their_content_type_says_so() {
+fn a_dry_run_warns_of_non_json_payloads_with_a_json_content_type() {
     let mut world = World::new();
     world.configure("[[route]]\nevent_type = \"plain\"\nexchange = \"\"\ncontent_type = \"text/plain\"");
     world.insert("json", "{}");

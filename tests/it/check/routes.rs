@@ -67,7 +67,7 @@ fn check_reports_a_missing_exchange_or_queue_as_an_error() {
 }
 
 #[test]
-fn check_warns_of_unroutable_accept_only_on_the_default_exchange() {
+fn check_warns_of_a_route_that_accepts_unroutable_events_only_if_it_uses_the_default_exchange() {
     let mut world = World::new();
     let nobody = unique("nobody");
     world.insert(&nobody, "{}");
@@ -149,7 +149,7 @@ fn a_dollar_sign_before_a_placeholder_is_accepted_with_a_warning() {
 }
 
 #[test]
-fn a_missing_queue_that_a_row_names_is_an_error_although_its_route_accepts_unroutable_events() {
+fn check_reports_a_missing_queue_named_in_a_row_even_if_the_route_accepts_unroutable_events() {
     let mut world = World::new();
     let missing = unique("missing");
     world.configure("[[route]]\nevent_type = 'order.*'\nexchange = 'amq.topic'\nunroutable = 'accept'");

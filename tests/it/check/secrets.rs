@@ -32,7 +32,7 @@ fn with_password(url: &str) -> String {
 }
 
 #[test]
-fn urls_are_read_from_the_files_named_by_file_variables() {
+fn urls_are_read_from_the_paths_in_environment_variables_that_end_in_file() {
     let mut world = World::new();
     let folder = Folder::new();
     let queue = world.queue();
@@ -156,7 +156,7 @@ fn check_still_tests_one_server_if_the_url_of_the_other_is_invalid_or_missing() 
 
 /// The exchanges of the routes are checked even if there is no table to take event types from.
 #[test]
-fn check_tests_routes_without_a_database_but_not_with_an_unreadable_config() {
+fn check_tests_routes_even_without_a_database_url_unless_the_config_file_is_unreadable() {
     let mut world = World::new();
     let exchange = unique("nowhere");
     world.configure(&format!("[[route]]\nevent_type = \"a\"\nexchange = \"{exchange}\""));

@@ -34,7 +34,7 @@ fn check_warns_that_a_jsonb_payload_column_does_not_keep_the_exact_bytes() {
 }
 
 #[test]
-fn check_warns_of_a_status_that_a_constraint_rejects_and_of_missing_indexes() {
+fn check_warns_of_missing_indexes_and_of_a_constraint_that_rejects_a_status() {
     let mut world = World::new();
     let sql = "alter table event_outbox drop constraint event_outbox_status_is_known;
         alter table event_outbox add constraint few

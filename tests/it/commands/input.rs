@@ -44,7 +44,7 @@ fn quotes_or_invisible_characters_around_a_url_are_named_in_the_error() {
 }
 
 #[test]
-fn a_secret_file_may_have_blank_lines_but_other_editor_artifacts_are_named_in_the_error() {
+fn the_error_for_a_malformed_secret_file_names_the_wrong_encoding_or_the_stray_characters() {
     let world = World::new();
     let file = world.config_path();
     for (variable, url) in &URLS[..2] {

@@ -58,7 +58,7 @@ fn max_events_also_counts_events_with_ordering_keys_and_failed_events() {
 
 /// Events that are released because the first event of their key failed were not attempted, so others take their place.
 #[test]
-fn events_released_behind_a_failed_key_do_not_count_towards_max_events() {
+fn events_left_unsent_behind_a_failed_event_do_not_count_towards_max_events() {
     let mut world = World::new();
     let (queue, nobody) = (world.queue(), unique("nobody"));
     let keyed = "clock_timestamp() - interval '1 hour', 'key'";

@@ -19,7 +19,7 @@ fn mock(folder: &Folder, name: &str, script: &str) {
 }
 
 #[test]
-fn the_oauth_recipe_gives_the_broker_its_password() {
+fn the_documented_oauth_password_command_lets_the_relay_log_in_to_the_broker() {
     let (mut world, folder) = (World::new(), Folder::new());
     let (file, path) = (recipe(&folder, "RabbitMQ"), folder.path(""));
     let right = url::Url::parse(&world.amqp_url).unwrap().password().unwrap().to_owned();

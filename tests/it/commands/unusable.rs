@@ -60,7 +60,7 @@ fn an_unknown_virtual_host_exits_with_77() {
 }
 
 #[test]
-fn missing_vhost_permissions_exit_with_77_and_a_missing_write_permission_fails_the_event() {
+fn once_exits_with_77_without_vhost_access_and_with_75_without_write_permission() {
     let (rabbit, user) = (rabbit(), unique("app"));
     rabbit.add_user(&user, PASSWORD);
     let url = rabbit.url().replace("guest:guest@", &format!("{user}:{PASSWORD}@"));

@@ -26,7 +26,7 @@ fn statuses(world: &mut World) -> Vec<String> {
 }
 
 #[test]
-fn a_settle_deletes_only_confirmed_events_and_the_purge_only_finished_ones() {
+fn zero_retention_deletes_only_published_and_expired_events() {
     let (mut world, queue) = deleting(100);
     world.insert(&unique("nowhere"), "{}");
     world.insert(&"x".repeat(300), "{}");
@@ -76,7 +76,7 @@ fn zero_retention_deletes_an_event_whose_confirm_is_recorded_late() {
 }
 
 #[test]
-fn stage_1_deletes_and_does_not_call_a_deleted_event_uncommitted() {
+fn stage_1_answers_published_or_not_found_for_an_event_that_zero_retention_deleted() {
     let (mut world, queue) = deleting(1);
     let (stage1, ids) = (Stage1::start(config(&world)).unwrap(), [world.row(1).event_id]);
     assert_eq!(stage1.publish_now(&ids, DEADLINE), [Answer::Published]);

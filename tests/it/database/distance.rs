@@ -12,7 +12,7 @@ use crate::harness::{Direction, Proxy, wait_until};
 use crate::world::{DEADLINE, World};
 
 #[test]
-fn a_hanging_commit_blocks_no_other_claim_and_its_confirms_survive_its_session() {
+fn a_hanging_commit_blocks_no_other_claim() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, 100);
@@ -119,7 +119,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_window_grows_for_a_far_broker_unless_it_is_set() {
+    fn the_publish_window_grows_for_a_distant_broker_unless_the_window_flag_is_given() {
         for (options, expected) in [(&[][..], 257..=2000), (&["--window", "256"], 1..=256)] {
             let mut world = World::new();
             let (queue, proxy) = (world.queue(), Proxy::to(port(&world.amqp_url)));
@@ -145,7 +145,7 @@ mod slow {
     }
 
     #[test]
-    fn ordering_keys_that_span_two_claims_do_not_cause_a_tiny_claim_each() {
+    fn ordering_keys_that_span_two_claims_cause_few_extra_claims() {
         let (mut world, proxy) = behind_a_proxy();
         proxy.delay(Direction::ToClient, Duration::from_millis(10));
         world.insert_many("any", 4000);

@@ -67,7 +67,7 @@ fn a_migration_waits_for_the_open_claim_and_not_for_the_next_one() {
 }
 
 #[test]
-fn a_stop_waits_neither_for_a_claim_nor_for_a_session_of_a_silent_database() {
+fn a_stopping_relay_does_not_wait_for_a_silent_database_while_connecting_or_claiming() {
     for has_session in [true, false] {
         let (mut world, proxy) = behind_a_proxy();
         world.sql(if has_session { "" } else { "begin; lock table event_outbox" });

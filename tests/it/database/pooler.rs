@@ -22,7 +22,7 @@ fn pooled() -> World {
 }
 
 #[test]
-fn once_run_enqueue_and_status_work_through_a_pooler() {
+fn the_commands_once_and_run_and_enqueue_and_status_work_through_a_pooler() {
     let mut world = pooled();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);

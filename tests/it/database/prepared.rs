@@ -4,7 +4,7 @@ use crate::world::World;
 
 /// A prepared statement fails once a column that it returns has another type.
 #[test]
-fn a_relay_goes_on_after_the_type_of_the_payload_has_changed() {
+fn a_relay_keeps_publishing_after_the_type_of_the_payload_column_has_changed() {
     let mut world = World::new();
     let queue = world.queue();
     let relay = world.start(&["--interval", "10ms", "--min-age", "0s"]);

@@ -136,7 +136,7 @@ fn twists(id: i64) -> [String; 2] {
 }
 
 #[test]
-fn once_sends_a_row_whose_status_a_trigger_resets_once_and_counts_it_as_not_written() {
+fn once_reports_a_row_as_not_written_if_a_trigger_resets_its_status() {
     for twist in 0..2 {
         let mut world = World::new();
         let queue = world.queue();
@@ -220,7 +220,7 @@ fn counting(id: i64) -> String {
 }
 
 #[test]
-fn a_failure_that_the_table_rejects_is_not_retried_at_every_poll_and_blocks_its_key() {
+fn a_failed_event_whose_update_the_table_rejects_is_not_retried_at_every_poll() {
     let mut world = World::new();
     let queue = world.queue();
     let columns = ("created_at, ordering_key", "'2020-01-01', 'k'");
@@ -313,7 +313,7 @@ fn each_manual_retry_sends_the_event_once_even_if_the_table_rejects_the_relays_u
 
 /// A claim that meets many keys locked by other sessions looks ahead. It must find the event after a confirmed row.
 #[test]
-fn the_successor_of_an_unwritten_confirmed_row_is_found_behind_locked_keys() {
+fn the_next_event_of_a_key_is_sent_after_a_rejected_update_even_if_other_keys_are_locked() {
     const KEYS: i64 = 10;
     let mut world = World::new();
     let queue = world.queue();

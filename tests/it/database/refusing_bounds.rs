@@ -65,7 +65,7 @@ fn a_do_instead_rule_is_reported_as_an_outage_and_not_blamed_on_a_row() {
 }
 
 #[test]
-fn an_error_inside_a_trigger_gets_no_advice_meant_for_the_relays_own_statements() {
+fn an_error_inside_a_trigger_is_reported_without_misleading_advice() {
     for (dies, own) in [
         ("perform 'x'::json", "must be valid JSON"),
         ("raise 'no' using errcode = '25006'", "is it a standby"),

@@ -103,7 +103,7 @@ fn the_relay_overrides_the_databases_default_isolation_read_only_mode_and_timeou
 
 /// The per-row fallback shortens the timeouts and makes deferred constraints immediate. This trigger defers one again.
 #[test]
-fn deferred_triggers_run_with_the_normal_timeouts_after_the_per_row_fallback() {
+fn deferred_triggers_run_with_the_normal_timeouts_after_a_claim_is_settled_row_by_row() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);

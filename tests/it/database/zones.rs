@@ -109,7 +109,7 @@ fn message_timestamps_account_for_daylight_saving_time() {
 }
 
 #[test]
-fn timestamps_are_written_in_the_configured_time_zone_and_backoffs_end_on_time() {
+fn timestamps_are_written_in_the_configured_time_zone() {
     let mut world = world();
     let zone = "Asia/Tokyo";
     let enqueued =
@@ -138,7 +138,7 @@ fn timestamps_are_written_in_the_configured_time_zone_and_backoffs_end_on_time()
 }
 
 #[test]
-fn the_backlog_is_counted_in_the_applications_zone() {
+fn status_uses_the_configured_time_zone_to_decide_which_events_are_due() {
     let mut world = world();
     for age in ["1 hour", "10 seconds"] {
         write(&mut world, "Asia/Tokyo", "x", age, "null");

@@ -92,7 +92,7 @@ fn the_compose_service_creates_the_table_becomes_healthy_and_publishes() {
 }
 
 #[test]
-fn the_deployment_reads_its_mounted_files_passes_its_probes_and_publishes() {
+fn a_relay_configured_as_in_the_kubernetes_manifest_passes_its_probes_and_publishes() {
     let (manifest, dockerfile) = (read("kubernetes.yaml"), read("Dockerfile"));
     let mut world = World::new();
     let root = tempfile::tempdir().unwrap();
@@ -127,7 +127,7 @@ fn the_deployment_reads_its_mounted_files_passes_its_probes_and_publishes() {
 }
 
 #[test]
-fn the_deployment_has_the_command_and_the_user_of_the_image() {
+fn the_kubernetes_manifest_has_the_same_command_and_user_as_the_dockerfile() {
     let (manifest, dockerfile) = (read("kubernetes.yaml"), read("Dockerfile"));
     assert_eq!(value(&manifest, "args:"), value(&dockerfile, "CMD"));
     let user = format!("{}:{}", value(&manifest, "runAsUser:"), value(&manifest, "runAsGroup:"));

@@ -7,7 +7,7 @@ use crate::harness::Servers;
 
 /// `make matrix` reads what this prints: a run on the wrong servers must not pass for one on the right ones.
 #[test]
-fn the_test_servers_come_from_the_root_that_the_environment_names() {
+fn the_test_servers_run_from_the_directories_named_in_environment_variables() {
     let servers = Servers::shared();
     let (postgres, rabbit) = servers.versions();
     println!("servers: PostgreSQL {postgres}, RabbitMQ {rabbit}");

@@ -26,7 +26,7 @@ fn once_reports_an_event_dated_slightly_ahead_and_the_event_held_back_behind_it(
 
 /// In the hour before summer time ends, PostgreSQL reads a new `timestamp` value as one hour later than it was written.
 #[test]
-fn events_are_sent_and_back_off_correctly_in_the_repeated_hour_of_autumn() {
+fn a_back_off_ends_on_time_when_daylight_saving_time_is_about_to_end() {
     let mut world = World::new();
     // A zone whose summer time ends in half an hour.
     let sql = "select format('AAA0BBB,%s,%s/%s', (day + 180) % 365, day, to_char(at, 'HH24:MI')) \
@@ -58,7 +58,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn show_status_and_the_claim_agree_on_times_in_the_future() {
+    fn the_show_and_status_commands_agree_with_the_relay_on_which_future_dated_events_are_due() {
         let cases = [
             ("'WAITING', now() + '1 h', null, null, null", "due"),
             ("'WAITING', 'infinity', null, null, null", "due"),

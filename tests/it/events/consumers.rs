@@ -31,7 +31,7 @@ fn printed(world: &World, command: &[&str], code: i32) -> String {
 }
 
 #[test]
-fn the_relay_stage_1_replay_and_show_build_the_same_message_from_a_route() {
+fn a_route_gives_the_same_message_in_the_relay_in_stage_1_in_replay_and_in_show() {
     let mut world = World::new();
     let (queue, key) = (world.queue(), "\", \"x\": \"{payload}\\\n");
     let routes = route(&queue, OPTIONS);

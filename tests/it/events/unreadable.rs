@@ -87,7 +87,7 @@ fn an_event_with_an_unreadable_last_error_is_sent_as_a_possible_duplicate() {
 }
 
 #[test]
-fn an_update_that_fails_on_a_corrupt_value_advises_deleting_the_row() {
+fn the_error_for_an_update_that_fails_on_a_corrupt_value_advises_deleting_the_row() {
     let mut world = World::new();
     let sql = "alter table event_outbox drop event_id, add event_id text unique;
         alter table event_outbox alter event_id set storage external";

@@ -94,7 +94,7 @@ fn check(world: &mut World, queue: &str, arguments: &[&str], rows: &[Bad]) {
 }
 
 #[test]
-fn texts_longer_than_amqp_allows_are_dead_at_once() {
+fn an_event_with_a_field_longer_than_amqp_allows_becomes_dead_at_once() {
     let mut world = World::new();
     let queue = world.queue();
     world.sql("alter table event_outbox alter column event_id type text");
@@ -117,7 +117,7 @@ fn texts_longer_than_amqp_allows_are_dead_at_once() {
 }
 
 #[test]
-fn headers_that_no_message_can_carry_are_dead_at_once() {
+fn an_event_with_headers_that_no_message_can_carry_becomes_dead_at_once() {
     let mut world = World::new();
     let queue = world.queue();
     let object = |name: String, value: &str| format!("jsonb_build_object({name}, {value})");
@@ -200,7 +200,7 @@ fn an_event_fails_if_it_cannot_fill_the_routing_key_template() {
 }
 
 #[test]
-fn a_payload_that_is_null_is_dead_at_once() {
+fn an_event_with_a_null_payload_becomes_dead_at_once() {
     let mut world = World::new();
     let queue = world.queue();
     world.sql("alter table event_outbox alter column payload drop not null");

@@ -336,7 +336,7 @@ mod tests {
     }
 
     #[test]
-    fn a_connection_to_a_full_backlog_is_neither_made_nor_refused() {
+    fn connecting_to_a_listener_with_a_full_accept_queue_times_out() {
         let hostile = Hostile::start(Behaviour::SynSwallowed);
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, hostile.port()));
         let error = TcpStream::connect_timeout(&address, QUIET).unwrap_err();

@@ -150,7 +150,7 @@ fn an_http_client_that_does_not_read_delays_nobody_and_is_disconnected() {
 }
 
 #[test]
-fn an_unusable_metrics_addr_makes_the_relay_exit_and_a_public_one_logs_a_warning() {
+fn the_relay_exits_if_metrics_addr_is_unusable_and_warns_if_it_is_public() {
     let world = World::new();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let addr = taken.local_addr().unwrap().to_string();

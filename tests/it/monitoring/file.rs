@@ -66,7 +66,7 @@ fn once_writes_its_results_and_the_backlog_to_the_metrics_file() {
 }
 
 #[test]
-fn a_failed_once_records_the_failure_and_keeps_the_last_success_time() {
+fn a_failed_run_of_once_keeps_the_last_success_time_in_the_metrics_file() {
     let world = World::new();
     let folder = Folder::new();
     let (path, file) = (folder.file(), folder.file().to_str().unwrap().to_owned());

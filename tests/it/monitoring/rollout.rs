@@ -76,7 +76,7 @@ fn the_write_permission_check_delivers_no_message() {
 }
 
 #[test]
-fn refusals_count_as_failures_once_an_event_with_its_own_exchange_is_confirmed() {
+fn events_for_a_missing_exchange_start_to_fail_after_any_other_event_is_confirmed() {
     let mut world = World::new();
     let own = route_to_exchange(&world);
     world.configure(&format!("exchange = \"{}\"\n", unique("odrers")));
@@ -90,7 +90,7 @@ fn refusals_count_as_failures_once_an_event_with_its_own_exchange_is_confirmed()
 }
 
 #[test]
-fn a_missing_exchange_counts_as_a_failure_in_once_or_if_another_route_works() {
+fn a_missing_exchange_fails_its_events_under_the_once_command_or_if_another_route_works() {
     let mut world = World::new();
     let (queue, missing) = (world.queue(), unique("odrers"));
     let broken = format!("[[route]]\nevent_type = \"paid\"\nexchange = \"{missing}\"\n");

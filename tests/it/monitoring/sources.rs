@@ -31,7 +31,7 @@ fn tenants() -> World {
 }
 
 #[test]
-fn status_and_check_name_pending_rows_stuck_rows_and_outages() {
+fn the_status_and_check_commands_report_the_backlog_and_the_outages_of_sources() {
     let mut world = tenants();
     let says = |world: &World, line: &[&str], code, parts: &[&str]| {
         let output = world.outboxd(&[line, &["--config", world.config_path()]].concat());

@@ -70,7 +70,7 @@ fn status_warns_of_a_missing_invalid_or_different_index() {
 }
 
 #[test]
-fn init_only_warns_if_the_status_column_rejects_skipped() {
+fn init_succeeds_with_a_warning_if_the_status_column_rejects_the_value_skipped() {
     let mut world = World::new();
     let sql = "alter table event_outbox drop constraint event_outbox_status_is_known,
          add constraint \"my check\" check (status in ('WAITING', 'FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED'))";

@@ -61,7 +61,7 @@ fn each_list_filter_selects_exactly_the_matching_events() {
 }
 
 #[test]
-fn a_filter_that_excludes_every_event_is_named_with_a_remedy() {
+fn commands_name_the_filter_that_excluded_every_event_and_suggest_a_fix() {
     let mut world = World::new();
     write_keyed(&mut world, "order-1", DEAD);
     let before = contents(&mut world);
@@ -100,7 +100,7 @@ fn an_ordering_key_given_as_an_id_gets_a_hint_to_use_the_key_flag() {
 }
 
 #[test]
-fn list_pages_through_all_events_with_the_after_flag() {
+fn list_with_the_after_flag_returns_all_events_page_by_page() {
     let mut world = World::new();
     world.insert_many("x", 250);
     let mut seen = Vec::new();

@@ -65,7 +65,7 @@ fn events_are_grouped_by_status_type_and_cause_whatever_their_routing_key() {
 }
 
 #[test]
-fn the_retry_commands_printed_by_status_select_their_group_despite_special_characters() {
+fn each_retry_command_printed_by_status_matches_its_group_of_events_despite_special_characters() {
     let mut world = World::new();
     let long_type = "long".repeat(100);
     let mut dead =
@@ -95,7 +95,7 @@ fn errors_that_no_filter_can_separate_share_one_group() {
 }
 
 #[test]
-fn status_json_groups_count_events_past_their_deadline_and_omit_retried_ones() {
+fn status_json_gives_each_group_of_failures_with_its_counts_and_retry_command() {
     let mut world = World::new();
     let [retried, late, _] = [DEAD; 3].map(|kind| write(&mut world, kind));
     says(&world, &["retry", &retried.to_string()]);

@@ -46,7 +46,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn status_gives_a_lower_bound_for_a_huge_blocked_key_and_still_counts_a_due_event() {
+    fn status_reports_a_due_event_even_behind_200000_events_of_a_blocked_key() {
         let mut world = World::new();
         write_keyed(&mut world, "k", PUBLISHED);
         write_keyed(&mut world, "k", DEAD);
@@ -66,7 +66,7 @@ mod slow {
     }
 
     #[test]
-    fn many_scheduled_events_are_counted_exactly_and_hide_no_due_event() {
+    fn status_gives_exact_counts_of_scheduled_and_due_events_among_200000_rows() {
         let mut world = World::new();
         for half in ["a", "b"] {
             world.sql(&format!(

@@ -49,7 +49,7 @@ fn all_commands_cope(world: &mut World, columns: &[&str], why: &str, retried: u6
 }
 
 #[test]
-fn an_event_without_a_status_is_counted_and_shown() {
+fn an_event_with_a_null_status_appears_in_the_output_of_status_list_and_show() {
     let mut world = World::new();
     world.sql("alter table event_outbox alter status drop not null");
     let ids = [("status", "null"), DEAD].map(|it| write_keyed(&mut world, "k", it));

@@ -45,7 +45,7 @@ fn retried_published_events_are_sent_again_as_possible_duplicates() {
 }
 
 #[test]
-fn retrying_published_events_by_time_needs_since_and_a_fixed_until_in_the_past() {
+fn retrying_published_events_by_time_requires_a_start_and_an_absolute_end_in_the_past() {
     let mut world = World::new();
     let id = write(&mut world, PUBLISHED);
     let before = contents(&mut world);

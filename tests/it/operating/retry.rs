@@ -12,7 +12,7 @@ const FRESH: &str =
     "status = 'FAILED' and fail_count = 0 and available_at <= clock_timestamp() and published_at is null";
 
 #[test]
-fn retry_all_makes_dead_and_backing_off_events_due_and_a_repeat_changes_nothing() {
+fn retry_with_the_all_flag_makes_only_dead_events_and_events_in_back_off_due() {
     let mut world = World::new();
     let (dead, failed) = (write(&mut world, DEAD), write(&mut world, FAILED));
     let others: Vec<i64> = [WAITING, SCHEDULED, EXPIRED, PUBLISHED, SKIPPED]
@@ -90,7 +90,7 @@ fn retry_stops_at_a_limit_that_spans_several_batches() {
 }
 
 #[test]
-fn retrying_an_expired_event_needs_a_new_deadline_or_none() {
+fn retrying_an_expired_event_requires_the_expires_in_flag_or_the_no_deadline_flag() {
     let mut world = World::new();
     let (expired, other) = (write(&mut world, EXPIRED), write(&mut world, EXPIRED));
     let refused = ends(&world, 64, &["retry", "--status", "expired"]);
@@ -197,7 +197,7 @@ fn an_event_delayed_by_retry_rate_shows_as_scheduled_and_not_as_backing_off() {
 }
 
 #[test]
-fn commands_say_when_a_back_off_ends_and_that_retry_ends_it_sooner() {
+fn commands_print_the_end_of_a_back_off_and_suggest_the_retry_command() {
     let mut world = World::new();
     let queue = world.queue();
     let columns = "ordering_key, status, fail_count, last_error, created_at, available_at";

@@ -84,7 +84,7 @@ fn show_names_the_event_that_holds_a_later_one_back() {
 }
 
 #[test]
-fn show_prints_every_column_but_the_payload_only_on_request() {
+fn show_prints_all_columns_except_that_the_payload_needs_the_payload_flag() {
     let mut world = World::new();
     let columns = "ordering_key, headers, exchange, routing_key, created_at, expired_at, status, fail_count, last_error";
     let values = "'order-7', '{\"trace\": [1, true]}', 'own', 'key.7', '2024-02-03 04:05:06+00', 'infinity', 'DEAD', 3, 'why'";

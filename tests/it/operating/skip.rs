@@ -122,7 +122,7 @@ fn skip_leaves_an_event_that_a_relay_is_sending() {
 }
 
 #[test]
-fn a_change_that_a_trigger_cancels_is_reported_as_kept_and_not_as_being_sent() {
+fn commands_report_that_the_table_kept_an_event_if_a_trigger_cancels_their_change() {
     let mut world = World::new();
     let id = write(&mut world, DEAD).to_string();
     let sql = "create function keeps() returns trigger language plpgsql as 'begin return null; end';

@@ -8,7 +8,7 @@ use crate::harness::{Postgres, Proc, Servers};
 use crate::world::{DEADLINE, OUTBOXD, init, servers_env};
 
 #[test]
-fn an_unprivileged_role_sees_an_old_writer_as_a_certain_and_a_reader_as_a_possible_vacuum_blocker() {
+fn status_run_by_an_unprivileged_role_tells_certain_from_possible_vacuum_blockers() {
     // The test needs its own server, because snapshots depend on the transactions of all databases.
     let server = Postgres::start(&Default::default());
     let database = server.database_from("outbox", init);

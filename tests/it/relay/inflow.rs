@@ -116,7 +116,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn events_behind_more_blocked_keys_than_a_claim_remembers_are_sent() {
+    fn due_events_are_sent_even_behind_a_very_large_number_of_blocked_keys() {
         let mut world = World::new();
         let queue = world.queue();
         let sql = "insert into event_outbox

@@ -93,7 +93,7 @@ fn is_ended_in_the_middle_by(signal: &str) {
 }
 
 #[test]
-fn sigterm_stops_once_cleanly_with_exit_code_75() {
+fn the_once_command_exits_cleanly_with_code_75_on_sigterm() {
     let (mut world, queue, _proxy) = backlog();
     let environment = world.env();
     let mut once = Proc::spawn(OUTBOXD, &[&["once", "--grace", GRACE.0], &SLOW[..]].concat(), &environment);

@@ -23,7 +23,7 @@ fn a_released_configuration_with_sources_headers_and_bodies_sends_the_same_messa
 }
 
 #[test]
-fn a_released_configuration_declares_the_same_exchanges_and_previews_and_sends_the_same_messages() {
+fn a_released_configuration_still_produces_the_same_exchanges_previews_and_messages() {
     Scene::empty().after_init().declares_previews_and_sends();
 }
 

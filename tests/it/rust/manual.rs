@@ -73,7 +73,7 @@ fn init_and_the_preview_use_the_table_and_the_routes_of_the_settings() {
 }
 
 #[test]
-fn an_event_awaited_through_the_observer_is_marked_published_after_stop() {
+fn an_event_that_the_observer_saw_confirmed_is_marked_published_by_the_time_stop_returns() {
     let mut world = World::new();
     let queue = world.queue();
     let mut config = config(&world);

@@ -55,7 +55,7 @@ mod slow {
     }
 
     #[test]
-    fn a_backlog_of_one_key_stays_in_its_table_and_delays_no_other_source_or_key() {
+    fn a_source_backlog_of_one_key_does_not_delay_other_keys_or_sources() {
         let mut app = App::new(&[]);
         app.configure(&(app.source(&[]) + &app.source(&[("table", "other")])));
         app.sql(&format!(
@@ -85,7 +85,7 @@ mod slow {
 
     /// With small batches the drain makes room again and again, so the mover never waits long enough to give up.
     #[test]
-    fn another_key_passes_a_busy_key_whose_backlog_is_moved_steadily() {
+    fn a_row_of_another_key_is_moved_before_the_backlog_of_a_busy_key_is_finished() {
         let mut app = App::new(&[]);
         app.sql(
             "insert into app (key, body) select 'one', '' from generate_series(1, 30000);

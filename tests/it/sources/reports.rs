@@ -114,7 +114,7 @@ fn status_warns_of_a_faulty_done_expression_even_for_a_read_only_role() {
 }
 
 #[test]
-fn status_runs_no_trigger_and_omits_the_done_warning_if_a_trigger_may_mark_the_row() {
+fn status_does_not_warn_about_the_done_expression_if_a_trigger_may_mark_the_row_as_sent() {
     let mut app = App::new(&[("done", "extra = 'out'")]);
     let trigger = |body: &str| {
         format!(
@@ -241,7 +241,7 @@ fn a_faulty_source_expression_is_reported_with_its_setting_and_a_quoting_hint() 
 }
 
 #[test]
-fn check_warns_if_all_payloads_are_numbers_of_large_objects() {
+fn check_warns_if_every_payload_is_the_oid_of_a_large_object() {
     let mut app = App::new(&[]);
     app.sql("create index on app (id) where not sent; insert into app (body) values (lo_from_bytea(0, 'a'))");
     let (text, remedy) = app.problem();

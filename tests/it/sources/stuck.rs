@@ -81,7 +81,7 @@ mod slow {
     }
 
     #[test]
-    fn a_trigger_that_skips_undoes_or_rejects_done_holds_back_only_that_rows_key() {
+    fn a_trigger_that_keeps_a_source_row_pending_holds_back_only_the_key_of_that_row() {
         let mut app = App::new(&[]);
         for (trigger, body, why) in [
             ("trigger t before update on app", "", "keeps `done` from changing the row"),

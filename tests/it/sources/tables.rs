@@ -10,7 +10,7 @@ fn tenant(app: &mut App, schema: &str, rows: usize) {
 }
 
 #[test]
-fn new_tenant_tables_are_found_without_a_restart_and_a_broken_one_stops_no_other() {
+fn a_running_relay_finds_a_new_tenant_table_even_while_another_tenants_table_is_broken() {
     let mut app = App::new(&[("table", "t_*.app"), ("payload", "{schema} || body")]);
     for schema in ["t_1", "tx"] {
         tenant(&mut app, schema, 1);
@@ -66,7 +66,7 @@ fn once_serves_the_working_sources_and_exits_with_78_for_a_broken_one() {
 }
 
 #[test]
-fn row_security_that_hides_rows_is_an_outage() {
+fn the_once_command_fails_if_row_level_security_hides_source_rows() {
     let mut app = App::new(&[]);
     let role = app.create_role("all");
     app.sql(&format!("grant all on app to {}", role.name));
@@ -91,7 +91,7 @@ fn status_does_not_compute_a_source_rows_age_from_an_expiry_column() {
 }
 
 #[test]
-fn done_can_move_a_row_between_partitions_with_different_column_layouts() {
+fn marking_a_source_row_as_done_can_move_it_to_a_partition_with_another_column_layout() {
     let mut app = App::new(&[]);
     app.sql(
         "alter table app rename to app_pending;

@@ -8,7 +8,7 @@ use crate::harness::{Pooler, Proc, Servers};
 use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 #[test]
-fn behind_a_session_pooler_init_advises_init_print() {
+fn init_suggests_its_print_flag_when_run_through_a_session_pooler() {
     let mut world = World::new();
     let port = url::Url::parse(&world.database.url).unwrap().port().unwrap();
     for more in ["", "ignore_startup_parameters = options"] {

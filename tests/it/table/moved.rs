@@ -15,7 +15,7 @@ fn printed_sql_works_under_any_search_path() {
 }
 
 #[test]
-fn without_access_to_the_sequence_init_says_so_and_check_infers_a_lag_from_the_rows() {
+fn check_detects_a_lagging_id_sequence_even_without_permission_to_read_the_sequence() {
     let mut world = World::new();
     let name = world.database.name.clone();
     let sql = format!(

@@ -67,7 +67,7 @@ fn init_finishes_half_built_indexes() {
 }
 
 #[test]
-fn init_finds_values_in_partitions_that_are_too_long_for_an_index() {
+fn init_reports_values_too_long_for_an_index_in_a_partitioned_table() {
     let mut world = world_of(&partitioned_by(HASH));
     let sql = "alter table event_outbox add ordering_key text;
         insert into event_outbox (event_id, event_type, payload, ordering_key)
@@ -205,7 +205,7 @@ mod slow {
     }
 
     #[test]
-    fn init_on_partitions_blocks_no_writer_resumes_after_an_interruption_and_reuses_an_index() {
+    fn init_does_not_block_writers_while_it_indexes_a_partitioned_table() {
         let mut world = world_of(&partitioned_by(HASH));
         let own = "create index own on b (id) with (fillfactor = 80) where status in ('WAITING', 'FAILED')";
         world.sql(own);
@@ -280,7 +280,7 @@ mod slow {
     }
 
     #[test]
-    fn a_new_partition_inherits_the_indexes_and_gets_storage_parameters_from_the_owners_init() {
+    fn init_sets_the_storage_parameters_of_a_new_partition_only_when_run_by_the_owner() {
         let mut world = world_of(layout());
         assert_eq!(init(&world, 0), COMPLETED);
         let sql = "create table later (like event_outbox including constraints, check (status = 'PUBLISHED'));

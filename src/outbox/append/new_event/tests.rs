@@ -18,7 +18,7 @@ fn a_payload_can_be_given_as_text_utf8_bytes_or_json() {
 }
 
 #[test]
-fn header_sets_one_header_and_headers_replaces_all() {
+fn the_header_method_sets_one_header_while_the_headers_method_replaces_all() {
     let event = NewEvent::new("t").header("a", 1).header("b", "x").header("a", true);
     assert_eq!(event.headers, Some(json!({"a": true, "b": "x"})));
     assert_eq!(event.headers(json!({"c": null})).header("d", 1).headers, Some(json!({"c": null, "d": 1})));

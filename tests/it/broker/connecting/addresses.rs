@@ -64,7 +64,7 @@ fn check_second_address(first: &str, second: &str, port: u16, open_timeout: &str
 }
 
 #[test]
-fn a_host_whose_first_address_refuses_is_reached_at_its_second() {
+fn a_host_is_reached_at_its_second_address_if_the_first_refuses_connections() {
     // Nothing listens on this port of the IPv6 loopback address.
     let port = free_port();
     let target = address_of(&World::new().amqp_url);

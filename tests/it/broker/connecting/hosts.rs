@@ -68,7 +68,7 @@ fn a_reconnecting_relay_tries_the_lost_node_last() {
 }
 
 #[test]
-fn the_log_the_status_page_and_status_name_the_new_node_after_a_failover() {
+fn after_a_failover_the_new_node_is_shown_in_the_log_on_the_status_page_and_by_the_status_command() {
     let (world, nodes) = cluster::<2>();
     let names = nodes.each_ref().map(|it| format!("127.0.0.1:{}", it.port()));
     nodes[1].refuse(true);

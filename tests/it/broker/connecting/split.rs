@@ -22,7 +22,7 @@ fn locks(world: &mut World) -> i64 {
 }
 
 #[test]
-fn relays_on_different_virtual_hosts_are_reported_by_the_log_the_page_and_check() {
+fn an_error_is_reported_if_relays_of_one_table_use_different_virtual_hosts() {
     let (mut world, vhost) = (World::with_broker(&rabbit().url()), unique("other"));
     rabbit().add_vhost(&vhost);
     rabbit().set_permissions(&vhost, "guest", [".*", ".*", ".*"]);

@@ -48,7 +48,7 @@ fn a_connection_reset_after_the_last_confirm_causes_no_duplicate() {
 }
 
 #[test]
-fn fragmented_frames_cause_no_duplicate_warning_or_reconnect() {
+fn fragmented_frames_cause_no_duplicates_no_warnings_and_no_reconnects() {
     let proxy = proxy();
     let mut scene = Scene::behind(&proxy, "", &PATIENT);
     for direction in [ToServer, ToClient] {
@@ -158,7 +158,7 @@ mod slow {
     }
 
     #[test]
-    fn round_trips_of_100_to_700_ms_cause_no_duplicate_warning_or_reconnect() {
+    fn round_trips_of_100_to_700_ms_cause_no_duplicates_no_warnings_and_no_reconnects() {
         let proxy = proxy();
         let mut scene = Scene::behind(&proxy, "", &STEADY);
         for direction in [ToServer, ToClient] {
@@ -171,7 +171,7 @@ mod slow {
 
     /// The messages in flight together take longer than `publish_timeout`, but each takes only a small part of it.
     #[test]
-    fn a_link_of_ten_kilobytes_per_second_causes_no_duplicate_warning_or_reconnect() {
+    fn a_link_of_ten_kilobytes_per_second_causes_no_duplicates_no_warnings_and_no_reconnects() {
         crawls_unnoticed(&STEADY, 2_400);
     }
 
@@ -201,7 +201,7 @@ mod slow {
     /// The pauses double: 0.2 s, 0.4 s and so on up to 5 s. Seven attempts take eleven seconds. The test requires only
     /// half of that, which still proves a backoff.
     #[test]
-    fn reconnects_to_a_dead_broker_back_off_and_the_outage_is_logged_once() {
+    fn the_relay_waits_longer_and_longer_between_attempts_to_reach_a_dead_broker() {
         const TRIES: u64 = 7;
         let dead = Proxy::to(port(Servers::shared().amqp_url()));
         dead.refuse(true);

@@ -143,7 +143,7 @@ fn a_silent_tenant_does_not_pause_a_tenant_with_a_similar_routing_key() {
 }
 
 #[test]
-fn paused_events_keep_their_order_and_expire_in_time() {
+fn events_for_a_silent_queue_arrive_in_order_once_the_queue_confirms_again() {
     let mut scene = Scene::new();
     let (healthy, silent) = (scene.healthy.clone(), scene.silent.clone());
     scene.insert(&silent, 300, "ordering_key", "'key-' || n % 3");

@@ -12,7 +12,7 @@ fn rows(world: &mut World) -> Vec<String> {
 }
 
 #[test]
-fn a_frozen_relay_loses_its_rows_and_its_late_writes_change_nothing() {
+fn a_resumed_relay_does_not_overwrite_rows_that_others_finished_while_it_was_frozen() {
     let mut batch = Batch::unconfirmed(World::new(), &["--claim-max-idle", "5s"]);
     batch.relay.signal("STOP");
     let world = &mut batch.world;

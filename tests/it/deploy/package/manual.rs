@@ -75,7 +75,7 @@ fn cargo(arguments: &[&str]) -> String {
 }
 
 #[test]
-fn the_crate_has_every_page_and_what_it_links_to() {
+fn the_packaged_crate_contains_every_manual_page_and_every_linked_file() {
     has_pages_and_links(Path::new("."), &cargo(&["package", "--list", "--allow-dirty"]));
 }
 

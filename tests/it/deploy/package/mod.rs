@@ -109,7 +109,7 @@ fn the_example_config_is_valid_both_as_shipped_and_with_all_examples_uncommented
 }
 
 #[test]
-fn a_prebuilt_binary_is_packaged_without_cargo_with_a_warning_about_man_pages() {
+fn packaging_a_prebuilt_binary_warns_that_the_package_has_no_man_pages() {
     let folder = tempfile::tempdir().unwrap();
     let packed = output(
         Command::new("sh")
@@ -153,7 +153,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_package_installs_keeps_an_edited_config_on_upgrade_and_purges_cleanly() {
+    fn an_edited_config_file_is_kept_until_the_package_is_purged() {
         let package = Package::build();
         let root = package.folder.path().join("root");
         for folder in ["var/lib/dpkg/updates", "var/lib/dpkg/info", "var/lib/dpkg/triggers", "var/log"] {

@@ -67,7 +67,7 @@ fn signs_of_life(messages: &[String]) -> usize {
 }
 
 #[test]
-fn a_relay_notifies_systemd_of_ready_watchdog_while_idle_and_stopping() {
+fn an_idle_relay_sends_systemd_the_ready_and_watchdog_and_stopping_notifications() {
     let manager = Manager::new();
     let world = World::new();
     let mut relay = manager.start(&world, &["--interval", "1h"], &[]);
@@ -83,7 +83,7 @@ fn a_relay_notifies_systemd_of_ready_watchdog_while_idle_and_stopping() {
 }
 
 #[test]
-fn a_relay_notifies_ready_despite_a_database_outage_and_shows_it_in_its_status() {
+fn a_relay_tells_systemd_that_it_is_ready_even_during_a_database_outage() {
     let manager = Manager::new();
     let world = World::new();
     let url = format!("postgres://nobody@127.0.0.1:{}/nowhere", free_port());
@@ -97,7 +97,7 @@ fn a_relay_notifies_ready_despite_a_database_outage_and_shows_it_in_its_status()
 }
 
 #[test]
-fn no_watchdog_ping_is_sent_for_another_pid_and_no_ready_for_an_invalid_config() {
+fn a_relay_sends_no_watchdog_ping_if_watchdog_pid_names_another_process() {
     let manager = Manager::new();
     let world = World::new();
     let mut others = manager.start(&world, &["--interval", "100ms"], &[("WATCHDOG_PID", "1")]);

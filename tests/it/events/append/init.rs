@@ -72,7 +72,7 @@ fn first_release() -> World {
 }
 
 #[test]
-fn the_first_releases_schema_allows_plain_appends_and_init_adds_ordered_ones() {
+fn init_adds_ordered_appends_to_the_schema_of_the_first_release() {
     let mut world = first_release();
     let said = complaints(&world);
     assert!(
@@ -100,7 +100,7 @@ fn the_first_releases_schema_allows_plain_appends_and_init_adds_ordered_ones() {
 }
 
 #[test]
-fn an_upgrade_keeps_a_function_that_was_made_security_definer() {
+fn init_keeps_the_security_definer_setting_when_upgrading_the_append_function() {
     let mut world = first_release();
     world.sql("alter function outbox_append security definer");
     init(&world, 0);

@@ -80,7 +80,7 @@ fn an_ordered_append_blocks_only_ordered_appends_to_the_same_key_and_table() {
 }
 
 #[test]
-fn one_call_locks_its_keys_in_sorted_order_but_separate_calls_can_deadlock() {
+fn ordered_appends_in_opposite_key_order_deadlock_only_if_made_in_separate_calls() {
     let mut world = World::new();
     let (mut one, mut other) = (world.database.connect(), world.database.connect());
     one.batch_execute("set deadlock_timeout = '10ms'").unwrap();
@@ -101,7 +101,7 @@ fn one_call_locks_its_keys_in_sorted_order_but_separate_calls_can_deadlock() {
 }
 
 #[test]
-fn the_ordered_function_from_init_print_stores_every_argument() {
+fn outbox_append_ordered_as_printed_by_init_stores_every_argument() {
     let mut world = World::new();
     let printed = world.outboxd(&["init", "--print"]).stdout;
     let sql = format!(

@@ -9,7 +9,7 @@ use crate::harness::Servers;
 use crate::world::{World, init};
 
 #[test]
-fn append_works_at_any_isolation_level_and_explains_a_read_only_or_aborted_transaction() {
+fn append_works_at_any_isolation_level_unless_the_transaction_is_read_only_or_aborted() {
     let mut world = World::new();
     for level in [IsolationLevel::ReadCommitted, IsolationLevel::RepeatableRead, IsolationLevel::Serializable]
     {

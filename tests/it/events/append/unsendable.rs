@@ -65,7 +65,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn sql_and_rust_have_the_same_header_limits_and_the_relay_sends_all_accepted_headers() {
+    fn the_sql_and_rust_append_functions_accept_only_headers_that_the_relay_can_send() {
         let long = |length: usize| "x".repeat(length);
         let many = |item: &str, count: usize| format!("[{}]", vec![item; count].join(","));
         // Each case has headers that are just within a limit, and headers that are just beyond it.

@@ -21,7 +21,7 @@ fn blocked(keys: usize) -> (World, String) {
 }
 
 #[test]
-fn forty_new_events_beside_blocked_keys_read_less_than_four_full_searches() {
+fn a_running_relay_does_not_rescan_blocked_keys_for_each_new_event() {
     let (mut world, queue) = blocked(30_000);
     let (_, one_search) = share_read(&mut world, |world| world.once(&["--min-age", "0s"], 0));
     let (_, forty_events) = share_read(&mut world, |world| {

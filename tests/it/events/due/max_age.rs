@@ -67,7 +67,7 @@ fn a_scheduled_event_expires_max_age_after_its_due_time() {
 }
 
 #[test]
-fn show_and_status_count_the_age_of_a_scheduled_event_as_a_claim_does() {
+fn the_show_and_status_commands_measure_the_age_of_a_scheduled_event_as_the_relay_does() {
     let mut world = World::new();
     for case in &CASES {
         let id = write(&mut world, "reminder", case).to_string();

@@ -162,7 +162,7 @@ fn max_age_expires_waiting_events_but_not_failed_ones() {
 }
 
 #[test]
-fn a_failed_event_becomes_dead_unsent_after_max_failures_was_lowered() {
+fn a_failed_event_becomes_dead_without_another_attempt_after_max_failures_was_lowered() {
     let cases = [
         unsent("at the limit", "'FAILED', 2, '2020-01-01', null, null", "DEAD"),
         unsent("above it", "'FAILED', 7, '2020-01-01', null, null", "DEAD"),
@@ -303,7 +303,7 @@ fn check_in_time_zone(world: &mut World, zone: &str) {
 }
 
 #[test]
-fn due_rules_and_timestamps_hold_in_a_database_that_is_not_in_utc() {
+fn due_times_and_timestamps_are_correct_in_a_database_that_is_not_in_utc() {
     for zone in ["Asia/Kathmandu", "America/St_Johns"] {
         check_in_time_zone(&mut World::new(), zone);
     }
@@ -314,7 +314,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn due_rules_and_timestamps_hold_for_columns_without_time_zone() {
+    fn due_times_and_timestamps_are_correct_for_columns_without_time_zone() {
         for zone in ["Asia/Kathmandu", "America/St_Johns"] {
             let mut world = World::new();
             world.sql(

@@ -30,7 +30,7 @@ fn wait_for_part_of_second(world: &mut World, part: Range<f64>) {
 }
 
 #[test]
-fn an_attempt_from_just_before_the_drain_is_repeated_although_its_time_was_rounded_up() {
+fn an_unconfirmed_event_is_resent_at_once_although_last_retried_at_was_rounded_up() {
     for time_type in ["timestamp(0)", "whole_seconds"] {
         let mut world = world_with(&["last_retried_at"], time_type);
         let queue = world.queue();
@@ -51,7 +51,7 @@ fn a_new_event_is_due_without_min_age_although_its_time_was_rounded_up() {
 }
 
 #[test]
-fn a_drain_tries_a_refused_event_once_although_its_time_was_rounded_down() {
+fn a_drain_tries_a_refused_event_only_once_although_its_retry_time_was_rounded_down() {
     let mut world = world_with(&["last_retried_at", "available_at"], "timestamptz(0)");
     let id = world.insert("nobody.there", "{}");
     wait_for_part_of_second(&mut world, ROUNDS_DOWN);

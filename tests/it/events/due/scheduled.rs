@@ -82,7 +82,7 @@ fn a_back_off_is_ignored_after_the_clock_was_set_back_or_max_failures_was_lowere
 }
 
 #[test]
-fn a_table_without_the_due_indexes_works_and_init_by_its_owner_adds_them() {
+fn the_relay_publishes_from_a_table_that_lacks_the_indexes_for_due_events() {
     let mut world = World::new();
     let queue = world.queue();
     world.sql("drop index event_outbox_due, event_outbox_expiring");
@@ -103,7 +103,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn keyed_and_failing_events_read_few_pages_despite_stale_statistics() {
+    fn a_drain_of_events_with_ordering_keys_reads_few_pages_despite_stale_statistics() {
         let (mut world, queue) = analysed();
         schedule(&mut world, &queue, 30_000, "ordering_key", "n");
         for event_type in [&*queue, &queue, &queue, "no queue takes it"] {

@@ -124,7 +124,7 @@ fn a_claim_omits_an_event_whose_predecessor_fails_during_the_claim() {
 }
 
 #[test]
-fn a_claim_omits_an_event_whose_predecessor_is_unlocked_unsent_during_the_claim() {
+fn a_claim_omits_an_event_if_the_claim_on_its_predecessor_is_rolled_back_meanwhile() {
     let mut gate = Gate::new();
     let look = gate.claim(|other, _| other.batch_execute("rollback").unwrap());
     let [first, second] = gate.ids;

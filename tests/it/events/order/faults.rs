@@ -86,7 +86,7 @@ impl Scene {
 }
 
 #[test]
-fn repeated_connection_resets_keep_the_order() {
+fn events_stay_in_order_despite_repeated_connection_resets() {
     let mut scene = Scene::new(&[]);
     for _ in 0..FAULTS {
         scene.goes_on();
@@ -100,7 +100,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn lost_confirms_keep_the_order() {
+    fn events_stay_in_order_despite_lost_confirms() {
         let mut scene = Scene::new(&["--publish-timeout", "3s"]);
         for _ in 0..2 {
             scene.loses(Direction::ToClient);
@@ -150,7 +150,7 @@ mod slow {
     }
 
     #[test]
-    fn terminated_database_sessions_keep_the_order() {
+    fn events_stay_in_order_despite_terminated_database_sessions() {
         let mut scene = Scene::new(&[]);
         let terminate = "select count(pg_terminate_backend(pid)) from pg_stat_activity \
         where datname = current_database() and application_name = 'outboxd'";

@@ -75,7 +75,7 @@ fn insert_uncommitted(client: &mut Client, event_type: &str) -> i64 {
 }
 
 #[test]
-fn only_the_late_committed_event_is_sent_while_another_relay_has_its_key_in_flight() {
+fn a_second_relay_sends_only_the_late_committed_event_of_a_key_that_the_first_relay_is_sending() {
     let mut standing = Standing::new();
     let mut writer = standing.world.database.connect();
     let late = insert_uncommitted(&mut writer, &standing.queue);
@@ -116,7 +116,7 @@ fn a_failed_event_that_commits_late_holds_back_the_events_not_yet_in_flight() {
 /// The relay locks two events that it may not send yet, because another relay holds their predecessor. The other relay
 /// cannot send them either, because they are locked. So the first relay must claim them again.
 #[test]
-fn events_locked_behind_another_relays_event_are_sent_in_the_same_tick_once_it_commits() {
+fn events_behind_a_locked_event_are_sent_in_the_same_poll_once_another_relay_has_published_it() {
     let (mut world, proxy, queue) = behind_proxy();
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     config.broker.publish_timeout = DEADLINE;
@@ -148,7 +148,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn only_the_requeued_event_is_sent_while_another_relay_has_its_key_in_flight() {
+    fn a_second_relay_sends_only_the_requeued_event_of_a_key_that_the_first_relay_is_sending() {
         for first in ["SKIPPED", "PUBLISHED"] {
             let mut standing = Standing::new();
             let client = &mut standing.world.client;

@@ -237,7 +237,7 @@ fn a_bandwidth_limit_slows_the_transfer_and_blocks_the_sender() {
 }
 
 #[test]
-fn a_sliced_direction_pauses_after_each_piece() {
+fn a_proxy_set_to_forward_in_small_pieces_pauses_after_each_piece() {
     let world = World::new();
     let mut stream = world.connected();
     world.proxy.slice(ToClient, 10, Duration::from_millis(30));
@@ -310,7 +310,7 @@ fn a_reset_by_the_client_reaches_the_server_as_a_reset_while_answers_flow() {
 }
 
 #[test]
-fn a_close_reaches_both_sides_as_an_ordinary_end() {
+fn closing_a_proxied_connection_ends_both_sides_without_an_error() {
     let world = World::new();
     let mut stream = world.connected();
     world.proxy.close();

@@ -76,7 +76,7 @@ fn a_listening_relay_obeys_an_explicit_min_age_and_sends_no_rolled_back_event() 
 }
 
 #[test]
-fn without_the_trigger_the_relay_advises_init_notify_and_wakes_on_a_manual_notify() {
+fn a_listening_relay_suggests_init_notify_if_the_notify_trigger_is_missing() {
     let mut world = World::new();
     let queue = world.queue();
     let mut relay = world.start(&WOKEN);
@@ -130,7 +130,7 @@ fn listen_url_receives_notifications_when_the_database_is_behind_a_pooler() {
 }
 
 #[test]
-fn wake_up_nudges_an_applications_own_loop_and_stops_promptly() {
+fn an_application_can_drive_its_own_relay_loop_with_a_wake_up_listener() {
     let mut world = world();
     let queue = world.queue();
     let config = Config::new(&world.database.url, &world.amqp_url).unwrap().listening();
@@ -151,7 +151,7 @@ fn wake_up_nudges_an_applications_own_loop_and_stops_promptly() {
 }
 
 #[test]
-fn init_notify_is_idempotent_matches_its_printed_sql_and_keeps_an_unrelated_function() {
+fn running_init_notify_again_or_after_its_printed_sql_changes_nothing() {
     let mut world = World::new();
     let says = |arguments: &[&str], code: i32| {
         let output = world.outboxd(arguments);

@@ -75,7 +75,7 @@ fn a_relay_stops_while_it_waits_for_a_poll_or_a_reconnect() {
 }
 
 #[test]
-fn a_relay_stops_during_a_large_backlog_and_unlocks_the_rest() {
+fn a_relay_stopped_during_a_large_backlog_leaves_no_row_locked() {
     const MANY: i64 = 3_000;
     let mut world = World::new();
     let (queue, proxy) = (world.queue(), world.proxy_broker());
@@ -126,7 +126,7 @@ fn stop_returns_in_time_while_an_observer_blocks() {
 }
 
 #[test]
-fn drain_accepts_an_unlimited_duration_and_returns_on_a_stop_request() {
+fn a_drain_without_a_time_limit_returns_when_it_is_done_or_asked_to_stop() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");

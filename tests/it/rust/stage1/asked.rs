@@ -32,7 +32,7 @@ fn publish_now_finds_an_event_only_after_its_commit() {
 }
 
 #[test]
-fn a_nul_empty_or_huge_id_is_not_found_and_the_other_ids_are_published() {
+fn an_id_that_is_empty_or_huge_or_contains_nul_does_not_stop_publishing_of_the_other_ids() {
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), stage1(&world));
     let good = write(&mut world, &queue);

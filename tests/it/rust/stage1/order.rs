@@ -91,7 +91,7 @@ fn a_refusal_is_answered_without_waiting_for_other_callers_events() {
 }
 
 #[test]
-fn two_callers_with_events_of_the_same_keys_interleaved_keep_each_keys_order() {
+fn key_order_is_kept_when_two_callers_publish_alternate_events_of_the_same_keys() {
     const ROUNDS: usize = 60;
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), stage1(&world));

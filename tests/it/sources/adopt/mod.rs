@@ -51,7 +51,7 @@ fn the_configuration_from_adopt_sends_only_the_pending_rows() {
 }
 
 #[test]
-fn adopt_counts_all_tenants_and_puts_the_tenant_into_each_key_and_header() {
+fn adopt_puts_the_tenant_name_into_the_ordering_key_and_the_headers() {
     let (mut world, queue) = application(
         r#"create schema tenant_0; create schema tenant_a; create schema tenant_b;
         create table tenant_a.outbox (type text, payload text, aggregate_id int, headers json, sent bool);
@@ -69,7 +69,7 @@ fn adopt_counts_all_tenants_and_puts_the_tenant_into_each_key_and_header() {
 }
 
 #[test]
-fn adopt_suggests_a_table_for_a_wrong_name_and_gives_no_count_under_row_security() {
+fn adopt_suggests_a_similar_table_if_the_given_name_matches_no_table() {
     let (world, _) = application(
         r#"create table "Outbox" (sent bool); alter table "Outbox" enable row level security;
         create view seen as table "Outbox""#,
@@ -129,7 +129,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn adopt_counts_rows_by_status_and_each_recipe_of_the_manual_completes_its_file() {
+    fn the_configuration_from_adopt_works_with_each_pending_and_done_recipe_in_the_manual() {
         let (mut world, queue) = application(
             "create table outbox (payload text, status text, state int, published bool, sent_at timestamptz,
                 type text default 'QUEUE', attempts int default 0, send_at timestamptz default now());

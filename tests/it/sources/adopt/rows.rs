@@ -105,7 +105,7 @@ fn adopt_takes_the_pending_status_from_the_catalog_and_never_from_the_oldest_row
 }
 
 #[test]
-fn adopt_casts_large_object_oids_and_leaves_a_binary_payload_to_the_user() {
+fn adopt_casts_the_payload_column_to_oid_only_if_all_its_values_refer_to_large_objects() {
     let (world, _) = application(
         r"create table lob as select lo_from_bytea(0, 'x')::text as payload;
         create table big as select lo_from_bytea(0, 'x')::int8 as payload;

@@ -42,7 +42,7 @@ fn write(world: &mut World, event_type: &str, status: &str, fail_count: i32) -> 
 }
 
 #[test]
-fn init_rejects_a_status_enum_without_dead_and_expired_and_changes_nothing() {
+fn init_rejects_a_status_enum_that_lacks_the_values_dead_and_expired() {
     let mut world = world(&format!("{THREE}; {}", table("outbox_status", "json")));
     let output = world.outboxd(&["init"]);
     assert_eq!(output.code, Some(78), "{output:?}");
@@ -72,7 +72,7 @@ mod slow {
     }
 
     #[test]
-    fn usual_column_types_are_relayed_and_the_old_applications_sql_keeps_working() {
+    fn the_relay_publishes_from_original_tables_with_the_usual_status_and_payload_types() {
         let widened = format!(
             "{THREE}; alter type outbox_status add value 'DEAD'; alter type outbox_status add value 'EXPIRED'; \
          alter type outbox_status add value 'SKIPPED'"

@@ -108,7 +108,7 @@ fn check_reports_a_flaw_in_a_complete_table_and_the_relay_still_publishes() {
 }
 
 #[test]
-fn init_only_warns_if_it_cannot_build_the_event_id_index() {
+fn init_succeeds_with_a_warning_if_it_cannot_build_the_event_id_index() {
     let mut world = World::new();
     for (harm, words) in [
         ("insert into event_outbox (event_id) values (long_text())", "too long for an index"),
@@ -140,7 +140,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn a_constraint_that_hinders_only_appends_or_some_updates_is_a_warning() {
+    fn init_and_check_warn_of_a_constraint_that_blocks_only_appends_or_some_updates() {
         let mut world = World::new();
         for (change, words) in [
             ("alter id drop default", "column id: it has no default"),
@@ -291,7 +291,7 @@ mod slow {
     }
 
     #[test]
-    fn lookups_by_event_id_get_an_index_for_every_text_type() {
+    fn init_creates_a_usable_event_id_index_for_char_and_varchar_columns() {
         let mut world = World::new();
         for (change, index) in [
             ("alter event_id type char(26)", "event_outbox_event_text"),

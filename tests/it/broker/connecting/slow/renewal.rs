@@ -42,7 +42,7 @@ fn a_busy_or_idle_connection_is_renewed_without_duplicates_or_warnings() {
 }
 
 #[test]
-fn stage_1_keeps_its_connection_until_the_password_expires_if_renewal_fails() {
+fn after_a_failed_password_renewal_stage_1_keeps_publishing_until_the_old_password_expires() {
     let (mut world, proxy) = counted();
     let (queue, file) = (world.queue(), temp_path());
     fs::write(&file, url::Url::parse(&world.amqp_url).unwrap().password().unwrap()).unwrap();

@@ -17,7 +17,7 @@ const PATIENT: [&str; 8] = ["--workers", "2", "--window", "16", "--publish-timeo
 const GRACE_MAX: Duration = Duration::from_secs(20);
 
 #[test]
-fn a_broker_killed_mid_drain_duplicates_only_messages_in_flight_and_logs_little() {
+fn killing_the_broker_mid_drain_duplicates_only_messages_in_flight() {
     let mut rabbit = breakable();
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     scene.drain(EVENTS);
@@ -120,7 +120,7 @@ fn sigterm_ends_a_relay_within_its_grace_while_the_broker_is_frozen() {
 }
 
 #[test]
-fn sigterm_ends_a_relay_within_its_grace_while_the_broker_blocks() {
+fn sigterm_ends_a_relay_within_its_grace_period_during_a_broker_alarm() {
     for heartbeat in [0, 60] {
         let rabbit = breakable().proposing_heartbeat(heartbeat);
         let mut scene = Scene::on(&rabbit.url(), &PATIENT);
@@ -150,7 +150,7 @@ fn ends_within_its_grace(scene: Scene, fault: Fault<'_>) {
 
 /// The connection has already published, and learns of the alarm only at its next publish, so one window may be sent.
 #[test]
-fn a_memory_alarm_while_idle_duplicates_at_most_a_window_and_is_logged_once() {
+fn a_memory_alarm_that_starts_while_the_relay_is_idle_duplicates_only_messages_in_flight() {
     let rabbit = breakable().proposing_heartbeat(0);
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     let alarm = Fault::alarmed(&rabbit);
@@ -162,7 +162,7 @@ fn a_memory_alarm_while_idle_duplicates_at_most_a_window_and_is_logged_once() {
 }
 
 #[test]
-fn a_memory_alarm_mid_drain_duplicates_only_messages_in_flight_and_is_logged_once() {
+fn a_memory_alarm_mid_drain_duplicates_only_messages_in_flight() {
     let rabbit = breakable();
     let mut scene = Scene::on(&rabbit.url(), &HASTY);
     scene.drain(EVENTS);

@@ -36,7 +36,7 @@ fn start_backend() {
 }
 
 #[test]
-fn an_outage_of_the_auth_backend_spends_no_attempt() {
+fn an_outage_of_the_auth_backend_does_not_raise_the_fail_count_of_any_event() {
     start_backend();
     let mut world = world();
     world.amqp_url = world.amqp_url.replace("guest:", "remote:");

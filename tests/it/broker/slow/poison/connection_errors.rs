@@ -51,7 +51,7 @@ fn an_event_whose_headers_exceed_frame_max_is_dead_at_once() {
 
 /// The broker closes the channel while the client is in the middle of a later message.
 #[test]
-fn a_refused_message_keeps_the_connection_and_duplicates_at_most_two_windows() {
+fn the_connection_stays_open_when_the_broker_refuses_a_forbidden_or_oversized_message() {
     const WINDOW: usize = 64;
     let (_, plain) = writer("^amq.default$");
     let tls = plain

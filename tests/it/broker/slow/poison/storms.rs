@@ -16,7 +16,7 @@ const ONCE_EACH: [&str; 6] = ["--interval", "200ms", "--backoff-base", "1h", "--
 const MEMORY_MAX: u64 = 64 * 1024 * 1024;
 
 #[test]
-fn ten_thousand_events_without_an_exchange_fail_on_one_connection_with_little_memory() {
+fn the_relay_needs_little_memory_to_fail_ten_thousand_events_whose_exchange_is_missing() {
     let mut world = world();
     let good = exchange(&world, ExchangeType::Direct);
     let missing = unique("missing");
@@ -95,7 +95,7 @@ fn messages_above_the_brokers_size_limit_fail_no_other_event() {
 }
 
 #[test]
-fn mass_nacks_make_no_event_dead_and_all_are_published_once_the_queue_has_room() {
+fn hundreds_of_nacked_events_are_all_published_once_the_queue_has_room() {
     let mut world = world();
     let (healthy, full) = (world.queue(), unique("full"));
     let room = [
