@@ -394,7 +394,10 @@ fn routes_may_not_declare_one_exchange_with_two_types() {
             .map_err(|it| it.to_string())
     };
     let problem = build("orders", ["topic", "fanout"]).unwrap_err();
-    assert!(problem.starts_with("declare of route 2 ") && problem.contains("as topic"), "{problem}");
+    assert!(
+        problem.starts_with("declare of route 2 ") && problem.contains("with the type topic"),
+        "{problem}"
+    );
     assert_eq!(build("orders", ["topic", "Topic"]), Ok(()));
     assert_eq!(build("orders", ["topic", "none"]), Ok(()));
     // With the default exchange, `declare` is only for the exchanges that rows name.

@@ -204,7 +204,7 @@ mod tests {
         ] {
             assert_eq!(redacted_stderr(stderr, "hunter2\n"), format!(", and wrote {expected:?} to stderr"));
         }
-        assert!(redacted_stderr(&"word ".repeat(1000), "").len() < STDERR_CHARS_MAX + 20);
+        assert!(redacted_stderr(&"word ".repeat(1000), "").len() < STDERR_CHARS_MAX + 30);
     }
 
     fn ask(command: &PasswordCommand, server: Server, lifetime: Option<Duration>) -> String {

@@ -102,7 +102,7 @@ fn the_error_for_a_missing_inbox_table_says_how_to_create_it() {
     let database = Servers::shared().database();
     let mut client = database.connect();
     let missing = first_time(&mut client.transaction().unwrap(), "billing", "01J").unwrap_err();
-    assert!(missing.to_string().ends_with("create the inbox with: outboxd init --inbox"), "{missing}");
+    assert!(missing.to_string().ends_with("create it with: outboxd init --inbox"), "{missing}");
     let missing = purge(&mut client, Duration::ZERO, 1).unwrap_err();
     assert_eq!(missing.kind(), Kind::Configuration);
     // The SQL that `init --print --inbox` prints creates the same inbox.

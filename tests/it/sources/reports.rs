@@ -229,10 +229,10 @@ fn a_faulty_source_expression_is_reported_with_its_setting_and_a_quoting_hint() 
         ("done", "extra = 'é', body = Sent_Out", "single quotes: 'Sent_Out'"),
         ("created_at", "app.CreatedAt", r#"TOML string: "CreatedAt""#),
         ("order_by", "id, order", r#"TOML string: "order""#),
-        ("pending", "id", "fit the table"),
-        ("headers", "id", "fit the table"),
-        ("payload", "no_such(body)", "fit the table"),
-        ("ordering_key", "(key", "fit the table"),
+        ("pending", "id", "fit the table's columns"),
+        ("headers", "id", "fit the table's columns"),
+        ("payload", "no_such(body)", "fit the table's columns"),
+        ("ordering_key", "(key", "fit the table's columns"),
     ] {
         app.configure(&app.source(&[(key, sql)]));
         let outage = app.status()["outages"][0].as_str().unwrap_or(sql).to_owned();

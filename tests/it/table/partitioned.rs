@@ -212,7 +212,7 @@ mod slow {
         let mut report = world.database.connect();
         report.batch_execute("begin isolation level repeatable read; select").unwrap();
         let mut running = Proc::spawn(OUTBOXD, &["init"], &database_env(&world.database.url));
-        running.wait_for_line("readers and writers go on", DEADLINE);
+        running.wait_for_line("readers and writers are not blocked", DEADLINE);
         world.sql("set lock_timeout = '5s'");
         world.insert_many("t", 10);
         let end = "select count(pg_terminate_backend(pid)) from pg_stat_progress_create_index where datname = current_database()";

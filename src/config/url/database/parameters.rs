@@ -338,7 +338,7 @@ mod tests {
             ("postgres://h:secret/d", "percent-encoded"),
             ("postgres://u:%ffsecret@h/d", "UTF-8"),
             ("postgres://u:secret@h/d?nope=1", "\"nope\" is not supported: remove it"),
-            ("postgres://u:5?secret=x@h/d", "percent-encoded"),
+            ("postgres://u:5?secret=x@h/d", "percent-encoding"),
             ("postgres://h/d?postgres://u:secret=1", "parameter number 1"),
             ("postgres://u:secret@h/d?sslmode", "without a value"),
             ("postgres://u:secret@[::1/d", "expected postgres://"),
