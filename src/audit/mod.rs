@@ -87,8 +87,9 @@ pub struct Audited {
     /// The number of missing events that are older than the inbox's oldest row. They may have been handled, if a purge
     /// that left no record deleted their inbox rows.
     pub maybe_purged: u64,
-    /// The number of events in `not_known` that are in fact missing, unless a purge that left no record deleted their
-    /// inbox rows. They are counted in `missing` instead if the filter's `published_since` reaches back to them.
+    /// The number of events in `not_known` that may be missing. They are older than the inbox's oldest row, so either
+    /// they were never handled, or a purge deleted their inbox rows and left no record. They are counted in `missing`
+    /// instead if the filter's `published_since` reaches back to them.
     pub maybe_missing: u64,
     /// The time from which the inbox shows whether an event was handled, by the clock of the outbox's database.
     pub known_since: Option<SystemTime>,

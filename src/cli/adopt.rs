@@ -9,8 +9,8 @@ use crate::{shell, text};
 
 /// The required keys of a `[[source]]`, each with the hint that is printed if its value could not be guessed.
 const HINTS: [(&str, &str); 4] = [
-    ("pending", "the WHERE of your poller's query, or true if it sends every row"),
-    ("done", "the SET of your poller's UPDATE, or delete if it deletes what it has sent"),
+    ("pending", "the WHERE condition of your poller's query, or true if the poller sends every row"),
+    ("done", "the SET clause of your poller's UPDATE, or the word delete if the poller deletes sent rows"),
     ("event_type", "a column, or a constant such as 'order.paid'"),
     ("payload", "the column or expression with the message's body"),
 ];
@@ -20,7 +20,7 @@ const DRY_RUN: &str = "once --dry-run --payload";
 
 /// The commented-out `retention` setting that the proposal offers. Its text says where the line belongs, because TOML
 /// assigns every key that follows a table header to that table.
-const RETENTION: &str = r#"# If your table keeps its sent rows, the relay is faster if it does not also keep them in its own outbox.
+const RETENTION: &str = r#"# If your table keeps its sent rows, the setting below speeds up the relay by keeping no copies in the outbox.
 # But audit and replay then do not work. The setting applies to the whole outbox, so keep it above every source and route.
 # retention = "0s""#;
 
@@ -136,8 +136,8 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, .. }: &Propos
     }
     if guess.get("available_at").is_some() {
         note(
-            "a row that is not due yet is moved to the outbox at once, where it holds back the later events of its key; \
-             to keep such rows in your table, add a condition on their due time to the setting pending, and remove available_at",
+            "a row that is not due yet is still moved to the outbox, and there holds back later events with the same ordering key; \
+             to keep rows in your table until they are due, make the setting pending check the due time, and remove available_at",
         );
     }
     if *is_outbox {

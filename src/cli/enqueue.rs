@@ -73,7 +73,7 @@ pub(super) fn command() -> Command {
                 .help("events with the same key are published in order"),
         )
         .arg(
-            switch("ordered", "wait for other writers of the key, as outbox_append_ordered does")
+            switch("ordered", "first wait for open transactions that append in order to the same key")
                 .requires("event_ordering_key"),
         )
         .arg(valued("event_headers", "headers", "JSON").help("the message's headers, as a JSON object"))

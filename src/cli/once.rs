@@ -54,7 +54,7 @@ pub(super) fn flags(command: Command) -> Command {
         .arg(switch("json", "print the summary as JSON"))
         .arg(preview.conflicts_with_all([MAX_DURATION, MAX_EVENTS]))
         .arg(
-            switch("payload", "with --dry-run: print whole messages, and a sample row of idle sources")
+            switch("payload", "with --dry-run: print whole messages (a sample if a source has none)")
                 .requires("dry-run"),
         )
 }

@@ -84,7 +84,10 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
         return Vec::new();
     }
     let good = usable.iter().map(|it| {
-        Finding::ok("broker_node", format!("{} accepts the login, cluster {:?}", it.node, it.cluster))
+        Finding::ok(
+            "broker_node",
+            format!("{} accepts the login, and is in cluster {:?}", it.node, it.cluster),
+        )
     });
     let bad = failed.iter().map(|(node, error)| {
         let remedy = error.remedy().unwrap_or("see that node's log; the relay uses the others meanwhile");
@@ -94,7 +97,8 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
     findings.sort_by(|a, b| a.text.cmp(&b.text));
     let names: BTreeSet<_> = usable.iter().filter(|it| split::is_named(it)).map(|it| &it.cluster).collect();
     if names.len() > 1 {
-        let text = "the hosts belong to different clusters, so each gets only a part of the events";
+        let text =
+            "the broker's hosts belong to different clusters, so each cluster gets only a part of the events";
         findings.push(Finding::warning("broker_node", text, "name only nodes of one cluster in AMQP_URL"));
     }
     findings
@@ -313,7 +317,7 @@ pub(crate) fn silent(exchange: &str, routing_key: &str) -> Finding {
         format!(
             "{destination} confirms nothing that the relay sends, so its events wait; other events are still sent"
         ),
-        "see rabbitmqctl list_queues name state, and for a quorum queue rabbitmq-queues quorum_status",
+        "check the queue with \"rabbitmqctl list_queues name state\"; for a quorum queue, also run \"rabbitmq-queues quorum_status QUEUE\"",
     )
 }
 
@@ -346,7 +350,7 @@ fn to_be_declared(
     }
     Ok(Finding::warning(
         "exchange",
-        format!("{text}; its events are refused until a queue is bound"),
+        format!("{text}; events sent to the exchange are refused until a queue is bound to it"),
         "bind a queue before the first event, or set unroutable = \"accept\" on the route",
     ))
 }
@@ -363,7 +367,9 @@ fn hidden(item: &'static str, kind: &str, name: &str) -> Finding {
     Finding::warning(
         item,
         format!("not known whether {kind} {name:?} exists: the user has no permission to ask (403)"),
-        format!("see rabbitmqctl list_{kind}s, or run check as a user with the configure permission on it"),
+        format!(
+            "look for the {kind} with rabbitmqctl list_{kind}s, or run check as a user with the configure permission on the {kind}"
+        ),
     )
 }
 

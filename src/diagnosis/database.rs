@@ -35,13 +35,13 @@ pub(super) fn look(
     findings.push(clock(&server));
     let zone = inspector.zone().map(|(zone, offset)| match database.time_zone {
         Some(_) => format!(
-            "timestamps without a time zone are read as {zone} (the setting time_zone), now UTC{offset}"
+            "timestamps without a time zone are read as {zone}, as time_zone specifies; that zone is now UTC{offset}"
         ),
-        None => format!("the session's zone is {zone}, now UTC{offset}"),
+        None => format!("the session's zone is {zone}, which is now UTC{offset}"),
     });
     let pooler = inspector.is_direct().map(|is_direct| match is_direct {
         true => "none: outboxd is connected to the server directly",
-        false => "outboxd is connected through a connection pooler; outboxd check --listen shows whether it is in transaction mode. If so, run the SQL from init --print instead of init",
+        false => "outboxd is connected through a connection pooler; if the pooler is in transaction mode (outboxd check --listen tests that), do not run outboxd init through it: run the SQL from outboxd init --print yourself",
     });
     findings.extend([Finding::tried("time_zone", zone), Finding::tried("pooler", pooler)]);
     match inspector.snapshot_holders(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS) {

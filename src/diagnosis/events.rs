@@ -35,7 +35,8 @@ pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
         let keys = outbox.blocked_keys()?;
         findings.extend(blocked(&keys, table));
         if findings.is_empty() {
-            let scope = if sample.more || keys.more { ", among those that were read" } else { "" };
+            let scope =
+                if sample.more || keys.more { ", but only a part of the backlog was checked" } else { "" };
             findings.push(Finding::ok(ITEM, format!("no event is dead, backing off or blocked{scope}")));
         }
         findings.extend(unattended(backlog, settings).filter(|_| could_send));

@@ -69,7 +69,7 @@ pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) 
 }
 
 const ONE_BROKER: &str =
-    "connect all relays of a table to the same broker; to reach two, see docs/scaling.md";
+    "connect all relays of a table to the same broker; to publish to two brokers, see docs/scaling.md";
 const NAME_IT: &str = "connect all relays of a table to the same broker; if these are nodes of one cluster, give the cluster a name with \
     rabbitmqctl set_cluster_name NAME and restart the relays";
 

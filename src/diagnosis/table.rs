@@ -153,7 +153,10 @@ fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
     let mut findings = inspector.flaws()?;
     for (item, text) in [
         ("status", "the status column accepts every status"),
-        ("append", "the append functions exist, and the table accepts their rows"),
+        (
+            "append",
+            "the SQL functions for appending events exist, and the table accepts the rows that they insert",
+        ),
         ("indexes", "all required indexes exist and are usable"),
     ] {
         if !findings.iter().any(|it| it.item == item) {

@@ -190,14 +190,14 @@ impl Page<'_> {
         ]);
         let second = definitions(&[
             ("due now", events(|it| it.due), ""),
-            ("longest time due", oldest(|it| it.oldest_due), ""),
+            ("longest wait since due", oldest(|it| it.oldest_due), ""),
             ("held back by their key", events(|it| it.held_back), ""),
         ]);
         let third = definitions(&[
             ("younger than min_age", events(|it| it.young), ""),
             ("backing off", events(|it| it.backing_off), ""),
             ("the next is due at", self.numbers.backoff_end.map_or("-".into(), |at| clock(at, self.now)), ""),
-            ("age of the oldest refused", oldest(|it| it.oldest_refused), ""),
+            ("oldest refused event's age", oldest(|it| it.oldest_refused), ""),
             ("scheduled", events(|it| it.scheduled), ""),
         ]);
         html! {

@@ -142,7 +142,7 @@ fn warn(audit: &Audit, audited: &Audited) {
     let examples = Vec::from_iter(audited.other_examples.iter().cloned()).join(", ");
     let left_out = [
         (on_their_way, format!("possibly still on their way, because they were published within the last {grace} (see --grace)")),
-        (not_known, "that cannot be judged, being older than the inbox or than the first handled event of their type (see --since)".into()),
+        (not_known, "that cannot be judged, because they predate the inbox or the first event of their type that the consumer handled (see --since)".into()),
         (other, format!("of a type or destination that the consumer has never handled, such as {examples} (see --type and --routing-key)")),
     ];
     let parts =
@@ -157,7 +157,7 @@ fn warn(audit: &Audit, audited: &Audited) {
     for (count, doubt) in [
         (
             audited.new_keys,
-            "as not meant for this consumer, because their routing keys are new to it; but the consumer handles many keys, so the events may be missing: give its queue's binding key, such as --routing-key '#'",
+            "as not meant for this consumer, because it has never handled their routing keys; but its queue seems to be bound with a wildcard, so the events may be missing: audit again with the queue's binding key, such as --routing-key '#'",
         ),
         (
             unproven,
@@ -169,7 +169,7 @@ fn warn(audit: &Audit, audited: &Audited) {
         ),
         (
             maybe_missing,
-            "from before the inbox's oldest row as not known; if no inbox rows were deleted, these events are missing: add --since to list them",
+            "from before the inbox's oldest row as not known, because their inbox rows may have been deleted; if no inbox rows were deleted, these events are missing: add --since to list them",
         ),
     ] {
         if count > 0 {

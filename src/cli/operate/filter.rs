@@ -26,7 +26,7 @@ pub(super) fn flags_except(command: Command, unwanted: &[&str]) -> Command {
     let moment = |id, long| flag(id, long, "TIME").value_parser(when);
     let all = [
         many(flag("filter_id", "id", "ID"))
-            .help("a row id or an event id (or row:ID, event:ID); may be repeated"),
+            .help("row id or event id (if ambiguous, write row:ID or event:ID); repeatable"),
         many(flag("filter_type", "type", "TYPE").value_parser(Pattern::parse))
             .help("only events of this type; * matches any text; may be repeated"),
         flag("filter_key", "key", "KEY").help("only events with this ordering key"),
@@ -40,7 +40,7 @@ pub(super) fn flags_except(command: Command, unwanted: &[&str]) -> Command {
         moment("filter_until", "until")
             .help("only events published up to TIME, which is written as for --since"),
         flag("filter_error", "error", "TEXT")
-            .help("text in the last error (any case), or a failure reason such as unroutable"),
+            .help("only events whose last error has this text or reason (such as unroutable)"),
         flag("filter_limit", "limit", "N")
             .value_parser(value_parser!(u64).range(1..))
             .help("stop after N events"),

@@ -145,7 +145,7 @@ fn say_if_resumed(replayed: &Replayed) {
     if let Some(age) = replayed.resumed.map(humantime::format_duration) {
         let place = replayed.resumed_after.map_or("at its start".into(), |row| format!("after row {row}"));
         print::error(format_args!(
-            "resuming an interrupted replay {place}; it began {age} ago, and --since and --until count from then"
+            "resuming an interrupted replay {place}; it began {age} ago, and an age given with --since or --until is measured back from that moment"
         ));
     }
 }
@@ -171,7 +171,7 @@ fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
         ),
         Stopped::QueueHidden => (
             "queue_hidden",
-            "may hold messages, but the broker hides its length: give the user a permission on the queue, or add \
+            "may hold messages, but the broker hides its length from this RabbitMQ user: give the user a permission on the queue, or add \
              --allow-nonempty"
                 .into(),
         ),
@@ -214,7 +214,10 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64) -> Vec<String> 
         ),
         (replayed.postponed, "not part of the interrupted run; the next replay sends them"),
         (replayed.expired, "past the deadline; --no-deadline sends them"),
-        (replayed.held_back, "an earlier event of the key was refused; --on-dead skip sends them"),
+        (
+            replayed.held_back,
+            "an earlier event with the same ordering key was refused; to send them anyway, add --on-dead skip",
+        ),
         (replayed.refused, "refused"),
     ] {
         lines.extend((count > 0).then(|| format!("left {}: {why}", events(count))));

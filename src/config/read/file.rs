@@ -150,7 +150,7 @@ fn to_json(value: &DeValue<'_>) -> String {
 type SpannedKey<'d> = Spanned<DeString<'d>>;
 type SpannedValue<'d> = Spanned<DeValue<'d>>;
 
-/// Converts the parsed TOML document into given values, and collects the problems with its structure.
+/// Converts the parsed TOML document into [`Given`] entries, and collects the problems with its structure.
 struct FileReader<'d> {
     line_ends: Vec<usize>,
     path: &'d str,

@@ -48,7 +48,7 @@ settings! {
             AMQP_URL;
         table = "event_outbox", "the outbox table, as [schema.]table",
             TABLE => database.table;
-        time_zone = "none", "time zone of timestamp columns without one",
+        time_zone = "none", "time zone for reading zoneless timestamps",
             TIME_ZONE => database.time_zone;
         open_timeout: Duration = "10s", "timeout for connecting and logging in",
             duration!("1s" to "5m", like "10s") => database.open_timeout;
@@ -88,7 +88,7 @@ settings! {
     Publish {
         workers: usize = "2", "publishing threads, each with one channel",
             count!(usize, "1" to "32");
-        window: usize = "256", "max. unconfirmed per channel; grows unless set",
+        window: usize = "256", "messages in flight per channel; grows if unset",
             count!(usize, "1" to "10000");
         window_bytes: usize = "4MiB", "max. unconfirmed bytes per channel",
             size!("1KiB" to "64MiB", like "4MiB");
@@ -106,7 +106,7 @@ settings! {
             count!(u32, "1" to "1000");
         on_dead: OnDead = "block", "block a DEAD event's key, or skip the event",
             ON_DEAD;
-        backoff_base: Duration = "30s", "max. first retry delay; then it doubles",
+        backoff_base: Duration = "30s", "max. first retry delay, doubled per retry",
             duration!("1ms" to "24h", like "30s");
         backoff_max: Duration = "10m", "max. delay before any retry",
             duration!("1ms" to "24h", like "10m");

@@ -55,7 +55,7 @@ pub(crate) fn describe_parameter(name: &str, index: usize, may_be_password: bool
         return format!("the parameter {name:?}");
     }
     format!(
-        "parameter number {} (which may be part of a password that needs quotes or percent-encoding)",
+        "parameter number {} (its name is hidden, because it may be part of a password that needs quotes or percent-encoding)",
         index + 1
     )
 }
