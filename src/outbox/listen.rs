@@ -113,7 +113,7 @@ impl Listener {
     pub fn tell(&mut self, message: &str) -> Result<()> {
         let mut session = self.testing.open(&self.writers)?;
         let (table, message) = (quoted_table(&self.writers.table), message.to_owned());
-        session.within_limits("testing the listener", move |client| {
+        session.within_limits("sending a test notification", move |client| {
             client.rows(sql::listen::NOTIFY, values![table, message]).map(drop)
         })
     }

@@ -175,8 +175,9 @@ pub(super) fn receive_late_confirms(
     destinations.keep_tests(|job| broker.is_testing(job));
 }
 
-/// Ends a destination test whose claim has already stopped waiting for the confirm. A confirm is kept, so that the
-/// event is marked as PUBLISHED.
+/// Records the result of an event that was sent to test whether its exchange and routing key get confirms. The event's
+/// claim has already stopped waiting for this result. So if the broker confirmed the event, the confirm is stored in
+/// `pending`, and the relay marks the event as PUBLISHED later.
 pub(super) fn end_test(
     job: JobId,
     attempt: Attempt,

@@ -76,7 +76,9 @@ impl SourceBatch {
             &self.sql(table, source::MOVE_ROWS, self.rows_max, &further),
         )?;
         match result.first().and_then(|row| row.try_get("taken").ok()??.parse().ok()) {
-            None | Some(0) => Err(Fault::SomeRow(problem("the first row cannot be moved", FIX_ROW))),
+            None | Some(0) => {
+                Err(Fault::SomeRow(problem("the first pending row cannot be moved to the outbox", FIX_ROW)))
+            }
             Some(taken) => Ok(vec![RowOutcome::Moved; taken]),
         }
     }

@@ -214,7 +214,7 @@ impl<'a> Place<'a> {
     /// Suggests single quotes if the user probably meant a string constant, which the server read as a column's name.
     /// `sql` is the value of `key`.
     fn single_quotes(&self, key: &str, sql: &str) -> Option<String> {
-        let advice = format!("{FIT}; a constant needs SQL's single quotes");
+        let advice = format!("{FIT}; if you meant a constant, put it in SQL's single quotes");
         if OFTEN_CONSTANT.contains(&key) && sql.chars().all(|c| c.is_alphanumeric() || "._-/".contains(c)) {
             return Some(format!(r#"{advice}: {key} = "'{sql}'""#));
         }

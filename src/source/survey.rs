@@ -284,8 +284,9 @@ fn zoneless_times(client: &mut Client, table: &SourceTable) -> Tried<Option<Erro
     if table.config.database.time_zone.is_some() || zoneless.is_empty() {
         return Ok(None);
     }
-    let what =
-        format!("timestamps without a time zone are read in the database session's time zone ({zoneless})");
+    let what = format!(
+        "timestamps without a time zone (in {zoneless}) are read in the database session's time zone"
+    );
     Ok(Some(problem(
         what,
         "set time_zone to the zone in which the application writes them, or name the zone in the \
@@ -304,7 +305,8 @@ fn large_objects(client: &mut Client, table: &SourceTable, rows: Vec<String>) ->
         expression => format!("({})::oid", joined(expression)),
     };
     Ok(Some(problem(
-        "the first pending payloads are numbers of large objects, and consumers would get only those numbers",
+        "the first pending payloads are OIDs of large objects, so consumers would get the OIDs instead of \
+         the contents",
         format!("to send the objects' contents, set `payload` in the [[source]] to: {cast}"),
     )))
 }

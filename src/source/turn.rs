@@ -124,7 +124,7 @@ impl Turn<'_> {
 
     fn try_list(&mut self, rows_max: usize, without_keys: &[i64]) -> Tried<Vec<PendingRow>> {
         if self.held.is_full() {
-            let what = format!("more than {HELD_MAX} rows are locked or cannot be moved");
+            let what = format!("more than {HELD_MAX} rows are locked or cannot be moved to the outbox");
             return Err(Fault::Table(problem(what, "fix the rows or the [[source]]")));
         }
         let values = values![
@@ -255,7 +255,7 @@ impl Turn<'_> {
             }
             if stuck > names.len() {
                 findings.push(table.warning(problem(
-                    "more rows than those named here cannot be moved, and stay pending",
+                    "further rows, not listed here, also cannot be moved to the outbox and stay pending",
                     FIX_ROW,
                 )));
             }

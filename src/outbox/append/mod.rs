@@ -171,9 +171,9 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
             "grant the application's role INSERT on the table and EXECUTE on the append function; see \
              docs/privileges.md",
         ),
-        _ if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => {
-            error_of.with_remedy("is the transaction read-only, or the server a standby?")
-        }
+        _ if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => error_of.with_remedy(
+            "write the event in a read-write transaction on the primary server, not on a standby",
+        ),
         // Any other error of class 42 means that the append function is out of date, or that a trigger on the table
         // fails.
         Some("42") if error_of.remedy().is_none() => error_of.with_remedy(format!(

@@ -82,7 +82,7 @@ impl Claim {
             return Ok(());
         }
         self.touched = Instant::now();
-        self.execute("keeping a claim alive", "select")
+        self.execute("keeping the claimed events locked", "select")
     }
 
     /// Sends a statement about once a second, so that the server does not end the claim's transaction for being idle,
@@ -91,7 +91,7 @@ impl Claim {
     pub(crate) fn keep_alive(&mut self) -> Result<Lease> {
         let mut until = Instant::now();
         if self.touching.is_none() && until >= self.touched + KEEP_ALIVE_INTERVAL {
-            let what = "keeping a claim alive";
+            let what = "keeping the claimed events locked";
             let is_old = self.claimed.elapsed() >= YIELD_TO_MIGRATION_AFTER;
             self.touching = Some(self.pooled.session.start(what, move |client| {
                 let mut ask = |sql| client.value(sql, values![]).map_err(|error| failure(what, &error));

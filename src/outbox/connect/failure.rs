@@ -15,7 +15,7 @@ use crate::shell;
 /// Returns the `init` command to suggest in a remedy. When the library runs inside an application, the table's name is
 /// not known here, so the text mentions `--table`.
 fn init() -> String {
-    let unknown = " (with --table, unless it is event_outbox)";
+    let unknown = " (add --table if the table is not named event_outbox)";
     shell::command("init", None) + shell::INVOCATION.get().map_or(unknown, |_| "")
 }
 
@@ -32,7 +32,8 @@ const UNAVAILABLE: Kind = Kind::Unavailable(Server::Database);
 pub(super) const SCHEMA_AT_POOLER: &str =
     "behind a pooler, remove the schema from the URL, and use --table SCHEMA.TABLE instead";
 
-const STANDBY: &str = "the server takes no writes; is it a standby?";
+const STANDBY: &str =
+    "the server takes no writes; check that DATABASE_URL names the primary server, not a standby";
 
 /// Returns the error for a server on which commits wait for a synchronous standby. `why` says how that is known.
 pub(crate) fn standby_missing(why: &str) -> Error {
@@ -152,7 +153,8 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
             "the relay stalled for longer than claim_max_idle; other relays may have sent the events since",
         ),
         SqlState::DATATYPE_MISMATCH => {
-            error.with_remedy(format!("was a column's type changed? bring the table up to date with: {}", init()))
+            error.with_remedy(format!("if a column's type was changed, update outboxd's SQL functions by \
+             running: {}", init()))
         }
         SqlState::INVALID_FUNCTION_DEFINITION => {
             error.with_remedy(format!("another function has the name of one of outboxd's functions: rename that \
@@ -212,7 +214,8 @@ fn replica_identity(db: &DbError) -> String {
     }
     format!(
         "a table in a logical replication publication needs a replica identity; run: alter table {table} \
-         replica identity default (write full instead of default if the primary key is missing or deferrable)"
+         replica identity default (if the primary key is missing or deferrable, use replica identity full \
+          instead)"
     )
 }
 

@@ -79,7 +79,7 @@ fn of(error: ServerError<'_>) -> Cow<'_, str> {
         return error.message.into();
     }
     match error.code.get(..2) {
-        Some("22") => format!("{}, and the database's log says which", value(error.code)).into(),
+        Some("22") => format!("{}; see the database's log for the value", value(error.code)).into(),
         Some("23") => constraint(error).into(),
         // These errors also have a context when they come from a parallel worker, so the text does not blame a
         // function.
@@ -90,7 +90,7 @@ fn of(error: ServerError<'_>) -> Cow<'_, str> {
         Some("38" | "39") => FUNCTION.into(),
         _ if error.is_inside => FUNCTION.into(),
         _ if SYNTAX_OR_NAME_CODES.contains(&error.code) && !error.has_position => {
-            "a value has bad syntax or names an unknown object, and the database's log says which".into()
+            "a value has bad syntax or names an unknown object; see the database's log for the value".into()
         }
         _ => error.message.into(),
     }
@@ -137,9 +137,12 @@ mod tests {
         let secret = r#"invalid input syntax for type integer: "s3cr3t""#;
         let error = |code: &'static str| ServerError { code, message: secret, ..ServerError::default() };
         for (error, expected) in [
-            (error("22P02"), "a value has an invalid format for its type, and the database's log says which"),
-            (error("22003"), "a number is out of range, and the database's log says which"),
-            (error("22999"), "a value is invalid, and the database's log says which"),
+            (
+                error("22P02"),
+                "a value has an invalid format for its type; see the database's log for the value",
+            ),
+            (error("22003"), "a number is out of range; see the database's log for the value"),
+            (error("22999"), "a value is invalid; see the database's log for the value"),
             (
                 ServerError { table: Some("t"), constraint: Some("c"), ..error("23514") },
                 r#"a row of table "t" violates the check constraint "c""#,

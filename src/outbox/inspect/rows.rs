@@ -73,7 +73,7 @@ impl Inspector {
     /// shows that the id sequence is behind.
     pub(crate) fn overtaking_row(&mut self) -> Result<Option<i64>> {
         let statement = self.statements().of(sql::inspect::OVERTAKING);
-        self.ask("comparing ids with times", move |client| {
+        self.ask("comparing the order of ids with the order of created_at", move |client| {
             client.batch_execute(sql::session::BY_INDEX)?;
             client.value(&statement, values![])
         })

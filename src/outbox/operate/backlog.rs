@@ -187,7 +187,7 @@ pub(crate) fn backoff_end(outbox: &mut Outbox, backlog: &Backlog) -> Result<Opti
     if backlog.backing_off == 0 {
         return Ok(None);
     }
-    let query = Query::new("looking at back-offs", sql::status::BACKOFF_END, values![]);
+    let query = Query::new("looking for events that wait to be retried", sql::status::BACKOFF_END, values![]);
     let row = query.after(sql::status::NO_WORKERS).row(outbox)?;
     let Some(at) = row.get("due_at")? else { return Ok(None) };
     let first = Moment { at, left: row.duration("due_in")? };

@@ -51,8 +51,8 @@ impl SnapshotHolder {
             return Finding::warning("snapshots", snapshot.to_string(), snapshot.remedy());
         }
         let text = format!(
-            "{} is a possible cause of dead rows that vacuum cannot remove: its snapshot is {} transactions \
-             old, but its own transaction may have only just begun",
+            "{} is a possible cause of vacuum failing to remove dead rows: its snapshot is {} \
+             transactions old, but outboxd cannot see how long the session has held that snapshot",
             snapshot.owner(),
             snapshot.transactions
         );
@@ -128,8 +128,8 @@ impl fmt::Display for OldSnapshot {
         };
         write!(
             f,
-            "an old snapshot keeps vacuum from removing dead rows, and the relay slows down: \
-             {owner}{state}, {age}, {transactions} transactions old"
+            "an old snapshot keeps vacuum from removing dead rows, and the relay slows down; the snapshot \
+             is held by {owner}{state}, {age}, {transactions} transactions old"
         )
     }
 }

@@ -125,14 +125,16 @@ impl Standing {
             }
             Self::Scheduled(moment) => format!("not due: its available_at is in the future, due {moment}"),
             Self::HeldBack { id, status, because } => format!(
-                "held back by event {id} of its key ({status}), which is {}",
+                "held back by an earlier event with the same ordering key (row {id}, {status}); that \
+                 event is {}",
                 because.sentence(at_table)
             ),
             Self::Ending { status, because } => {
                 format!("will not be sent: {because}; the next poll marks it {status}")
             }
             Self::Dead { id, blocks_key } => {
-                let blocks = if *blocks_key { " and holds its key back" } else { "" };
+                let blocks =
+                    if *blocks_key { " and blocks all later events with its ordering key" } else { "" };
                 let it = format!("--id row:{id}{at_table}");
                 format!(
                     "dead{blocks}: fix the cause, then outboxd retry {it}, or outboxd skip {it} to give it up"

@@ -160,7 +160,8 @@ impl Settle<'_> {
     pub(super) fn silent_rejection(&self) -> Error {
         let duplicate = if self.statements.fit.loose_ids { ", or another row has its id" } else { "" };
         let remedy = format!(
-            "a trigger, rule or policy of the table keeps the row unchanged{duplicate}: fix that, or the row"
+            "a trigger, rule or policy of the table keeps the row unchanged{duplicate}: remove that \
+             cause, or correct the row"
         );
         Error::new(Kind::Configuration, format!("{WHAT} failed: the update was silently undone"))
             .with_remedy(remedy)
@@ -272,13 +273,20 @@ pub(super) fn rejection(error: &postgres::Error) -> Error {
     let ours = failure(WHAT, error);
     match Cause::of(error) {
         Cause::Unsupported => ours.of_kind(Kind::Configuration).with_remedy(
-            "if a rule replaces the statement, make it a trigger; if Citus distributes the table, use a local table",
+            "if the table has a rule (CREATE RULE) that replaces updates or deletes, use a trigger \
+             instead of that rule; if the table is distributed by Citus, make it a local table",
         ),
         Cause::Damaged => ours.with_remedy(
-            "a damaged value keeps the row from being marked or skipped: overwrite that value, or delete the row",
+            "a damaged value prevents any change of the row's status, even by outboxd skip: overwrite \
+             that value, or delete the row",
         ),
-        _ if lacks_partition(error) => ours.with_remedy("create the missing partition, or a default partition"),
-        _ => ours.with_remedy("a trigger or constraint of the table rejects the update: fix that, or the row"),
+        _ if lacks_partition(error) => {
+            ours.with_remedy("create the missing partition, or a default partition")
+        }
+        _ => ours.with_remedy(
+            "a trigger or constraint of the table rejects the update: correct the \
+         trigger, the constraint or the row",
+        ),
     }
 }
 

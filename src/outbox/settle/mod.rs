@@ -189,7 +189,9 @@ impl Settle<'_> {
     }
 
     fn commit(&mut self) -> Result<(), Error> {
-        self.client.batch_execute("commit").map_err(|error| failure("the commit of settled events", &error))
+        self.client
+            .batch_execute("commit")
+            .map_err(|error| failure("committing the events' new statuses", &error))
     }
 
     fn ids(&mut self, sql: &str, parameters: Values<'_>) -> Result<HashSet<i64>, Error> {

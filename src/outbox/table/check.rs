@@ -347,7 +347,11 @@ fn refusal(columns: &str, writes: &[&Write], cause: &str, remedy: &str, may_pass
         Need::Retry => ("columns", "outboxd retry fails".into()),
         Need::Skip => ("columns", "outboxd skip fails".into()),
     };
-    let unless = if may_pass { ", unless a trigger or the application makes the row valid" } else { "" };
+    let unless = if may_pass {
+        ", unless a trigger or the application supplies values that the table accepts"
+    } else {
+        ""
+    };
     let what = format!("column {columns}: {cause}, so {effect}{unless}");
     Some(Finding::warning(item, what, remedy).fatal_if(need == Need::Relay && !may_pass))
 }

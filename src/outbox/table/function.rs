@@ -36,7 +36,7 @@ pub(crate) enum Function {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum FunctionState {
     Current,
-    /// The function is missing, as it is on a table that an earlier release created. Plain appends work without it.
+    /// The function is missing, as it is on a table that an earlier release created. `Append` works without it.
     Earlier,
     Missing,
     Outdated,
@@ -159,7 +159,7 @@ fn is_same_code(one: &str, other: &str) -> bool {
 }
 
 /// Returns a warning about the first function that is broken. If none is, returns a warning that lists the missing
-/// functions which plain appends do not need, if there are any.
+/// additional functions (all except [`Function::Append`]), if there are any.
 pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<Option<Finding>> {
     let (init, mut earlier) = (init_command(&shape.table), Vec::new());
     for function in Function::all(shape.payload()) {
@@ -170,7 +170,7 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
                 earlier.push(name);
                 continue;
             }
-            FunctionState::Missing => ("is missing, so every append through it fails", ""),
+            FunctionState::Missing => ("is missing, so an application that calls it cannot write events", ""),
             FunctionState::Outdated => ("is out of date, or depends on its caller's search_path", ""),
             FunctionState::Foreign => ("does not append to this table", "rename that function, then "),
         };
@@ -181,7 +181,8 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
         )));
     }
     let what = format!(
-        "plain appends work, but these functions are missing or from an older outboxd: {}",
+        "the basic append function works, but these additional SQL functions are missing or from an older \
+         outboxd: {}",
         earlier.join(", ")
     );
     Ok((!earlier.is_empty())

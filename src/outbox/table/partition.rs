@@ -40,7 +40,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Findi
         let plan: &str = row.try_get(0)?;
         if !plan.contains("Relation Name") {
             warn(
-                format!("no partition would accept an event whose status changes to {status} now"),
+                format!("the table currently has no partition for an event whose status changes to {status}"),
                 "add a partition for that status, or a default partition",
             );
         } else if matches!(status, "WAITING" | "FAILED" | "DEAD") {

@@ -32,15 +32,19 @@ impl Sequence {
         let (Self { name, cache, .. }, init) = (self, init_command(table));
         let (what, remedy) = match self {
             Self { falls: true, .. } => (
-                format!("sequence {name} counts down, so new events overtake older ones of their key"),
+                format!(
+                    "sequence {name} counts down, so new events are sent before older ones with the same \
+                     ordering key"
+                ),
                 "give the sequence a positive increment, and restart it above the highest id".into(),
             ),
             Self { near_end: Some(last), .. } => (
                 format!(
-                    "sequence {name} is at {last}, with hardly any ids left: when they run out, appends fail \
-                     or ids repeat"
+                    "sequence {name} is at {last}, with hardly any ids left: when they run out, writing \
+                     an event fails or reuses an id"
                 ),
-                "change the id column and the sequence to bigint, or raise the sequence's maxvalue".into(),
+                "change the outbox's id column and its sequence to bigint, or raise the sequence's maxvalue"
+                    .into(),
             ),
             Self { behind: Some(id), advance, .. } => (
                 format!(
@@ -49,14 +53,16 @@ impl Sequence {
                 match advance {
                     Some(_) => format!("run {init}"),
                     None => format!(
-                        "advancing the sequence would leave hardly any ids; renumber or delete the row with \
-                         that id, or change the id column and the sequence to bigint, then run {init}"
+                        "advancing the sequence past that id would leave hardly any ids; either renumber \
+                         or delete that row, or change the outbox's id column and its sequence to bigint; \
+                         then run {init}"
                     ),
                 },
             ),
             Self { cache: 2.., .. } => (
                 format!(
-                    "sequence {name} has a cache of {cache} ids for each session, so new events can overtake older ones of their key"
+                    "sequence {name} has a cache of {cache} ids for each session, so new events can \
+                     overtake older ones with the same ordering key"
                 ),
                 format!("alter sequence {name} cache 1"),
             ),

@@ -204,7 +204,7 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
         }
         #[cfg(feature = "tls")]
         TlsHandshake { source } => failed(unavailable, &format!("the TLS handshake: {source}")).with_remedy(
-            "does this port use TLS? RabbitMQ's TLS port is 5671 by default; a port without TLS needs \
+            "check that this port uses TLS: RabbitMQ's TLS port is 5671 by default; a port without TLS needs \
                  amqp:// in AMQP_URL",
         ),
         // With TLS 1.3 the broker rejects a client certificate only after the handshake, so the alert arrives as a
@@ -221,9 +221,9 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
         UnexpectedSocketClose | MalformedFrame | IoErrorReadingSocket { .. } => {
             failed(unavailable, &describe(error)).with_remedy(match address.tls {
                 None => {
-                    "is this RabbitMQ's AMQP port (5672 by default)? A TLS port needs amqps:// in AMQP_URL"
+                    "check that this is RabbitMQ's AMQP port (5672 by default); a TLS port needs amqps:// in AMQP_URL"
                 }
-                Some(_) => "is this RabbitMQ's port for AMQP over TLS (5671 by default)?",
+                Some(_) => "check that this is RabbitMQ's port for AMQP over TLS (5671 by default)",
             })
         }
         ForkFailed { .. } => failed(Kind::Internal, &describe(error)),

@@ -167,7 +167,7 @@ fn a_routing_key_that_passed_its_test_is_sent_while_its_group_is_paused() {
 }
 
 #[test]
-fn many_silent_groups_do_not_prevent_the_test_of_a_healthy_group() {
+fn a_healthy_destination_is_still_tested_while_many_groups_of_routing_keys_never_confirm() {
     let mut scene = Scene::after_a_timeout_of("a.0");
     for group in 'a'..='z' {
         for order in 0..TESTS_PER_GROUP {

@@ -205,7 +205,9 @@ impl Cursor for Requests {
         self.answer(
             &event.event_id,
             &Answer::Left(
-                "sending is paused, because the broker confirms nothing for the event's destination".into(),
+                "sending is paused, because the broker confirms nothing for the event's exchange and \
+                 routing key"
+                    .into(),
             ),
         );
     }

@@ -197,7 +197,8 @@ impl ListenLoop {
             );
         }
         let advice = if self.listener.is_at_outbox() {
-            "is a transaction pooler in between? set listen_url to an address that leads to the server directly"
+            "set listen_url to the database server's direct address, because a transaction pooler does \
+             not forward notifications"
         } else {
             "check that listen_url names the same database as database_url, and does not go through a pooler"
         };

@@ -204,7 +204,7 @@ impl PendingWrites {
                 format!("{confirms} events are confirmed and cannot be marked as PUBLISHED")
             }
             (_, deferred) if deferred > PENDING_MAX => {
-                format!("the outcomes of {deferred} events cannot be written")
+                format!("the new status of {deferred} events cannot be written")
             }
             _ => return Ok(()),
         };

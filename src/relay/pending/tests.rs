@@ -189,7 +189,7 @@ fn too_many_deferred_rows_are_an_error_until_they_are_due_again() {
     let mut pending = with_pending_confirms(0);
     (0..LIMIT).chain([0]).for_each(|row| reject(&mut pending, dead(row)).unwrap());
     let error = reject(&mut pending, dead(LIMIT)).unwrap_err();
-    assert_eq!(error.to_string(), "the outcomes of 1001 events cannot be written: not this one: fix it");
+    assert_eq!(error.to_string(), "the new status of 1001 events cannot be written: not this one: fix it");
     wait(2 * SECOND);
     // Row 0 was rejected twice, so its back-off is still running. The other rows are forgotten, so rejections cannot
     // fill the memory.

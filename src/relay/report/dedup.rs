@@ -172,11 +172,12 @@ impl FailureKind {
                  process runs"
             }
             Self::OutcomeRejected => {
-                "an outcome cannot be written to the table; its event is tried again after a back-off"
+                "the result of an attempt to send an event cannot be written to the table; the event is \
+                 tried again after a delay"
             }
             Self::RowsRejected => {
-                "several rows cannot be written because one of them is rejected, and there was no time to find \
-                 which; all are tried again"
+                "several rows cannot be written because the database rejects one of them, and the relay \
+                 had no time to find which one; all of these rows are tried again"
             }
         }
     }
@@ -192,8 +193,10 @@ impl FailureKind {
                 "again no further database session was available; continued with one batch of events at a time"
             }
             Self::ConfirmRejected => "the status of confirmed events cannot be written to the table",
-            Self::OutcomeRejected => "outcomes of events cannot be written to the table",
-            Self::RowsRejected => "again several rows cannot be written because one of them is rejected",
+            Self::OutcomeRejected => "the results of attempts to send events cannot be written to the table",
+            Self::RowsRejected => {
+                "several rows still cannot be written because the database rejects one of them"
+            }
         }
     }
 

@@ -87,8 +87,9 @@ impl NewIds {
         Self { after: id, next: None }
     }
 
-    /// Advances the start of the next pass, after a pass whose last claim saw ids up to `highest`. If that pass read
-    /// many rows that cannot be sent, the next pass repeats only its last span.
+    /// Advances the id after which the next pass begins. A pass is the scan to the table's end, in id order, that each
+    /// drain makes. `highest` is the highest id that the last claim of the finished `pass` saw. If `pass` read many
+    /// rows that cannot be sent, the next pass begins where that last claim began, to avoid reading them all again.
     pub(super) fn advance(&mut self, pass: &Scan, highest: Option<i64>) {
         let committed = self.next.take_if(|(_, seen)| pass.began >= *seen + COMMIT_DELAY).map(|(id, _)| id);
         let after_backlog = (!pass.was_cheap()).then_some(pass.position);

@@ -129,7 +129,8 @@ fn routing_key(column: &SourceColumn, roles: &Roles<'_>) -> Line {
         return Line::filled("routing_key", name.clone());
     }
     let remark = format!(
-        "a row with an empty {name} gets its route's routing key; remove the nullif if the poller sent an empty one"
+        "a row with an empty {name} gets its route's routing key; if the poller sends such rows with an \
+         empty routing key, remove the nullif"
     );
     Line::filled("routing_key", format!("nullif({name}::text, '')")).remarking([remark])
 }

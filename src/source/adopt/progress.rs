@@ -22,7 +22,8 @@ const QUEUE: &str = "queue transport channel destination broker";
 const UPDATED: &str = "update modif change";
 const TYPE: &str = "type kind operation action";
 
-/// These words also suggest a queue, but only as a column's whole name: `target_id` is no queue.
+/// Names of columns that probably say which queue or consumer a row is meant for. Unlike the words in [`QUEUE`], these
+/// must match the column's whole name: `target` matches, but `target_id` does not.
 const RECEIVER: &str = "target bus consumer consumergroup subscriber listener listenerid handler";
 
 /// A reason to suspect that the poller selects its rows by more than an unset mark such as `published_at`.
@@ -146,8 +147,9 @@ fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, marks_unset: &str) 
     let is_set_on_pending = is_ever_set(column, &pending);
     let (why, conditions): (String, Vec<String>) = match filter(column)? {
         Filter::Attempts if is_set_on_pending => {
-            let why =
-                format!("pending rows have attempts in {name}, and the poller may have given up on them");
+            let why = format!(
+                "{name} shows earlier attempts for some pending rows, and the poller may have given up on them"
+            );
             (why, below_limit(column, roles))
         }
         Filter::Error if is_set_on_pending => {
@@ -221,7 +223,8 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         ),
     };
     let mut states = roles.states.clone();
-    // A time that is set in every row cannot tell sent rows from pending ones.
+    // Ignore NOT NULL timestamp columns: sent and pending rows both have a value there, so the column does not show
+    // which rows were sent. Keep such a column if it holds a placeholder such as the year 1, which may mean "not sent".
     states.retain(|it| !it.is(TIMES) || !it.is_not_null || it.has_zero_time());
     let (given_up, states): (Vec<_>, Vec<_>) =
         states.into_iter().partition(|it| it.is(MARKS) && it.is_named(GIVEN_UP));
@@ -256,7 +259,8 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
 fn remark_on_only_value(column: &SourceColumn) -> Option<String> {
     let condition = column.equals(status::only_value(column)?)?;
     Some(format!(
-        "{condition} in every row; if those rows were already sent, using that condition as `pending` \
+        "the condition {condition} holds in every row; if those rows were already sent, using that \
+         condition as `pending` \
          would send them again"
     ))
 }
