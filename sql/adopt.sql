@@ -28,7 +28,8 @@ select
     ) as default_value,
     -- Collects the values that the schema mentions for the column: an enum's labels, and the constants with which a
     -- partial index or a CHECK compares the column by `=` or `in`.
-    -- The shortest condition comes first, because the index for the poller's query usually names a single value.
+    -- Shorter conditions come first, so that the first value is likely to be the one that means "pending". An
+    -- application's index on its pending rows usually names only that value.
     array(
         select coalesce(replace(constant[1], '''''', ''''), constant[2])
         from (

@@ -52,7 +52,8 @@ cross join unnest(conkey, confkey) as pair (ours, theirs)
 join pg_attribute as ours on ours.attrelid = conrelid and ours.attnum = pair.ours
 join pg_attribute as theirs on theirs.attrelid = confrelid and theirs.attnum = pair.theirs
 where conrelid = to_regclass($table) and contype = 'f' and conparentid = 0
-    -- A foreign key also sees the rows that row security hides from our role, so we could not test such a key.
+    -- A foreign key is skipped if row security applies to the referenced table. The server's own check sees all rows of
+    -- that table, but our test would miss the hidden ones.
     and not row_security_active(confrelid)
     -- A foreign key is not enforced if one of its columns is null, so a key with another nullable column is skipped.
     and not exists (

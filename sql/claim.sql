@@ -1,8 +1,8 @@
 -- The statements of a claim, which lock due rows and fetch the rows that may be sent.
 
 -- name: begin
--- Opens a claim's transaction. The row locks taken in it are the lease, and the timeouts below limit the lease: the
--- server itself ends a claim whose relay is frozen, or whose host or network has vanished.
+-- Opens a claim's transaction. Its row locks keep other relays from taking the claimed events. The timeouts below make
+-- the server end the transaction, and so release those locks, if the relay freezes or its host or network vanishes.
 --
 -- The settings use SET LOCAL, because a transaction pooler drops or rejects session settings. READ COMMITTED is
 -- explicit, because a role's default may be stricter, and a claim would then fail with 40001 when another relay is
@@ -26,17 +26,18 @@ set local enable_seqscan = off;
 set local jit = off;
 -- Without a generic plan, a prepared statement would be planned again for the values of each claim.
 set local plan_cache_mode = force_generic_plan;
--- Takes the table lock that the settle will need. Otherwise CREATE INDEX could get its lock in between: the settle
--- would wait for it, and an ALTER TABLE in the same migration would deadlock. Unlike LOCK TABLE this works with
--- privileges on columns, and unlike an UPDATE it fires no trigger.
+-- Planning an UPDATE takes the table lock that the claim will later need to write its outcomes. Otherwise a migration's
+-- CREATE INDEX could lock the table first, and the claim would wait for the migration. If that migration then ran ALTER
+-- TABLE, it would wait for the claim in turn, which is a deadlock.
+-- LOCK TABLE would fail for a role that has privileges only on columns, and a real UPDATE would fire triggers.
 explain (costs off) update {table} set status = status where false;
 -- Only PostgreSQL 17 and later have transaction_timeout. Disable it, or it would end a claim that is waiting for its
 -- confirms.
 select set_config('transaction_timeout', '0', true) where current_setting('transaction_timeout', true) is not null
 
 -- name: touch
--- Keeps an open claim alive. Also returns whether the role may run `blocks_migration`. That is checked first, because a
--- permission error in `blocks_migration` would abort the claim.
+-- Keeps an open claim's transaction from reaching its idle timeout. Also returns whether the role has the privileges
+-- for the statement `blocks_migration`. Running that statement without them would fail, and abort the transaction.
 select has_table_privilege('pg_catalog.pg_locks', 'select')
     and has_function_privilege('pg_catalog.pg_lock_status()', 'execute')
     and has_function_privilege('pg_catalog.pg_blocking_pids(integer)', 'execute')
@@ -54,13 +55,14 @@ select exists (
 )
 
 -- name: search
--- Reads a span, which is a limited number of unfinished rows, and locks those of its rows that may be sent.
--- The query {span} reads the span. `wanted` picks its due rows without a key, and the due rows of each key whose head
--- (see `head_of`) is in the span and is due. So no row is locked behind an event that is DEAD or not due. The query
--- {claimed} then locks the wanted rows.
+-- Finds and locks events that may be sent, in three steps:
+-- 1. The query {span} reads a limited number of unfinished rows. These rows are called the span.
+-- 2. `wanted` picks the span's due rows. It picks a row with an ordering key only if the key's first unfinished or DEAD
+--    event is also in the span and is due, because otherwise the row has to wait for that event.
+-- 3. The query {claimed} locks the rows that were picked.
 -- Every result row also has a summary of the span. If no row was locked, the result is one row with only the summary.
 -- Index: as in {span}, and the partial index on key and id, once for each key. Locks: as in `lock_wanted`.
--- $confirmed int8[]: rows that are confirmed but not marked yet. They do not block their key
+-- $confirmed int8[]: rows that the broker has confirmed but that are not PUBLISHED yet. They do not block their key
 --
 -- The plan is the same whatever the statistics say (see `begin`).
 with span as materialized (
@@ -101,8 +103,8 @@ left join (
 ) as claimed on true
 
 -- name: span_by_id
--- Reads a span for `search`: the next unfinished rows in id order. {among} may narrow the span to the rows that
--- `scheduled::due_ids` has found.
+-- Reads the next unfinished rows in id order, from which the statement `search` then picks the rows to lock. The
+-- condition {among} may restrict them to the due rows that `scheduled::due_ids` has found.
 -- Index: the partial index on the ids of unfinished rows. Locks: none.
 -- $first_id int8
 -- $span int4
@@ -118,8 +120,8 @@ limit $span
 id = any($due_ids)
 
 -- name: span_by_due_time
--- Reads a span for `search`: the rows that became due in the last $within seconds. These are events whose back-off has
--- ended, whose scheduled time has come, or that an operator has retried.
+-- Reads the rows that became due in the last $within seconds, from which the statement `search` then picks the rows to
+-- lock. These are events whose back-off has ended, whose scheduled time has come, or that an operator has retried.
 -- Index: the partial index by due time. Locks: none.
 -- $within float8: in seconds
 -- $span int4
@@ -133,15 +135,16 @@ order by {tried}, available_at
 limit $span
 
 -- part: not_skipped
--- True unless the relay has the row in an open claim, or has not yet written its last outcome. The array is wrapped in
--- a subquery, because the server hashes a subquery but would compare each row with every element of an array.
+-- True unless the row is in $skipped. That array lists the rows that this relay must not claim now, such as rows that
+-- it has claimed already, or whose last outcome it has yet to write. The array is wrapped in a subquery, because the
+-- server hashes a subquery but would compare each row with every element of an array.
 -- $skipped int8[]
 id not in (select unnest($skipped))
 
 -- name: lock_wanted
 -- Locks due rows in id order. {is_wanted} chooses the rows, and is either the part `found` or the part `in_range`. No
--- other relay can take the rows until the claim's transaction ends. The rows are tested for being due even after
--- `search`, because another relay may have changed one since the statement began.
+-- other relay can take the rows until the claim's transaction ends. Even a row that `search` has just found due is
+-- tested again, because another relay may have changed the row before it is locked here.
 -- Index: the partial index on the ids of unfinished rows. Locks: the rows, against other relays' claims and against
 -- changes. Rows that are already locked are skipped.
 -- $rows_max int4
@@ -153,8 +156,8 @@ limit $rows_max
 for no key update skip locked
 
 -- part: in_range
--- True if a row is in the given range of ids and is not excluded. A claim uses this instead of `search` during a
--- backlog in which every event so far could be sent.
+-- True if a row is in the given range of ids and is not excluded. While the relay works through a backlog and has met
+-- no event that must wait, a claim locks such a range directly, without the statement `search`.
 -- $first_id int8
 -- $last_id int8
 (id between $first_id and $last_id and {not_skipped})
@@ -174,7 +177,7 @@ id = any(array(select id from wanted))
     left(coalesce(event_type::text, ''), 256) collate "C"
     || chr(10) || coalesce('=' || left(exchange, 256), '')
     || chr(10) || case when left(routing_key, 256) <> '' then '=' else ':' end
-    -- The pattern is slow, so it is tried only on a key with several words.
+    -- The regular expression is slow, so it runs only on a key that contains a dot.
     || case
         when strpos({destination_key}, '.') = 0 then ''
         else coalesce(substring({destination_key} from '^[^0-9]*[.](?=[^0-9]*[0-9])'), '')
@@ -194,7 +197,8 @@ id = any(array(select id from wanted))
 (case {state} when 'due' then not {paused} else {due} end)
 
 -- part: stored
--- Lists the table's columns that the part `fetched` reads, except last_error.
+-- Lists the table's columns from which the part `fetched` computes its values. last_error is left out, so that a
+-- statement can supply another text in its place.
 id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
 ordering_key, headers, exchange, routing_key, available_at
 
@@ -235,9 +239,9 @@ end::float8 as last_backoff,
 {identity} as identity
 
 -- name: lock_and_fetch
--- Locks and fetches rows in one statement, which saves the round trip and the index scan of `fetch`. The inner
--- statement may be any locking statement. A row that exceeds its share of batch_bytes is returned without
--- payload and headers, which bounds the size of the result. Also sets the settle's statement timeout, as `fetch` does.
+-- Locks rows with the inner statement {lock} and fetches them at once, which saves the round trip and the index scan of
+-- a separate `fetch`. A row that is larger than $share is returned without payload and headers, so that the result
+-- stays within the setting batch_bytes. Also sets the statement timeout for writing the claim's outcomes later.
 -- Index and locks: as in the inner statement.
 -- $share int8: in bytes
 select {fetched}, bytes, ordering_key::text as key
@@ -251,8 +255,8 @@ where (select set_config('statement_timeout', '5s', true)) is not null
 -- Index: the partial index on the ids of unfinished rows. Locks: none beyond those that the claim holds.
 -- $ids int8[]
 --
--- The settle's statement timeout is set here, where it costs no extra round trip. The timeout is short, so that a
--- trigger that hangs on one row leaves time to write the other rows.
+-- The statement timeout for writing the claim's outcomes later is set here, where it costs no extra round trip. The
+-- timeout is short, so that a trigger that hangs on one row leaves time to write the other rows.
 select {fetched}
 from {table} as outbox, (select true as fits) as always
 where outbox.id = any($ids) and status in ('WAITING', 'FAILED')
@@ -292,7 +296,7 @@ for no key update skip locked
 
 -- name: keys
 -- Locks the next due rows of the given keys. The relay uses this after it has published a key's earlier events, because
--- the key's next events may be far from the position that the walk has reached.
+-- the key's next events may have much higher ids than the rows that the relay's scan of the table has reached.
 -- Index: the partial index on key and id. Locks: as in `lock_wanted`.
 -- $keys text[]
 -- $rows_max int4: the limit for each key
@@ -312,8 +316,8 @@ cross join lateral (
 ) as outbox
 
 -- name: events
--- Locks the due rows that have the given event ids. Stage 1 uses this to publish the events that the application has
--- just committed.
+-- Locks the due rows that have the given event ids. An application uses this to publish its own events right after it
+-- has committed them (stage 1).
 -- Index: the unique index on event_id. The ids are cast to varchar, which uses that index whether the column is text,
 -- varchar or char(n); comparing with text would scan a whole table with char(n). Locks: as in `lock_wanted`.
 -- $event_ids text[]
@@ -367,8 +371,9 @@ group by id
 having count(*) > 1
 
 -- name: lock_ids
--- Locks rows with the inner statement, but returns only their ids. The planner drops the unused columns of a subquery,
--- and `search` reads no keys when it runs this statement. So an unreadable size or key cannot make it fail.
+-- Locks rows with the inner statement {lock}, but returns only their ids. This works even if a row's payload, headers
+-- or ordering key is damaged, because none of them is read: the planner drops the unused columns of a subquery, and the
+-- caller leaves the ordering key out of `search`.
 -- Index and locks: as in the inner statement.
 select id::bigint from (
 {lock}
@@ -383,7 +388,8 @@ from {table}
 where id = any($ids) and status in ('WAITING', 'FAILED')
 
 -- name: fetch_without_last_error
--- Fetches rows as `fetch` does, but without reading last_error, which may be their only unreadable value.
+-- Fetches rows as `fetch` does, but without reading last_error. So an event can still be sent if the server fails to
+-- read only its last_error, for example because that text is damaged.
 -- Index and locks: as in `fetch`.
 -- $ids int8[]
 -- $note text: the text to return in place of last_error
@@ -395,8 +401,8 @@ from (
 ) as outbox
 
 -- name: remains
--- Reads the few values that are needed to name locked rows on which `fetch` fails. Converting to SQL_ASCII returns the
--- stored bytes unchanged, so an invalid text causes no error.
+-- Reads a few values of locked rows that `fetch` has failed to read, so that the relay can mark the rows as DEAD and
+-- name them in the log. Converting to SQL_ASCII returns the stored bytes unchanged, so an invalid text causes no error.
 -- Index: the partial index on the ids of unfinished rows. Locks: none.
 -- $ids int8[]
 -- $values int4: how many of event_id, event_type and last_error to read, since each may be damaged too

@@ -8,25 +8,28 @@
 --   young                             not claimed: younger than min_age, so the application may still send it
 --   tried                             not claimed: tried during this drain, which could otherwise go on for ever
 --   due                               claimed, to be sent
--- A column such as timestamp(0) may have rounded a time up. So the tests for young and tried subtract the largest
--- possible rounding error. `settle/early.rs` keeps a drain from repeating the attempts that this rule then misses.
--- A wrong clock strands no event, with one exception. An event that an operator retried just before the clock was set
--- back counts as scheduled. It waits for the old time, unless someone sets its available_at to null.
+-- A column such as timestamp(0) may have rounded a time up, which would make an event count as young or tried for too
+-- long. So both tests subtract the largest possible rounding error. An event that was tried at the very start of a
+-- drain may then count as due again, so the relay remembers such events and excludes them (`settle/early.rs`).
+-- Setting the clock back makes no event wait for the old time, with one exception. An event that an operator retried
+-- just before the clock was set back counts as scheduled. It waits for the old time, unless someone sets its
+-- available_at to null.
 -- $min_age float8: in seconds
 -- $max_age float8: in seconds, or null
 -- $max_failures int4
 -- $drain_age float8: how long this drain has run, in seconds
 case
     when expired_at <= statement_timestamp() then 'expired'
-    -- A scheduled event ages from its due time. A back-off does not make an event younger.
+    -- An event's age counts from created_at, or from available_at if the event was scheduled for later. An available_at
+    -- that a back-off has set does not count.
     when status = 'WAITING'
         and created_at < statement_timestamp() - make_interval(secs => $max_age)
         and ({keeps_schedule} and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
     when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
-    -- The last attempt is dated in the future, which has two possible causes. If the clock was set back since the
-    -- attempt, the back-off is ignored. But a column without a time zone also reads an hour ahead just before summer
-    -- time ends, and then the back-off must hold. Comparing local times tells the two cases apart.
+    -- The last attempt seems to be in the future. Either the clock was set back, and then the back-off is ignored. Or
+    -- summer time is about to end, and the server reads a time without a zone as the later of two equal local times.
+    -- Then the back-off still applies. Only in the first case is the attempt also ahead of the current local time.
     when last_retried_at > statement_timestamp() + interval '1 minute'
         and (status = 'FAILED' or last_error is not null)
         and available_at is distinct from 'infinity' then
@@ -39,14 +42,15 @@ case
         end
     when available_at > statement_timestamp() then
         case
-            -- `outboxd retry` clears fail_count and last_retried_at, so the events that it spreads over time count as
-            -- scheduled.
+            -- A FAILED event is in back-off only if it shows an attempt. `outboxd retry` clears fail_count and
+            -- last_retried_at, so an event to which it gives a future due time counts as scheduled.
             when status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) then 'backing_off'
             when status = 'WAITING' and last_error is not null then 'backing_off'
             else 'scheduled'
         end
-    -- The application's clock may be a little ahead, so an event from the near future is young. An event that is dated
-    -- further ahead than min_age and 60 s is not young, or it would wait until that date.
+    -- An event is young if it was created less than min_age ago. The application's clock may be a little ahead, so
+    -- created_at may also be in the future, by up to min_age or 60 s, whichever is longer. An event with an even later
+    -- created_at does not count as young, because it would then stay unsent until that date.
     when status = 'WAITING'
         and created_at > statement_timestamp() - make_interval(secs => $min_age - {created_at_rounding})
         and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
@@ -56,8 +60,9 @@ case
 end
 
 -- part: keeps_schedule
--- True if available_at is still the time for which the event was scheduled. The first unconfirmed attempts do not
--- change available_at, but a back-off replaces it with a time after the attempt.
+-- True if available_at is still the time for which the event was scheduled, and not the end of a back-off. A back-off
+-- always ends after the last attempt. So an available_at before the last attempt is still the scheduled time, as
+-- happens when a send was not confirmed and no back-off followed.
 (coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at))
 
 -- part: due
@@ -96,7 +101,8 @@ candidates as (
 )
 
 -- part: is_held
--- True if the key {column} is blocked, because its head (see `head_of`) is DEAD, in back-off or scheduled.
+-- True if the ordering key {column} is blocked. The test looks at the key's first unfinished or DEAD event, which
+-- blocks the key if it is DEAD, in back-off or scheduled.
 (select status = 'DEAD' or {state} in ('backing_off', 'scheduled') {head_of {column}})
 
 -- part: held

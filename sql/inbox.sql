@@ -46,8 +46,8 @@ delete from event_inbox
 where ctid = any(array(select place from free)) and (tableoid, ctid) in (select part, place from free)
 
 -- name: old
--- Lists the next old rows in the order of the primary key, grouped by consumer. A purge needs this order to get past
--- rows that it cannot delete.
+-- Lists the next old rows in the order of the primary key, grouped by consumer. The order lets a purge continue after
+-- the last listed row. Otherwise rows that cannot be deleted would be listed again and again.
 -- Index: primary key. Locks: none.
 -- $before timestamptz
 -- $rows_max int8

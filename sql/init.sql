@@ -13,8 +13,9 @@ select set_config('transaction_timeout', '0', false) where current_setting('tran
 
 -- name: lock
 -- Tries to take the lock that lets only one `init` run at a time. The lock is held until the session ends.
--- The caller repeats this statement instead of waiting in it. A waiting session holds a snapshot, and a concurrent
--- index build waits for all snapshots, so two runs of `init` would wait for each other.
+-- The caller repeats this statement instead of waiting for the lock, because a waiting statement holds a snapshot. The
+-- `init` that has the lock may be building an index concurrently, and would wait for that snapshot. So each of the two
+-- would wait for the other.
 -- $table text: the table's quoted name
 select pg_try_advisory_lock(hashtextextended('outboxd init ' || $table, 0))
 
@@ -34,7 +35,8 @@ select distinct
     ) as who
 from pg_locks
 left join pg_stat_activity using (pid)
--- Our own session is left out, because an index build also waits for the snapshot of this query.
+-- Our own session is left out. An index build also waits for the snapshot of this query, so the query would otherwise
+-- report itself as a blocker.
 where granted and pid is distinct from pg_backend_pid() and (
     coalesce(pid, 0) in (select unnest(pg_blocking_pids($pid)))
     or relation in (select relid from {tree})

@@ -129,14 +129,15 @@ where relation.oid in (select relid from {tree})
     )
 
 -- name: onlookers
--- Lists the triggers, rules and policies that can affect a settle, with their kind and quoted name. A trigger is listed
--- if it is enabled, is not internal, and fires on an update of the written columns. A policy is listed if it applies to
--- the role and can reject a row. That includes SELECT policies, because the updated row must pass them.
+-- Lists the triggers, rules and policies that can affect the relay's writing of outcomes, with their kind and quoted
+-- name. A trigger is listed if it is enabled, is not internal, and fires on an update of the written columns. A policy
+-- is listed if it applies to the role and can reject a row. That includes SELECT policies, because the updated row must
+-- pass them.
 -- Reads the catalog only. Locks: none.
 -- $table text: the table's quoted name
 -- $written text[]: the columns that a relay writes
 -- $filters bool: whether the role's policies, taken together, may reject a row
--- $deletes bool: whether a settle deletes, so that triggers and rules on DELETE count too
+-- $deletes bool: whether the relay deletes confirmed events, so that triggers and rules on DELETE count too
 with recursive relation as (
     select to_regclass($table)::oid as oid, false as is_child
     union
@@ -150,8 +151,9 @@ from relation
 join pg_trigger on tgrelid = relation.oid
 where not tgisinternal
     and tgenabled in ('O', 'A')
-    -- The bits of tgtype mean: for each row (1), insert (4), delete (8), update (16). A row changes partition by a
-    -- delete and an insert.
+    -- The bits of tgtype mean: for each row (1), insert (4), delete (8), update (16). Row triggers on insert and delete
+    -- count if the relay writes a column of the partition key, because the server moves a row to another partition by
+    -- deleting and inserting it.
     and (
         tgtype & 16 <> 0
         or $deletes and tgtype & 8 <> 0

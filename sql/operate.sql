@@ -61,7 +61,7 @@ from page
 -- True if last_error matches an operator's search text. `last_error::matches` applies the same rule in Rust.
 -- $error text
 -- $error_reason text: the reason that $error names, or null
--- $marks text[]: the texts that identify reasons. The first mark that last_error contains decides its reason
+-- $marks text[]: phrases that each identify a reason. The first of them that occurs in last_error gives its reason
 -- $mark_reasons text[]: the reason of each mark
 case
     when last_error is null then false
@@ -116,8 +116,8 @@ order by id
 -- Makes events due again. They become FAILED, because min_age and max_age apply only to WAITING events.
 -- Index: primary key. Locks: the rows. A row that a relay is sending is skipped.
 -- Due times grow with the id, so no event of a key is due before its predecessor.
--- A SKIPPED event counts as possibly delivered, because a skip replaces the last_error that would show whether the
--- event was sent.
+-- The new last_error says whether the event may have been delivered before. That is assumed for every SKIPPED event,
+-- because `skip` has overwritten the old last_error, which would have shown an earlier send.
 -- $ids int8[]
 -- $statuses text[]: a row is changed only if it still has one of these statuses
 -- $reads_last_error bool: whether last_error can be read
@@ -258,9 +258,10 @@ changed as (
 select (select count(*) from free) as free, (select count(*) from changed) as changed
 
 -- part: finished_before
--- True if a row became finished or DEAD at least $age seconds ago. That time is published_at for a PUBLISHED row, and
--- the last attempt for a DEAD row. For an EXPIRED or SKIPPED row it is available_at, unless an older relay or a person
--- set the status. So the latest of the row's past times is used.
+-- True if a row became finished or DEAD at least $age seconds ago. That time is published_at for a PUBLISHED row. For
+-- other rows no single column is reliable: the relay writes the time to last_retried_at (DEAD) or to available_at
+-- (EXPIRED, SKIPPED), but an older relay or a person may have set only the status. So the latest of the row's past
+-- times is used.
 -- $age float8
 coalesce(
     case when status::text = 'PUBLISHED' then published_at end,

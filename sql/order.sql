@@ -1,8 +1,9 @@
 -- With these statements a claim keeps the events of each key in order.
 
 -- part: of_key
--- True if a row has the given key. Together with `key_order`, this spelling leaves the planner only the index on key
--- and id. With `=`, the planner might scan an index on id, and so read the whole backlog for each key.
+-- True if a row has the given ordering key. BETWEEN is used instead of `=`, so that only the index on key and id can
+-- return the rows sorted by key and id (the part `key_order`). With `=`, the planner might scan an index on id, and so
+-- read the whole backlog for each key.
 (ordering_key collate "C") between {column} and {column} and ordering_key is not null
 
 -- part: key_order
@@ -15,12 +16,12 @@ order by (ordering_key collate "C"), id
 from {table} as head where {of_key {column}} and status in ({holding}) {key_order} limit 1
 
 -- name: unfinished
--- Lists the first unfinished or DEAD events of each claimed key in id order, from its head (see `head_of`): as many as
--- the claim has locked, plus one.
+-- Lists the first unfinished or DEAD events of each claimed ordering key, in id order. For each key, the list has at
+-- most one event more than the claim has locked.
 -- Index: the partial index on key and id. Locks: none.
 -- $keys text[]
 -- $locked int8[]: for each key, how many of its rows the claim has locked
--- $confirmed int8[]: rows that are confirmed but not marked yet. They do not block their key
+-- $confirmed int8[]: rows that the broker has confirmed but that are not PUBLISHED yet. They do not block their key
 --
 -- This must be a separate statement that runs after the locks are taken. Under READ COMMITTED it then sees what other
 -- relays have committed meanwhile, which the locking statement does not. A listed event that the claim has not locked

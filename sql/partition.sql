@@ -65,8 +65,9 @@ with lacking as (
     from lacking
     where is_broken or not $gives_up
     union all
-    -- An invalid index that no partition lacks is dropped, because nothing would ever make it valid. This happens if
-    -- the last partition without the index was dropped.
+    -- The parent's index is dropped if it is invalid although every partition has its index attached. Only attaching an
+    -- index makes the parent's index valid, so it would stay invalid for ever. This happens if the last partition
+    -- without the index was dropped.
     select format('drop index %s', $index)
     from pg_index
     where indexrelid = to_regclass($index) and not indisvalid and ($gives_up or not exists (table lacking))
@@ -100,9 +101,10 @@ select from {table} where status = {value} and ({value} <> 'PUBLISHED' or publis
 -- name: flaws
 -- Looks for two flaws, and returns the name of a partition with each flaw, or null. `ranged` is a range partition that
 -- may hold unfinished or DEAD events. `unindexed` is a partition without an index on id.
--- Partitioning by a range of published_at is safe, because only the default partition then takes unfinished events.
+-- Partitioning by a range of published_at is no flaw: that column is null in unfinished events, so they all go to the
+-- default partition.
 -- Reads the catalog only.
--- $plans text: the plans that `holding` returned for WAITING, FAILED and DEAD
+-- $plans text: the query plans from the statement `holding`, which name the partitions for WAITING, FAILED and DEAD
 select
     min(relid::text) filter (
         where (to_json(relname)::text, to_json(nspname)::text) in (

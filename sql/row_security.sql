@@ -3,9 +3,10 @@
 -- name: policies
 -- Combines the role's policies into one condition on the table's columns. Returns no row if row security does not apply
 -- to the role.
--- `passes` tests the condition on a row of nulls. So a policy's expression is kept only if passing that test proves
--- that every row passes. That holds if the expression reads no column, or consists of AND, OR, NOT and strict
--- functions. Any other expression is replaced with null, because it may hide rows.
+-- The statement `passes` later tests the condition on a row of nulls, to learn whether it is true for every row. That
+-- conclusion is valid only for an expression that reads no column, or that consists of AND, OR, NOT and strict
+-- functions (which return null for a null argument). Any other expression is replaced with null, because it may hide
+-- rows.
 -- $table text: the table's quoted name
 -- $commands text[]: any of select, update, delete and check. The last stands for the row after an update
 -- Reads the catalog only.

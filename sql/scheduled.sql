@@ -14,8 +14,9 @@
 from {table} where status in ('WAITING', 'FAILED') and {tried} < 2
 
 -- name: are_many
--- Returns whether `due_ids` is worth its round trip. That is the case if at least 500 events are unfinished, and at
--- least 20 of them have a due time in the future. The statement is sent together with `claim::begin`.
+-- Returns whether so many events wait for their due time that a claim should first look up the due ones with the
+-- statement `due_ids`, which costs a round trip. That is the case if at least 500 events are unfinished, and at least
+-- 20 of them have a due time in the future. The statement is sent together with `claim::begin`.
 -- Index: the partial index by due time, and the partial index on the ids of unfinished rows. Locks: none.
 select coalesce(
     (
@@ -62,10 +63,10 @@ with due as materialized (
         limit $ids_max
     )
 ),
--- Some other events must be claimed before their due time too, but no index finds them. So the likeliest rows are
--- sampled. The events with the longest back-offs show whether the clock was set back or max_failures was lowered. The
--- oldest events are the first to reach max_age during a back-off. A scheduled event cannot reach max_age before it is
--- due.
+-- An event must also be claimed before its due time if the clock was set back, if max_failures was lowered, or if it
+-- has reached max_age. No index finds such events, so the likeliest rows are sampled: the events with the longest
+-- back-offs for the first two cases, and the oldest events for the third. A scheduled event cannot reach max_age before
+-- it is due.
 -- An event that the sample misses is handled at its due time.
 sample as (
     (

@@ -28,8 +28,9 @@ where attrelid = to_regclass($table) and attname = 'id'
 
 -- name: behind
 -- Returns a row if the sequence is behind, which means that its next value is not above the table's highest id.
--- `caught_up` is the value to set. It is a whole number of increments ahead, so that interleaved sequences still do not
--- collide. `has_room` is false if the highest id is in the last 1% of the possible ids.
+-- `caught_up` is the value to set. It is a whole number of increments ahead of the current value, so that interleaved
+-- sequences, such as one for odd and one for even ids, still do not collide. `has_room` is false if the highest id is
+-- in the last 1% of the possible ids.
 -- Index: primary key. Locks: none.
 select
     seqrelid,
@@ -52,7 +53,7 @@ join pg_sequence on seqrelid = state.tableoid
 where last_value::numeric + seqincrement >= 0.99 * least(seqmax, 2::numeric ^ (8 * {id_bytes} - 1))
 
 -- name: advance
--- Moves the sequence past the table's highest id, if `behind` still finds it behind.
+-- Advances the sequence so that its next value is above the table's highest id, unless that is already so.
 -- Locks: the table against writers, which could otherwise insert a higher id in the meantime.
 lock table {table} in share row exclusive mode;
 select setval(seqrelid, caught_up) from ({behind}) as behind where has_room;

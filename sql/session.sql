@@ -2,7 +2,7 @@
 
 -- name: begin
 -- Opens a transaction for anything but a claim, with time limits. A statement that waits for another session's lock
--- fails soon, so that the relay can go on and settle its own claims.
+-- fails soon, so that the relay can go on and write the outcomes of its open claims.
 -- The settings use SET LOCAL, because a transaction pooler drops or rejects session settings.
 -- The time zone matters only for columns of type timestamp without time zone.
 begin isolation level read committed;
@@ -59,8 +59,8 @@ select source in ('configuration file', 'command line') from pg_settings where n
 
 -- name: commits_hang
 -- Returns whether a commit of this program has waited over 10 s for a synchronous standby. No timeout ends that wait,
--- and neither does a disconnect of the client. The 10 s are less than the 20 s after which a relay abandons a session
--- and opens another.
+-- and neither does a disconnect of the client. A relay abandons a waiting session after 20 s and opens another. The
+-- limit here is lower, so that the new session already finds the abandoned commit.
 -- Without the privileges of pg_read_all_stats, the waits of other roles are not visible. Locks: none.
 select exists (
     select

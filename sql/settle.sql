@@ -37,8 +37,8 @@ array_position($ids, outbox.id::bigint)
 
 -- name: failed
 -- Marks events as FAILED. Each event is due again after a random time between half of its back-off and all of it.
--- Returns for each row whether it ended up as intended. That test includes available_at, because an event whose
--- back-off a trigger has undone would be sent again at once. The test allows one second, because the column may store
+-- Returns for each row whether it ended up as intended. That test includes available_at, because a trigger may reset
+-- that column, and the event would then be sent again at once. The test allows one second, because the column may store
 -- whole seconds only.
 -- Index: primary key. Locks: the rows, which the claim already holds.
 -- $ids int8[]
@@ -97,8 +97,8 @@ returning coalesce(outbox.status = 'EXPIRED', false)
 
 -- name: unconfirmed
 -- Records in last_error that events were sent but neither confirmed nor rejected. Their status and fail_count do not
--- change. Returns for each row whether the note was stored. Only the text before the first colon, which has the number
--- of unconfirmed sends, is compared, because a trigger may truncate the rest.
+-- change. Returns for each row whether the new last_error was stored. That test compares only the text before the first
+-- colon, because a trigger may truncate the rest. The compared text has the number of unconfirmed sends.
 -- Index: primary key. Locks: the rows, which the claim already holds.
 -- $ids int8[]
 -- $backoffs float8[]: in seconds. Null leaves the due time unchanged
@@ -128,10 +128,11 @@ returning coalesce(split_part(outbox.last_error collate "C", ':', 1) = split_par
 select getdatabaseencoding() in ('UTF8', 'SQL_ASCII')
 
 -- name: probe
--- Runs the write probe, which tests whether events can be marked. It runs `published` or `deleted` on a locked row,
--- checks the deferred constraints, and rolls back.
+-- Runs the write probe, which tests whether events can be marked. It marks a locked row as PUBLISHED, or deletes it if
+-- the retention is 0s. It then checks the deferred constraints, and rolls back.
 -- Returns the row as `kept` if a trigger or a policy has silently left it unfinished.
--- Index: primary key. Locks: none remain afterwards. Each probe uses up a multixact, so not every claim runs one.
+-- Index: primary key. Locks: none remain afterwards.
+-- Updating a locked row inside a savepoint uses up a multixact id, so the relay does not run a probe for every claim.
 savepoint part;
 set local statement_timeout = '1s';
 {statement};
@@ -141,8 +142,9 @@ rollback to savepoint part;
 release savepoint part
 
 -- name: sample
--- Locks a few unfinished rows for `probe`, from both ends of the backlog and from the claim. The claim's rows are
--- chosen at random, so that the same few rejected rows cannot fail every probe and keep the other events waiting.
+-- Picks and locks the rows on which the statement `probe` tests whether the table accepts updates: the oldest and the
+-- newest unfinished rows, and some rows of the claim. The claim's rows are chosen at random. Otherwise a few rows that
+-- the table always rejects could fail every probe, and the relay would send none of the other events.
 -- Index: the partial index on the ids of unfinished rows. Locks: as in `claim::lock_wanted`, until the rollback.
 -- $ids int8[]: the rows of the claim
 with oldest as (
@@ -179,7 +181,8 @@ where outbox.id = any($ids)
     and not coalesce(
         status = 'FAILED'
             and last_retried_at is null
-            -- An expired event is claimed whatever its available_at, so a recent available_at does not show a retry.
+            -- An available_at after the time of the claim normally shows that an operator has retried the row. It does
+            -- not for an expired event, because such an event is claimed even before its available_at.
             and not coalesce(expired_at <= statement_timestamp(), false)
             and available_at > statement_timestamp() - make_interval(secs => $age),
         false
@@ -187,30 +190,34 @@ where outbox.id = any($ids)
 for no key update of outbox skip locked
 
 -- name: per_row
--- Prepares a transaction for the per-row fallback. Deferred constraints are checked in each statement, because a
--- failure at the commit would not show which row caused it. The lock timeout is short, so that one row whose trigger
--- waits for a lock delays the other rows only briefly.
+-- Prepares a transaction for the per-row fallback, which writes outcomes in ever smaller groups to find the rows that
+-- the table rejects. Deferred constraints are checked in each statement, because a failure at the commit would not show
+-- which row caused it. The lock timeout is short, so that one row whose trigger waits for a lock delays the other rows
+-- only briefly.
 set constraints all immediate;
 set local lock_timeout = '200ms'
 
 -- name: part
--- Opens the savepoint in which the per-row fallback writes one part of the rows, and sets that part's statement
--- timeout. The timeout is filled into the text, because SET LOCAL takes no parameters.
+-- Opens a savepoint for writing the outcomes of one group of rows, so that a rejected write can be rolled back alone.
+-- Also sets the statement timeout for that write. The timeout is filled into the text, because SET LOCAL takes no
+-- parameters.
 set local statement_timeout = {milliseconds};
 savepoint part
 
 -- name: limits
--- Restores the ordinary timeouts of a settle, which `claim::fetch` and `claim::begin` had set.
+-- Sets the ordinary timeouts for writing a claim's outcomes. This runs after a search for rejected or damaged rows,
+-- which may have left other timeouts in effect. The values are the same as in `claim::fetch` and `claim::begin`.
 set local statement_timeout = '5s';
 set local lock_timeout = '2s'
 
 -- name: kept
 -- Returns the given events that are unfinished and lack the values that this transaction wrote, which means that a
--- trigger has silently undone the write. The conditions are the ones that the settle statements return.
+-- trigger has silently undone the write. The tests are the same as in the RETURNING clauses of the statements `failed`
+-- and `unconfirmed`.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 -- $fail_counts int4[]: the new count if the event should be FAILED, otherwise null
--- $reasons text[]: the note if the event is unconfirmed. An event with neither value should be finished
+-- $reasons text[]: the new last_error if the event is unconfirmed. With no count and no reason, it should be finished
 select outbox.id::bigint
 from {table} as outbox
 where outbox.id = any($ids)
@@ -226,9 +233,10 @@ where outbox.id = any($ids)
     )
 
 -- part: confirmed
--- Selects the rows to which a pending confirm still applies: the row is unfinished, holds the same event, and was not
--- retried by an operator since. A retry makes the row FAILED, and shows in last_error until the next attempt. The
--- comparison of times allows one second, because the column may store whole seconds only.
+-- Selects the rows that may still be marked as PUBLISHED for a pending confirm, which is a confirm from the broker that
+-- the relay could not write during its claim. Such a row is unfinished, holds the same event, and was not retried by an
+-- operator since. A retry makes the row FAILED, and shows in last_error until the next attempt. The comparison of times
+-- allows one second, because the column may store whole seconds only.
 -- Index: primary key.
 -- $ids int8[]
 -- $retried text[]: the row's last_error when it was claimed, or null unless that text showed a retry
@@ -240,7 +248,8 @@ where outbox.id = any($ids)
     and $identities[{entry}] in (0, {identity})
     and outbox.status in ('WAITING', 'FAILED')
     and case
-        -- `claim/unreadable.rs` found this last_error unreadable. Reading it here would fail all pending confirms.
+        -- The claim got this text from `claim/unreadable.rs` because the server failed to read the row's last_error.
+        -- Reading that column here would fail the whole statement, for the other rows too, so the test is skipped.
         when $retried[{entry}] like '%: last_error cannot be read' then true
         else not coalesce(outbox.last_error collate "C" like any ($marks), false)
             or left(outbox.last_error, 1000) = $retried[{entry}]
@@ -252,8 +261,9 @@ where outbox.id = any($ids)
     )
 
 -- name: late_lock
--- Locks the rows of pending confirms, so that they can be marked as published. Only confirms are written without a
--- claim: writing a confirm twice is harmless, but a failure would be counted twice.
+-- Locks rows that the broker has confirmed but whose claim has ended, so that they can be marked as PUBLISHED. No other
+-- outcome is written after its claim has ended, because another relay may have handled the event since. Marking an
+-- event as PUBLISHED twice is harmless, but a failure would be counted twice.
 -- Index: primary key. Locks: the rows. A row that another relay has locked is skipped, since that relay is sending it
 -- again.
 select outbox.id::bigint
@@ -261,13 +271,13 @@ select outbox.id::bigint
 for no key update of outbox skip locked
 
 -- name: late_open
--- Returns the rows whose pending confirm still has to be written.
+-- Returns the given rows that the broker has confirmed and that still have to be marked as PUBLISHED.
 -- Index: primary key. Locks: none.
 select outbox.id::bigint
 {confirmed}
 
 -- name: late_identities
--- Returns the identity of the event in each of the given rows that is still unfinished.
+-- Returns, for each given row that is still unfinished, the hash that identifies its event.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 select id::bigint, {identity} as identity

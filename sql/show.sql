@@ -57,7 +57,8 @@ select
     judged.state,
     {time waits.until} as due_at,
     -{age waits.until} as due_in,
-    -- `row_lock` tests for a lock by taking it, which needs the UPDATE privilege and fails on a standby.
+    -- may_lock says whether the statement `row_lock` can run. That statement tests whether a row is locked by trying to
+    -- lock it, which needs the UPDATE privilege and fails on a standby.
     not pg_is_in_recovery() and has_any_column_privilege($table, 'UPDATE') as may_lock
 from {table}
 cross join lateral (select {state} as state) as judged
@@ -88,7 +89,7 @@ where id = $id
 for no key update skip locked
 
 -- name: key_head
--- Returns the id of a key's head (see `head_of`). The key's other events wait for that event.
+-- Returns the id of an ordering key's first unfinished or DEAD event. The key's other events wait for that event.
 -- Index: the partial index on key and id. Locks: none.
 -- $key varchar
 select id::bigint
@@ -100,8 +101,8 @@ order by id
 limit 1
 
 -- name: key_blocker
--- Returns two earlier events of a row's key, which the row has to wait for. `blocker` is the first one that is DEAD or
--- not due, and `head` is the first of all.
+-- Looks at the events that a row has to wait for, which are the earlier unfinished or DEAD events of its ordering key.
+-- Returns the id of the first such event as `head`, and the id of the first one that is DEAD or not due as `blocker`.
 -- Index: the partial index on key and id. Locks: none.
 -- $id int8
 with earlier as not materialized (

@@ -23,9 +23,9 @@
 concat_ws(' ', ctid, tableoid, xmin, pg_relation_filenode(tableoid))
 
 -- part: rows_of
--- Lists the row versions in the array {column}, each with its position and its ctid. The ctid is computed here and not
--- where it is compared, because split_part is not leakproof: under a row-security policy, that comparison would scan
--- the table.
+-- Lists the row versions in the array {column}, each with its position and its ctid. The ctid is extracted here, and
+-- not in the condition that looks the row up. Under row security, the planner uses a condition for a lookup only if its
+-- functions are leakproof. split_part is not, so the whole table would be scanned.
 (
     select outboxd_row, outboxd_number, split_part(outboxd_row, ' ', 1)::tid as outboxd_ctid
     from unnest({column}) with ordinality as versions (outboxd_row, outboxd_number)
@@ -43,7 +43,8 @@ ctid = outboxd_ctid and {row_version} = outboxd_row
 
 -- part: is_pending
 -- True if the operator's condition `pending` holds for a row. The CASE skips the rows on which the condition is known
--- to fail. If there are none, the planner reduces the CASE to the bare condition, and can use a partial index.
+-- to raise an error. If there are no such rows, the planner reduces the CASE to the bare condition, and can use a
+-- partial index.
 -- $unlistable text[]: the row versions to skip
 case when cardinality($unlistable) = 0 or {row_version} <> all ($unlistable) then ({pending}) end
 
@@ -72,8 +73,8 @@ hashtextextended(({ordering_key})::text collate "C", 0)
 
 -- part: row_hash
 -- Yields a hash of a row version, which is the same on a server and on its physical standbys. The row's content is
--- included because a promoted standby reuses lost transaction ids and ctids, and so do servers that were cloned from
--- one backup.
+-- included because two different rows can have the same transaction id and ctid: after a failover that lost
+-- transactions, or on servers that were cloned from one backup.
 -- The hash reads the row as text, so it is the same only on servers with the same TimeZone and DateStyle.
 sha256(convert_to(concat_ws(' ', {id_seed}, {row_version}, row({source}.*)), 'SQL_ASCII'))
 
@@ -84,7 +85,7 @@ upper(lpad(to_hex(xmin::text::int8), 9, '0') || left(encode({row_hash}, 'hex'), 
 
 -- part: source_event
 -- Computes the columns of an event from a row of the source. Headers that are a JSON null or an empty list count as
--- missing, because serialisers write "no headers" that way (the list comes from PHP).
+-- missing, because serialisers write "no headers" that way. PHP, for example, writes an empty map as [].
 coalesce(nullif(({event_id})::text, ''), {default_event_id}) as event_id,
 ({event_type})::text as event_type,
 {source_payload} as payload,
@@ -97,7 +98,8 @@ coalesce(({created_at})::timestamptz, statement_timestamp()) as created_at,
 ({expired_at})::timestamptz as expired_at
 
 -- part: event_fault
--- Says why `event` cannot be appended, and is null if it can. Rows without a fault are called valid below.
+-- Yields the reason why the row `event` cannot be appended to the outbox, or null if it can. This file calls a row
+-- valid if the result is null.
 case
     when event.event_id is null then 'not_read'
     when coalesce(event.event_type, '') = '' then 'no_type'
@@ -159,15 +161,15 @@ pg_try_advisory_xact_lock(hashtext('outboxd source'), {source_oid}::oid::int4)
 
 -- name: limits
 -- Adjusts the transaction after `session::begin`. The lock timeout is short, because the application may be waiting for
--- the locks that this transaction already holds. The larger work_mem lets `list` keep only its first rows in memory
--- instead of sorting all rows.
+-- the locks that this transaction already holds. With the larger work_mem, the rows within the LIMIT of the statement
+-- `list` fit into memory, so the server need not sort all pending rows.
 set local lock_timeout = '50ms';
 set local work_mem = '32MB';
 set local jit = off
 
 -- name: commit
--- Commits with a longer lock timeout. A commit that sends a notification waits for one server-wide lock, and with busy
--- writers that wait takes longer than `limits` allows.
+-- Commits with a longer lock timeout. A commit that sends a notification waits for one server-wide lock, and while many
+-- sessions are writing, that wait can exceed the 50 ms that the statement `limits` has set.
 set local lock_timeout = '5s';
 commit
 
@@ -228,8 +230,8 @@ select
     source.oid::text as source_oid,
     -- This seed makes the default event ids differ between servers, databases and sources.
     quote_literal(concat_ws(' ', (pg_control_system()).system_identifier, current_database(), $pending)) as id_seed,
-    -- `move_rows` cannot write a table with rules. It also relies on a unique index to notice an id that the outbox has
-    -- already.
+    -- This is true if the single statement `move_rows` can move a batch. That statement cannot write to a table with
+    -- rules. If the source gives event ids, it also needs a unique index on the outbox's event_id to detect duplicates.
     (
         not source.relhasrules and not outbox.relhasrules and (
             not $has_ids or not outbox.relhassubclass and exists (
@@ -305,9 +307,10 @@ where foreign_key is not null
 order by 3
 
 -- name: list
--- Lists the first pending rows that are not held. Rows that are equal in `order_by` are sorted by the transaction that
--- wrote them, then by the statement within it (cmin), and then by ctid. The ctid alone is not enough, because a small
--- row may fill a gap on an earlier page.
+-- Lists the first pending rows, except the rows and ordering keys that the relay is holding back, for example because a
+-- row is locked or has an error. Rows that are equal in `order_by` are sorted by the transaction that wrote them, then
+-- by the statement within it (cmin), and then by ctid. The ctid alone is not enough, because a small row may fill a gap
+-- on an earlier page.
 -- Index: a partial index on `order_by` for the pending rows, if the source has one. Locks: no rows.
 -- $held_rows text[]: row versions
 -- $held_keys int8[]: the hashes of ordering keys, as in `key_hash`
@@ -368,26 +371,28 @@ select {assert not is_undone} from (select {is_undone current_setting('outboxd.m
 (case when {column} then null else 'outboxd will move this batch step by step' end)::int4
 
 -- part: is_valid
--- Finds the rows of outboxd_valid, in one scan. The ctid is enough, unless the table has partitions or children.
+-- True if a row of the source is listed in outboxd_valid, which has the rows that `move_rows` appends to the outbox. A
+-- ctid can repeat among partitions or child tables, so the whole row version is compared too if the table may have any.
 ctid = any (array(select split_part(outboxd_row, ' ', 1)::tid from outboxd_valid))
     and (not {may_have_triggers} or {row_version} in (select outboxd_row from outboxd_valid))
 
 -- part: update_valid
--- Marks the rows that `move_rows` appends.
+-- Applies the operator's `done` to the source's rows whose events `move_rows` appends to the outbox.
 update {source} set {done} where {is_valid} returning {after_update}
 
 -- part: delete_valid
--- Deletes the rows that `move_rows` appends.
+-- Deletes the source's rows whose events `move_rows` appends to the outbox.
 delete from {source} where {is_valid} returning {after_delete}
 
 -- name: lock_mover
--- Returns false if another relay is moving rows of this table. A batch that is moved step by step begins with this
--- statement.
+-- Tries to take the lock for moving rows of this table, and returns false if another relay holds it. This runs first
+-- when a batch is moved with several statements instead of the single statement `move_rows`.
 select {mover_lock}
 
 -- name: examine
--- Locks the rows of a batch, unless {row_lock} is empty, and returns for each row why it cannot simply be appended. The
--- state is null if nothing is in the way. A null in {batch} stands for a row that is not to be read.
+-- Locks the rows of a batch, unless {row_lock} is empty, and returns a state for each row. The state is null if the row
+-- can be appended to the outbox as a new event, and otherwise names the obstacle. A null in {batch} stands for a row
+-- that is not to be read.
 -- Index: the outbox's index on event_id.
 with recursive {read_rows true}
 select
@@ -417,9 +422,9 @@ from outboxd_batch as event
 order by event.number
 
 -- name: resend
--- Prepares for events that the source sends again. Their finished rows are deleted from the outbox, so that `append`
--- gives them new row ids in the order of the source. A DEAD event keeps its row and becomes due instead, because later
--- events of its key may be waiting for it.
+-- Prepares the outbox for events that it already has, and that are pending in the source again. If such an event is
+-- finished, its row is deleted, so that the statement `append` inserts it with a new row id, in the order of the
+-- source. If the event is DEAD, its row stays and becomes due, because later events of its key may be waiting for it.
 -- $sent_before text[]: event ids
 -- $resent text: the new last_error of a DEAD event
 with deleted as (
@@ -430,8 +435,10 @@ set status = 'FAILED', fail_count = 0, available_at = null, last_retried_at = nu
 where event_id::text = any ($sent_before) and status::text = 'DEAD'
 
 -- name: append
--- Appends the events of locked rows, in their order.
--- $sent_before text[]: the ids of events that are sent again. An event whose row `resend` has kept is not appended
+-- Appends an event to the outbox for each of the given rows of the source, in the given order. The rows are already
+-- locked. An event in $sent_before is left out if the outbox still has a row for it. That is the case if the event was
+-- DEAD, because the statement `resend` then makes the existing row due instead of deleting it.
+-- $sent_before text[]: the ids of events that were moved to the outbox before, and are to be sent again
 -- $resent text: the last_error of the events that are sent again
 {insert_events}
 select {event_values}, case when event_id = any ($sent_before) then left($resent, {last_error_max}) end
@@ -476,20 +483,23 @@ update {source} set {done} from {given_rows} where {is_given} returning outboxd_
 delete from {source} using {given_rows} where {is_given} returning outboxd_row as version, {after_delete}
 
 -- name: deferred_triggers
--- Runs the deferred triggers now instead of at the commit, so that `is_undone` sees their effects.
+-- Runs the deferred triggers now instead of at the commit, so that the statement `is_undone` notices if one of them
+-- makes a row pending again.
 set constraints all immediate
 
 -- name: is_undone
 -- Returns whether a trigger has made one of these rows pending again.
--- $rows text[]: the marked row versions
+-- $rows text[]: the versions of the rows after the operator's `done` was applied to them
 select {is_undone $rows}
 
 -- part: is_undone
--- True if an AFTER trigger has made one of the marked row versions in the array {column} pending again. It scans the
--- table only if a trigger has changed a marked row at all.
--- A trigger with an EXCEPTION clause writes in a subtransaction, whose id is higher than the transaction's own. A
--- visible row whose writer is still in progress must have been written by this transaction. pg_xact_status fails for an
--- id from the future, which a frozen row can seem to have, so it is not asked for ids beyond the snapshot.
+-- True if an AFTER trigger has made a row pending again after the operator's `done` was applied to it. The array
+-- {column} has the row versions that `done` wrote. If one of them is gone, a trigger has changed that row. Only then is
+-- the table scanned for a pending row that this transaction wrote.
+-- Comparing xmin with this transaction's id is not enough, because a trigger with an EXCEPTION clause writes in a
+-- subtransaction, which has a higher id. So a visible row counts as ours if the transaction that wrote it is still in
+-- progress. An id at or above the snapshot's xmax counts as ours without that test, because a frozen row can seem to
+-- have an id that is not assigned yet, and pg_xact_status fails for such an id.
 case
     when exists (select from {rows_of {column}} where not exists (select from {source} where {is_given} offset 0))
         then exists (

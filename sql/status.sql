@@ -1,8 +1,8 @@
 -- These statements summarise the table and its server for `status`, the metrics and the status page.
 
 -- name: counts
--- Counts the events by status. An unknown status may be unreadable, so the id of an example row is returned instead of
--- its text.
+-- Counts the events by status. For a status that is not one of ours, the id of an example row is returned instead of
+-- the status, because the stored text may be invalid and would then fail the query.
 -- Scans the table. Locks: none.
 select {status} as status, events, example
 from (select status, count(*) as events, min(id)::bigint as example from {table} group by status) as counted
@@ -26,9 +26,9 @@ cross join (
 ) as dead
 
 -- name: no_workers
--- Disables parallel workers, so that a count uses only one core. The metrics limit their load by pausing for a multiple
--- of a read's duration, and parallel workers would make a read look cheaper than it is. The setting uses SET LOCAL,
--- because a pooler drops session settings.
+-- Disables parallel workers, so that a count uses only one core. To limit the load on the server, the metrics pause
+-- after each query for a multiple of its duration. Parallel workers would shorten the query, and so the pause, without
+-- reducing the work. The setting uses SET LOCAL, because a pooler drops session settings.
 set local max_parallel_workers_per_gather = 0
 
 -- part: due_since
@@ -63,8 +63,8 @@ coalesce(available_at > statement_timestamp() and {state} in ('backing_off', 'sc
 
 -- name: backlog
 -- Counts the unfinished events by their state, and by whether an earlier event of their key holds them back. Events
--- that wait for their due time are all counted, because their keys do not matter. Of the other events, only the oldest
--- and the newest are counted.
+-- that are scheduled or in back-off are all counted, because they need no lookup of their key. Of the other events,
+-- only the oldest and the newest are counted.
 -- Reading both ends keeps a large blocked backlog from hiding new events that nobody sends.
 -- Index: the partial index on the ids of unfinished rows, and the index of `candidates` once for each key. Locks: none,
 -- so an event that a relay is sending counts as due. The statement has no join, whose method would depend on
@@ -72,8 +72,9 @@ coalesce(available_at > statement_timestamp() and {state} in ('backing_off', 'sc
 -- $rows_max int8: how many events to read at each end, or null for all
 --
 -- `due_for` is the longest time that an event has been due. It covers only events without a key, and FAILED events that
--- are the first of their key. A WAITING first event may have spent its time behind an event that is finished by now. So
--- the oldest such event is returned separately as `head`, and `heads_due_for` checks it.
+-- are the first of their key. A WAITING event that is now the first of its key may have been blocked by an earlier
+-- event until recently, so its age could overstate the relay's lag. The oldest such event is therefore returned
+-- separately as `head`, and the statement `heads_due_for` subtracts the time for which its key was blocked.
 with oldest as materialized (
     select {backlog_columns}
     from {table}
@@ -157,10 +158,11 @@ select
 from counted
 
 -- name: heads_due_for
--- Returns the longest time for which the head of a key (see `head_of`) has been due, among the rows from $head on.
--- The time during which the key was blocked does not count. The key's finished events show in available_at when the
--- last block ended: that is the end of a back-off or schedule, or the time of a `retry` or `skip`. So a key that was
--- never blocked, and is only sent too slowly, still shows its lag.
+-- Returns the longest time for which the first unfinished event of an ordering key has been due. Only rows with an id
+-- of at least $head are considered.
+-- The time during which the key was blocked does not count. The last block ended at the latest available_at of the
+-- key's finished events, because that column has the end of a back-off, a scheduled time, or the time of a `retry` or
+-- `skip`. So a key that was never blocked, and is only sent too slowly, still shows its lag.
 -- Index: the primary key (no index finds a key's finished events), and the partial index on key and id. Locks: none.
 -- $head int8: a row id
 -- $before_max int8: how many rows to read before $head
@@ -212,8 +214,9 @@ from (
 ) as first
 
 -- name: has_due
--- Returns a row if any event can be sent now, which means that it is due, and has no key or is the head of its key.
--- The list `held` saves an index lookup for each event of a blocked key.
+-- Returns a row if any event can be sent now, which means that it is due, and either has no ordering key or is its
+-- key's first unfinished or DEAD event. {held} lists blocked keys once, which saves an index lookup for each of their
+-- events.
 -- Index: the partial index on the ids of unfinished rows, up to the first such event, and the partial index on key and
 -- id. Locks: none.
 select true
@@ -234,7 +237,7 @@ limit 1
 -- Index: the partial index on the ids of FAILED and DEAD rows, so that many scheduled events cannot hide those rows;
 -- the index of `candidates`; and the partial index on key and id.
 -- Locks: none. Returns at least one row.
--- $keys_max int4: how many candidates and how many FAILED or DEAD events to read
+-- $keys_max int4: how many keys the part `candidates` reads, and also how many FAILED or DEAD events to read
 -- $heads_max int8: how many events to return
 -- $depth_max int8: how many waiting events to count at most for each key
 with recursive {candidates},
@@ -259,12 +262,13 @@ unfinished as not materialized (
 blocked as materialized (
     select head.*
     from (select key from refused union select key from candidates) as keys
-    -- BETWEEN forces the index on key and id, as in `of_key`.
+    -- BETWEEN makes the planner use the index on key and id. With `=`, it might scan an index on id for each key.
     cross join lateral (select * from unfinished where key between keys.key and keys.key order by key, id limit 1) as head
     where case
         when head.status = 'DEAD' then true
         when head.state not in ('backing_off', 'scheduled') then false
-        -- An event that `retry` has scheduled only waits for its turn, so it is not reported as blocking its key.
+        -- A FAILED event is not reported if it is merely waiting for the due time that `outboxd retry` gave it. Such an
+        -- event has the state 'scheduled' and a last_error.
         when head.status = 'FAILED' then head.state = 'backing_off' or not head.has_error
         else (select true from unfinished where key between head.key and head.key order by key, id offset 1 limit 1)
     end
@@ -282,7 +286,8 @@ select
     ) as depth
 from (
     select
-        -- Every blocked key is a candidate, so the count is exact if all candidates were read.
+        -- `candidates` lists every key that may be blocked, up to $keys_max keys. If it has reached that limit, more
+        -- keys may be blocked than were counted.
         (select count(*) >= $keys_max from candidates) as more,
         (select count(*) from blocked) as blocked
 ) as totals
@@ -322,10 +327,10 @@ order by min(id)
 -- no times.
 -- $seconds float8: the minimum age to report, in seconds
 -- $transactions int8: the minimum age in transactions, which applies if the age in seconds is unknown
--- A snapshot is as old as the oldest transaction that was open when it was taken. While that transaction is open, it is
--- the one to report, even if it is in another database, and not the queries that merely started after it. If a
--- session's time and state are hidden, such a query cannot be told from an idle REPEATABLE READ transaction. So both
--- are returned, with two flags:
+-- A snapshot is as old as the oldest transaction that was open when it was taken. So one long transaction, even in
+-- another database, makes the snapshots of all later queries old. The long transaction should be reported, and not
+-- those queries. But if the role may not see a session's times and state, such a query looks the same as an idle
+-- REPEATABLE READ transaction, which should be reported. So both are returned, with two flags:
 --   is_certain   false if only the age of the session's snapshot is known
 --   is_own       false if another open transaction accounts for that age
 with here as (
@@ -392,7 +397,8 @@ select
     pg_is_in_recovery() as is_standby
 
 -- name: peers
--- Makes this relay's facts, such as its broker, visible to other relays on the table, and compares them with theirs.
+-- Shows the other relays on this table some facts about this relay, such as which broker it uses, and compares these
+-- facts with theirs.
 -- Returns a row for each other relay's session, with its description and, for each fact, whether the values are equal.
 -- Each row also says whether this session reaches the server without a pooler. If there is no other session, the result
 -- is one row with only that value.

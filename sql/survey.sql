@@ -53,9 +53,9 @@ explain (verbose, format json) select ctid from {source} where ({expression})
 set local constraint_exclusion = on
 
 -- name: immutable_plan
--- Shows whether an expression is immutable, so that an index may use it. This needs no privilege to create an index.
--- The planner sees that the two conditions contradict each other only if the expression is immutable, and then it plans
--- a Result and no scan.
+-- Tests whether an expression is immutable, as an index requires, without the privileges for creating an index. The two
+-- conditions below contradict each other, but the planner can prove that only for an immutable expression. So the plan
+-- has a Result node and no scan if the expression is immutable.
 explain (format json) select from {source} where num_nulls(({expression})) < 0 and num_nulls(({expression})) > 0
 
 -- name: family
@@ -81,8 +81,8 @@ create index {concurrently}on {source} ({index_columns}) where {expression}
 select format({template}, name) from unnest(array[{schemas}]) as name
 
 -- name: describe_done
--- Reads the facts that `after_done` needs. Each column except the first is the value of the placeholder with the same
--- name.
+-- Reads from the catalog what the statement `after_done` needs to simulate the operator's `done`. Each result column
+-- except the first fills that statement's placeholder of the same name.
 -- $source text: the source's quoted name
 -- $columns text[]: the columns that `done` assigns to
 -- $expressions text[]: the expression that `done` assigns to each of these columns
@@ -113,8 +113,8 @@ with columns as (
     where attnotnull and expression is not null
 )
 select
-    -- `done` alone may leave a row pending and rely on a trigger for the rest. That is assumed if a trigger mentions a
-    -- column that `pending` uses.
+    -- The operator's `done` may rely on a trigger to change the column that ends a row's pending state. That is assumed
+    -- if a BEFORE UPDATE trigger mentions a column that the condition `pending` uses.
     exists (
         select
         from triggers, columns
@@ -161,8 +161,8 @@ from (
 ) as {own_name}
 
 -- name: value_plan
--- Plans one of the operator's expressions by itself, so that an error can name its setting. Because ctid is selected
--- too, an aggregate is an error, as it is in a move.
+-- Plans one of the operator's expressions by itself, so that an error can name its setting. Selecting ctid too makes
+-- the server reject an aggregate such as max(id), which could not be used for moving rows either.
 explain select ctid, ({expression})::{type} from {source}
 
 -- name: order_plan
@@ -185,8 +185,8 @@ from (
 where quote_ident(name) <> name
 
 -- name: are_large_objects
--- Returns whether every given row's payload holds the oid of a large object in another type, such as text. The
--- statement stops at the first payload that does not. COALESCE turns a domain into its base type.
+-- Returns whether the payload of every given row is the oid of a large object, but has a type other than oid, such as
+-- text. The statement stops at the first payload that is not. COALESCE turns a domain into its base type.
 select not exists (
     select
     from {given_rows}

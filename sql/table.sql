@@ -157,8 +157,8 @@ where status in ('WAITING', 'FAILED', 'DEAD')
     and pg_column_size(ordering_key) > (select current_setting('block_size')::integer / 3 - 46)
 
 -- name: function_state
--- Describes the existing function with the signature of one of our functions. Returns no rows if there is none. Reads
--- the catalog only.
+-- Describes the database's function that has the given signature, so that the caller can compare it with our
+-- definition. Returns no rows if there is no such function. Reads the catalog only.
 -- $signature text: our function's signature, with quoted names
 -- $table text: the table's quoted name
 select

@@ -18,9 +18,9 @@ coalesce(
 case when '{column}' <> all($unreadable) then convert_to(left({column}::text, 4096), {wire}) end
 
 -- part: wire
--- Yields the encoding for `convert_to(text, ...)`, with which texts are fetched as bytes. Fetching them as text could
--- fail in a SQL_ASCII database, which does not send invalid UTF-8. There `left()` counts bytes, so it may even cut a
--- valid text in the middle of a character.
+-- Yields the encoding for `convert_to(text, ...)`, with which texts are fetched as bytes. A SQL_ASCII database can
+-- store invalid UTF-8, and a query fails if it returns such a value as text. Even a valid text can become invalid
+-- there, because `left()` counts bytes and may split a character.
 case getdatabaseencoding() when 'SQL_ASCII' then 'SQL_ASCII' else 'UTF8' end
 
 -- part: status
@@ -33,8 +33,8 @@ case getdatabaseencoding() when 'SQL_ASCII' then 'SQL_ASCII' else 'UTF8' end
 )
 
 -- part: fitted
--- Cuts a text so that it fits into last_error. A SQL_ASCII database cuts by bytes, so there a last multibyte character
--- is dropped, because it may be incomplete.
+-- Cuts a text so that it fits into last_error. A SQL_ASCII database cuts by bytes, and may split a character. So in
+-- such a database, a multibyte character at the end of the cut text is dropped.
 case
     when length({column}) > least({last_error_max}, 1000) and getdatabaseencoding() = 'SQL_ASCII' then
         regexp_replace(left({column}, least({last_error_max}, 1000)) collate "C", E'[\\xC0-\\xFF][\\x80-\\xBF]*$', '')
