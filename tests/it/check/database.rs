@@ -114,7 +114,7 @@ mod slow {
         let standby = server.standby();
         let (url, amqp_url) = (standby.url(&database.name), Servers::shared().amqp_url());
         let told = Told::by(&[], &servers_env(&url, amqp_url));
-        told.ends(69).is("database", "ok", &["a standby"]).is("writable", "error", &["is it a standby?"]);
+        told.ends(69).is("database", "ok", &["a standby"]).is("writable", "error", &["not a standby"]);
         told.is("indexes", "ok", &[]).is("grants", "ok", &[]).is("table", "ok", &[]);
     }
 

@@ -56,7 +56,12 @@ fn the_error_for_a_url_with_only_a_standby_says_that_it_is_a_standby() {
     for arguments in [&["once"][..], &["enqueue", "x"]] {
         let output = Proc::run(OUTBOXD, arguments, &environment, DEADLINE);
         assert_eq!(output.code, Some(69), "{output:?}");
-        assert!(output.stderr.contains("the server takes no writes; is it a standby?"), "{output:?}");
+        assert!(
+            output
+                .stderr
+                .contains("the server takes no writes; check that DATABASE_URL names the primary server"),
+            "{output:?}"
+        );
     }
     let url = format!("{url}?target_session_attrs=read-write");
     let output = outboxd_on(&url, &["enqueue", "x"]);

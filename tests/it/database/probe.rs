@@ -74,7 +74,7 @@ fn nothing_is_sent_if_the_server_does_not_support_the_settle_statement() {
     world.insert_many(&queue, 1);
     let rule = "create rule kept as on update to event_outbox where old.id < 0 do instead nothing";
     world.sql(rule);
-    assert_refused(&mut world, &queue, 78, &["0A000", "make it a trigger"]);
+    assert_refused(&mut world, &queue, 78, &["0A000", "use a trigger instead"]);
 }
 
 /// These tests take several seconds each.
@@ -109,7 +109,7 @@ mod slow {
             let queue = world.queue();
             world.insert_many(&queue, 3);
             world.sql(refusal);
-            assert_refused(&mut world, &queue, 78, &["nothing is sent", words, "fix that"]);
+            assert_refused(&mut world, &queue, 78, &["nothing is sent", words, "correct the"]);
         }
     }
 }

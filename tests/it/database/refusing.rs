@@ -63,7 +63,7 @@ fn a_row_whose_update_is_rejected_is_sent_once_and_blocks_no_other_row() {
         assert_eq!(world.arrivals(&queue).len() as i64, EVENTS + 1 + 5, "{relay}");
         let line = relay.wait_for_line("a confirmed event's status cannot be written", DEADLINE);
         assert!(line.contains("not this one") && line.contains(&format!("id={bad} ")), "{line}");
-        assert!(line.contains("fix that, or the row"), "{line}");
+        assert!(line.contains("correct the trigger, the constraint or the row"), "{line}");
         assert_eq!(lines(&relay, "outage"), 0, "{relay}");
         // The logged reason is also in `last_error`, if the table accepts that update.
         let noted = world.row(bad).last_error.is_some_and(|it| it.contains("not this one"));
@@ -198,7 +198,7 @@ fn once_reports_a_row_whose_update_a_trigger_skips_and_says_what_to_do() {
         assert_eq!(output.stdout, stdout, "{output:?}");
         let told: Vec<_> = output.stderr.lines().collect();
         assert!(told.len() == 1 && told[0].contains(&format!("id={bad} ")), "{output:?}");
-        assert!(told[0].contains("fix that, or the row"), "{output:?}");
+        assert!(told[0].contains("remove that cause, or correct the row"), "{output:?}");
     }
     assert_eq!((world.row(bad).status.as_str(), world.row(other).status.as_str()), ("WAITING", "PUBLISHED"));
 }
@@ -210,7 +210,7 @@ fn once_reports_a_failure_that_a_trigger_keeps_from_being_written() {
     world.sql(&keeps(bad));
     let output = world.once(&[], 75);
     assert_eq!(output.stdout, "claimed 1: not written 1\n", "{output:?}");
-    assert!(output.stderr.contains("an outcome cannot be written"), "{output:?}");
+    assert!(output.stderr.contains("an attempt to send an event cannot be written"), "{output:?}");
 }
 
 /// Returns a trigger that rejects updates of this row, and counts them in the sequence `tries`.
@@ -228,7 +228,7 @@ fn a_failed_event_whose_update_the_table_rejects_is_not_retried_at_every_poll() 
     let follower = world.insert_with(&queue, "{}", columns.0, columns.1);
     world.sql(&counting(bad));
     let mut relay = world.start(&RUN);
-    relay.wait_for_line("an outcome cannot be written", DEADLINE);
+    relay.wait_for_line("an attempt to send an event cannot be written", DEADLINE);
     for _ in 0..5 {
         goes_on(&mut world, &queue, &relay);
     }
@@ -254,7 +254,7 @@ fn a_failure_that_the_table_rejects_is_written_once_the_table_accepts_it() {
         "--max-failures",
         "1000",
     ]);
-    relay.wait_for_line("an outcome cannot be written", DEADLINE);
+    relay.wait_for_line("an attempt to send an event cannot be written", DEADLINE);
     world.sql(MEND);
     wait_until(&format!("it has failed:\n{relay}"), DEADLINE, || {
         (world.row(bad).status == "FAILED").then_some(())

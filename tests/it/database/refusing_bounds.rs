@@ -56,7 +56,7 @@ fn a_do_instead_rule_is_reported_as_an_outage_and_not_blamed_on_a_row() {
     world.sql(&rule);
     let mut relay = world.start(&RUN);
     let line = relay.wait_for_line("outage", DEADLINE);
-    assert!(line.contains("0A000") && line.contains("make it a trigger"), "{line}");
+    assert!(line.contains("0A000") && line.contains("use a trigger instead"), "{line}");
     world.insert(&queue, "{}");
     world.sql("drop rule kept on event_outbox");
     world.wait_for_published_by(&relay, 2);
@@ -68,7 +68,7 @@ fn a_do_instead_rule_is_reported_as_an_outage_and_not_blamed_on_a_row() {
 fn an_error_inside_a_trigger_is_reported_without_misleading_advice() {
     for (dies, own) in [
         ("perform 'x'::json", "must be valid JSON"),
-        ("raise 'no' using errcode = '25006'", "is it a standby"),
+        ("raise 'no' using errcode = '25006'", "not a standby"),
         ("perform * from nowhere", "outboxd init"),
     ] {
         let mut world = World::new();
@@ -77,7 +77,10 @@ fn an_error_inside_a_trigger_is_reported_without_misleading_advice() {
         world.sql(&refusal);
         let output = world.once(&[], 75);
         let line = output.stderr.lines().find(|it| it.contains("cannot be written")).unwrap_or_default();
-        assert!(line.contains("fix that, or the row") && !line.contains(own), "{line}");
+        assert!(
+            line.contains("correct the trigger, the constraint or the row") && !line.contains(own),
+            "{line}"
+        );
     }
 }
 
@@ -125,9 +128,10 @@ mod slow {
         world.sql(&hangs.replace(&format!("= {bad})"), &format!("in ({bad}, {lost}))")));
         let mut relay = world.start(&RUN);
         world.wait_for_published_by(&relay, MANY);
-        for (words, id) in
-            [("a confirmed event's status cannot be written", bad), ("an outcome cannot be written", lost)]
-        {
+        for (words, id) in [
+            ("a confirmed event's status cannot be written", bad),
+            ("an attempt to send an event cannot be written", lost),
+        ] {
             let line = relay.wait_for_line(words, DEADLINE * 2);
             assert!(line.contains(&format!("id={id} ")) && line.contains("57014"), "{line}");
         }
@@ -175,7 +179,10 @@ mod slow {
         world.sql(&slow.replace("(old.id = 0)", "(true)"));
         let mut relay = world.start(&RUN);
         let line = relay.wait_for_line("no time to find which", DEADLINE);
-        assert!(line.contains(" rows=") && line.contains("fix that, or the row"), "{line}");
+        assert!(
+            line.contains(" rows=") && line.contains("correct the trigger, the constraint or the row"),
+            "{line}"
+        );
         assert_eq!(lines(&relay, "a confirmed event's status cannot be written"), 0, "{relay}");
         assert_eq!(world.arrivals(&queue).len() as i64, MANY, "{relay}");
     }

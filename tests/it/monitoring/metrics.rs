@@ -135,7 +135,7 @@ fn the_age_of_the_oldest_due_event_is_by_the_database_clock() {
 
 /// The age of the oldest due event starts again after each back-off, so it cannot show an event that keeps failing.
 #[test]
-fn the_age_of_the_oldest_refused_event_includes_its_back_off() {
+fn the_oldest_refused_age_metric_counts_events_that_are_still_backing_off() {
     let mut world = World::new();
     let columns = "created_at, status, fail_count, available_at";
     let later = "now() + interval '1 hour'";

@@ -56,7 +56,7 @@ fn show_reports_a_locked_event_as_being_sent() {
     let relay = sending(&world, head);
     assert_eq!(state(&world, head, "another session has locked its row"), "sending");
     assert_eq!(
-        state(&world, follower, &format!("event {head} of its key (WAITING), which is being sent")),
+        state(&world, follower, &format!("(row {head}, WAITING); that event is being sent")),
         "held_back"
     );
     drop(relay);
@@ -66,16 +66,20 @@ fn show_reports_a_locked_event_as_being_sent() {
 fn show_names_the_event_that_holds_a_later_one_back() {
     let mut world = World::new();
     for (key, head, part) in [
-        ("a", DEAD, "(DEAD), which is dead and holds its key back"),
-        ("b", FAILED, "(FAILED), which is not due: waiting to be retried"),
-        ("c", SCHEDULED, "(WAITING), which is not due: its available_at is in the future"),
-        ("d", ("created_at", "now()"), "(WAITING), which is not due: younger than min_age"),
+        ("a", DEAD, "DEAD); that event is dead and blocks all later events with its ordering key"),
+        ("b", FAILED, "FAILED); that event is not due: waiting to be retried"),
+        ("c", SCHEDULED, "WAITING); that event is not due: its available_at is in the future"),
+        ("d", ("created_at", "now()"), "WAITING); that event is not due: younger than min_age"),
     ] {
         write_keyed(&mut world, key, PUBLISHED);
         let head = write_keyed(&mut world, key, head);
         let follower = write_keyed(&mut world, key, WAITING);
         assert_eq!(
-            state(&world, follower, &format!("held back by event {head} of its key {part}")),
+            state(
+                &world,
+                follower,
+                &format!("held back by an earlier event with the same ordering key (row {head}, {part}")
+            ),
             "held_back"
         );
     }

@@ -31,7 +31,7 @@ pub fn receipt() -> Receipt {
 /// A confirm from before an operator's `retry` must not mark the row. The row shows the retry only until the next
 /// attempt.
 #[test]
-fn a_late_confirm_does_not_mark_an_event_that_was_retried_or_attempted_since() {
+fn a_late_confirm_does_not_publish_an_event_after_an_operators_retry_or_a_newer_failure() {
     let mut world = World::new();
     let queue = world.queue();
     let ids: Vec<i64> = (0..5).map(|_| world.insert(&queue, "{}")).collect();

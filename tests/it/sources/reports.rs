@@ -245,7 +245,7 @@ fn check_warns_if_every_payload_is_the_oid_of_a_large_object() {
     let mut app = App::new(&[]);
     app.sql("create index on app (id) where not sent; insert into app (body) values (lo_from_bytea(0, 'a'))");
     let (text, remedy) = app.problem();
-    says(&format!("{text}: {remedy}"), &["numbers of large objects", "body::oid"]);
+    says(&format!("{text}: {remedy}"), &["OIDs of large objects", "body::oid"]);
     for other in ["7", "9999999999", "text"] {
         app.sql(&format!("delete from app where id > 1; insert into app (body) values ('{other}')"));
         assert_eq!(app.problems(), [], "{other}");

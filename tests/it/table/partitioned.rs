@@ -246,7 +246,7 @@ mod slow {
             ("drop index event_outbox_unfinished", "may read all 9 MiB"),
             (
                 "drop table event_outbox_published_default",
-                "no partition would accept an event whose status changes to PUBLISHED",
+                "no partition for an event whose status changes to PUBLISHED",
             ),
             ("grant select on event_outbox_unpublished to public", "event_outbox_unpublished from public"),
             ("alter table event_outbox_unpublished add check (status <> 'DEAD')", "does not accept DEAD"),

@@ -16,7 +16,10 @@ fn append_advises_init_after_a_column_type_was_changed() {
     world.sql(sql);
     let mut tx = world.client.transaction().unwrap();
     let refused = append(&mut tx, &NewEvent::new("t")).unwrap_err();
-    assert!(refused.to_string().contains("bring the table up to date with: outboxd init"), "{refused}");
+    assert!(
+        refused.to_string().contains("update outboxd's SQL functions by running: outboxd init"),
+        "{refused}"
+    );
 }
 
 #[test]

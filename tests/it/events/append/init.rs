@@ -76,7 +76,8 @@ fn init_adds_ordered_appends_to_the_schema_of_the_first_release() {
     let mut world = first_release();
     let said = complaints(&world);
     assert!(
-        said.starts_with("warning append plain appends work") && said.contains("outbox_append_ordered"),
+        said.starts_with("warning append the basic append function works")
+            && said.contains("outbox_append_ordered"),
         "{said}"
     );
     assert_eq!(world.outboxd(&["check"]).code, Some(0));

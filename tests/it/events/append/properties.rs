@@ -128,5 +128,5 @@ fn a_binary_payload_needs_a_bytea_column_and_arrives_unchanged() {
     assert_eq!(bodies, [&bytes, "é\\x00".as_bytes(), &bytes]);
 
     world.sql("alter table event_outbox alter payload type text");
-    assert!(refusal(&mut world).contains("was a column's type changed?"));
+    assert!(refusal(&mut world).contains("if a column's type was changed"));
 }

@@ -86,8 +86,8 @@ fn an_insert_that_the_table_rejects_is_reported_without_the_payload() {
     let refused = append(&mut tx, &NewEvent::new("t").payload("{secret")).unwrap_err();
     drop(tx);
     assert_eq!(refused.kind(), Kind::Invalid);
-    let expected = "writing an event into event_outbox failed: a value has an invalid format for its type, and the \
-        database's log says which (SQLSTATE 22P02): the value must be valid JSON";
+    let expected = "writing an event into event_outbox failed: a value has an invalid format for its type; see the \
+        database's log for the value (SQLSTATE 22P02): the value must be valid JSON";
     assert_eq!(refused.to_string(), expected);
     let refused = world.outboxd(&["enqueue", "t", "{secret"]);
     assert_eq!((refused.code, refused.stderr), (Some(78), format!("outboxd: {expected}\n")));

@@ -19,7 +19,7 @@ fn append_works_at_any_isolation_level_unless_the_transaction_is_read_only_or_ab
     }
     let mut tx = world.client.build_transaction().read_only(true).start().unwrap();
     let refused = append(&mut tx, &NewEvent::new("t")).unwrap_err().to_string();
-    assert!(refused.ends_with("is the transaction read-only, or the server a standby?"), "{refused}");
+    assert!(refused.ends_with("on the primary server, not on a standby"), "{refused}");
     tx.rollback().unwrap();
     let mut tx = world.client.transaction().unwrap();
     assert!(tx.batch_execute("select 1/0").is_err());

@@ -23,7 +23,10 @@ fn adopt_suggests_a_pending_condition_that_excludes_abandoned_rows() {
     let output = adopt(&world, "outbox");
     says(
         &output.stderr,
-        &["at most 2 rows", "pending is left for you to fill in: pending rows have attempts in retries"],
+        &[
+            "at most 2 rows",
+            "pending is left for you to fill in: retries shows earlier attempts for some pending rows",
+        ],
     );
     assert!(!format!("{output:?}").contains("secret"), "{output:?}");
     assert_eq!(relayed(&world, &queue, &choosing(&output.stdout, &["pending = "])), ["new"]);

@@ -72,7 +72,7 @@ mod slow {
     }
 
     #[test]
-    fn the_relay_publishes_from_original_tables_with_the_usual_status_and_payload_types() {
+    fn the_relay_publishes_from_an_existing_table_whose_status_is_varchar_enum_or_text() {
         let widened = format!(
             "{THREE}; alter type outbox_status add value 'DEAD'; alter type outbox_status add value 'EXPIRED'; \
          alter type outbox_status add value 'SKIPPED'"

@@ -28,7 +28,7 @@ fn behind_a_transaction_pooler_the_relay_advises_listen_url_and_keeps_polling() 
     let queue = world.queue();
     let _pooler = behind_a_pooler(&mut world.database);
     let mut relay = world.start(&["--listen", "--interval", "500ms"]);
-    relay.wait_for_line("is a transaction pooler in between? set listen_url", DEADLINE);
+    relay.wait_for_line("set listen_url to the database server's direct address", DEADLINE);
     let id = write(&mut world, &queue);
     is_published(&mut world, id, &relay);
     assert!(!relay.output().1.contains(HEARD), "{relay}");
