@@ -135,7 +135,7 @@ impl Audit {
 
     fn refusal(&self, handled: &str, flags: &str) -> Error {
         Error::new(Kind::Configuration, format!("consumer {:?} has handled {handled}", self.consumer))
-            .with_remedy(format!("say which events are meant for this consumer, with {flags}"))
+            .with_remedy(format!("use {flags} to select the events that this consumer should receive"))
     }
 }
 

@@ -69,7 +69,7 @@ impl<'a> InboxReader<'a> {
                 "event_inbox in database {} has no row of consumer {:?}",
                 self.place, self.audit.consumer
             );
-            let remedy = "check --consumer and --inbox-url; if the consumer is new, send it past events with outboxd replay";
+            let remedy = "check --consumer and --inbox-url; if the consumer is new, use outboxd replay to send it the earlier events";
             return Err(Error::new(Kind::Configuration, what).with_remedy(remedy));
         }
         let read = |row: Fields| {
@@ -107,8 +107,10 @@ impl<'a> InboxReader<'a> {
             Some(_) => ("check the inbox's URL", "outboxd init --inbox --database-url INBOX_URL".into()),
             None => ("name the consumer's database with --inbox-url", shell::command("init --inbox", None)),
         };
-        let remedy =
-            format!("database {} has no inbox: {other}, or create the inbox with: {init}", self.place);
+        let remedy = format!(
+            "database {} has no inbox: {other}, or create the table event_inbox by running: {init}",
+            self.place
+        );
         answer.map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, &remedy))
     }
 }

@@ -33,7 +33,7 @@ const ROUTE: &str = r#"
 # exchange = ""                   # your poller's exchange
 # routing_key = "{event_type}"    # your poller's routing key
 # declare = "topic"               # choose this if your poller declared the exchange; or direct, fanout, headers
-# unroutable = "accept"           # choose this if your poller did not set mandatory; else an event that no queue takes becomes DEAD"#;
+# unroutable = "accept"           # choose this if your poller did not set the mandatory flag; without this line, an unroutable event becomes DEAD"#;
 
 pub(super) fn adopt(database: &Database, table: &TableName) -> Exit {
     match propose(database, table) {

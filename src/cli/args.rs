@@ -107,7 +107,7 @@ fn adopt() -> Command {
     let source = Arg::new("source").value_name("TABLE").required(true).value_parser(name);
     settings(Command::new("adopt"), &["database_url", "table", "open_timeout"])
         .about("Print a configuration that relays from your own outbox table; change nothing")
-        .arg(source.help("your table, as [schema.]table; * in the schema matches any characters"))
+        .arg(source.help("your table, as [schema.]table; the schema may contain the wildcard *"))
         .after_help(examples("outboxd adopt outbox > outboxd.toml", "outboxd adopt 'tenant_*.outbox'"))
 }
 

@@ -73,7 +73,7 @@ pub(super) fn command() -> Command {
                 .help("events with the same key are published in order"),
         )
         .arg(
-            switch("ordered", "first wait for open transactions that append in order to the same key")
+            switch("ordered", "wait for open transactions that appended ordered events with this key")
                 .requires("event_ordering_key"),
         )
         .arg(valued("event_headers", "headers", "JSON").help("the message's headers, as a JSON object"))
@@ -160,7 +160,7 @@ fn event(asked: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Opti
     let is_type_json =
         serde_json::from_str::<Value>(&event_type).is_ok_and(|it| it.is_object() || it.is_array());
     let misplaced =
-        "its type looks like a payload: the type comes first, as in outboxd enqueue order.paid '{}'";
+        "the TYPE argument looks like a payload: the type comes first, as in outboxd enqueue order.paid '{}'";
     let warning = is_type_json.then(|| misplaced.into()).or(warning);
 
     let mut event = payload.put_into(NewEvent::new(event_type));

@@ -54,7 +54,7 @@ pub(super) fn flags(command: Command) -> Command {
         .arg(switch("json", "print the summary as JSON"))
         .arg(preview.conflicts_with_all([MAX_DURATION, MAX_EVENTS]))
         .arg(
-            switch("payload", "with --dry-run: print whole messages (a sample if a source has none)")
+            switch("payload", "with --dry-run: print whole messages (a sample for an idle source)")
                 .requires("dry-run"),
         )
 }
@@ -116,7 +116,7 @@ fn relay(config: Settings, asked: &Once) -> Option<RunSummary> {
 fn overdue(grace: Duration, was_signalled: bool) -> String {
     let end = if was_signalled { "the signal" } else { "--max-duration" };
     format!(
-        "the run did not stop within {grace:?} (grace) after {end}: a server does not answer, or a trigger or lock on the table \
+        "the run did not stop within its grace period of {grace:?} after {end}: a server does not answer, or a trigger or lock on the table \
          delays the status updates. Events that were in flight will be sent again"
     )
 }

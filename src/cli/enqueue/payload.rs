@@ -63,9 +63,8 @@ impl PayloadInput {
         } else {
             "correct the payload"
         };
-        let another = if header(CONTENT_TYPE).is_some() { "another " } else { "" };
         let reason = format!(
-            "the payload is not JSON ({error}), but its content type is {content_type}: {fix}, or give {another}--content-type, or skip this check with --raw"
+            "the payload is not JSON ({error}), but its content type is {content_type}: {fix}, or set the correct content type with --content-type, or skip this check with --raw"
         );
         if header(CONTENT_TYPE).is_some() || is_argument && is_typed_at_a_prompt() {
             Err(reason)

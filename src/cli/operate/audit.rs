@@ -142,7 +142,7 @@ fn warn(audit: &Audit, audited: &Audited) {
     let examples = Vec::from_iter(audited.other_examples.iter().cloned()).join(", ");
     let left_out = [
         (on_their_way, format!("possibly still on their way, because they were published within the last {grace} (see --grace)")),
-        (not_known, "that cannot be judged, because they predate the inbox or the first event of their type that the consumer handled (see --since)".into()),
+        (not_known, "that cannot be judged, because they were published before the inbox began, or before the consumer first handled their type (see --since)".into()),
         (other, format!("of a type or destination that the consumer has never handled, such as {examples} (see --type and --routing-key)")),
     ];
     let parts =
@@ -157,7 +157,7 @@ fn warn(audit: &Audit, audited: &Audited) {
     for (count, doubt) in [
         (
             audited.new_keys,
-            "as not meant for this consumer, because it has never handled their routing keys; but its queue seems to be bound with a wildcard, so the events may be missing: audit again with the queue's binding key, such as --routing-key '#'",
+            "as not meant for this consumer, which has never handled their routing keys; they may be missing all the same, because the consumer's queue seems to be bound with a wildcard: audit again with the queue's binding key, such as --routing-key '#'",
         ),
         (
             unproven,
@@ -165,11 +165,11 @@ fn warn(audit: &Audit, audited: &Audited) {
         ),
         (
             maybe_purged,
-            "from before the inbox's oldest row as missing; they may have been handled, if their inbox rows were deleted without a record in event_inbox_purged",
+            "as missing, although they are older than the inbox's oldest row; they may have been handled, if their inbox rows were deleted without a record in event_inbox_purged",
         ),
         (
             maybe_missing,
-            "from before the inbox's oldest row as not known, because their inbox rows may have been deleted; if no inbox rows were deleted, these events are missing: add --since to list them",
+            "as neither handled nor missing, because they are older than the inbox's oldest row and their inbox rows may have been deleted; if no inbox rows were deleted, these events are missing: add --since to list them",
         ),
     ] {
         if count > 0 {
@@ -221,7 +221,10 @@ fn summary(audit: &Audit, audited: &Audited) -> Vec<String> {
     }
     if not_known > 0 {
         let since = audited.known_since.map_or("an unknown time".into(), time);
-        lines.push(format!("not known: {}; the inbox reaches back to {since}", events(not_known)));
+        lines.push(format!(
+            "not known: {} (may be handled or missing); the inbox reaches back to {since}",
+            events(not_known)
+        ));
     }
     if audited.first_row.is_none_or(|row| row > 1) {
         let start = audited.first_row.map_or("is empty".into(), |row| format!("begins at row {row}"));
@@ -241,7 +244,7 @@ fn write_metrics(path: &Path, consumer: &str, audited: Option<&Audited>) -> std:
     let gauges = [
         (
             "success",
-            "1 if the last audit came to a result; 0 if it failed or needs --routing-key.",
+            "1 if the last audit was conclusive; 0 if it failed or must be rerun with --routing-key.",
             Some(u64::from(audited.is_some_and(|it| it.new_keys == 0))),
         ),
         (

@@ -63,7 +63,7 @@ pub(super) fn perform<'a>(
     let result = change(outbox, filter.clone(), dry_run, &mut |so_far| {
         changed = so_far.changed;
         progress.iter().for_each(|it| it.count().set(changed));
-        log::debug!("{command}: {changed} events so far, {} matched", so_far.matched);
+        log::debug!("{command}: so far, changed {changed} of {} matching events", so_far.matched);
         true
     });
     drop(progress);

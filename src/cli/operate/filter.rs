@@ -53,9 +53,7 @@ pub(super) fn json() -> Arg {
 }
 
 pub(super) fn after() -> Arg {
-    valued("after", "after", "ID")
-        .value_parser(row)
-        .help("continue an earlier run after the row with this id")
+    valued("after", "after", "ID").value_parser(row).help("start after this row id, to resume an earlier run")
 }
 
 pub(super) fn rate() -> Arg {
@@ -101,7 +99,9 @@ pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> crate::error:
         match (rows.first(), name.parse::<i64>()) {
             (None, _) => resolved.missing.push(super::report::missing(outbox, name, until)),
             (Some(row), Ok(number)) if !rows.contains(&number) => {
-                resolved.numeric_event_ids.push(format!("took {name} as an event id: it is in row {row}"));
+                resolved
+                    .numeric_event_ids
+                    .push(format!("took {name} as an event id, not a row id: that event is in row {row}"));
             }
             (Some(_), _) => {}
         }
@@ -143,7 +143,7 @@ pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> cra
         if outbox.list(&List { filter, limit: 1, newest: true, after: None })?.events.is_empty() {
             let (text, table) = (pattern.to_string(), outbox.table());
             let hint = if text.contains('#') {
-                "; # is no wildcard in --type: use *, which also matches dots"
+                "; # is not a wildcard in --type: use *, which also matches dots"
             } else {
                 ""
             };

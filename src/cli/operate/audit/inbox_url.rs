@@ -31,7 +31,7 @@ pub(super) fn read(
     let (source, url) = match (flag, variable(VARIABLE), variable(FILE_VARIABLE)) {
         (Some(url), ..) => ("--inbox-url", Ok(Secret::new(url))),
         (None, Some(_), Some(_)) => {
-            (FILE_VARIABLE, Err("INBOX_URL is set, too; unset one of the two".into()))
+            (FILE_VARIABLE, Err("INBOX_URL is set, too; unset either INBOX_URL or INBOX_URL_FILE".into()))
         }
         (None, Some(url), None) => (VARIABLE, url.to_str().map(Secret::new).ok_or("is not UTF-8".into())),
         (None, None, Some(path)) => (FILE_VARIABLE, Secret::from_file(path).map_err(|it| why(&it))),
@@ -49,7 +49,7 @@ fn warn_of_password(url: &str) {
     let like_the_outbox = Given { name: "--database-url".into(), value: url.into(), origin: Origin::Flag };
     if !exposed_flags(&[like_the_outbox]).is_empty() {
         log::warn!(
-            "--inbox-url holds a password, which everyone on this machine can see (ps): give it as {VARIABLE} or {FILE_VARIABLE}"
+            "--inbox-url holds a password, which everyone on this machine can see with ps: pass the URL in the environment variable {VARIABLE} or {FILE_VARIABLE}"
         );
     }
 }
