@@ -100,7 +100,7 @@ impl NotJson {
         Some(Finding::warning(
             "events",
             format!(
-                "the body of {messages} of these messages is not JSON, although the content type says so; the first is event {first}"
+                "in {messages} of these messages, the content type says JSON but the body is not JSON; the first is event {first}"
             ),
             "check what the application writes as the payload, or set content_type in the event's [[route]]",
         ))

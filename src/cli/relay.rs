@@ -64,7 +64,7 @@ fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
             log::info!(
                 min_age:% = humantime::format_duration(min_age),
                 now = once::nothing_due(&backlog, min_age, &backoff).as_str();
-                "waiting: an event is sent at the first poll after it is min_age old"
+                "waiting: an event is sent only once it is older than min_age, at the next poll"
             );
         };
         // The backlog is counted on another thread, so that a large table does not delay the relay. If the thread

@@ -53,7 +53,9 @@ fn tip(command: Option<&str>, word: &str) -> Option<&'static str> {
         (Some("list"), _) => "select events with flags, such as --status dead, --type TYPE or --id ID",
         (Some("purge"), _) => "give the age as --older-than 30d, and a single event as --id ID",
         (Some("replay"), _) => "give the queue as --to QUEUE, and a single event as --id ID",
-        (Some("init"), _) => "name the table with --table; 'adopt' is for a table of your own",
+        (Some("init"), _) => {
+            "name the table with --table; to keep an outbox table that you already have, use 'adopt'"
+        }
         (Some("audit"), _) => "give the consumer as --consumer NAME",
         _ => return None,
     })

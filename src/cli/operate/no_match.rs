@@ -91,7 +91,7 @@ impl Flag {
         };
         match self {
             Self::Type => format!(
-                "this flag takes one type, which is case-sensitive and has * as its only wildcard; {}",
+                "this flag takes one event type or pattern; case matters, and * is the only wildcard; {}",
                 has("type", Some(&event.event_type))
             ),
             Self::Key => {
@@ -103,14 +103,14 @@ impl Flag {
             Self::Status => has("status", Some(&event.status)),
             Self::OlderThan | Self::NewerThan => has("creation time", event.created_at.as_deref()),
             Self::Published if event.status == Status::Published.name() => {
-                format!("event {} was published at another time; times are in UTC", event.id)
+                format!("event {} was published outside the given time range; times are in UTC", event.id)
             }
             Self::Published => format!(
                 "event {} is {}, and has no time of publication; use --newer-than or --older-than",
                 event.id, event.status
             ),
             Self::Error => format!(
-                "this flag takes a part of the last error, without wildcards, or a reason such as {}; {}",
+                "this flag takes text to find in the last error (no wildcards), or a failure reason such as {}; {}",
                 Reason::Unroutable.as_str(),
                 has("last error", event.last_error.as_deref())
             ),

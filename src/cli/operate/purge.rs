@@ -61,6 +61,8 @@ fn why_left(event: &Listed) -> String {
     match event.status.as_str() {
         "WAITING" | "FAILED" => "it is not finished; skip it first".into(),
         "DEAD" => "it is DEAD: add --status dead".into(),
-        status => format!("it is {status}, but it is newer than the cutoff, or another filter excludes it"),
+        status => format!(
+            "it is {status}, but is not old enough to be purged, or does not match your other filters"
+        ),
     }
 }

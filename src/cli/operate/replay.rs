@@ -37,7 +37,7 @@ pub(super) fn command() -> Command {
         )
         .arg(filter::rate().help("send at most N events per second"))
         .arg(switch("allow-nonempty", "start even if the queue holds messages"))
-        .arg(switch("no-deadline", "send events without their deadline, even if it has passed"))
+        .arg(switch("no-deadline", "omit deadlines, and also send events past their deadline"))
         .arg(switch("restart", "start from the beginning instead of resuming an interrupted replay"))
         .arg(switch("dry-run", "count the events that would be sent, and send nothing"))
         .arg(
@@ -145,7 +145,7 @@ fn say_if_resumed(replayed: &Replayed) {
     if let Some(age) = replayed.resumed.map(humantime::format_duration) {
         let place = replayed.resumed_after.map_or("at its start".into(), |row| format!("after row {row}"));
         print::error(format_args!(
-            "resuming an interrupted replay {place}; it began {age} ago, and an age given with --since or --until is measured back from that moment"
+            "resuming an interrupted replay {place}; that replay began {age} ago, and a relative --since or --until (such as 2h) counts back from then, not from now"
         ));
     }
 }

@@ -17,7 +17,7 @@ use crate::shell;
 use crate::text;
 
 const ABOUT_SKIPPED: &str = "\
-    A skipped event is retried only by its id, or with --status skipped. It is due at once, even if\n\
+    To retry a skipped event, give its id or --status skipped. The event is due at once, even if\n\
     it was scheduled, and is sent as a possible duplicate. It arrives out of order if later events\n\
     of its key were published meanwhile.";
 
@@ -101,7 +101,7 @@ fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
             format!("it is WAITING and has not failed, so there is nothing to retry; see: {show}")
         }
         Some(Status::Failed) if !unnamed(Status::Failed) || statuses.is_empty() => {
-            format!("it is FAILED, but no longer backing off; see: {show}")
+            format!("it is FAILED, but no longer backing off, so it needs no manual retry; see: {show}")
         }
         _ => format!("it is {}, but another filter excludes it", event.status),
     }

@@ -157,7 +157,7 @@ fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
             "exchange {:?}, routing key {:?}{}",
             way.exchange,
             way.routing_key,
-            if way.mandatory { "" } else { ", counts as published even if no queue is bound" }
+            if way.mandatory { "" } else { "; the event counts as published even if no queue receives it" }
         ),
         Err(reason) => format!("cannot be sent: {reason}"),
     };

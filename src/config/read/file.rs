@@ -219,7 +219,7 @@ impl<'d> FileReader<'d> {
             // Report a misplaced setting here, and not with the route's problems. Commands that use no routes ignore
             // those problems, and would run with the setting's default.
             if !is_known && Setting::named(key.get_ref()).is_some() {
-                let why = format!("in TOML this line belongs to route {index}; {MOVE_ABOVE_ROUTES}");
+                let why = format!("this setting is below a [[route]] line, so TOML reads it as part of route {index}; {MOVE_ABOVE_ROUTES}");
                 self.problems.push(Problem::new(self.origin(&key.span()).place(key.get_ref()), why));
                 return None;
             }

@@ -62,7 +62,9 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
             break;
         }
         if !is_name(&line) {
-            return Err(wrong("expected an id, in a line of at most 16 KiB"));
+            return Err(wrong(
+                "expected an id, but the line is too long (the limit is 16 KiB) or contains a NUL byte",
+            ));
         }
         // A line without a line end may be truncated, and a truncated row id would name a different row.
         if !line.ends_with('\n') {
@@ -142,7 +144,7 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
                 "selection" => selection = fields.next_value()?,
                 "error" => {
                     if let Some(error) = fields.next_value::<Option<String>>()? {
-                        let why = format!("the input is the error of a command that failed: {error:.200}");
+                        let why = format!("the input comes from a command that failed: {error:.200}");
                         return Err(de::Error::custom(self.failed.insert(refusal(why))));
                     }
                 }
