@@ -32,7 +32,7 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
         None => ("with heartbeat=0 the broker never closes".into(), "take heartbeat=0 out of AMQP_URL"),
     };
     let text = format!(
-        "{cause} a silent connection, so a relay that freezes and resumes may publish events that another relay has already sent"
+        "{cause} a connection that has stopped responding, so a relay that freezes and resumes may publish events that another relay has already sent"
     );
     Some(Finding::warning("claim_max_idle", text, remedy))
 }
@@ -90,7 +90,8 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
         )
     });
     let bad = failed.iter().map(|(node, error)| {
-        let remedy = error.remedy().unwrap_or("see that node's log; the relay uses the others meanwhile");
+        let remedy =
+            error.remedy().unwrap_or("see that node's log; meanwhile the relay uses the other nodes");
         Finding::warning("broker_node", format!("{node} {}", error.what()), remedy)
     });
     let mut findings: Vec<_> = good.chain(bad).collect();
@@ -117,7 +118,7 @@ fn relays(mut table: Inspector, connected_to: &ConnectedNode) -> Finding {
 /// Returns the finding that the broker's alarms are unknown, because the user may not publish the probe to the default
 /// exchange. `state` is the finding's severity.
 fn not_known(state: State, permission: impl Fn() -> String) -> Finding {
-    let text = "not known: the test for alarms needs the default exchange, and the user may not publish to that exchange";
+    let text = "not known: the test for alarms needs the default exchange, but the user has no permission to publish to that exchange";
     let finding = |more| Finding { state, ..Finding::ok("alarms", format!("{text}{more}")) };
     match state {
         State::Ok => finding("; no event is routed there"),
@@ -315,7 +316,7 @@ pub(crate) fn silent(exchange: &str, routing_key: &str) -> Finding {
     Finding::warning(
         "destination",
         format!(
-            "{destination} confirms nothing that the relay sends, so its events wait; other events are still sent"
+            "{destination} confirms nothing that the relay sends, so the events for that queue wait; other events are still sent"
         ),
         "check the queue with \"rabbitmqctl list_queues name state\"; for a quorum queue, also run \"rabbitmq-queues quorum_status QUEUE\"",
     )
@@ -366,7 +367,9 @@ fn there(presence: &Presence) -> There {
 fn hidden(item: &'static str, kind: &str, name: &str) -> Finding {
     Finding::warning(
         item,
-        format!("not known whether {kind} {name:?} exists: the user has no permission to ask (403)"),
+        format!(
+            "it is not known whether {kind} {name:?} exists: the broker's user has no permission to check that (403)"
+        ),
         format!(
             "look for the {kind} with rabbitmqctl list_{kind}s, or run check as a user with the configure permission on the {kind}"
         ),

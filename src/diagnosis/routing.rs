@@ -186,7 +186,7 @@ impl Routed {
                     .with_remedy("fix the route, or the application that writes these events"),
             ),
             (Ok((exchange, key)), There::No) if exchange.is_empty() && !self.accepts_unroutable => {
-                let remedy = format!("declare the queue {key:?}, or route the type to an exchange");
+                let remedy = format!("declare the queue {key:?}, or route this event type to an exchange");
                 Some(error(format!("go to the queue {key:?}, which does not exist")).with_remedy(remedy))
             }
             _ if self.without_key > 0 => Some(Finding::warning(

@@ -90,8 +90,9 @@ impl PasswordCommand {
                 .with_remedy("make the command print only the password on its first line")
         };
         let failed = |why: &str| {
-            self.error(Kind::Unavailable(server), &format!("{why}{}", stderr()))
-                .with_remedy("run the command by hand as the relay's user to see why")
+            self.error(Kind::Unavailable(server), &format!("{why}{}", stderr())).with_remedy(
+                "to find the cause, run the command by hand as the system user that runs outboxd",
+            )
         };
         match output.end {
             CommandEnd::TimedOut => Err(self.timed_out(server, &stderr())),
@@ -100,7 +101,7 @@ impl PasswordCommand {
             // found" message would reveal it.
             CommandEnd::Exited(status) if status.code() == Some(NOT_FOUND) => Err(self
                 .error(Kind::Denied(server), "names a program that was not found")
-                .with_remedy("install it, or give its full path")),
+                .with_remedy("install the program, or give its full path")),
             CommandEnd::Exited(status) if !status.success() => Err(failed(&format!("failed ({status})"))),
             // A pipeline such as `curl | jq` exits with 0 even if its server is down, so empty output counts as a
             // temporary failure.

@@ -86,7 +86,7 @@ pub fn read_text(path: &Path, bytes_max: u64) -> io::Result<String> {
     // A file that begins with one of these byte order marks is UTF-16.
     if bytes.starts_with(b"\xff\xfe") || bytes.starts_with(b"\xfe\xff") {
         return Err(io::Error::other(
-            "it is UTF-16, as PowerShell and some editors write it; save it as UTF-8",
+            "the file is UTF-16, which PowerShell and some editors produce; save it as UTF-8",
         ));
     }
     io::read_to_string(bytes.as_slice())

@@ -78,7 +78,7 @@ impl Login {
             command.invalidate();
             login = format!("the user in {name}, and the password from {}", command.name);
         } else if self.source.file.as_ref().is_some_and(|it| it.is_systemd_copy()) {
-            login.push_str("; if they have changed, restart the service, so that systemd copies them again");
+            login.push_str("; if the credentials have changed, restart the service, because systemd loads them only at startup");
         }
         let bytes = self.password.as_deref().or(password_in(&self.url)).map_or(0, str::len);
         if self.server == Server::Broker && bytes > LONG_TOKEN_BYTES {
@@ -95,7 +95,7 @@ impl Login {
         let mut what = renamed(error.what());
         if let Some(why) = &self.read_error {
             what = format!(
-                "{what}; the login used the URL last read from {name}, which cannot be read now ({why})"
+                "{what}; {name} cannot be read now ({why}), so the login used the last URL that was read"
             );
         }
         // A password may really hold `${NAME}`, so it is suspected only if the login was denied.

@@ -104,9 +104,9 @@ settings! {
     Failures {
         max_failures: u32 = "3", "failed attempts until an event is DEAD",
             count!(u32, "1" to "1000");
-        on_dead: OnDead = "block", "block a DEAD event's key, or skip the event",
+        on_dead: OnDead = "block", "a DEAD event blocks its key, or is skipped",
             ON_DEAD;
-        backoff_base: Duration = "30s", "max. first retry delay, doubled per retry",
+        backoff_base: Duration = "30s", "max. delay of first retry; then doubles",
             duration!("1ms" to "24h", like "30s");
         backoff_max: Duration = "10m", "max. delay before any retry",
             duration!("1ms" to "24h", like "10m");

@@ -240,7 +240,7 @@ fn decoded(part: &str, text: &str) -> Result<String, String> {
     percent_decode_str(text)
         .decode_utf8()
         .map(Into::into)
-        .map_err(|_| format!("its {part} is not UTF-8 when percent-decoded"))
+        .map_err(|_| format!("the {part} in the URL is not valid UTF-8 after percent-decoding"))
 }
 
 #[cfg(test)]

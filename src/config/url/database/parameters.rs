@@ -18,8 +18,7 @@ pub(crate) const FORM: &str = "expected postgres://user:password@host:port/datab
 const HINT_ENCODE: &str =
     "a password with @, /, : or ? in it must be percent-encoded (@ is %40, / is %2F, : is %3A, ? is %3F)";
 
-const HINT_SEPARATORS: &str =
-    "write parameters as ?a=1&b=2 in a URL, and otherwise with only spaces or only semicolons between them";
+const HINT_SEPARATORS: &str = "in a URL, write parameters as ?a=1&b=2; in key=value text, separate them with spaces or with semicolons, but not both";
 
 /// Splits a connection string in any of the accepted forms into its parameters.
 ///
