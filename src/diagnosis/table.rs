@@ -236,9 +236,9 @@ fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
         let (what, fix) = match it {
             Onlooker::Trigger(name) => (
                 format!("trigger {name} runs at"),
-                "make it fire only for your own columns, with UPDATE OF column, ...",
+                "make the trigger fire only for your own columns, with UPDATE OF column, ...",
             ),
-            Onlooker::Rule(name) => (format!("rule {name} changes"), "drop it"),
+            Onlooker::Rule(name) => (format!("rule {name} changes"), "drop the rule"),
             Onlooker::Policy(name) => (
                 format!("policy {name} applies to"),
                 "exempt the relay's role from row security, with BYPASSRLS",
@@ -251,7 +251,7 @@ fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
         Finding::warning(
             "settle",
             text,
-            format!("ignore this if it never rejects an update; otherwise correct it, or {fix}"),
+            format!("if it never rejects an update, ignore this warning; otherwise correct its definition, or {fix}"),
         )
     });
     Ok(warnings.collect())

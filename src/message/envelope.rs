@@ -43,7 +43,8 @@ pub(crate) fn parse_body(text: &str) -> Result<String, String> {
     // within a string. A misplaced placeholder therefore makes the JSON invalid.
     if !is_json(&sample(text, &known, |name| if name == PAYLOAD { r#"["x"]"# } else { "x" })?) {
         return Err(
-            "it is not JSON; write {payload} without quotes, and other placeholders within quotes".into()
+            "the template is not JSON; write {payload} without quotes, and other placeholders within quotes"
+                .into(),
         );
     }
     Ok(text.into())
@@ -69,14 +70,17 @@ pub(super) fn body(template: &str, event: &Row, payload: &[u8], max: usize) -> R
     let parts = expand(template, |name| {
         if name == PAYLOAD {
             let json = std::str::from_utf8(payload).ok().filter(|it| is_json(it)).map(Cow::from);
-            return json.ok_or_else(|| refused("its route's body needs a payload that is one JSON value"));
+            return json.ok_or_else(|| {
+                refused("the event's payload is not valid JSON, but its route's body template needs JSON")
+            });
         }
         let quoted = Value::from(value(name, event)?).to_string();
         Ok(quoted.get(1..quoted.len() - 1).unwrap_or_default().to_owned().into())
     })?;
     let length: usize = parts.iter().map(|it| it.len()).sum();
     if length > max {
-        let why = format!("its route makes a body of {length} bytes, payload_max is {max}");
+        let why =
+            format!("the event has {length} bytes with its route's body template, payload_max is {max}");
         return Err(Attempt::refused(Reason::TooLarge, why));
     }
     Ok(parts.concat().into_bytes())

@@ -39,9 +39,12 @@ pub(super) fn routing_key(event: &Event, template: &Template) -> Result<String, 
     {
         Ok(key) if key.len() <= SHORT_STRING_MAX => return Ok(key),
         Ok(key) => {
-            format!("its route makes a routing key of {} bytes, AMQP allows {SHORT_STRING_MAX}", key.len())
+            format!(
+                "the event gets a routing key of {} bytes from its route, but AMQP allows only {SHORT_STRING_MAX}",
+                key.len()
+            )
         }
-        Err(name) => format!("its route's routing key needs {{{name}}} and the event has none"),
+        Err(name) => format!("the event lacks a value: its route's routing key needs {{{name}}}"),
     };
     Err(Attempt::refused(Reason::Route, why))
 }

@@ -163,8 +163,9 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         }
         _ if function == Function::AppendBytes && error.code() == Some(&SqlState::UNDEFINED_FUNCTION) => {
             let what = format!("table {table} does not accept binary payloads");
-            Error::new(error_of.kind(), what)
-                .with_remedy(format!("change the type of its payload column to bytea, then run: {init}"))
+            Error::new(error_of.kind(), what).with_remedy(format!(
+                "change the type of the table's payload column to bytea, then run: {init}"
+            ))
         }
         // The default remedy is written for a relay's role, but an append runs with the application's role.
         _ if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => error_of.with_remedy(

@@ -135,8 +135,11 @@ impl Search {
         fetched: Vec<Row>,
     ) -> Result<Batch> {
         if fetched.len() != sendable.ids.len() {
-            let text =
-                format!("claiming events fetched {} of {} locked rows", fetched.len(), sendable.ids.len());
+            let text = format!(
+                "claiming events failed: fetched {} rows, but had locked {}",
+                fetched.len(),
+                sendable.ids.len()
+            );
             return Err(Error::new(Kind::Internal, text));
         }
         self.batch.events = fetched;

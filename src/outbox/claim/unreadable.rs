@@ -47,7 +47,7 @@ pub(super) fn retry_claim(
 fn why_unreadable(queries: &mut PostgresQueries<'_>) -> Option<String> {
     let failed = queries.failed.take()?;
     let why = match Cause::of(&failed) {
-        Cause::Encoding => "a text has bytes that are no UTF-8, or have no UTF-8 form".into(),
+        Cause::Encoding => "a text value is not valid UTF-8, or cannot be converted to UTF-8".into(),
         Cause::Damaged => format!("a value is damaged: {}", words(failed.as_db_error()?)),
         Cause::OutOfRange => words(failed.as_db_error()?).into_owned(),
         _ => return None,
@@ -56,7 +56,7 @@ fn why_unreadable(queries: &mut PostgresQueries<'_>) -> Option<String> {
     // then, which is the server's code for invalid bytes.
     let code = failed.code().map_or("22021", SqlState::code);
     Some(format!(
-        "its row cannot be read: {why} (SQLSTATE {code}); write the value anew and retry it, or skip it"
+        "its row cannot be read: {why} (SQLSTATE {code}); overwrite the value and retry the event, or skip the event"
     ))
 }
 

@@ -54,7 +54,7 @@ pub(super) fn connect(
     with_path(options)?.ok_or_else(|| {
         Error::new(
             Kind::Configuration,
-            format!("{what} failed: the session did not get the URL's schema as its search_path"),
+            format!("{what} failed: search_path could not be set to the schema that the URL names"),
         )
         .with_remedy(SCHEMA_AT_POOLER)
     })

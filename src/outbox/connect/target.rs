@@ -81,7 +81,7 @@ pub(super) fn skip_reason(wanted: SessionAttrs, access: Access) -> Option<&'stat
         (SessionAttrs::Any | SessionAttrs::ReadOnly, _) | (_, Access::Writable) => None,
         (_, Access::Standby) => Some("database does not allow writes: it is a standby"),
         (_, Access::Fenced | Access::ReadOnlyByDefault) => Some(
-            "default_transaction_read_only is on for the whole server, and another host may have taken over: \
+            "default_transaction_read_only is on for the whole server, and another host may now be the primary; \
              to use this server anyway, set target_session_attrs=primary",
         ),
     }

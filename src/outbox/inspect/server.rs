@@ -74,7 +74,7 @@ impl Inspector {
             })?;
         if connected < needed {
             return Err(standby_missing(&format!(
-                "synchronous_standby_names is '{names}', with {connected} of {needed} connected"
+                "synchronous_standby_names is '{names}', and {connected} of {needed} required standbys are connected"
             )));
         }
         self.session()?.ensure_commits_finish()
