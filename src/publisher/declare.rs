@@ -123,8 +123,10 @@ impl Session {
 /// a missing exchange.
 fn explain(exchange: &str, error: &ChannelError) -> String {
     let remedy = match error.code {
-        DENIED => "give the broker's user the configure permission on it, or declare it yourself",
-        _ => "see the broker's log, or declare it yourself",
+        DENIED => {
+            "give the broker's user the configure permission on the exchange, or declare the exchange yourself"
+        }
+        _ => "see the broker's log, or declare the exchange yourself",
     };
     format!("exchange {exchange:?} is missing (404), and declaring it is refused: {error}: {remedy}")
 }

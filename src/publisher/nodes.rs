@@ -72,7 +72,7 @@ impl TimeShare {
     }
 
     pub(super) fn timed_out(self, phase: &str) -> Error {
-        let part = if self.is_only_node { "" } else { "its share of " };
+        let part = if self.is_only_node { "" } else { "this node's share of " };
         unavailable(format!("waited longer than {part}open_timeout {:?} for {phase}", self.open_timeout))
     }
 }

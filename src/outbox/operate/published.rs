@@ -82,8 +82,7 @@ pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Re
 /// find no PUBLISHED event, which would look like success.
 pub(crate) fn require_history(config: &Settings) -> Result<()> {
     let what = "cannot know which events were published: with retention 0s, each event is deleted as soon as it is confirmed";
-    let remedy =
-        "set a longer retention; to use the events that are still in the table, add --retention none";
+    let remedy = "set a longer retention; or, to run this command on only the events that are still in the table, add --retention none";
     let error = Error::new(Kind::Configuration, what).with_remedy(remedy);
     if config.deletes_confirmed() { Err(error) } else { Ok(()) }
 }

@@ -56,7 +56,11 @@ impl SnapshotHolder {
             snapshot.owner(),
             snapshot.transactions
         );
-        Finding::warning("snapshots", text, "grant pg_read_all_stats to the role, to see the session's age")
+        Finding::warning(
+            "snapshots",
+            text,
+            "grant pg_read_all_stats to the role, to see how long the snapshot has been held",
+        )
     }
 }
 
@@ -123,13 +127,15 @@ impl fmt::Display for OldSnapshot {
             Some(age) => {
                 format!("for {}", crate::text::age(age))
             }
-            None if kind == SESSION => "its age is not visible: grant pg_read_all_stats to the role".into(),
-            None => "its age is not known".into(),
+            None if kind == SESSION => {
+                "for an unknown time (to see how long, grant pg_read_all_stats to the role)".into()
+            }
+            None => "for an unknown time".into(),
         };
         write!(
             f,
-            "an old snapshot keeps vacuum from removing dead rows, and the relay slows down; the snapshot \
-             is held by {owner}{state}, {age}, {transactions} transactions old"
+            "an old snapshot keeps vacuum from removing dead rows, which slows the relay down; the snapshot \
+             is {transactions} transactions old, and has been held by {owner}{state}, {age}"
         )
     }
 }

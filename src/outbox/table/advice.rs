@@ -124,7 +124,7 @@ fn exposed(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
     let (roles, tables): (Option<&str>, &str) = (row.try_get("roles")?, row.try_get("tables")?);
     Ok(roles.map(|roles| {
         let text = format!(
-            "table {table} is open to {roles}: any database role, or any visitor of a web API, may read or write events"
+            "table {table} is open to {roles}: anyone who can reach the database, directly or through a web API, may be able to read or write events"
         );
         Finding::warning("grants", text, format!("revoke all on {tables} from {roles}"))
     }))

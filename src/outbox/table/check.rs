@@ -337,7 +337,7 @@ fn refusal(columns: &str, writes: &[&Write], cause: &str, remedy: &str, may_pass
     let list = statuses(writes, String::from).join(", ");
     if columns == "status" {
         let only_skip = if need == Need::Skip { "; outboxd skip needs this status" } else { "" };
-        let what = format!("its status column does not accept {list} ({cause}){only_skip}");
+        let what = format!("the table's status column does not accept {list} ({cause}){only_skip}");
         return Some(Finding::warning("status", what, remedy).fatal_if(need != Need::Skip));
     }
     let (item, effect) = match need {

@@ -12,7 +12,7 @@ use crate::outbox::sql::{self, filled, quoted_table, values};
 
 /// The remedy for unfinished rows that share an id.
 pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence; give the newer row a new id \
-    (set id = default), then retry those that are DEAD";
+    (set id = default), then retry the DEAD events";
 
 /// Returns a warning if no unique index keeps two rows from having the same id.
 pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
@@ -24,7 +24,7 @@ pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
     };
     let verb = if id.is_unique { "alter table" } else { "create" };
     let what = format!(
-        "table {}: no unique index covers {cause}, and unfinished rows that share an id become DEAD",
+        "table {}: no unique index covers {cause}, so two rows can get the same id; unsent events that share an id become DEAD",
         shape.table
     );
     Some(Finding::warning(

@@ -200,7 +200,7 @@ impl Init<'_> {
         // mode, so `init` rejects all poolers.
         if !self.patiently(|client| client.value::<bool>(sql::session::DIRECT, values![]))? {
             let print = self.command(" --print");
-            return Err(Error::new(Kind::Configuration, "init reaches the database through a pooler")
+            return Err(Error::new(Kind::Configuration, "init cannot run through a connection pooler")
                 .with_remedy(format!("connect to the server directly, or apply the output of: {print}")));
         }
         self.patiently(|client| client.batch_execute(sql::init::BEGIN))?;
@@ -211,7 +211,8 @@ impl Init<'_> {
         }
         while !self.patiently(lock)? {
             if started.elapsed() > PATIENCE {
-                let what = format!("another outboxd init has worked on {} for over an hour", self.table);
+                let what =
+                    format!("another outboxd init has been running on table {} for over an hour", self.table);
                 return Err(Error::new(Kind::Unavailable(Server::Database), what));
             }
             thread::sleep(PAUSE);

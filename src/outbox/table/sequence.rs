@@ -48,13 +48,13 @@ impl Sequence {
             ),
             Self { behind: Some(id), advance, .. } => (
                 format!(
-                    "sequence {name} is behind the highest id, {id}: new events collide with older ones, or overtake them"
+                    "sequence {name} is behind the table's highest id, {id}: new events may get an id that is already in use, or be sent before older events"
                 ),
                 match advance {
                     Some(_) => format!("run {init}"),
                     None => format!(
                         "advancing the sequence past that id would leave hardly any ids; either renumber \
-                         or delete that row, or change the outbox's id column and its sequence to bigint; \
+                         or delete the row with that id, or change the outbox's id column and its sequence to bigint; \
                          then run {init}"
                     ),
                 },

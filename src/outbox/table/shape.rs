@@ -197,7 +197,7 @@ impl Shape {
         }
         if let Some(status) = self.column("status").filter(|it| !it.holds_words) {
             reasons.push(format!(
-                "column status is {}, not text or an enum (have the application store names such as WAITING, and convert its values with: alter table {} alter status type text using ...)",
+                "column status is {}, not text or an enum (make the application write status names such as WAITING, and convert the existing values with: alter table {} alter status type text using ...)",
                 status.declared, quoted_table(&self.table)
             ));
         }
@@ -233,7 +233,7 @@ impl Home {
     /// only those.
     pub(super) fn flaw(&self) -> Option<Finding> {
         let kind = self.unsupported.as_ref()?;
-        let what = format!("it is {kind}, which outboxd does not support");
+        let what = format!("{} is {kind}, which outboxd does not support", self.table);
         Some(Finding::warning("table", what, "name a plain table with --table").fatal_if(true))
     }
 }

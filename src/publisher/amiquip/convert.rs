@@ -183,7 +183,7 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
         // another reason.
         InvalidCredentials => {
             failed(denied, "login refused, or the broker ended the connection during the login")
-                .with_remedy(format!("check user and password in AMQP_URL; its virtual host is {vhost:?}"))
+                .with_remedy(format!("check user and password in AMQP_URL; the URL's virtual host is {vhost:?}"))
         }
         ServerClosedConnection { code: 530, message } if names_limit(message) => {
             failed(unavailable, message).with_remedy(AT_LIMIT)
