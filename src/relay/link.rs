@@ -55,7 +55,9 @@ impl<B: Connector> BrokerLink<B> {
                 self.connection = Some(old);
                 return;
             }
-            log::debug!("closing the broker connection because its password expires");
+            log::debug!(
+                "closing the broker connection because its password has expired or is about to expire"
+            );
             self.successor = None;
             old.close(CLOSE_MAX);
         }

@@ -115,7 +115,8 @@ impl Sources {
         if let Some(event_id) = &moved.repeated_id {
             let line = LogLine::new(
                 Level::Warn,
-                "pending source rows are identical to earlier events, and are sent again with the same event ids",
+                "some pending rows of a source table match events that the outbox already has; these events are \
+                 sent again with the same event ids",
             );
             line.with("count", moved.repeats).with("event_id", event_id.as_str()).log();
         }

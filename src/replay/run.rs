@@ -362,7 +362,8 @@ impl ReplayRun<'_> {
                     let key = event.ordering_key.filter(|_| config.on_dead == OnDead::Block);
                     if key.is_some() && checkpoint.held_keys.len() >= HELD_KEYS_MAX {
                         let what = format!(
-                            "events of over {HELD_KEYS_MAX} ordering keys were refused, for example row {}: {why}",
+                            "more than {HELD_KEYS_MAX} ordering keys are blocked by refused events; for example, \
+                             row {} was refused: {why}",
                             event.id
                         );
                         return Err(Error::new(Kind::Configuration, what).with_remedy(

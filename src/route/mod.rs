@@ -118,7 +118,7 @@ impl Template {
     pub fn parse(text: &str) -> Result<Self, String> {
         let fixed = placeholders::sample(text, &["event_type", "ordering_key", "event_id"], |_| "")?;
         match (fixed.contains('{'), fixed.contains('}')) {
-            (true, true) => Err("it has braces that do not enclose the name of a placeholder".into()),
+            (true, true) => Err("braces are allowed only around the name of a placeholder".into()),
             (true, false) => Err("a { has no closing }".into()),
             (false, true) => Err("a } has no opening {".into()),
             (false, false) => Ok(Self(text.into())),

@@ -228,7 +228,9 @@ pub(super) fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> T
     let changed = client.rows(&table.done(), values![rows])?;
     let mut faults: HashMap<_, _> = rows
         .iter()
-        .map(|it| (*it, "a trigger or a row security policy keeps `done` from changing the row"))
+        .map(|it| {
+            (*it, "a trigger or a row security policy prevents the source's `done` from changing the row")
+        })
         .collect();
     let mut marked = Vec::new();
     for row in &changed {

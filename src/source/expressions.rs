@@ -208,7 +208,9 @@ impl<'a> Place<'a> {
             _ => return None,
         };
         let name = quoted(names.iter().find(|name| word.is(name))?);
-        Some(format!(r#"this name needs SQL's double quotes, each written as \" in a TOML string: {name}"#))
+        Some(format!(
+            r#"put the name in SQL's double quotes (in a TOML string, write each quote as \"): {name}"#
+        ))
     }
 
     /// Suggests single quotes if the user probably meant a string constant, which the server read as a column's name.

@@ -28,7 +28,8 @@ use crate::outbox::sql::{Run, claim_values, inspect, survey, values};
 /// at the front while other rows are moved.
 const TRIED_ROWS: usize = 200;
 
-const SAMPLE_REMEDY: &str = "run this again while a row is pending, or on a copy of the database";
+const SAMPLE_REMEDY: &str =
+    "run this command again when the source has a pending row, or run it on a copy of the database";
 
 const DENIED: Kind = Kind::Denied(Server::Database);
 
@@ -305,8 +306,8 @@ fn large_objects(client: &mut Client, table: &SourceTable, rows: Vec<String>) ->
         expression => format!("({})::oid", joined(expression)),
     };
     Ok(Some(problem(
-        "the first pending payloads are OIDs of large objects, so consumers would get the OIDs instead of \
-         the contents",
+        "the payloads of the first pending rows are OIDs of large objects, so consumers would get the OIDs \
+         instead of the objects' contents",
         format!("to send the objects' contents, set `payload` in the [[source]] to: {cast}"),
     )))
 }

@@ -201,7 +201,7 @@ impl PendingWrites {
         let confirms_max = self.config.batch_rows.saturating_mul(CLAIMS_MAX).max(PENDING_MAX);
         let what = match (self.confirms.len(), self.backing_off().count()) {
             (confirms, _) if confirms > confirms_max || self.rejected().0 > PENDING_MAX as u64 => {
-                format!("{confirms} events are confirmed and cannot be marked as PUBLISHED")
+                format!("the broker has confirmed {confirms} events that cannot be marked as PUBLISHED")
             }
             (_, deferred) if deferred > PENDING_MAX => {
                 format!("the new status of {deferred} events cannot be written")

@@ -165,7 +165,7 @@ impl FailureKind {
             Self::Expired => "event EXPIRED",
             Self::ConnectionLost => "the broker's connection was lost; opening another",
             Self::NoSecondSession => {
-                "no further database session is available; continuing with one batch of events at a time"
+                "the relay cannot get an additional database session; continuing with one batch of events at a time"
             }
             Self::ConfirmRejected => {
                 "a confirmed event's status cannot be written to the table; the update is retried while this \
@@ -190,7 +190,8 @@ impl FailureKind {
             Self::Expired => "events EXPIRED",
             Self::ConnectionLost => "the broker's connection was lost again",
             Self::NoSecondSession => {
-                "again no further database session was available; continued with one batch of events at a time"
+                "the relay still cannot get an additional database session; continuing with one batch of events \
+                 at a time"
             }
             Self::ConfirmRejected => "the status of confirmed events cannot be written to the table",
             Self::OutcomeRejected => "the results of attempts to send events cannot be written to the table",

@@ -111,7 +111,7 @@ impl Reporter {
         let known = self.findings.entry(about).or_default();
         findings.iter().filter(|it| !known.contains(it)).for_each(Finding::log);
         if findings.is_empty() && !known.is_empty() {
-            log::info!("nothing is wrong with the {about} any more");
+            log::info!("the problems reported earlier for the {about} are gone");
         }
         *known = findings;
     }
@@ -203,7 +203,7 @@ impl Reporter {
     pub(super) fn saw_peers(&mut self, peers: &[(String, Vec<bool>)]) {
         let Some(split) = self.node.as_ref().and_then(|node| split::find(node, peers)) else {
             if self.split.take_if(|last| clock::since(last.seen) > SPLIT_GONE_AFTER).is_some() {
-                LogLine::new(Level::Info, "the relay that published to a different broker is no longer seen")
+                LogLine::new(Level::Info, "no other relay is seen publishing to a different broker any more")
                     .log();
                 self.emit(Happening::OtherBrokerGone);
             }

@@ -129,8 +129,8 @@ fn routing_key(column: &SourceColumn, roles: &Roles<'_>) -> Line {
         return Line::filled("routing_key", name.clone());
     }
     let remark = format!(
-        "a row with an empty {name} gets its route's routing key; if the poller sends such rows with an \
-         empty routing key, remove the nullif"
+        "if a row's {name} is empty, the routing key comes from the route; to send an empty routing key \
+         instead, as your poller may do, remove the call to nullif()"
     );
     Line::filled("routing_key", format!("nullif({name}::text, '')")).remarking([remark])
 }
@@ -178,7 +178,8 @@ fn expired_at(column: &SourceColumn, roles: &Roles<'_>) -> Line {
         )
     } else {
         let remark = format!(
-            "a row is not sent after its {name}; remove expired_at if that time is not a deadline for sending"
+            "once the time in {name} has passed, the row is no longer sent; remove expired_at if that time is \
+             not a deadline for sending"
         );
         Line::filled("expired_at", sql).remarking([remark])
     };

@@ -93,7 +93,7 @@ fn not_found(session: &mut DatabaseSession, table: &TableName) -> Result<Error> 
     let name = table.name.clone();
     let remedy = session.within_limits(WHAT, |client| {
         let Some(row) = client.rows(sql::adopt::SIMILAR, values![name])?.pop() else {
-            return Ok("check its name, and the database in DATABASE_URL".into());
+            return Ok("check the table's name, and that DATABASE_URL names the right database".into());
         };
         Ok(format!("did you mean {}?", from_row!(row => TableName { schema, name })))
     })?;

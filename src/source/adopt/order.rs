@@ -36,7 +36,7 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
         Some((version, Counting::Yes)) => Line::filled(KEY, with_version(version)),
         Some((version, Counting::Unknown)) => {
             let why = format!(
-                "sort by {} first only if that column numbers the events of each ordering key",
+                "put {} first in order_by only if that column is a sequence number within each ordering key",
                 version.name
             );
             Line::open(KEY, why, [with_version(version)]).offering(without_version)

@@ -93,7 +93,10 @@ fn is_ever_set(column: &SourceColumn, values: &BTreeSet<Option<&str>>) -> bool {
 
 fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
     if marks.iter().any(|it| is_ever_set(it, &it.pending_values())) {
-        let why = format!("some rows have only one of {} set", joined(marks, |it| it.name.clone(), " and "));
+        let why = format!(
+            "the columns {} disagree on whether some rows were sent",
+            joined(marks, |it| it.name.clone(), " and ")
+        );
         return Some(Doubt { why, candidates: marks.iter().map(|it| unset(it)).collect() });
     }
     let mark = marks.iter().find(|it| it.has_zero_time())?;
