@@ -41,7 +41,7 @@ const OVERDUE: &str = "no confirm from its destination";
 const STUCK: &str = "its workers are stuck";
 
 /// The reason that a relay gives when a stop, a time limit or a migration ends its wait for confirms.
-pub(crate) const HAD_TO_GO_ON: &str = "no confirm before the relay had to stop waiting";
+pub(crate) const HAD_TO_GO_ON: &str = "no confirm before the relay had to go on";
 
 /// The reason why a sent message has no confirm. The text of each variant is stored in `last_error`, and decides how
 /// the event is sent the next time: see [`timed_out`] and [`was_overdue`].
@@ -71,7 +71,7 @@ impl Doubt {
         match self {
             Self::Overdue => OVERDUE.into(),
             Self::Timeout(limit) => format!("no confirm within publish_timeout {limit:?}"),
-            Self::SlowNacks => "no confirm on a channel where the broker took seconds for each nack".into(),
+            Self::SlowNacks => "no confirm on a channel that nacks slowly".into(),
             Self::WorkersStuck => format!("no confirm while {STUCK}"),
             Self::AskingForExchange(error) => format!("asking for its exchange: {error}"),
             Self::ChannelClosed => "its channel was closed before its confirm".into(),
@@ -128,12 +128,12 @@ const AFTER_SIZE: [&str; 3] = ["payload_max is ", "is larger than ", "frame_max 
 
 /// Returns the `last_error` for an event that has had `in_a_row` consecutive attempts without a confirm.
 pub(crate) fn unconfirmed(in_a_row: u32, why: &str) -> String {
-    format!("{UNCONFIRMED}{in_a_row}: {why}; the event may have been delivered and is sent again")
+    format!("{UNCONFIRMED}{in_a_row}: {why}; it may have been delivered and is sent again")
 }
 
 /// Returns the `last_error` for a confirmed event whose update to PUBLISHED the table has rejected.
 pub(crate) fn unwritten(why: &str) -> String {
-    format!("{UNCONFIRMED}1: the broker has the event, but marking it PUBLISHED failed: {why}")
+    format!("{UNCONFIRMED}1: the broker has it, but the table does not take that: {why}")
 }
 
 /// Returns the `last_error` for an event that the broker has nacked.

@@ -77,13 +77,13 @@ pub(super) fn refusal(message: &Message, reply: &str) -> Attempt {
         // An exchange of type `x-delayed-message` returns a message as unroutable, and still delivers it later. AMQP
         // offers no way to ask for an exchange's type, so the error says that a queue may get this message after all.
         last_error::in_doubt(&format!(
-            "{reply}: the event has an x-delay header; set unroutable = \"accept\" on its route if exchange \
-             \"{exchange}\" is of type x-delayed-message, else bind a queue for routing key \"{routing_key}\""
+            "{reply}: it has an x-delay header; set unroutable = \"accept\" on its route if exchange \"{exchange}\" \
+             is of type x-delayed-message, else bind a queue for routing key \"{routing_key}\""
         ))
     } else {
         format!(
             "{reply}: no queue is bound to exchange \"{exchange}\" for routing key \"{routing_key}\"; \
-             bind one, or, to drop such an event, set unroutable = \"accept\" on its route"
+             bind one, or set unroutable = \"accept\" on its route"
         )
     };
     Attempt::refused(Reason::Unroutable, text)
