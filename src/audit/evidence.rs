@@ -170,8 +170,8 @@ impl Evidence {
         if !self.types.is_empty() || !self.routing_keys.is_empty() {
             return follows_first || event.published >= self.oldest;
         }
-        // The outbox's retention may have deleted all handled events from before a run of lost events. Then the first
-        // events that were handled after that run count as proof that the queue was bound.
+        // Suppose that the consumer missed a series of events, and retention has deleted all earlier ones from the
+        // outbox. The first events that were handled after the gap then count as proof that the queue was bound.
         let ends_gap = (self.first.zip(self.first_of.get(&self.key(event))))
             .is_some_and(|(first, own)| own.published <= first.published + SETTLE_SECONDS);
         self.proves(event) || (ends_gap && !follows_first && event.published >= self.oldest)

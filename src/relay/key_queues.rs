@@ -47,8 +47,8 @@ pub(super) enum KeyState {
 /// next.
 pub(super) struct KeysLeft {
     pub(super) keys: Vec<(String, KeyState)>,
-    /// The ordering keys for which the claim had locked rows but could not send them. Other claims have skipped those
-    /// rows meanwhile, so the cursor should look at these keys again.
+    /// The ordering keys for which the claim had locked rows but could not send them. Other claims have passed over
+    /// those locked rows meanwhile, so the relay should try these keys again.
     pub(super) withheld: Vec<String>,
 }
 

@@ -26,7 +26,7 @@ enum Form {
     SortOrder,
     Assignments,
     Payload,
-    /// A value that is cast to this type.
+    /// An SQL expression. The field names the SQL type to which it is cast, such as `jsonb`.
     Value(&'static str),
 }
 

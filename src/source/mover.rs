@@ -217,7 +217,7 @@ impl TableMemory {
             self.warnings = turn.warnings()?;
         }
         let may_move_held_rows = starts_over && self.held.start_over();
-        // The rows of keys that this turn has left out are still pending.
+        // This turn did not list the rows with the ordering keys in `without_keys`, so those may still be pending.
         let has_more = end == TurnEnd::Limit || may_move_held_rows || !limits.without_keys.is_empty();
         Ok(if has_more { TableState::Backlog } else { TableState::CaughtUp })
     }

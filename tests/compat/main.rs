@@ -25,7 +25,7 @@ use releases::{RELEASES, table_formats};
 use scene::{Scene, works_on_an_original_table_after_init};
 
 #[test]
-fn earlier_relays_work_on_each_released_table_after_todays_init() {
+fn older_relays_work_on_the_table_of_each_release_after_the_current_init_upgrades_it() {
     for (own, relay) in RELEASES.iter().zip(relays()) {
         for release in &table_formats() {
             let mut scene = Scene { relay, ..Scene::restored(release).after_init() };

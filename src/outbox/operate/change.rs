@@ -59,8 +59,8 @@ pub const SKIPPABLE: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dea
 /// The arguments of [`Outbox::skip`], which marks events as SKIPPED so that they are not sent.
 #[derive(Debug, Clone)]
 pub struct Skip {
-    /// Selects the events to skip. A filter without a status selects all statuses in [`SKIPPABLE`]. Any other status is
-    /// ignored.
+    /// Selects the events to skip. Only events with a status in [`SKIPPABLE`] can match. If the filter lists no status,
+    /// all of those statuses match.
     pub filter: Filter,
     /// If this is true, only the event that blocks the filter's ordering key is skipped, provided that it matches the
     /// filter. The first event of a key blocks it if that event is DEAD, backing off or scheduled. An event that is
@@ -110,8 +110,8 @@ pub struct Changes {
     /// The first ten affected events, in their state before the change. A dry run lists the events that it would
     /// change.
     pub examples: Vec<Listed>,
-    /// The id of the last row that was examined, if the command reached its limit or `go_on` stopped it. This is `None`
-    /// if the command ran to its end.
+    /// The id of the last row that was examined, if the command stopped early: it reached its limit, or the caller's
+    /// callback returned false. This is `None` if the command ran to its end.
     pub stopped_at: Option<i64>,
 }
 

@@ -126,7 +126,7 @@ struct Test {
     /// had an overdue confirm.
     destination: Option<Destination>,
     version: Version,
-    /// The entry to record for the destination if the test fails. The entry's `since` is the start of the test.
+    /// If the test fails, this is stored to mark the destination as not confirming. Its `since` is the start of the test.
     silence: Silence,
     /// How long the test's claim waits for its outcome.
     patience: Duration,

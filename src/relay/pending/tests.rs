@@ -89,7 +89,7 @@ fn try_all(pending: &mut PendingWrites, written: &[i64], refused: &[i64], open: 
 fn too_many_pending_confirms_are_an_error_that_names_the_reason() {
     assert_eq!(with_pending_confirms(LIMIT).check_limits(), Ok(()));
     let mut pending = with_pending_confirms(LIMIT + 1);
-    let words = "1001 events are confirmed and cannot be marked as PUBLISHED";
+    let words = "the broker has confirmed 1001 events that cannot be marked as PUBLISHED";
     assert_eq!(
         pending.check_limits().unwrap_err().to_string(),
         format!("{words}: other transactions have locked their rows")

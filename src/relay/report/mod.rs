@@ -86,8 +86,8 @@ pub(super) enum LogScope {
 /// Records that another relay on this table publishes to another broker, which splits the events between two brokers.
 #[derive(Clone, Copy)]
 struct SplitSighting {
-    /// False if the two relays may only be connected to different nodes of one cluster. That cannot be ruled out unless
-    /// the cluster was given a name.
+    /// True if the other relay certainly uses another broker or virtual host. False if it might just use another node
+    /// of the same cluster, which can be ruled out only if the cluster has a name.
     is_certain: bool,
     seen: Instant,
     logged: Instant,

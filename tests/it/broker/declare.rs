@@ -118,7 +118,7 @@ fn a_missing_configure_permission_fails_only_the_events_of_the_affected_route() 
     let (queue, exchange) = (world.queue(), unique("forbidden"));
     let user = log_in_without_configure(&mut world);
     world.configure(&(route("order.*", &exchange, "topic") + ACCEPT));
-    let remedy = "give the broker's user the configure permission on it";
+    let remedy = "give the broker's user the configure permission on the exchange";
     let check = world.outboxd(&["check", "--config", world.config_path()]);
     assert!(check.code == Some(77) && check.stdout.contains(remedy), "{check:?}");
     let without_events = world.once(&[], 0);

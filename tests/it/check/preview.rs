@@ -35,7 +35,7 @@ fn a_dry_run_lists_each_due_event_with_its_outcome_and_changes_nothing() {
     let expected = [
         of(0, "publish", "", &to),
         of(1, "publish", " key \"order-7\"", &to),
-        of(2, "refuse", "", ": its route's routing key needs {ordering_key} and the event has none"),
+        of(2, "refuse", "", ": the event lacks a value: its route's routing key needs {ordering_key}"),
         of(3, "refuse", "", ": payload has 2000 bytes, payload_max is 1024"),
         of(4, "expire", "", ": expired_at passed before it was sent"),
         of(5, "dead", "", ": headers are not a JSON object"),

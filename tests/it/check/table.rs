@@ -243,7 +243,7 @@ mod slow {
         for (sql, words) in [
             (
                 "create trigger \"Touch\" before update on event_outbox for each row execute function pass()",
-                "trigger \"Touch\" runs at each status update by the relay; if it rejects an update, the event is sent again -> ignore this if it never rejects",
+                "trigger \"Touch\" runs at each status update by the relay; if it rejects an update, the event is sent again -> if it never rejects",
             ),
             (
                 "create constraint trigger late after update of payload, status on event_outbox

@@ -120,7 +120,9 @@ mod slow {
     fn once_gives_up_on_a_frozen_database_after_max_duration_plus_grace() {
         let ended = beside_a_frozen_database(&["--max-duration", "5s"], |_| {});
         assert!(
-            ended.stderr.contains("outboxd: the run did not stop within 1s (grace) after --max-duration"),
+            ended
+                .stderr
+                .contains("outboxd: the run did not stop within its grace period of 1s after --max-duration"),
             "{ended:?}"
         );
         assert!(ended.stdout.contains("stopped by --max-duration 5s, more events are due"), "{ended:?}");
@@ -131,7 +133,9 @@ mod slow {
     fn once_prints_its_summary_if_a_signal_ends_it_while_the_database_is_frozen() {
         let ended = beside_a_frozen_database(&[], |relay| relay.signal("TERM"));
         assert!(
-            ended.stderr.contains("outboxd: the run did not stop within 1s (grace) after the signal"),
+            ended
+                .stderr
+                .contains("outboxd: the run did not stop within its grace period of 1s after the signal"),
             "{ended:?}"
         );
         assert!(ended.stdout.starts_with("claimed ") && ended.stdout.lines().count() == 1, "{ended:?}");
@@ -154,7 +158,7 @@ mod slow {
         world.sql(sql);
         let ended = start(&world, &["--max-duration", "4s", "--grace", "1s"]).wait(DEADLINE);
         assert_eq!(ended.code, Some(69), "{ended:?}");
-        let expected = "outboxd: the run did not stop within 1s (grace) after --max-duration: a server does not answer, or a trigger \
+        let expected = "outboxd: the run did not stop within its grace period of 1s after --max-duration: a server does not answer, or a trigger \
             or lock on the table delays the status updates. Events that were in flight will be sent again\n";
         assert!(ended.stderr.ends_with(expected), "{ended:?}");
     }

@@ -76,9 +76,9 @@ fn an_event_that_does_not_fit_its_route_is_refused_and_others_are_sent() {
     let queue = world.queue();
     world.configure(&format!("payload_max = '1KiB'\n{}", route(&queue, OPTIONS)));
     let cases = [
-        (r#"1], "admin": [true"#, "'a'", "one JSON value"),
-        ("", "'b'", "one JSON value"),
-        ("{} {}", "'c'", "one JSON value"),
+        (r#"1], "admin": [true"#, "'a'", "not valid JSON"),
+        ("", "'b'", "not valid JSON"),
+        ("{} {}", "'c'", "not valid JSON"),
         (&"1".repeat(1000), "'d'", "payload_max is 1024"),
         ("{}", "null", "needs {ordering_key}"),
         ("{}", "repeat('k', 300)", "over 255 bytes"),

@@ -189,7 +189,7 @@ fn an_event_fails_if_it_cannot_fill_the_routing_key_template() {
     ));
     let columns = "event_type, ordering_key";
     let rows = [
-        failed("no key", columns, format!("'{keyed}', null"), "needs {ordering_key} and the event has none"),
+        failed("no key", columns, format!("'{keyed}', null"), "routing key needs {ordering_key}"),
         failed("long key", columns, format!("'{keyed}', repeat('k', 256)"), "routing key of 256 bytes"),
     ];
     check(&mut world, &queue, &[], &rows);

@@ -188,7 +188,7 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
         (
             &["purge", "--older-than", "1d", "--id"],
             &published,
-            "it is PUBLISHED, but it is newer than the cutoff",
+            "it is PUBLISHED, but is not old enough to be purged",
         ),
     ];
     for (arguments, id, reason) in cases {

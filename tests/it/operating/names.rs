@@ -57,7 +57,10 @@ fn retry_and_skip_resolve_row_ids_and_event_ids_as_show_does() {
     assert_eq!(contents(&mut world), before);
     assert_eq!(says(&world, &["retry", "1", "b"]), "retried 2 events\n");
     assert_eq!(says(&world, &["skip", "row:3", "--reason", "why"]), "skipped 1 event\n");
-    assert_eq!(says(&world, &["skip", "900"]), "took 900 as an event id: it is in row 5\nskipped 1 event\n");
+    assert_eq!(
+        says(&world, &["skip", "900"]),
+        "took 900 as an event id, not a row id: that event is in row 5\nskipped 1 event\n"
+    );
     assert_eq!(listed(&world, &["--status", "failed"]), [1, 2]);
     assert_eq!(listed(&world, &["--status", "skipped"]), [3, 5]);
 }

@@ -176,7 +176,7 @@ fn old_snapshots_lists_a_session_whose_details_the_role_may_not_see() {
 }
 
 #[test]
-fn old_snapshots_lists_an_idle_writer_and_not_the_newer_reader_beside_it() {
+fn the_list_of_old_snapshots_has_an_idle_write_transaction_but_not_a_later_reader() {
     // The test needs its own server, because snapshots depend on the transactions of all databases.
     let server = crate::harness::Postgres::start(&Default::default());
     let database = server.database_from("outbox", crate::world::init);

@@ -84,7 +84,7 @@ mod slow {
     fn a_trigger_that_keeps_a_source_row_pending_holds_back_only_the_key_of_that_row() {
         let mut app = App::new(&[]);
         for (trigger, body, why) in [
-            ("trigger t before update on app", "", "keeps `done` from changing the row"),
+            ("trigger t before update on app", "", "prevents the source's `done` from changing the row"),
             (
                 "trigger t after update on app",
                 "update app set sent = false where id = new.id;",

@@ -214,7 +214,7 @@ fn an_init_that_ended_before_its_constraint_was_validated_is_finished_by_the_nex
 }
 
 #[test]
-fn the_relay_works_on_a_completed_original_table() {
+fn the_relay_publishes_from_an_applications_own_table_after_init_completes_it() {
     let database = Servers::shared().database();
     database.connect().batch_execute(ORIGINAL).unwrap();
     init(&database, &[], 0);
@@ -303,11 +303,11 @@ fn init_rejects_an_incompatible_table_with_the_reason_and_does_not_change_it() {
         ("alter column created_at type text", "column created_at is text, not timestamp with time zone"),
         (
             "add check (status in ('WAITING', 'PUBLISHED', 'FAILED'))",
-            "its status column does not accept DEAD, EXPIRED",
+            "the table's status column does not accept DEAD, EXPIRED",
         ),
         (
             "alter column status drop default, alter column status type three using 'WAITING'::three",
-            "its status column does not accept DEAD, EXPIRED",
+            "the table's status column does not accept DEAD, EXPIRED",
         ),
     ];
     for (change, reason) in cases {

@@ -93,7 +93,7 @@ fn others_go_on(mut scene: Scene, flags: &[&str], labels: &str, write: impl Fn(&
     scene.world.wait_for_published_by(&relay, BACKLOG + 10 + 2 * ROUNDS);
     let arrived: HashSet<String> = scene.world.arrivals(&scene.silent).into_iter().collect();
     assert_eq!(arrived.len() as i64, BACKLOG + ROUNDS);
-    relay.wait_for_line("nothing is wrong with the destinations any more", DEADLINE);
+    relay.wait_for_line("the problems reported earlier for the destinations are gone", DEADLINE);
     assert!(!get(address, "/metrics").body.contains("outboxd_silent_destination{"));
     assert_eq!(relay.output().1.matches("confirms nothing").count(), 1, "{relay}");
 }

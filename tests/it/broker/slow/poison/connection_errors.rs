@@ -83,7 +83,7 @@ fn the_connection_stays_open_when_the_broker_refuses_a_forbidden_or_oversized_me
 /// The broker's error names the routing key and is cut at 255 bytes, here inside a character. The client cannot parse
 /// it.
 #[test]
-fn a_broker_error_cut_inside_a_utf8_character_fails_no_other_event() {
+fn if_the_broker_truncates_its_error_text_mid_character_only_the_faulty_event_fails() {
     let mut world = world();
     let topics = exchange(&world, ExchangeType::Topic);
     world.configure(&routes(&[&topics]));
