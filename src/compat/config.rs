@@ -66,12 +66,12 @@ impl Config {
     pub fn from_given(given: &[Given], routes: &[GivenRoute]) -> Result<Self, Problems> {
         let settings = read(given, routes).all()?;
         if settings.routing.routes.iter().any(RouteEntry::has_envelope) {
-            let why = "the Config struct has no fields for the route keys headers and body; pass the \
+            let why = "a route sets `headers` or `body`, for which the Config struct has no fields; pass the \
                 route to Config::builder().toml()";
             return Err(Problems(vec![Problem::new("route", why)]));
         }
         if settings.routing.routes.iter().any(|route| route.declare.is_some()) {
-            let why = "the Config struct has no field for the route key declare; pass the route to \
+            let why = "a route sets `declare`, for which the Config struct has no field; pass that route to \
                 Config::builder().toml()";
             return Err(Problems(vec![Problem::new("route", why)]));
         }

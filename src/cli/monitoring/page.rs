@@ -261,7 +261,7 @@ impl Page<'_> {
         html! {
             h2 { "Blocked keys" }
             ul.rows { @for (head, is_new) in with_new_causes(&blocked.heads) { (self.blocked_key(head, is_new)) } }
-            @if blocked.more { p.more { "There may be more blocked keys than were counted." } }
+            @if blocked.more { p.more { "The search stopped at its limit, so more keys may be blocked than are listed here." } }
             @else if left > 0 { p.more { "And " (count(left)) " more." } }
         }
     }

@@ -173,8 +173,7 @@ pub(in crate::publisher) fn describe(error: &amiquip::Error) -> String {
 /// prefixes the text with the broker's name.
 pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) -> Error {
     use amiquip::Error::*;
-    const AT_LIMIT: &str =
-        "raise the limit, or close unused connections; the relay needs one channel per worker, plus 2";
+    const AT_LIMIT: &str = "raise that limit in RabbitMQ; a relay needs one connection, and two channels more than its setting workers";
     let (denied, unavailable) = (Kind::Denied(Server::Broker), Kind::Unavailable(Server::Broker));
     let failed = |kind, why: &str| Error::new(kind, format!("failed: {why}"));
     let vhost = &address.vhost;

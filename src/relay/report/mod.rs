@@ -203,8 +203,7 @@ impl Reporter {
     pub(super) fn saw_peers(&mut self, peers: &[(String, Vec<bool>)]) {
         let Some(split) = self.node.as_ref().and_then(|node| split::find(node, peers)) else {
             if self.split.take_if(|last| clock::since(last.seen) > SPLIT_GONE_AFTER).is_some() {
-                LogLine::new(Level::Info, "no other relay is seen publishing to a different broker any more")
-                    .log();
+                LogLine::new(Level::Info, "events no longer appear to be split between two brokers").log();
                 self.emit(Happening::OtherBrokerGone);
             }
             return;

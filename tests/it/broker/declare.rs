@@ -167,10 +167,5 @@ fn stage_1_declares_the_exchange_of_a_route_from_the_config_builder() {
 
     let text = format!("database_url = \"postgres://h/d\"\namqp_url = \"amqp://h\"\n{routes}");
     let (given, routes) = parse_toml(&text, "o.toml").unwrap();
-    assert!(
-        Config::from_given(&given, &routes)
-            .unwrap_err()
-            .to_string()
-            .contains("no field for the route key declare")
-    );
+    assert!(Config::from_given(&given, &routes).unwrap_err().to_string().contains("a route sets `declare`"));
 }
