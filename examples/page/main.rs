@@ -88,7 +88,7 @@ fn main() -> ExitCode {
     bus.memory_alarm(true);
     insert(&mut client, "order.paid", 300, None);
     harness::wait_until("the page says that the broker blocks", DEADLINE, || {
-        read(&url).contains("The broker has blocked").then_some(())
+        read(&url).contains("The broker blocks publishers").then_some(())
     });
     thread::sleep(Duration::from_secs(20));
     pictures(&url, &folder, "trouble");
