@@ -97,7 +97,9 @@ mod slow {
         wait_until(&format!("the other key's row is moved:\n{relay}"), DEADLINE, || {
             (app.number("select count(*) from app where key = 'two' and sent") == 1).then_some(())
         });
-        assert!(app.pending() > 0);
+        // The first 12,000 rows fill the drain. The other key must not wait for much more of the backlog than those.
+        let pending = app.pending();
+        assert!(pending > 10_000, "only {pending} rows were left");
     }
 
     #[test]
