@@ -35,11 +35,11 @@ pub(super) struct Dispatcher {
     /// The jobs that wait to be sent on a separate channel, because one of them may close its channel or end the
     /// connection.
     suspects: VecDeque<Job>,
-    /// The jobs that test whether a destination sends confirms. Each waits here until it gets a channel of its own.
-    waiting_tests: VecDeque<Job>,
-    /// The ids of the destination tests that are still running, including those that the relay has stopped waiting for.
-    /// A destination test is one message that shows whether its queue sends confirms.
-    tests: BTreeSet<JobId>,
+    /// Each probe waits here until it gets a channel of its own.
+    waiting_probes: VecDeque<Job>,
+    /// The ids of the probes that are still running, including those that the relay has stopped waiting for. A probe is
+    /// one message that shows whether its destination confirms.
+    probes: BTreeSet<JobId>,
     /// The limit on unconfirmed messages for the next worker that resends suspects. It is kept here so that the search
     /// for a faulty message can go on after the broker has closed the previous worker's channel.
     suspect_window: SuspectWindow,
@@ -58,13 +58,13 @@ impl Dispatcher {
     }
 
     /// Queues new jobs. A job that may be faulty (a suspect) or must be sent alone is queued for a separate channel,
-    /// a test of a destination for a channel of its own, and all others for the ordinary workers.
+    /// a probe for a channel of its own, and all others for the ordinary workers.
     pub(super) fn accept(&mut self, jobs: Vec<Job>) {
         self.outstanding.extend(jobs.iter().map(|job| job.id));
         for job in jobs {
-            if job.test_wait.is_some() {
-                self.tests.insert(job.id);
-                self.waiting_tests.push_back(job);
+            if job.probe_wait.is_some() {
+                self.probes.insert(job.id);
+                self.waiting_probes.push_back(job);
             } else if job.is_suspect || job.alone {
                 self.is_suspects_only |= job.risky;
                 self.suspects.push_back(job);
@@ -104,9 +104,9 @@ impl Dispatcher {
         None
     }
 
-    /// Returns the next job that tests whether its destination sends confirms, if one may be sent now.
-    pub(super) fn next_test(&mut self) -> Option<Job> {
-        if self.is_open { self.waiting_tests.pop_front() } else { None }
+    /// Returns the next probe, if one may be sent now.
+    pub(super) fn next_probe(&mut self) -> Option<Job> {
+        if self.is_open { self.waiting_probes.pop_front() } else { None }
     }
 
     /// Hands out the waiting suspects (messages that may be faulty) for a resend on a separate channel, together with
@@ -160,13 +160,13 @@ impl Dispatcher {
     }
 
     /// Records a job's outcome, unless the job already has one. If the relay has stopped waiting for the job, an ack is
-    /// still reported, as a late confirm, and any other outcome is dropped unless it ends a test.
+    /// still reported, as a late confirm, and any other outcome is dropped unless it ends a probe.
     pub(super) fn record_outcome(&mut self, id: JobId, attempt: Attempt) {
-        let was_test = self.tests.remove(&id);
+        let was_probe = self.probes.remove(&id);
         if self.outstanding.remove(&id) {
             self.results.push_back(JobResult::Attempt(id, attempt));
-        } else if was_test {
-            self.results.push_back(JobResult::TestEnded(id, attempt));
+        } else if was_probe {
+            self.results.push_back(JobResult::ProbeEnded(id, attempt));
         } else if self.late.remove(&id) {
             if let Outcome::Confirmed(receipt) = attempt.outcome {
                 self.results.push_back(JobResult::Late(id, receipt));
@@ -174,10 +174,10 @@ impl Dispatcher {
         }
     }
 
-    /// Reports `attempt` as the outcome of a job that tests its destination, so that the job's claim can commit. The
-    /// test itself keeps waiting for its confirm.
-    pub(super) fn stop_waiting_for_test(&mut self, id: JobId, attempt: Attempt) {
-        if self.tests.contains(&id) && self.outstanding.remove(&id) {
+    /// Reports `attempt` as the outcome of a probe, so that its claim can commit. The probe itself keeps waiting for
+    /// its confirm.
+    pub(super) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {
+        if self.probes.contains(&id) && self.outstanding.remove(&id) {
             self.results.push_back(JobResult::Attempt(id, attempt));
         }
     }
@@ -220,10 +220,10 @@ impl Dispatcher {
         for job in in_flight {
             if !self.outstanding.contains(&job.id) {
                 // The relay has stopped waiting for this job, so it is not resent. Its channel is closed, so no late
-                // confirm can come. This call only stops tracking the job, and ends its test if it was one.
+                // confirm can come. This call only stops tracking the job, and ends it if it was a probe.
                 self.record_outcome(job.id, job.cancelled());
-            } else if job.test_wait.is_some() {
-                self.waiting_tests.push_back(Job { is_suspect: true, ..job.into_resend() });
+            } else if job.probe_wait.is_some() {
+                self.waiting_probes.push_back(Job { is_suspect: true, ..job.into_resend() });
             } else if names_a_destination && !is_named(&job) {
                 self.backlog.push_back(job.into_resend());
             } else {
@@ -246,7 +246,7 @@ impl Dispatcher {
     pub(super) fn cancel_unsent(&mut self, unsent_suspects: Vec<Job>) {
         let mut jobs = std::mem::take(&mut self.backlog);
         jobs.append(&mut self.suspects);
-        jobs.append(&mut self.waiting_tests);
+        jobs.append(&mut self.waiting_probes);
         jobs.extend(unsent_suspects);
         for job in jobs {
             self.record_outcome(job.id, job.cancelled());
@@ -259,7 +259,7 @@ impl Dispatcher {
     pub(super) fn abandon(&mut self, reason: &str) -> u64 {
         let last = self.outstanding.iter().map(|id| id.claim).max();
         for id in std::mem::take(&mut self.outstanding) {
-            if !self.tests.contains(&id) {
+            if !self.probes.contains(&id) {
                 self.late.insert(id);
             }
             self.results
@@ -275,7 +275,7 @@ impl Dispatcher {
         self.late.clear();
         let is_shared = self.outstanding.len() > 1;
         let attempt = Attempt { is_shared, ..Attempt::unknown(doubt) };
-        for id in &self.outstanding | &self.tests {
+        for id in &self.outstanding | &self.probes {
             self.record_outcome(id, attempt.clone());
         }
     }
@@ -300,9 +300,9 @@ impl Dispatcher {
         !self.late.is_empty()
     }
 
-    /// Returns whether the job `id` is a destination test that is still running.
-    pub(super) fn is_testing(&self, id: JobId) -> bool {
-        self.tests.contains(&id)
+    /// Returns whether the job `id` is a probe that is still running.
+    pub(super) fn is_probing(&self, id: JobId) -> bool {
+        self.probes.contains(&id)
     }
 
     /// Returns whether ordinary jobs are paused, because a message that may have ended an earlier connection has to be
@@ -313,7 +313,7 @@ impl Dispatcher {
 
     /// Returns whether any dispatched job is still without an outcome.
     pub(super) fn is_sending(&self) -> bool {
-        self.outstanding.len() > self.backlog.len() + self.suspects.len() + self.waiting_tests.len()
+        self.outstanding.len() > self.backlog.len() + self.suspects.len() + self.waiting_probes.len()
     }
 }
 

@@ -92,9 +92,9 @@ pub struct Job {
     /// If true, the message is a suspect: it may be the reason why a channel closed or a connection ended. Suspects are
     /// published on a separate channel, so that they cannot disturb other messages.
     is_suspect: bool,
-    /// If set, the message tests whether its destination confirms, and waits this long for the confirm. Such a message
-    /// gets a channel to itself, and the connection stays open if no confirm comes.
-    test_wait: Option<Duration>,
+    /// If set, the message is a probe, which shows whether its destination confirms. A probe gets a channel to itself
+    /// and waits this long for its confirm. The connection stays open if no confirm comes.
+    probe_wait: Option<Duration>,
     /// If true, the message was published before on this connection, and may already be in a queue.
     in_doubt: bool,
     /// If true, the broker has already nacked the message once on this connection.
@@ -112,7 +112,7 @@ impl Job {
             alone: false,
             risky: false,
             is_suspect: false,
-            test_wait: None,
+            probe_wait: None,
             in_doubt: false,
             was_nacked: false,
             sent_at: None,
@@ -126,9 +126,9 @@ impl Job {
         Self { is_suspect, risky: is_suspect, ..Self::new(JobId { claim, row: event.id }, message) }
     }
 
-    /// Makes the job a test of whether its destination confirms within `wait`.
-    pub(crate) fn into_test(self, wait: Duration) -> Self {
-        Self { test_wait: Some(wait), ..self }
+    /// Makes the job a probe, which shows whether its destination confirms within `wait`.
+    pub(crate) fn into_probe(self, wait: Duration) -> Self {
+        Self { probe_wait: Some(wait), ..self }
     }
 
     /// Returns whether this job may be published on a channel whose unconfirmed messages are in `ledger`.
@@ -179,9 +179,8 @@ pub(crate) enum JobResult {
     Attempt(JobId, Attempt),
     /// The broker confirmed a job after the relay had stopped waiting and the outcome was reported as unknown.
     Late(JobId, Receipt),
-    /// A job that tests whether its destination sends confirms has ended with this outcome, after the relay had stopped
-    /// waiting for the job.
-    TestEnded(JobId, Attempt),
+    /// A probe has ended with this outcome, after its claim had stopped waiting for it.
+    ProbeEnded(JobId, Attempt),
 }
 
 /// A result that [`Session::wait`] returns.

@@ -134,13 +134,13 @@ impl Nacks {
 
 impl Session {
     /// Returns the job if the broker's `verdict` should be reported now. Returns `None` if the job was nacked and is
-    /// kept, to be published again on a new channel. A test of a destination is never kept, because its channel is new.
+    /// kept, to be published again on a new channel. A probe is never kept, because its channel is new.
     pub(super) fn unless_held(&mut self, worker: u64, job: Job, verdict: &Verdict) -> Option<Job> {
         if *verdict != Verdict::Nacked {
             for held in self.nacks.acked(worker, &job) {
                 self.dispatcher.record_outcome(held.id, attempt(&held, Verdict::Nacked));
             }
-        } else if job.test_wait.is_none()
+        } else if job.probe_wait.is_none()
             && job.id.claim >= self.shared.abandoned_below.load(Ordering::Relaxed)
         {
             return self.nacks.nacked(worker, job, self.last_update);

@@ -15,7 +15,7 @@
 //!    has sent a few hundred messages to a silent queue. The unconfirmed jobs of *all* channels are `Unknown`, and jobs
 //!    that were never published are `Unsent`. The reset discards bytes that still wait in the socket, and no confirm
 //!    can arrive afterwards.
-//! 2. **A test of a destination stalls.** After a timeout, the relay tests destinations with single messages, each on a
+//! 2. **A probe stalls.** After a timeout, the relay sends single messages to see which destinations confirm, each on a
 //!    channel of its own (`relay/destinations/`). Only that channel is closed, and the connection goes on.
 //! 3. **The workers hang** inside the client library, where they cannot check their deadlines. If no worker reports
 //!    anything for twice `publish_timeout` plus 5 s, the session resets the connection as in case 1.
@@ -99,9 +99,9 @@ impl Session {
         self.running_workers -= 1;
         match role {
             WorkerRole::Ordinary => self.dispatcher.put_back(next_job.into_iter().collect()),
-            // A destination test stays unsent only if the connection has ended, and the test then gets its outcome
-            // together with all other jobs.
-            WorkerRole::Test(_) => {}
+            // A probe stays unsent only if the connection has ended, and the probe then gets its outcome together with
+            // all other jobs.
+            WorkerRole::Probe(_) => {}
             WorkerRole::IsolatedResend(window) => {
                 let window = match cause {
                     ExitCause::Closed(_) => window.after_close(in_flight.len()),
@@ -114,7 +114,7 @@ impl Session {
         }
         match (cause, role) {
             _ if matches!(self.state, State::Lost(_)) => {}
-            (ExitCause::Finished, WorkerRole::IsolatedResend(_) | WorkerRole::Test(_)) => {}
+            (ExitCause::Finished, WorkerRole::IsolatedResend(_) | WorkerRole::Probe(_)) => {}
             // `nacks.rs` closed this worker's job queue in order to replace its channel.
             (ExitCause::Finished, WorkerRole::Ordinary) => self.add_worker(role, self.job_receiver.clone()),
             (ExitCause::Closed(Closed::Channel(error)), _) => {
@@ -139,7 +139,7 @@ impl Session {
                     self.add_worker(role, self.job_receiver.clone());
                 }
             }
-            (ExitCause::Stalled, WorkerRole::Test(_)) => self.report_overdue(&in_flight),
+            (ExitCause::Stalled, WorkerRole::Probe(_)) => self.report_overdue(&in_flight),
             (ExitCause::Stalled, _) => {
                 self.report_overdue(&in_flight);
                 self.kill_connection(&Doubt::Timeout(self.config.publish_timeout));
@@ -160,10 +160,10 @@ impl Session {
         self.dispatcher.record_outcome(job.id, Attempt { is_shared: true, ..overdue });
     }
 
-    /// Starts a worker for each waiting test of a destination.
-    pub(super) fn start_tests(&mut self) {
-        while let Some(job) = self.dispatcher.next_test() {
-            let role = WorkerRole::Test(job.test_wait.unwrap_or_default());
+    /// Starts a worker for each waiting probe.
+    pub(super) fn start_probes(&mut self) {
+        while let Some(job) = self.dispatcher.next_probe() {
+            let role = WorkerRole::Probe(job.probe_wait.unwrap_or_default());
             let (job_sender, job_receiver) = unbounded();
             let _ = job_sender.send(job); // The send cannot fail, because the receiver is right here.
             self.add_worker(role, job_receiver);

@@ -101,18 +101,18 @@ impl Session {
         }
         // The dispatcher may just have set jobs aside as suspects.
         self.resend_suspects();
-        self.start_tests();
+        self.start_probes();
     }
 
-    /// Reports `attempt` as the outcome of a job that tests its destination, unless the job already has an outcome. The
-    /// test keeps waiting for its confirm, and its end is reported as [`JobResult::TestEnded`].
-    pub(crate) fn stop_waiting_for_test(&mut self, id: JobId, attempt: Attempt) {
-        self.dispatcher.stop_waiting_for_test(id, attempt);
+    /// Reports `attempt` as the outcome of a probe, unless the probe already has an outcome. The probe keeps waiting
+    /// for its confirm, and its end is reported as [`JobResult::ProbeEnded`].
+    pub(crate) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {
+        self.dispatcher.stop_waiting_for_probe(id, attempt);
     }
 
-    /// Returns whether the job `id` is a destination test that is still running on this connection.
-    pub(crate) fn is_testing(&self, id: JobId) -> bool {
-        self.dispatcher.is_testing(id)
+    /// Returns whether the job `id` is a probe that is still running on this connection.
+    pub(crate) fn is_probing(&self, id: JobId) -> bool {
+        self.dispatcher.is_probing(id)
     }
 
     /// Waits for the next outcome or late confirm. Returns `None` when `deadline` passes, when the connection's state
@@ -152,8 +152,8 @@ impl Session {
         self.receive(deadline).and_then(|result| match result {
             JobResult::Attempt(id, attempt) => Some(News::Outcome(id, attempt.outcome)),
             JobResult::Late(id, receipt) => Some(News::Late(id, receipt)),
-            // Only the relay tests destinations, and it calls `receive`.
-            JobResult::TestEnded(..) => None,
+            // Only the relay sends probes, and it calls `receive`.
+            JobResult::ProbeEnded(..) => None,
         })
     }
 

@@ -35,10 +35,10 @@ pub(super) enum WorkerRole {
     /// The worker publishes only suspects, which are messages that may have closed a channel or ended a connection
     /// before. It has its own job queue, and its own limit on unconfirmed messages.
     IsolatedResend(SuspectWindow),
-    /// The worker publishes one message, which tests whether its destination confirms. No other message may share the
+    /// The worker publishes one probe, which shows whether its destination confirms. No other message may share the
     /// channel, because RabbitMQ handles nothing else on a channel that waits for a quorum queue without a majority.
     /// The value is how long the worker waits for the confirm.
-    Test(Duration),
+    Probe(Duration),
 }
 
 /// A report from a worker to its session.
@@ -150,7 +150,7 @@ impl Session {
     ) -> amiquip::Result<()> {
         let timeout = match role {
             WorkerRole::Ordinary | WorkerRole::IsolatedResend(_) => self.config.publish_timeout,
-            WorkerRole::Test(wait) => wait,
+            WorkerRole::Probe(wait) => wait,
         };
         self.last_worker += 1;
         let asked = Instant::now();
@@ -181,9 +181,9 @@ impl Session {
                 slow_nack_time: Duration::ZERO,
             })
         })?;
-        if let WorkerRole::Test(_) = role {
-            // A test may wait for a minute, so it must not occupy one of the pool's few threads.
-            let thread = thread::Builder::new().name("outboxd-test".into());
+        if let WorkerRole::Probe(_) = role {
+            // A probe may wait for a minute, so it must not occupy one of the pool's few threads.
+            let thread = thread::Builder::new().name("outboxd-probe".into());
             thread.spawn(move || worker.run()).map_err(|source| amiquip::Error::ForkFailed { source })?;
         } else {
             self.pool.spawn(move || worker.run());
@@ -315,7 +315,7 @@ impl ChannelWorker {
     fn can_take_job(&self) -> bool {
         let ordinary = self.shared.window.load(Ordering::Relaxed);
         let window = match self.role {
-            WorkerRole::Ordinary | WorkerRole::Test(_) => ordinary,
+            WorkerRole::Ordinary | WorkerRole::Probe(_) => ordinary,
             WorkerRole::IsolatedResend(window) => window.limit(ordinary),
         };
         !self.is_queue_closed && self.next_job.is_none() && self.ledger.len() < window

@@ -49,12 +49,12 @@ pub(super) trait Connection: Sized {
     /// Returns whether the broker may still confirm a message that the relay has stopped waiting for.
     fn awaits_late(&self) -> bool;
 
-    /// Reports `attempt` as the outcome of a job that tests its destination, unless the job already has an outcome. The
-    /// test keeps waiting for its confirm, and `receive` reports its end.
-    fn stop_waiting_for_test(&mut self, job: JobId, attempt: Attempt);
+    /// Reports `attempt` as the outcome of a probe, unless the probe already has an outcome. The probe keeps waiting
+    /// for its confirm, and `receive` reports its end.
+    fn stop_waiting_for_probe(&mut self, job: JobId, attempt: Attempt);
 
-    /// Returns whether `job` is a destination test that is still running on this connection.
-    fn is_testing(&self, job: JobId) -> bool;
+    /// Returns whether `job` is a probe that is still running on this connection.
+    fn is_probing(&self, job: JobId) -> bool;
 
     /// Returns how many unconfirmed messages all channels together may have at once.
     fn windows(&self) -> usize {
@@ -131,12 +131,12 @@ impl Connection for Session {
         Self::awaits_late(self)
     }
 
-    fn stop_waiting_for_test(&mut self, job: JobId, attempt: Attempt) {
-        Self::stop_waiting_for_test(self, job, attempt);
+    fn stop_waiting_for_probe(&mut self, job: JobId, attempt: Attempt) {
+        Self::stop_waiting_for_probe(self, job, attempt);
     }
 
-    fn is_testing(&self, job: JobId) -> bool {
-        Self::is_testing(self, job)
+    fn is_probing(&self, job: JobId) -> bool {
+        Self::is_probing(self, job)
     }
 
     fn windows(&self) -> usize {

@@ -399,7 +399,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                 let claim = self.claims.iter().find(|claim| claim.number == job.claim);
                 self.pending.confirms.keep_late(job, receipt, claim.map(|claim| &claim.rows));
             }
-            JobResult::TestEnded(job, attempt) => end_test(job, attempt, self.pending, self.destinations),
+            JobResult::ProbeEnded(job, attempt) => end_test(job, attempt, self.pending, self.destinations),
         }
     }
 
@@ -533,7 +533,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         // test.
         if is_open {
             for (job, attempt) in self.destinations.fail_overdue_tests() {
-                self.broker.stop_waiting_for_test(job, attempt);
+                self.broker.stop_waiting_for_probe(job, attempt);
             }
         }
     }

@@ -102,7 +102,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
 
     /// Collects the results of running destination tests between drains. Returns whether a test has just been
     /// confirmed, so that its destination's events should be sent now.
-    pub(super) fn watch_tests(&mut self) -> bool {
+    pub(super) fn watch_probes(&mut self) -> bool {
         let before = self.destinations.confirmed_late;
         if self.destinations.has_tests() {
             self.receive_late();
@@ -113,10 +113,10 @@ impl<T: Store, B: Connector> Engine<T, B> {
 
     /// Waits until a test of a destination is confirmed, and returns whether one was. A run that is about to exit calls
     /// this, so that it gives up on no message before `publish_timeout`.
-    pub(super) fn wait_for_test(&mut self, stop: &Stop) -> bool {
+    pub(super) fn wait_for_probe(&mut self, stop: &Stop) -> bool {
         while let Some(overdue_at) = self.destinations.tests_overdue_at() {
             let is_last_look = clock::now() >= overdue_at || self.limits.are_reached();
-            if self.watch_tests() {
+            if self.watch_probes() {
                 return true;
             }
             if is_last_look || stop.wait_until(clock::after(TEST_CHECK_EVERY)) {
@@ -165,14 +165,14 @@ pub(super) fn receive_late_confirms(
     while let Some(result) = broker.receive(if broker.awaits_late() { deadline } else { clock::now() }) {
         match result {
             JobResult::Late(job, receipt) => pending.confirms.keep_late(job, receipt, None),
-            JobResult::TestEnded(job, attempt) => end_test(job, attempt, pending, destinations),
+            JobResult::ProbeEnded(job, attempt) => end_test(job, attempt, pending, destinations),
             JobResult::Attempt(..) => {}
         }
     }
     if !broker.awaits_late() {
         pending.confirms.expect_no_more();
     }
-    destinations.keep_tests(|job| broker.is_testing(job));
+    destinations.keep_tests(|job| broker.is_probing(job));
 }
 
 /// Records the result of an event that was sent to test whether its exchange and routing key get confirms. The event's

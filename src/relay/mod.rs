@@ -289,7 +289,7 @@ impl Relay {
         loop {
             let is_lost = self.engine.maintain_broker();
             self.engine.report.idle();
-            if is_lost || self.engine.watch_tests() {
+            if is_lost || self.engine.watch_probes() {
                 return false;
             }
             if wait(until.min(Instant::now() + IDLE_WAKE_UP)) {
@@ -359,7 +359,7 @@ impl Relay {
     fn last_ticks_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &mut Engine) -> bool) -> Tick {
         let before = self.engine.destinations.confirmed_late;
         let mut tick = self.tick_while(stop, |tick, engine| {
-            again(tick, engine) || (tick.trouble.is_none() && engine.wait_for_test(stop))
+            again(tick, engine) || (tick.trouble.is_none() && engine.wait_for_probe(stop))
         });
         // An event that was sent as a destination test and confirmed late has been counted twice: as unconfirmed, and
         // then as published. Remove the first count. But while a destination is silent, keep one unconfirmed event in

@@ -210,7 +210,7 @@ impl<T: Store> OpenClaim<T> {
                     let id = JobId { claim: self.number, row: row.id };
                     if let Some((job, row)) = self.job_of(row, config).zip(self.sent.get(&id.row)) {
                         let wait = destinations.begin_test(id, row, &job.message);
-                        jobs.push(job.into_test(wait));
+                        jobs.push(job.into_probe(wait));
                     }
                 }
                 Admission::Wait => {

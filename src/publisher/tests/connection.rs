@@ -67,8 +67,8 @@ pub(crate) struct ModelledConnection {
     job_queue: VecDeque<Job>,
     workers: Vec<ModelledWorker>,
     resend: Option<(ModelledWorker, VecDeque<Job>)>,
-    /// The workers that each test a destination with one message.
-    tests: Vec<ModelledWorker>,
+    /// The workers that each publish one probe.
+    probes: Vec<ModelledWorker>,
     abandoned_below: u64,
     window: usize,
     /// The setting `publish_timeout`, in microseconds.
@@ -88,7 +88,7 @@ impl ModelledConnection {
             job_queue: VecDeque::new(),
             workers: (0..workers).map(|_| ModelledWorker::new(None, now)).collect(),
             resend: None,
-            tests: Vec::new(),
+            probes: Vec::new(),
             abandoned_below: 0,
             window,
             publish_timeout,
@@ -112,11 +112,14 @@ impl ModelledConnection {
     }
 
     fn all_workers(&self) -> impl Iterator<Item = &ModelledWorker> {
-        self.workers.iter().chain(self.resend.iter().map(|(worker, _)| worker)).chain(&self.tests)
+        self.workers.iter().chain(self.resend.iter().map(|(worker, _)| worker)).chain(&self.probes)
     }
 
     fn all_workers_mut(&mut self) -> impl Iterator<Item = &mut ModelledWorker> {
-        self.workers.iter_mut().chain(self.resend.iter_mut().map(|(worker, _)| worker)).chain(&mut self.tests)
+        self.workers
+            .iter_mut()
+            .chain(self.resend.iter_mut().map(|(worker, _)| worker))
+            .chain(&mut self.probes)
     }
 
     /// Returns whether the connection has work that needs no waiting: a queued job, or a message that the broker can
@@ -150,7 +153,7 @@ impl ModelledConnection {
     }
 
     /// Models `Session::dispatch`. If possibly faulty messages wait, it starts their resend on a separate channel. Then
-    /// it queues the ordinary jobs that may be sent now, and publishes the tests of destinations.
+    /// it queues the ordinary jobs that may be sent now, and publishes the probes.
     pub(crate) fn dispatch(&mut self, broker: &mut ModelledBroker, now: u64) {
         while let Some((jobs, window)) = self.dispatcher.begin_isolated_resend() {
             let mut queue = VecDeque::new();
@@ -169,12 +172,12 @@ impl ModelledConnection {
         while let Some(job) = self.dispatcher.next_job(&self.exchanges) {
             self.job_queue.push_back(job);
         }
-        while let Some(job) = self.dispatcher.next_test() {
+        while let Some(job) = self.dispatcher.next_probe() {
             let mut worker = ModelledWorker::new(None, now);
             self.has_published = true;
             broker.sent.push((self.relay, job.message.message_id.clone()));
             worker.publish(job, now);
-            self.tests.push(worker);
+            self.probes.push(worker);
         }
     }
 
@@ -204,8 +207,8 @@ impl ModelledConnection {
         if !is_frozen && self.has_published && !broker.chance.one_in(4) {
             self.receive_alarm(broker, now);
         }
-        self.tests.retain(|worker| !worker.ledger.is_empty());
-        for number in 0..=self.workers.len() + self.tests.len() {
+        self.probes.retain(|worker| !worker.ledger.is_empty());
+        for number in 0..=self.workers.len() + self.probes.len() {
             // Publishing is the most likely action, so that the windows fill up.
             match broker.chance.below(6) {
                 0..=2 if !is_frozen => self.publish(broker, number, now),
@@ -279,12 +282,12 @@ impl ModelledConnection {
         }
     }
 
-    /// Returns a worker by its number. The ordinary workers come first, then the one for suspects, and then the tests.
+    /// Returns a worker by its number. The ordinary workers come first, then the one for suspects, and then the probes'.
     fn worker(&mut self, number: usize) -> Option<&mut ModelledWorker> {
         match number.checked_sub(self.workers.len()) {
             None => self.workers.get_mut(number),
             Some(0) => self.resend.as_mut().map(|(worker, _)| worker),
-            Some(place) => self.tests.get_mut(place - 1),
+            Some(place) => self.probes.get_mut(place - 1),
         }
     }
 
@@ -391,10 +394,10 @@ impl ModelledConnection {
                 .map(|job| job.id)
                 .filter(|_| now - worker.waiting_since > timeout)
         };
-        for test in &mut self.tests {
-            let wait = test.ledger.outstanding().find_map(|job| job.test_wait).unwrap_or_default();
-            if let Some(id) = stalled_job(test, u64::try_from(wait.as_micros()).unwrap()) {
-                let closed = std::mem::replace(test, ModelledWorker::new(None, now));
+        for probe in &mut self.probes {
+            let wait = probe.ledger.outstanding().find_map(|job| job.probe_wait).unwrap_or_default();
+            if let Some(id) = stalled_job(probe, u64::try_from(wait.as_micros()).unwrap()) {
+                let closed = std::mem::replace(probe, ModelledWorker::new(None, now));
                 broker.duplicates_max += 1;
                 broker.in_transit.extend(closed.wire.into_iter().map(|(_, message)| message));
                 self.dispatcher.record_outcome(id, overdue.clone());

@@ -137,12 +137,12 @@ impl Session<'_> {
         self.with(|it, broker, _| it.forsake(broker, reason));
     }
 
-    pub(crate) fn stop_waiting_for_test(&mut self, id: JobId, attempt: Attempt) {
-        self.with(|it, _, _| it.dispatcher.stop_waiting_for_test(id, attempt));
+    pub(crate) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {
+        self.with(|it, _, _| it.dispatcher.stop_waiting_for_probe(id, attempt));
     }
 
-    pub(crate) fn is_testing(&self, id: JobId) -> bool {
-        self.with(|it, _, _| it.dispatcher.is_testing(id))
+    pub(crate) fn is_probing(&self, id: JobId) -> bool {
+        self.with(|it, _, _| it.dispatcher.is_probing(id))
     }
 
     pub(crate) fn awaits_late(&self) -> bool {

@@ -64,7 +64,7 @@ impl Scenario {
             job.alone = self.chance.one_in(12);
             job.is_suspect = self.chance.one_in(4);
             job.risky = (job.alone || job.is_suspect) && self.chance.one_in(2);
-            job.test_wait = self.chance.one_in(12).then_some(std::time::Duration::from_secs(1));
+            job.probe_wait = self.chance.one_in(12).then_some(std::time::Duration::from_secs(1));
             job
         });
         let jobs = jobs.collect();
@@ -117,13 +117,13 @@ impl Scenario {
                     assert!(before.is_none(), "{key:?} has two outcomes, the first {before:?}");
                 }
                 JobResult::Late(key, _)
-                | JobResult::TestEnded(key, Attempt { outcome: Outcome::Confirmed(_), .. }) => {
+                | JobResult::ProbeEnded(key, Attempt { outcome: Outcome::Confirmed(_), .. }) => {
                     self.late += 1;
                     assert!(taken.contains(id(key).as_str()), "{key:?} is confirmed late and was not taken");
                     let was_unknown = matches!(self.outcomes[&key], Outcome::Unknown(_));
                     assert!(was_unknown, "{key:?} is late and had an outcome");
                 }
-                JobResult::TestEnded(key, _) => {
+                JobResult::ProbeEnded(key, _) => {
                     assert!(self.outcomes.contains_key(&key), "{key:?} has no outcome")
                 }
             }

@@ -145,11 +145,11 @@ impl Connection for Session<'_> {
         Self::awaits_late(self)
     }
 
-    fn stop_waiting_for_test(&mut self, job: JobId, attempt: Attempt) {
-        Self::stop_waiting_for_test(self, job, attempt);
+    fn stop_waiting_for_probe(&mut self, job: JobId, attempt: Attempt) {
+        Self::stop_waiting_for_probe(self, job, attempt);
     }
 
-    fn is_testing(&self, job: JobId) -> bool {
-        Self::is_testing(self, job)
+    fn is_probing(&self, job: JobId) -> bool {
+        Self::is_probing(self, job)
     }
 }
