@@ -65,8 +65,9 @@ pub use {
 };
 
 pub(crate) use claim::batch::{
-    Batch, ClaimRequest, ClaimScope, DestinationText, ExcludedRows, PausedDestinations, SPAN_MAX, WriteProbe,
+    Batch, ClaimRequest, ClaimScope, ExcludedRows, PausedDestinations, SPAN_MAX, WriteProbe,
 };
+pub(crate) use claim::destination::DestinationText;
 pub(crate) use claim::lease::Lease;
 pub(crate) use operate::backlog::{BacklogSample, are_many_scheduled, backoff_end, sample_backlog};
 pub(crate) use operate::refusals::{RefusalGroup, Refusals, refusals};

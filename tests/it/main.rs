@@ -11,6 +11,9 @@
     clippy::print_stderr
 )]
 
+// A file of the library that a test compiles imports this module from the crate's root.
+use outboxd::event;
+
 mod harness;
 mod world;
 

@@ -6,6 +6,7 @@
 
 mod ahead;
 pub(super) mod batch;
+pub(super) mod destination;
 pub(crate) mod fetch;
 pub(super) mod lease;
 pub(super) mod order;
