@@ -304,22 +304,47 @@ pub(crate) fn rejected_destinations(
 /// Returns the error of a route that leads to one queue, if that queue is missing.
 fn missing_queue(session: &mut Session, routed: Option<&Routed>) -> Result<Option<Finding>> {
     let Some((routed, queue)) = routed.and_then(|it| Some((it, it.queue()?))) else { return Ok(None) };
-    Ok(Routed { there: there(&session.find_queue(queue)?), ..routed.clone() }.finding())
+    Ok(Routed { there: there(&session.look_for_queue(queue)?), ..routed.clone() }.finding())
 }
 
-/// Returns the warning for a destination that accepts messages but does not confirm them.
-pub(crate) fn silent(exchange: &str, routing_key: &str) -> Finding {
-    let destination = match exchange {
-        "" => format!("queue {routing_key:?}"),
-        _ => format!("a queue behind exchange {exchange:?} and routing key {routing_key:?}"),
-    };
-    Finding::warning(
-        "destination",
-        format!(
-            "{destination} confirms nothing that the relay sends, so the events for that queue wait; other events are still sent"
-        ),
-        "check the queue with \"rabbitmqctl list_queues name state\"; for a quorum queue, also run \"rabbitmq-queues quorum_status QUEUE\"",
-    )
+/// A destination that accepts messages but does not confirm them.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Silence {
+    pub(crate) exchange: String,
+    pub(crate) routing_key: String,
+    /// True if the routing key is a pattern such as `order.*`, and the events of the whole group wait.
+    pub(crate) is_group: bool,
+    /// False if the broker has confirmed nothing else either, so that the relay's node may be at fault.
+    pub(crate) is_queue_at_fault: bool,
+}
+
+impl Silence {
+    pub(crate) fn finding(&self) -> Finding {
+        let Self { exchange, routing_key, .. } = self;
+        let queue = match exchange.as_str() {
+            "" => format!("queue {routing_key:?}"),
+            _ => format!("a queue behind exchange {exchange:?} and routing key {routing_key:?}"),
+        };
+        let (cause, others, first_step) = match self.is_queue_at_fault {
+            true => (queue, "other events are still sent", ""),
+            false => (
+                format!("either the broker node or {queue}"),
+                "the relay keeps trying new connections",
+                "check the nodes with \"rabbitmqctl cluster_status\"; ",
+            ),
+        };
+        let waiting = match self.is_group {
+            true => "the events with such a routing key wait, possibly also those for queues that work",
+            false => "the events for that queue wait",
+        };
+        Finding::warning(
+            "destination",
+            format!("{cause} confirms nothing that the relay sends, so {waiting}; {others}"),
+            format!(
+                "{first_step}check the queue with \"rabbitmqctl list_queues name state\"; for a quorum queue, also run \"rabbitmq-queues quorum_status QUEUE\""
+            ),
+        )
+    }
 }
 
 /// Returns the type with which the relay would declare the exchange of these events, if it were missing.

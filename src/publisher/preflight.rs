@@ -127,6 +127,11 @@ impl ExchangeCache {
     }
 }
 
+/// Returns the reply code and text with which the broker says that a queue is missing.
+fn no_queue(queue: &str) -> (u16, String) {
+    (NOT_FOUND, format!("NOT_FOUND - no queue '{queue}'"))
+}
+
 fn topic_of(message: &Message) -> (String, String) {
     (message.exchange.clone(), message.routing_key.clone())
 }
@@ -183,14 +188,19 @@ impl Session {
         self.ask_for_queue(queue).map(|(presence, _)| presence)
     }
 
+    /// Works like [`Session::find_queue`], but a queue that does not answer counts as there, and the connection goes on.
+    pub(crate) fn look_for_queue(&mut self, queue: &str) -> Result<Presence, Error> {
+        let answer = self.request_about(queue, no_queue(queue), |client| client.look_for_queue(queue));
+        self.presence_of(answer)
+    }
+
     /// Returns whether a queue exists, and the numbers of its ready messages and consumers if the broker reports them.
     fn ask_for_queue(&mut self, queue: &str) -> Result<(Presence, Option<(u32, u32)>), Error> {
         let mut counts = None;
-        let answer =
-            self.request_about(queue, (NOT_FOUND, format!("NOT_FOUND - no queue '{queue}'")), |client| {
-                counts = client.declare_queue_passively(queue)?;
-                Ok(())
-            });
+        let answer = self.request_about(queue, no_queue(queue), |client| {
+            counts = client.declare_queue_passively(queue)?;
+            Ok(())
+        });
         Ok((self.presence_of(answer)?, counts))
     }
 

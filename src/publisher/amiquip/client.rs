@@ -21,6 +21,9 @@ use super::socket::KillSwitch;
 /// How long to wait for the broker's answer to one request on an open connection.
 pub(in crate::publisher) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
+/// The broker says within this time that a queue is missing, because that answer does not involve the queue.
+const MISSING_QUEUE_LIMIT: Duration = Duration::from_secs(2);
+
 /// How long to wait for the client to report why its connection ended.
 const REASON_LIMIT: Duration = Duration::from_millis(500);
 
@@ -40,6 +43,8 @@ pub(in crate::publisher) struct Client {
     /// The maximum frame size in bytes, as negotiated with the broker.
     pub(in crate::publisher) frame_max: u32,
     switch: Arc<KillSwitch>,
+    /// The answer to the last call of [`Client::look_for_queue`], if that call did not wait for it.
+    late_answer: Option<Receiver<amiquip::Result<()>>>,
 }
 
 impl Client {
@@ -49,7 +54,7 @@ impl Client {
         frame_max: u32,
     ) -> amiquip::Result<Self> {
         let alarms = connection.listen_for_connection_blocked()?;
-        Ok(Self { connection: Some(connection), alarms, frame_max, switch })
+        Ok(Self { connection: Some(connection), alarms, frame_max, switch, late_answer: None })
     }
 
     /// Returns the server property `name` that the broker sent at login, if that property is a string.
@@ -118,6 +123,28 @@ impl Client {
             let queue = channel.queue_declare_passive(queue)?;
             Ok(queue.declared_message_count().zip(queue.declared_consumer_count()))
         })
+    }
+
+    /// Fails if the broker says that a queue is missing. A queue that exists has to answer for itself, and a silent one
+    /// never does. So this method waits only briefly, and leaves the question open instead of ending the connection.
+    pub(in crate::publisher) fn look_for_queue(&mut self, queue: &str) -> Result<(), Closed> {
+        // Each open question keeps a channel and a thread, so there is only one.
+        if self.late_answer.as_ref().is_some_and(Receiver::is_empty) {
+            return Ok(());
+        }
+        let channel = self.on_new_channel(ANSWER_LIMIT, Ok).map_err(|error| Closed::of(&error))?;
+        let queue = queue.to_owned();
+        let ask = move || {
+            let answer = channel.queue_declare_passive(queue).map(drop);
+            answer.and(channel.close())
+        };
+        let answer = spawn_with_result("outboxd-broker-ask", ask)
+            .map_err(|source| Closed::of(&amiquip::Error::ForkFailed { source }))?;
+        let Ok(found) = answer.recv_timeout(MISSING_QUEUE_LIMIT) else {
+            self.late_answer = Some(answer);
+            return Ok(());
+        };
+        found.map_err(|error| Closed::of(&error))
     }
 
     /// Publishes a message that reaches no queue, to see whether the broker closes the channel because of that message.

@@ -148,7 +148,7 @@ fn events_for_a_silent_queue_arrive_in_order_once_the_queue_confirms_again() {
     let (healthy, silent) = (scene.healthy.clone(), scene.silent.clone());
     scene.insert(&silent, 300, "ordering_key", "'key-' || n % 3");
     let behind = scene.world.insert_with(&healthy, "{}", "created_at, ordering_key", "'2020-01-01', 'key-0'");
-    // With this interval, only the confirm of the relay's test message can start the poll that sends the backlog.
+    // With this interval, only the confirm of the relay's probe can start the poll that sends the backlog.
     assert_eq!(scene.world.outboxd(&["init", "--notify"]).code, Some(0));
     let mut relay = scene.world.start(&["--publish-timeout", "5s", "--interval", "1h", "--listen"]);
     relay.wait_for_line("confirms nothing", DEADLINE);
@@ -166,6 +166,24 @@ fn events_for_a_silent_queue_arrive_in_order_once_the_queue_confirms_again() {
         }
     }
     assert_eq!(seen.len(), 300);
+}
+
+#[test]
+fn a_relay_that_starts_beside_a_silent_queue_keeps_its_first_connection() {
+    let mut scene = Scene::new();
+    // The relay asks for the routes' queues in the order of their names, and stops at the first that exists.
+    let route = |queue: &str| {
+        format!("[[route]]\nevent_type = \"{queue}\"\nexchange = \"\"\nrouting_key = \"{queue}\"\n")
+    };
+    let healthy = format!("{}-healthy", scene.silent);
+    scene.world.broker.declare_queue(&healthy, &[]);
+    scene.world.configure(&(route(&scene.silent) + &route(&healthy)));
+    let relay = scene.world.start(&["--interval", "100ms"]);
+    for count in 1..=3 {
+        scene.world.insert_many(&healthy, 1);
+        scene.world.wait_for_published_by(&relay, count);
+    }
+    assert_eq!(scene.proxy.accepted(), 1, "{relay}");
 }
 
 #[test]
@@ -188,14 +206,14 @@ fn once_remembers_a_silent_queue_from_the_previous_run() {
 }
 
 #[test]
-fn once_waits_for_the_late_confirm_of_its_test_message_and_then_sends_the_rest() {
+fn once_waits_for_the_late_confirm_of_its_probe_and_then_sends_the_rest() {
     let mut scene = Scene::new();
     scene.world.insert_many(&scene.silent, 100);
     scene.world.sql("update event_outbox set last_error = 'unconfirmed x1: no confirm within 30s, alone'");
     let (silent, mut client) = (scene.silent.clone(), scene.world.database.connect());
     let resume = std::thread::spawn(move || {
-        let tested = "select from event_outbox where last_error like 'unconfirmed x2%'";
-        wait_until("the test's claim is settled", DEADLINE, || client.query(tested, &[]).unwrap().pop());
+        let probed = "select from event_outbox where last_error like 'unconfirmed x2%'";
+        wait_until("the probe's claim is settled", DEADLINE, || client.query(probed, &[]).unwrap().pop());
         rabbit().resume_queue(&silent);
     });
     assert_eq!(scene.world.once(&["--publish-timeout", "50s"], 0).stdout, "claimed 100: published 100\n");
@@ -219,7 +237,7 @@ fn stage_1_leaves_the_events_of_a_silent_queue_to_the_relay() {
             Answer::Left(_) => left += 1,
             answer => assert!(matches!(answer, Answer::Unknown(_)), "{answer:?}"),
         }
-        // On a busy machine, stage 1 may answer before the healthy queue has confirmed its test message.
+        // On a busy machine, stage 1 may answer before the healthy queue has confirmed its probe.
         let answer = publish(&scene.healthy);
         assert!(matches!(answer, Answer::Published | Answer::Unknown(_) | Answer::Left(_)), "{answer:?}");
     }
