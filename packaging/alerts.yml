@@ -72,7 +72,7 @@ groups:
           severity: page
         annotations:
           summary: "A queue confirms nothing: exchange '{{ $labels.exchange }}', routing key '{{ $labels.routing_key }}'"
-          description: "Its events wait, and the others are sent. See: rabbitmq-queues quorum_status QUEUE"
+          description: "Its events wait. The relay's log says whether other events wait too. See: rabbitmq-queues quorum_status QUEUE"
 
       - alert: OutboxdDeadEvents
         expr: increase(outboxd_events_dead_total[15m]) > 0

@@ -34,23 +34,23 @@ const IN_DOUBT: &str = "possibly delivered; ";
 /// The words by which every version of the relay recognises a confirm that took too long.
 const TIMED_OUT: &str = ": no confirm ";
 
-/// The stored text for [`Doubt::Overdue`].
-const OVERDUE: &str = "no confirm from its destination";
-
 /// The end of the stored text for [`Doubt::WorkersStuck`]. Older relays write these words without [`TIMED_OUT`].
 const STUCK: &str = "its workers are stuck";
 
-/// The reason that a relay gives when a stop, a time limit or a migration ends its wait for confirms.
+/// The reason that a relay gives when a stop, a time limit or a migration ends its wait for confirms, or when a claim
+/// stops waiting for a probe.
 pub(crate) const HAD_TO_GO_ON: &str = "no confirm before the relay had to go on";
 
 /// The reason why a sent message has no confirm. The text of each variant is stored in `last_error`, and decides how
-/// the event is sent the next time: see [`timed_out`] and [`was_overdue`].
+/// the event is sent the next time: see [`timed_out`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Doubt {
     /// This message's own confirm did not arrive in time.
     Overdue,
     /// The relay reset the connection, because some message had no confirm within `publish_timeout`.
     Timeout(Duration),
+    /// The relay reset the connection, because it confirmed no message while a probe waited.
+    NothingConfirmed,
     /// The relay reset the connection, because a channel took seconds for each nack.
     SlowNacks,
     /// The relay reset the connection, because its channel workers had stopped reporting.
@@ -69,7 +69,8 @@ impl Doubt {
     /// Returns a description of why the confirm is missing.
     pub(crate) fn cause(&self) -> String {
         match self {
-            Self::Overdue => OVERDUE.into(),
+            Self::Overdue => "no confirm from its destination".into(),
+            Self::NothingConfirmed => "no confirm for any message within publish_timeout".into(),
             Self::Timeout(limit) => format!("no confirm within publish_timeout {limit:?}"),
             Self::SlowNacks => "no confirm on a channel that nacks slowly".into(),
             Self::WorkersStuck => format!("no confirm while {STUCK}"),
@@ -83,7 +84,11 @@ impl Doubt {
     /// lost or reset.
     pub(crate) fn text(&self) -> String {
         match self {
-            Self::Timeout(_) | Self::SlowNacks | Self::WorkersStuck | Self::ConnectionLost(_) => {
+            Self::Timeout(_)
+            | Self::NothingConfirmed
+            | Self::SlowNacks
+            | Self::WorkersStuck
+            | Self::ConnectionLost(_) => {
                 format!("connection lost: {}", self.cause())
             }
             _ => self.cause(),
@@ -196,12 +201,6 @@ pub(crate) fn timed_out(last_error: Option<&str>) -> bool {
     unconfirmed_in_a_row(last_error) > 0 && last_error.is_some_and(names_a_timeout)
 }
 
-/// Returns whether the last attempt timed out because this message's own confirm was late. A message can also time out
-/// merely because it shared a connection with a late message.
-pub(crate) fn was_overdue(last_error: Option<&str>) -> bool {
-    timed_out(last_error) && last_error.is_some_and(|text| text.contains(OVERDUE))
-}
-
 /// Derives the [`Reason`] from a stored text. Use this only if the attempt's own `Reason` is no longer available.
 pub(crate) fn reason(text: &str) -> Reason {
     MARKS.iter().find(|(mark, _)| text.contains(mark)).map_or(Reason::Other, |(_, reason)| *reason)
@@ -291,20 +290,20 @@ mod tests {
     #[test]
     fn the_cause_of_a_missing_confirm_can_be_read_back_from_last_error() {
         let second = Duration::from_secs(1);
-        // The columns are: the doubt, whether it is a timeout, and whether the message itself was overdue.
-        for (doubt, is_timeout, is_overdue) in [
-            (Doubt::Overdue, true, true),
-            (Doubt::Timeout(second), true, false),
-            (Doubt::SlowNacks, true, false),
-            (Doubt::WorkersStuck, true, false),
-            (Doubt::Abandoned(HAD_TO_GO_ON.into()), true, false),
-            (Doubt::ConnectionLost("reset".into()), false, false),
-            (Doubt::AskingForExchange("reset".into()), false, false),
-            (Doubt::ChannelClosed, false, false),
+        for (doubt, is_timeout) in [
+            (Doubt::Overdue, true),
+            (Doubt::Timeout(second), true),
+            (Doubt::NothingConfirmed, true),
+            (Doubt::SlowNacks, true),
+            (Doubt::WorkersStuck, true),
+            (Doubt::Abandoned(HAD_TO_GO_ON.into()), true),
+            (Doubt::ConnectionLost("reset".into()), false),
+            (Doubt::AskingForExchange("reset".into()), false),
+            (Doubt::ChannelClosed, false),
         ] {
             let text = unconfirmed(2, &doubt.text());
             let stored = Some(text.as_str());
-            assert_eq!((timed_out(stored), was_overdue(stored)), (is_timeout, is_overdue), "{text}");
+            assert_eq!(timed_out(stored), is_timeout, "{text}");
             assert_eq!(
                 text.contains(": no confirm "),
                 is_timeout,
@@ -321,7 +320,7 @@ mod tests {
             "unconfirmed x1: connection lost: its workers are stuck",
             "unconfirmed x2: no confirm within 30s, on a separate channel",
         ] {
-            assert!(timed_out(Some(text)) && !was_overdue(Some(text)), "{text}");
+            assert!(timed_out(Some(text)), "{text}");
         }
         assert!(!timed_out(Some("NO_ROUTE (312): there is no queue \"a: no confirm b\"")));
     }

@@ -15,13 +15,15 @@ pub(crate) struct Attempt {
     /// This is true if the cause of a missing confirm may lie outside this message: other messages were in flight too
     /// when the connection was lost, or the message's destination confirms nothing at all.
     pub(crate) is_shared: bool,
+    /// The reason why the broker's answer is missing or came too late, if it is or did.
+    pub(crate) doubt: Option<Doubt>,
 }
 
 impl Attempt {
     pub(crate) const UNSENT: Self = Self::new(Outcome::Unsent, None);
 
     pub(crate) const fn new(outcome: Outcome, reason: Option<Reason>) -> Self {
-        Self { outcome, reason, is_shared: false }
+        Self { outcome, reason, is_shared: false, doubt: None }
     }
 
     pub(crate) fn confirmed(receipt: Receipt) -> Self {
@@ -49,7 +51,7 @@ impl Attempt {
     }
 
     pub(crate) fn unknown(doubt: &Doubt) -> Self {
-        Self::new(Outcome::Unknown(doubt.text()), Some(doubt.reason()))
+        Self { doubt: Some(doubt.clone()), ..Self::new(Outcome::Unknown(doubt.text()), Some(doubt.reason())) }
     }
 }
 

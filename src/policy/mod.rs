@@ -18,7 +18,7 @@
 //! - Because of that `last_error`, the next send carries the header `x-outboxd-possible-duplicate`.
 //! - Later events with the same ordering key wait for this event.
 //!
-//! After a timeout, the relay tests the event's destination before it sends more there (`relay/destinations/`). After
+//! After a timeout, the relay probes the event's destination before it sends more there (`relay/destinations/`). After
 //! three lost connections in a row, the event is a *suspect*: the publisher resends it on a separate channel.
 
 mod rules;
@@ -39,7 +39,7 @@ pub use crate::confirm::Receipt;
 pub use crate::event::last_error::{
     RESENT, RETRIED, UNCONFIRMED, may_be_duplicate, unconfirmed_in_a_row, was_retried, was_sent_again,
 };
-pub(crate) use rules::{end_unsent, is_suspect};
+pub(crate) use rules::{SUSPECT_AFTER, end_unsent, is_suspect};
 #[doc(hidden)]
 pub use rules::{frees_key, frees_key_when_written, unwritten};
 

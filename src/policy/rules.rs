@@ -13,6 +13,10 @@ use crate::event::last_error;
 
 use super::Settlement;
 
+/// A message is suspected of ending connections once it was in flight on this many lost connections in a row. One broker
+/// outage often ends two connections in a row, so two are no reason to suspect the message.
+pub(crate) const SUSPECT_AFTER: u32 = 3;
+
 /// Returns the settlement for an event that must not be sent, because it has expired or because `max_failures` was
 /// lowered to its `fail_count`. Returns `None` if the event may be sent.
 pub(crate) fn end_unsent(event: &Row, config: &Settings) -> Option<Settlement> {
@@ -47,14 +51,13 @@ pub fn frees_key_when_written(settlement: &Settlement, on_dead: OnDead) -> bool 
     frees_key(settlement) || (on_dead == OnDead::Skip && matches!(settlement, Settlement::Dead { .. }))
 }
 
-/// Returns whether the event is a suspect: it was in flight on three or more lost connections in a row, so its message
+/// Returns whether the event is a suspect: it was in flight on several lost connections in a row, so its message
 /// may be the one that breaks them. The publisher resends suspects on a separate channel, apart from other events.
 ///
-/// One broker outage often ends two connections in a row, so two are no reason to suspect the message. A timeout is no
-/// reason either, because it points to the destination (`relay/destinations/`).
+/// A timeout is no reason to suspect the message, because it points to the destination (`relay/destinations/`).
 pub(crate) fn is_suspect(event: &Event) -> bool {
     let last_error = event.last_error.as_deref();
-    last_error::unconfirmed_in_a_row(last_error) >= 3 && !last_error::timed_out(last_error)
+    last_error::unconfirmed_in_a_row(last_error) >= SUSPECT_AFTER && !last_error::timed_out(last_error)
 }
 
 /// Returns the settlement for an event that the broker has confirmed, but whose update to PUBLISHED the table rejects.

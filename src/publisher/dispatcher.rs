@@ -4,7 +4,7 @@
 //! The dispatcher does no I/O and reads no clock. The session asks the dispatcher which jobs may be sent, and reports
 //! to it what the workers and the broker did.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::event::Outcome;
 use crate::event::last_error::Doubt;
@@ -38,8 +38,9 @@ pub(super) struct Dispatcher {
     /// Each probe waits here until it gets a channel of its own.
     waiting_probes: VecDeque<Job>,
     /// The ids of the probes that are still running, including those that the relay has stopped waiting for. A probe is
-    /// one message that shows whether its destination confirms.
-    probes: BTreeSet<JobId>,
+    /// one message that shows whether its destination confirms. The value is true once the broker has confirmed another
+    /// message during the probe.
+    probes: BTreeMap<JobId, bool>,
     /// The limit on unconfirmed messages for the next worker that resends suspects. It is kept here so that the search
     /// for a faulty message can go on after the broker has closed the previous worker's channel.
     suspect_window: SuspectWindow,
@@ -63,7 +64,7 @@ impl Dispatcher {
         self.outstanding.extend(jobs.iter().map(|job| job.id));
         for job in jobs {
             if job.probe_wait.is_some() {
-                self.probes.insert(job.id);
+                self.probes.insert(job.id, false);
                 self.waiting_probes.push_back(job);
             } else if job.is_suspect || job.alone {
                 self.is_suspects_only |= job.risky;
@@ -154,6 +155,9 @@ impl Dispatcher {
     /// Records the outcomes of jobs that the broker has acked, nacked or returned.
     pub(super) fn record_answers(&mut self, attempts: Vec<(JobId, Attempt)>) {
         self.has_answered = true;
+        if attempts.iter().any(|(_, attempt)| matches!(attempt.outcome, Outcome::Confirmed(_))) {
+            self.probes.values_mut().for_each(|has_other_confirm| *has_other_confirm = true);
+        }
         for (id, attempt) in attempts {
             self.record_outcome(id, attempt);
         }
@@ -162,7 +166,7 @@ impl Dispatcher {
     /// Records a job's outcome, unless the job already has one. If the relay has stopped waiting for the job, an ack is
     /// still reported, as a late confirm, and any other outcome is dropped unless it ends a probe.
     pub(super) fn record_outcome(&mut self, id: JobId, attempt: Attempt) {
-        let was_probe = self.probes.remove(&id);
+        let was_probe = self.probes.remove(&id).is_some();
         if self.outstanding.remove(&id) {
             self.results.push_back(JobResult::Attempt(id, attempt));
         } else if was_probe {
@@ -177,7 +181,7 @@ impl Dispatcher {
     /// Reports `attempt` as the outcome of a probe, so that its claim can commit. The probe itself keeps waiting for
     /// its confirm.
     pub(super) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {
-        if self.probes.contains(&id) && self.outstanding.remove(&id) {
+        if self.is_probing(id) && self.outstanding.remove(&id) {
             self.results.push_back(JobResult::Attempt(id, attempt));
         }
     }
@@ -259,7 +263,7 @@ impl Dispatcher {
     pub(super) fn abandon(&mut self, reason: &str) -> u64 {
         let last = self.outstanding.iter().map(|id| id.claim).max();
         for id in std::mem::take(&mut self.outstanding) {
-            if !self.probes.contains(&id) {
+            if !self.is_probing(id) {
                 self.late.insert(id);
             }
             self.results
@@ -275,7 +279,8 @@ impl Dispatcher {
         self.late.clear();
         let is_shared = self.outstanding.len() > 1;
         let attempt = Attempt { is_shared, ..Attempt::unknown(doubt) };
-        for id in &self.outstanding | &self.probes {
+        let ids: BTreeSet<JobId> = self.outstanding.iter().chain(self.probes.keys()).copied().collect();
+        for id in ids {
             self.record_outcome(id, attempt.clone());
         }
     }
@@ -302,7 +307,12 @@ impl Dispatcher {
 
     /// Returns whether the job `id` is a probe that is still running.
     pub(super) fn is_probing(&self, id: JobId) -> bool {
-        self.probes.contains(&id)
+        self.probes.contains_key(&id)
+    }
+
+    /// Returns whether the broker has confirmed no message at all since the probe `id` began.
+    pub(super) fn has_confirmed_nothing_beside(&self, id: JobId) -> bool {
+        self.probes.get(&id) == Some(&false)
     }
 
     /// Returns whether ordinary jobs are paused, because a message that may have ended an earlier connection has to be

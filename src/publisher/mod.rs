@@ -93,7 +93,7 @@ pub struct Job {
     /// published on a separate channel, so that they cannot disturb other messages.
     is_suspect: bool,
     /// If set, the message is a probe, which shows whether its destination confirms. A probe gets a channel to itself
-    /// and waits this long for its confirm. The connection stays open if no confirm comes.
+    /// and waits this long for its confirm. If none comes, the connection stays open if it confirms other messages.
     probe_wait: Option<Duration>,
     /// If true, the message was published before on this connection, and may already be in a queue.
     in_doubt: bool,

@@ -16,7 +16,8 @@
 //!    that were never published are `Unsent`. The reset discards bytes that still wait in the socket, and no confirm
 //!    can arrive afterwards.
 //! 2. **A probe stalls.** After a timeout, the relay sends single messages to see which destinations confirm, each on a
-//!    channel of its own (`relay/destinations/`). Only that channel is closed, and the connection goes on.
+//!    channel of its own (`relay/destinations/`). If the broker has confirmed other messages meanwhile, only that
+//!    channel is closed. Otherwise the node may be cut off from its cluster, and the connection is reset as in case 1.
 //! 3. **The workers hang** inside the client library, where they cannot check their deadlines. If no worker reports
 //!    anything for twice `publish_timeout` plus 5 s, the session resets the connection as in case 1.
 //! 4. **The relay stops waiting** and calls [`Session::forsake`]. Every published job is `Unknown` at once, but the
@@ -139,7 +140,13 @@ impl Session {
                     self.add_worker(role, self.job_receiver.clone());
                 }
             }
-            (ExitCause::Stalled, WorkerRole::Probe(_)) => self.report_overdue(&in_flight),
+            (ExitCause::Stalled, WorkerRole::Probe(_)) => {
+                if in_flight.iter().any(|probe| self.dispatcher.has_confirmed_nothing_beside(probe.id)) {
+                    self.kill_connection(&Doubt::NothingConfirmed);
+                } else {
+                    self.report_overdue(&in_flight);
+                }
+            }
             (ExitCause::Stalled, _) => {
                 self.report_overdue(&in_flight);
                 self.kill_connection(&Doubt::Timeout(self.config.publish_timeout));

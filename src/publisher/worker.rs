@@ -17,7 +17,7 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError, never, select};
 
 use crate::confirm::{Ledger, Verdict};
 use crate::event::Attempt;
-use crate::event::last_error;
+use crate::event::last_error::{self, Doubt};
 
 use super::amiquip::client::ANSWER_LIMIT;
 use super::amiquip::convert::{self, Closed};
@@ -324,6 +324,11 @@ impl ChannelWorker {
     /// Processes the confirm `first` and all confirms that are queued behind it, and reports their verdicts to the
     /// session.
     fn confirm(&mut self, first: Confirm) {
+        // A slow nack does not answer a probe, which therefore waits for its timeout; see `is_slow_nack`.
+        let is_probe = matches!(self.role, WorkerRole::Probe(_));
+        if is_probe && matches!(first, Confirm::Nack(_)) && self.oldest().is_some_and(is_slow_nack) {
+            return;
+        }
         let (mut answered, mut times) = (Vec::new(), Vec::new());
         if self.is_queue_closed && matches!(first, Confirm::Nack(_)) {
             self.slow_nack_time += self.waiting_since.elapsed();
@@ -365,6 +370,15 @@ pub(super) fn attempt(job: &Job, verdict: Verdict) -> Attempt {
     match verdict {
         Verdict::Confirmed(receipt) => Attempt::confirmed(receipt),
         Verdict::Returned(reply) => job.refused(returns::refusal(&job.message, &reply)),
-        Verdict::Nacked => Attempt::busy(last_error::nacked()),
+        Verdict::Nacked => Attempt {
+            doubt: is_slow_nack(job).then_some(Doubt::Overdue),
+            ..Attempt::busy(last_error::nacked())
+        },
     }
+}
+
+/// Returns whether a nack for this job would be slow if it came now. A full queue nacks at once. A quorum queue without a
+/// leader blocks the whole channel for seconds before its nack, so it has to be avoided like a silent queue.
+fn is_slow_nack(job: &Job) -> bool {
+    job.sent_at.is_some_and(|sent_at| sent_at.elapsed() > ANSWER_LIMIT)
 }

@@ -35,7 +35,7 @@ use super::claim_size::{ClaimSize, FIRST_ROWS};
 use super::concurrency::{CLAIMS_MAX, DrainMode, are_workers_busy, should_wait_for_session};
 use super::cursor::Cursor;
 use super::destinations::Destinations;
-use super::engine::{Engine, end_test, receive_late_confirms};
+use super::engine::{Engine, end_probe, receive_late_confirms};
 use super::limits::RunLimits;
 use super::open_claim::{ClaimedRows, OpenClaim};
 use super::pending::PendingWrites;
@@ -151,7 +151,11 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         report.broker_is(broker.state());
         receive_late_confirms(broker, pending, destinations, LATE_CONFIRMS_MAX);
         pending.write(table, report, stop)?;
-        if std::mem::take(&mut destinations.has_resumed) {
+        // Another alarm may have cut that wait short. A claim would then take events whose confirms are still to come.
+        if let State::Blocked { reason, .. } = broker.state() {
+            return Err(blocked(reason));
+        }
+        if destinations.revisit.take().is_some() {
             cursor.rewind();
         }
         Ok(Self {
@@ -222,7 +226,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if self.mode != DrainMode::OnRequest {
             request.paused = self.destinations.paused();
         }
-        request.excluded.rows.extend(self.destinations.rows_in_test());
+        request.excluded.rows.extend(self.destinations.rows_in_probes());
         let task = self.table.begin_claim(request);
         self.claims.push(OpenClaim::new(*self.last_claim_number + 1, scope, task));
     }
@@ -234,6 +238,12 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             let jobs = claim.take_jobs(self.phase.is_running(), self.destinations, self.config);
             if !jobs.is_empty() {
                 self.broker.publish(jobs);
+            }
+        }
+        // During a memory or disk alarm a probe is not even sent, so its claim keeps waiting like any other.
+        if let Some((job, attempt)) = self.destinations.probe_past_patience() {
+            if *self.broker.state() == State::Open {
+                self.broker.stop_waiting_for_probe(job, attempt);
             }
         }
         self.report_outcomes();
@@ -331,7 +341,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if let Some(error) = self.phase.error() {
             return Err(error.clone());
         }
-        self.destinations.forget_unused();
+        self.destinations.drained(is_over);
         match self.broker.state() {
             _ if stop.requested() && !is_over => Ok(DrainEnd::Stopped),
             // The broker has blocked the connection, though not yet for `publish_timeout`. Report the alarm anyway,
@@ -399,7 +409,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                 let claim = self.claims.iter().find(|claim| claim.number == job.claim);
                 self.pending.confirms.keep_late(job, receipt, claim.map(|claim| &claim.rows));
             }
-            JobResult::ProbeEnded(job, attempt) => end_test(job, attempt, self.pending, self.destinations),
+            JobResult::ProbeEnded(job, attempt) => end_probe(job, attempt, self.pending, self.destinations),
         }
     }
 
@@ -511,7 +521,6 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         self.report.alive(self.broker.confirm_times());
         let state = self.broker.state();
         self.report.broker_is(state);
-        let is_open = *state == State::Open;
         if state.has_met_channel_limit() {
             self.destinations.use_few_channels();
         }
@@ -528,13 +537,6 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         }
         if self.phase.is_overdue() {
             self.broker.abandon(last_error::HAD_TO_GO_ON);
-        }
-        // During a memory or disk alarm the broker confirms nothing, so a missing confirm must not fail a destination's
-        // test.
-        if is_open {
-            for (job, attempt) in self.destinations.fail_overdue_tests() {
-                self.broker.stop_waiting_for_probe(job, attempt);
-            }
         }
     }
 

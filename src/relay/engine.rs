@@ -12,7 +12,7 @@ use crate::publisher::{CLOSE_MAX, JobId, JobResult, State};
 
 use super::broker::{Connection, Connector, RabbitMq};
 use super::claim_size::ClaimSize;
-use super::destinations::Destinations;
+use super::destinations::{Destinations, Revisit, State as DestinationState};
 use super::limits::RunLimits;
 use super::link::BrokerLink;
 use super::pending::PendingWrites;
@@ -24,9 +24,8 @@ use super::{Stop, Trouble};
 const INTERVAL_MIN: Duration = Duration::from_millis(10);
 const INTERVAL_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// While a run waits for the confirm of a message that tests a destination, it checks for that confirm at this
-/// interval.
-const TEST_CHECK_EVERY: Duration = Duration::from_millis(20);
+/// While a run waits for the confirm of a probe, it checks for that confirm at this interval.
+const PROBE_CHECK_EVERY: Duration = Duration::from_millis(20);
 
 /// The connections to both servers, and all that is remembered between drains. The simulation replaces the servers with
 /// models through the two type parameters.
@@ -90,7 +89,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
     /// Returns whether any confirm is waiting to be written, or may still come from the broker.
     pub(super) fn has_pending_confirms(&self) -> bool {
         let awaits_late = self.link.connection.as_ref().is_some_and(Connection::awaits_late);
-        self.pending.confirms.len() > 0 || awaits_late || self.destinations.has_tests()
+        self.pending.confirms.len() > 0 || awaits_late || self.destinations.rows_in_probes().next().is_some()
     }
 
     /// Collects the confirms that have come after their claim had ended, without waiting for any.
@@ -100,29 +99,32 @@ impl<T: Store, B: Connector> Engine<T, B> {
         }
     }
 
-    /// Collects the results of running destination tests between drains. Returns whether a test has just been
-    /// confirmed, so that its destination's events should be sent now.
+    /// Collects the outcomes of probes between drains. Returns whether a probe has just ended, so that a tick should
+    /// send its destination's events, or the next probe.
     pub(super) fn watch_probes(&mut self) -> bool {
-        let before = self.destinations.confirmed_late;
-        if self.destinations.has_tests() {
+        let before = self.destinations.rows_in_probes().count();
+        if before > 0 {
             self.receive_late();
-            self.report.silent(self.destinations.silent());
         }
-        self.destinations.confirmed_late > before
+        self.destinations.rows_in_probes().count() < before
     }
 
-    /// Waits until a test of a destination is confirmed, and returns whether one was. A run that is about to exit calls
-    /// this, so that it gives up on no message before `publish_timeout`.
-    pub(super) fn wait_for_probe(&mut self, stop: &Stop) -> bool {
-        while let Some(overdue_at) = self.destinations.tests_overdue_at() {
-            let is_last_look = clock::now() >= overdue_at || self.limits.are_reached();
-            if self.watch_probes() {
+    /// Waits for the probes of the destinations that are in one of `states`. Returns true as soon as the broker has
+    /// answered a probe, and false once all have timed out.
+    pub(super) fn wait_for_probes(&mut self, states: &[DestinationState], stop: &Stop) -> bool {
+        // The publisher suspends a probe's timeout during an alarm, so this wait needs a deadline of its own.
+        let deadline = clock::after(2 * self.config.publish_timeout);
+        while self.destinations.is_probing(states) {
+            let is_last_look = clock::now() >= deadline || self.limits.are_reached();
+            self.receive_late();
+            if self.destinations.revisit == Some(Revisit::ToSend) {
                 return true;
             }
-            if is_last_look || stop.wait_until(clock::after(TEST_CHECK_EVERY)) {
+            if is_last_look || stop.wait_until(clock::after(PROBE_CHECK_EVERY)) {
                 break;
             }
         }
+        self.report.silent(self.destinations.silences());
         false
     }
 
@@ -146,6 +148,10 @@ impl<T: Store, B: Connector> Engine<T, B> {
         self.report_broker_state()
     }
 
+    pub(super) fn is_connection_lost(&mut self) -> bool {
+        matches!(self.link.connection.as_mut().map(Connection::state), Some(State::Lost(_)))
+    }
+
     /// Reports the state of the broker's connection. Returns whether the connection was lost since the last report.
     pub(super) fn report_broker_state(&mut self) -> bool {
         let Some(state) = self.link.connection.as_mut().map(Connection::state) else { return false };
@@ -165,26 +171,25 @@ pub(super) fn receive_late_confirms(
     while let Some(result) = broker.receive(if broker.awaits_late() { deadline } else { clock::now() }) {
         match result {
             JobResult::Late(job, receipt) => pending.confirms.keep_late(job, receipt, None),
-            JobResult::ProbeEnded(job, attempt) => end_test(job, attempt, pending, destinations),
+            JobResult::ProbeEnded(job, attempt) => end_probe(job, attempt, pending, destinations),
             JobResult::Attempt(..) => {}
         }
     }
     if !broker.awaits_late() {
         pending.confirms.expect_no_more();
     }
-    destinations.keep_tests(|job| broker.is_probing(job));
+    destinations.keep_probes(|job| broker.is_probing(job));
 }
 
-/// Records the result of an event that was sent to test whether its exchange and routing key get confirms. The event's
-/// claim has already stopped waiting for this result. So if the broker confirmed the event, the confirm is stored in
-/// `pending`, and the relay marks the event as PUBLISHED later.
-pub(super) fn end_test(
+/// Records the outcome of a probe whose claim has stopped waiting for it. If the broker confirmed the probe, the confirm
+/// is stored in `pending`, and the relay marks the event as PUBLISHED later.
+pub(super) fn end_probe(
     job: JobId,
     attempt: Attempt,
     pending: &mut PendingWrites,
     destinations: &mut Destinations,
 ) {
-    let version = destinations.end_test(job, &attempt);
+    let version = destinations.end_probe(job, &attempt);
     if let (Outcome::Confirmed(receipt), Some(version)) = (attempt.outcome, version) {
         pending.confirms.keep_after_claim(job.row, receipt, version);
         destinations.confirmed_late += 1;

@@ -14,6 +14,7 @@ use crate::event::Tally;
 use crate::publisher;
 
 use super::Stop;
+use super::destinations::Revisit;
 use super::engine::Engine;
 
 /// The broker is asked at most this often, because it logs an error for each destination that it rejects.
@@ -74,7 +75,7 @@ impl FirstConfirm {
                 self.state = State::Confirmed;
                 engine.report.found("routes", Vec::new());
                 engine.destinations.reject(Vec::new());
-                return engine.destinations.has_resumed;
+                return engine.destinations.revisit == Some(Revisit::ToSend);
             }
             // The destination may have been deleted since the broker was asked.
             _ if tally.failed > 0 => self.state = State::Asking,

@@ -81,6 +81,7 @@ pub use report::health::Trouble;
 pub use stop::Stop;
 
 use concurrency::DrainMode;
+use destinations::State as DestinationState;
 use engine::Engine;
 use first_confirm::FirstConfirm;
 use host::retention::Retention;
@@ -101,6 +102,12 @@ const IDLE_WAKE_UP: Duration = Duration::from_secs(1);
 const INSPECT_POLLS: u32 = 25;
 const INSPECT_MIN: Duration = Duration::from_secs(5);
 const INSPECT_MAX: Duration = Duration::from_secs(50);
+
+/// A tick waits for the first probe after a timeout, so that a broker which is slow but well gets its events in the same
+/// tick. A process that exits afterwards also waits for the other probes, unless their queue is known to be silent.
+const AWAITED_BY_TICK: [DestinationState; 1] = [DestinationState::Doubted];
+const AWAITED_BEFORE_EXIT: [DestinationState; 3] =
+    [DestinationState::Doubted, DestinationState::Untried, DestinationState::Undecided];
 
 /// The result of [`Relay::tick`] or [`Relay::drain`].
 #[derive(Debug, Clone)]
@@ -226,7 +233,7 @@ impl Relay {
             total += tick.tally;
             on_tick(&tick);
             self.inspect(&tick, stop);
-            let next = self.next_tick(&tick, &mut next_poll);
+            let next = self.engine.next_tick(&self.walk, &tick, &mut next_poll);
             let put_off = self.walk.put_off_until().filter(|at| *at < next && tick.trouble.is_none());
             let is_woken = self.idle(&tick, put_off.unwrap_or(next), stop);
             self.walk.is_between_polls = put_off.is_some() && !is_woken && Instant::now() < next;
@@ -249,21 +256,6 @@ impl Relay {
         self.inspected = Some(Instant::now());
     }
 
-    /// Returns the time of the next tick: the next poll, or sooner if more events are due or a server has an outage.
-    fn next_tick(&self, tick: &Tick, next_poll: &mut Instant) -> Instant {
-        let (now, interval) = (Instant::now(), self.engine.config.interval);
-        // A tick between two polls only continues a paused search. If a poll became due during such a tick, that poll
-        // must still run.
-        while *next_poll <= now && !self.walk.is_between_polls {
-            *next_poll += interval;
-        }
-        match self.engine.report.health.retry_after(interval) {
-            _ if tick.more => now,
-            Some(pause) => (*next_poll).min(now + pause),
-            None => *next_poll,
-        }
-    }
-
     /// Purges old events if there is time for that. Then waits until `next`, or until a nudge asks for an earlier poll.
     /// Returns whether a nudge has ended the wait.
     fn idle(&mut self, tick: &Tick, next: Instant, stop: &Stop) -> bool {
@@ -284,7 +276,7 @@ impl Relay {
     }
 
     /// Calls `wait` in short steps until the given moment, and returns true as soon as `wait` does. A lost connection
-    /// also ends the wait, so that the next tick opens a new one, and so does a silent destination that confirms again.
+    /// also ends the wait, so that the next tick opens a new one, and so does the end of a probe.
     fn wait_in_steps(&mut self, stop: &Stop, until: Instant, wait: impl Fn(Instant) -> bool) -> bool {
         loop {
             let is_lost = self.engine.maintain_broker();
@@ -328,14 +320,14 @@ impl Relay {
     pub fn tick_within(&mut self, stop: &Stop, time: Option<Duration>, events: Option<u64>) -> Tick {
         self.engine.report.logs = LogScope::Events;
         self.engine.limits = RunLimits::new(time.map(clock::after), events);
-        self.tick_while(stop, |tick, engine| tick.more && !engine.limits.are_reached())
+        self.tick_while(stop, &AWAITED_BY_TICK, |tick, engine| tick.more && !engine.limits.are_reached())
     }
 
     /// Works like [`Relay::tick_within`], for a process that exits afterwards.
     pub(crate) fn once(&mut self, stop: &Stop, time: Option<Duration>, events: Option<u64>) -> Tick {
         self.engine.report.logs = LogScope::Events;
         self.engine.limits = RunLimits::new(time.map(clock::after), events);
-        self.last_ticks_while(stop, |tick, engine| tick.more && !engine.limits.are_reached())
+        self.tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| tick.more && !engine.limits.are_reached())
     }
 
     /// Publishes events until none is due, and retries after transient errors. Claims nothing after `limit` or a
@@ -347,44 +339,53 @@ impl Relay {
         let until = clock::after(limit);
         self.engine.report.logs = LogScope::Outages;
         self.engine.limits = RunLimits::new(Some(until), None);
-        self.last_ticks_while(stop, |tick, engine| {
+        self.tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| {
             let left = until.saturating_duration_since(Instant::now());
             let pause = if tick.more { Some(Duration::ZERO) } else { engine.report.health.retry_after(left) };
             pause.is_some_and(|pause| pause < left && !stop.wait_until(clock::after(pause)))
         })
     }
 
-    /// Works like [`Relay::tick_while`], for a caller that will not tick again. No later tick could receive the confirm
-    /// of a test of a destination, so this method waits for it, and then sends that destination's events.
-    fn last_ticks_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &mut Engine) -> bool) -> Tick {
-        let before = self.engine.destinations.confirmed_late;
-        let mut tick = self.tick_while(stop, |tick, engine| {
-            again(tick, engine) || (tick.trouble.is_none() && engine.wait_for_probe(stop))
-        });
-        // An event that was sent as a destination test and confirmed late has been counted twice: as unconfirmed, and
-        // then as published. Remove the first count. But while a destination is silent, keep one unconfirmed event in
-        // the tally, so that the caller sees that events are left.
-        let destinations = &self.engine.destinations;
-        let removable = tick.tally.unconfirmed.saturating_sub(destinations.is_any_silent().into());
-        let counted_twice = removable.min(destinations.confirmed_late - before);
-        tick.tally.unconfirmed -= counted_twice;
-        tick.tally.claimed -= counted_twice;
-        tick
-    }
-
-    /// Runs ticks until `again` returns false. Returns the last tick, with its tally replaced by the sum over all
-    /// ticks.
-    fn tick_while(&mut self, stop: &Stop, again: impl Fn(&Tick, &mut Engine) -> bool) -> Tick {
+    /// Runs ticks until `again` returns false, and no probe of a destination in one of the states `awaited` is answered
+    /// any more. Returns the last tick, with its tally replaced by the sum over all ticks.
+    fn tick_while(
+        &mut self,
+        stop: &Stop,
+        awaited: &[DestinationState],
+        again: impl Fn(&Tick, &mut Engine) -> bool,
+    ) -> Tick {
         self.engine.pending.confirms.begin_run();
         (self.walk.is_thorough, self.walk.is_between_polls) = (true, false);
-        let mut total = Tally::default();
-        loop {
+        let (mut total, confirmed_late) = (Tally::default(), self.engine.destinations.confirmed_late);
+        let mut may_reconnect = true;
+        let tick = loop {
             let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
             total += tick.tally;
-            if !again(&tick, &mut self.engine) {
-                return Tick { tally: self.engine.pending.confirms.end_run(total), ..tick };
+            if again(&tick, &mut self.engine) {
+                continue;
             }
-        }
+            if tick.trouble.is_some() || !self.engine.destinations.is_probing(awaited) {
+                break tick;
+            }
+            if self.engine.wait_for_probes(awaited, stop) {
+                continue;
+            }
+            // If the probe's connection has confirmed nothing, another node may do better. One more try is enough,
+            // because a queue that is silent would make each try take another `publish_timeout`.
+            if !(std::mem::take(&mut may_reconnect) && self.engine.is_connection_lost()) {
+                break tick;
+            }
+        };
+        let mut tally = self.engine.pending.confirms.end_run(total);
+        // A probe that was confirmed late has been counted twice: as unconfirmed, and then as published. Remove the
+        // first count. But while a destination is paused, keep one unconfirmed event in the tally, so that the caller
+        // sees that events are left.
+        let destinations = &self.engine.destinations;
+        let removable = tally.unconfirmed.saturating_sub(destinations.is_any_paused().into());
+        let counted_twice = removable.min(destinations.confirmed_late - confirmed_late);
+        tally.unconfirmed -= counted_twice;
+        tally.claimed -= counted_twice;
+        Tick { tally, ..tick }
     }
 
     /// Finds out whether the broker accepts messages, for a caller that had no events to send. RabbitMQ announces an

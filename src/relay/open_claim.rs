@@ -206,10 +206,10 @@ impl<T: Store> OpenClaim<T> {
             }
             match destinations.admit(&row) {
                 Admission::Send => jobs.extend(self.job_of(row, config)),
-                Admission::Test => {
+                Admission::Probe => {
                     let id = JobId { claim: self.number, row: row.id };
                     if let Some((job, row)) = self.job_of(row, config).zip(self.sent.get(&id.row)) {
-                        let wait = destinations.begin_test(id, row, &job.message);
+                        let wait = destinations.begin_probe(id, row);
                         jobs.push(job.into_probe(wait));
                     }
                 }
@@ -255,7 +255,7 @@ impl<T: Store> OpenClaim<T> {
         config: &Settings,
     ) {
         if let Some(row) = self.sent.remove(&job.row) {
-            destinations.received(job, &row, &attempt, self.rows.locked_at);
+            destinations.received(job, &row, &attempt);
             self.decide(row, attempt, config);
         }
     }

@@ -1,6 +1,8 @@
 //! Runs a tick. A tick consists of one drain, plus further drains on new connections if the broker's connection is lost
 //! during it.
 
+use std::time::Instant;
+
 use crate::clock;
 use crate::error::Result;
 use crate::outbox::Store;
@@ -9,11 +11,13 @@ use crate::publisher::State;
 use super::broker::{Connection, Connector};
 use super::concurrency::DrainMode;
 use super::cursor::Cursor;
+use super::destinations::Revisit;
 use super::drain::drain;
 use super::engine::Engine;
 use super::link::stopped_while_connecting;
 use super::pending::abandoned_at_stop;
 use super::phase::DrainEnd;
+use super::walk::Walk;
 use super::{Stop, Tick};
 
 /// A tick reconnects at most this many times. If one message makes the broker close the connection, the publisher finds
@@ -62,10 +66,11 @@ impl<T: Store, B: Connector> Engine<T, B> {
         let mut end = self.write_pending_after(end, stop);
         // If a paused destination has resumed during this tick, its events are still in the table, so report that more
         // events may be due. `Stage1` does not need this, because it sends only the events that callers name.
-        if end == Ok(DrainEnd::NothingDue) && self.destinations.has_resumed && mode != DrainMode::OnRequest {
+        let has_resumed = self.destinations.revisit == Some(Revisit::ToSend);
+        if end == Ok(DrainEnd::NothingDue) && has_resumed && mode != DrainMode::OnRequest {
             end = Ok(DrainEnd::LimitReached);
         }
-        self.report.silent(self.destinations.silent());
+        self.report.silent(self.destinations.silences());
         self.report_broker_state();
         if let Some(peers) = self.table.peers() {
             self.report.saw_peers(&peers);
@@ -75,6 +80,21 @@ impl<T: Store, B: Connector> Engine<T, B> {
         let has_connection = self.link.connection.is_some();
         let tally = self.report.ticked(end.err(), has_connection, self.pending.rejected(), began);
         Tick { tally, stopped, more, trouble: self.report.health.outage().cloned() }
+    }
+
+    /// Returns the time of the next tick: the next poll, or sooner if more events are due or a server has an outage.
+    pub(super) fn next_tick(&self, walk: &Walk, tick: &Tick, next_poll: &mut Instant) -> Instant {
+        let (now, interval) = (clock::now(), self.config.interval);
+        // A tick between two polls only continues a paused search. If a poll became due during such a tick, that poll
+        // must still run.
+        while *next_poll <= now && !walk.is_between_polls {
+            *next_poll += interval;
+        }
+        match self.report.health.retry_after(interval) {
+            _ if tick.more => now,
+            Some(pause) => (*next_poll).min(now + pause),
+            None => *next_poll,
+        }
     }
 
     /// Tries once more to write the confirms that are not in the table yet, because the process may exit after this

@@ -29,6 +29,7 @@ pub(crate) struct ModelRow {
     pub(crate) id: i64,
     pub(crate) event_type: &'static str,
     pub(crate) exchange: Option<&'static str>,
+    pub(crate) routing_key: Option<String>,
     pub(crate) key: Option<&'static str>,
     pub(crate) bytes: usize,
     pub(crate) status: ModelStatus,
@@ -103,6 +104,7 @@ impl ModelRow {
         Event {
             ordering_key: self.key.map(Into::into),
             exchange: self.exchange.map(Into::into),
+            routing_key: self.routing_key.clone(),
             headers: Headers::None,
             created_at: Some(self.created_at / 1_000_000),
             expires_in: self.expired_at.map(left),
@@ -126,7 +128,7 @@ pub(super) fn kept(row: i64, settlement: Settlement) -> Unsettled {
     Unsettled { row, settlement, error, alone: true }
 }
 
-pub(super) fn micros(duration: std::time::Duration) -> u64 {
+pub(crate) fn micros(duration: std::time::Duration) -> u64 {
     u64::try_from(duration.as_micros()).unwrap()
 }
 
@@ -136,6 +138,8 @@ pub(crate) struct Backend {
     pub(crate) relay: usize,
     /// The time since which the session has been idle in a transaction, or `None` if it is not idle in one.
     pub(crate) idle_since: Option<u64>,
+    /// True if the relay has dropped the session, and the server has not noticed.
+    pub(crate) is_orphan: bool,
 }
 
 /// The state of the simulated PostgreSQL server: its clock, its rows and its sessions.
@@ -154,6 +158,8 @@ pub(crate) struct ModelDatabase {
     pub(crate) last_session: u64,
     /// The rows that have become PUBLISHED since the simulation's checks last emptied this list.
     pub(crate) published: Vec<i64>,
+    /// The id and type of each event that has become DEAD since the simulation's checks last emptied this list.
+    pub(crate) dead: Vec<(i64, &'static str)>,
     /// The number of rows that were released because their claim's session ended.
     pub(crate) lost_rows: u64,
     /// The time at which a relay lost its lock on a row that it had not settled, by relay and row id.
@@ -172,6 +178,7 @@ impl ModelDatabase {
             claim_max_idle,
             last_session: 0,
             published: Vec::new(),
+            dead: Vec::new(),
             lost_rows: 0,
             lost_at: BTreeMap::new(),
         }
@@ -247,6 +254,8 @@ impl ModelDatabase {
                 (row.status, row.outside) = (ModelStatus::Dead, true);
                 row.fail_count = *fail_count;
                 row.last_error = Some(reason.clone());
+                let event_type = row.event_type;
+                self.dead.push((id, event_type));
             }
             Settlement::Expired { reason } => {
                 (row.status, row.outside) = (ModelStatus::Expired, true);

@@ -110,7 +110,7 @@ impl<'y> ModelOutbox<'y> {
         }
         rows.last_session += 1;
         let number = rows.last_session;
-        rows.backends.insert(number, Backend { relay: self.wire.relay, idle_since: None });
+        rows.backends.insert(number, Backend { relay: self.wire.relay, idle_since: None, is_orphan: false });
         Ok(ModelSession { wire: self.wire.clone(), number })
     }
 
@@ -278,7 +278,9 @@ impl Drop for ModelSession<'_> {
         // A host that vanishes does not close its sessions. So one dropped claim in four keeps its locks until
         // `claim_max_idle`.
         let is_claim = rows.backends.get(&self.number).is_some_and(|it| it.idle_since.is_some());
-        if !(is_claim && rows.chance.one_in(4)) {
+        if is_claim && rows.chance.one_in(4) {
+            rows.backends.entry(self.number).and_modify(|it| it.is_orphan = true);
+        } else {
             rows.end(self.number);
         }
     }

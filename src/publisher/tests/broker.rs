@@ -1,19 +1,23 @@
 //! A model of the broker in memory. It decides how each message is answered, and records which messages reached a
 //! queue.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::message::Message;
 use crate::testing::simulated::Chance;
 
-/// `GONE` names an exchange that may be missing. The constants after it are routing keys that make the modelled broker
+/// `GONE` names an exchange that may be missing. The constants after it are queues that make the modelled broker
 /// misbehave: it nacks a message for `FULL`, for example, and closes the connection for `KILLER`.
 pub(crate) const GONE: &str = "gone";
 pub(crate) const FULL: &str = "full";
 pub(crate) const UNBOUND: &str = "unbound";
 pub(crate) const MALFORMED: &str = "malformed";
 pub(crate) const KILLER: &str = "killer";
-pub(crate) const SLOW: &str = "slow";
+
+/// Returns the queue to which the modelled broker routes a message. It is named by the routing key's first word.
+pub(crate) fn queue_of(routing_key: &str) -> &str {
+    routing_key.split_once('.').map_or(routing_key, |(queue, _)| queue)
+}
 
 /// The way in which the modelled broker treats a message.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,12 +43,20 @@ pub(crate) struct ModelledBroker {
     pub(crate) has_alarm: bool,
     /// True while the topology is healthy: no queue is full, and no queue or exchange is missing.
     pub(crate) accepts_all: bool,
-    /// True while messages for [`SLOW`] are neither enqueued nor confirmed, as with a quorum queue that has lost its
-    /// majority.
-    is_slow: bool,
-    held: Vec<String>,
+    /// The time from reading a message to its confirm, in microseconds.
+    pub(crate) confirm_time: u64,
+    /// The time that the broker takes to answer a request, such as opening a channel, in microseconds.
+    pub(crate) round_trip: u64,
+    /// The queues that neither enqueue nor confirm their messages, as a quorum queue that has lost its majority.
+    pub(crate) silent: BTreeSet<&'static str>,
+    /// The messages that wait for a silent queue.
+    held: Vec<Message>,
+    /// This many of the next connections lead to a node that accepts messages and drops them all.
+    pub(crate) mute_connections: u64,
     /// The ids of the messages that reached a queue, in order of arrival.
     pub(crate) received: Vec<String>,
+    /// The same ids, for quick look-ups.
+    pub(crate) has_received: HashSet<String>,
     /// For each message id, the number of times that the broker did not accept the message.
     pub(crate) refused: HashMap<String, u32>,
     /// Messages that were in the network when their connection or channel ended, and that may still reach the broker.
@@ -62,9 +74,13 @@ impl ModelledBroker {
             is_up: true,
             has_alarm: false,
             accepts_all: true,
-            is_slow: false,
+            confirm_time: 0,
+            round_trip: 0,
+            silent: BTreeSet::new(),
             held: Vec::new(),
+            mute_connections: 0,
             received: Vec::new(),
+            has_received: HashSet::new(),
             refused: HashMap::new(),
             in_transit: Vec::new(),
             sent: Vec::new(),
@@ -73,13 +89,20 @@ impl ModelledBroker {
     }
 
     pub(crate) fn nature(&self, message: &Message) -> Nature {
-        match message.routing_key.as_str() {
+        match self.nature_of(&message.exchange, &message.routing_key) {
+            Nature::Unroutable if !message.mandatory => Nature::Fine,
+            nature => nature,
+        }
+    }
+
+    pub(crate) fn nature_of(&self, exchange: &str, routing_key: &str) -> Nature {
+        match queue_of(routing_key) {
             MALFORMED => Nature::Malformed,
             KILLER => Nature::Killer,
             _ if self.accepts_all => Nature::Fine,
-            _ if message.exchange == GONE => Nature::NoExchange,
+            _ if exchange == GONE => Nature::NoExchange,
             FULL => Nature::Full,
-            UNBOUND if message.mandatory => Nature::Unroutable,
+            UNBOUND => Nature::Unroutable,
             _ => Nature::Fine,
         }
     }
@@ -90,33 +113,30 @@ impl ModelledBroker {
         match nature {
             Nature::Fine if self.answers_to(&message.routing_key) => {
                 self.received.push(message.message_id.clone());
+                self.has_received.insert(message.message_id.clone());
             }
-            Nature::Fine => self.held.push(message.message_id.clone()),
+            Nature::Fine => self.held.push(message.clone()),
             _ => *self.refused.entry(message.message_id.clone()).or_default() += 1,
         }
         nature
     }
 
-    pub(crate) fn set_slow(&mut self, is_slow: bool) {
-        self.is_slow = is_slow;
-        if !is_slow {
-            self.received.append(&mut self.held);
+    /// Ends the silence of a queue, which then takes the messages that have waited for it.
+    pub(crate) fn resume(&mut self, queue: &str) {
+        self.silent.remove(queue);
+        for message in std::mem::take(&mut self.held) {
+            self.process(&message);
         }
     }
 
-    /// Returns the number of messages for the routing key [`SLOW`] that the broker has read, but will not enqueue until
-    /// that queue recovers.
+    /// Returns the number of messages that the broker has read, but will not enqueue until their queue recovers.
     pub(crate) fn held(&self) -> usize {
         self.held.len()
     }
 
-    pub(crate) fn is_slow(&self) -> bool {
-        self.is_slow
-    }
-
     /// Returns whether the broker would confirm a message with this routing key now.
-    pub(super) fn answers_to(&self, routing_key: &str) -> bool {
-        !(self.is_slow && routing_key == SLOW)
+    pub(crate) fn answers_to(&self, routing_key: &str) -> bool {
+        self.silent.is_empty() || !self.silent.contains(queue_of(routing_key))
     }
 
     /// Models messages that were still in the network when their connection ended. At random, either one of them

@@ -23,13 +23,27 @@ pub(crate) struct ModelledWorker {
     /// The published messages that the broker has not read yet, with their delivery tags.
     wire: VecDeque<(u64, Message)>,
     last_tag: u64,
-    /// The confirms that the broker has not sent yet, each as delivery tag, whether it is an ack, and routing key.
-    verdicts: Vec<(u64, bool, String)>,
+    /// The confirms that the broker has not sent yet.
+    verdicts: Vec<PendingConfirm>,
     returns: Vec<(u64, String)>,
     /// For the worker that resends possibly faulty messages, its limit on unconfirmed messages. `None` for an ordinary
     /// worker.
     suspect_window: Option<SuspectWindow>,
     waiting_since: u64,
+}
+
+struct PendingConfirm {
+    tag: u64,
+    is_ack: bool,
+    routing_key: String,
+    /// The earliest time at which the broker sends the confirm.
+    due_at: u64,
+}
+
+impl PendingConfirm {
+    fn is_due(&self, broker: &ModelledBroker, now: u64) -> bool {
+        self.due_at <= now && broker.answers_to(&self.routing_key)
+    }
 }
 
 impl ModelledWorker {
@@ -70,10 +84,12 @@ pub(crate) struct ModelledConnection {
     /// The workers that each publish one probe.
     probes: Vec<ModelledWorker>,
     abandoned_below: u64,
-    window: usize,
+    pub(crate) window: usize,
     /// The setting `publish_timeout`, in microseconds.
     publish_timeout: u64,
     has_published: bool,
+    /// True if the connection's node drops every message, and so confirms none.
+    pub(crate) is_mute: bool,
 }
 
 impl ModelledConnection {
@@ -93,6 +109,7 @@ impl ModelledConnection {
             window,
             publish_timeout,
             has_published: false,
+            is_mute: false,
         }
     }
 
@@ -122,12 +139,18 @@ impl ModelledConnection {
             .chain(&mut self.probes)
     }
 
-    /// Returns whether the connection has work that needs no waiting: a queued job, or a message that the broker can
-    /// read or confirm right now.
-    pub(crate) fn is_quick(&self, broker: &ModelledBroker) -> bool {
-        let can_confirm = |it: &ModelledWorker| it.verdicts.iter().any(|(_, _, key)| broker.answers_to(key));
-        let is_quick = |it: &ModelledWorker| can_confirm(it) || (!it.wire.is_empty() && !broker.has_alarm);
-        !self.job_queue.is_empty() || self.all_workers().any(is_quick)
+    /// Returns the earliest time at which a worker can publish, or the broker can read or confirm a message. Returns
+    /// `None` if the connection only waits for a timeout or for the end of a fault.
+    pub(crate) fn has_work_at(&self, broker: &ModelledBroker) -> Option<u64> {
+        let can_publish =
+            !self.job_queue.is_empty() && self.workers.iter().any(|it| it.ledger.len() < self.window);
+        let can_resend = self.resend.as_ref().is_some_and(|(worker, _)| worker.ledger.is_empty());
+        let can_read = !broker.has_alarm && self.all_workers().any(|it| !it.wire.is_empty());
+        if can_publish || can_resend || can_read {
+            return Some(0);
+        }
+        let confirms = self.all_workers().flat_map(|it| &it.verdicts);
+        confirms.filter(|it| broker.answers_to(&it.routing_key)).map(|it| it.due_at).min()
     }
 
     /// Returns the number of published messages whose confirm the workers have not received.
@@ -299,15 +322,18 @@ impl ModelledConnection {
         let Some((tag, message)) = self.worker(number).and_then(|worker| worker.wire.pop_front()) else {
             return;
         };
+        if self.is_mute {
+            return;
+        }
         let nature = broker.process(&message);
         let Some(worker) = self.worker(number) else { return };
+        let (is_ack, due_at) = (nature != Nature::Full, now + broker.confirm_time);
+        let confirm = PendingConfirm { tag, is_ack, routing_key: message.routing_key, due_at };
         match nature {
-            Nature::Fine | Nature::Full => {
-                worker.verdicts.push((tag, nature == Nature::Fine, message.routing_key));
-            }
+            Nature::Fine | Nature::Full => worker.verdicts.push(confirm),
             Nature::Unroutable => {
                 worker.returns.push((tag, message.message_id));
-                worker.verdicts.push((tag, true, message.routing_key));
+                worker.verdicts.push(confirm);
             }
             Nature::NoExchange => {
                 let text = format!("NOT_FOUND - no exchange '{}' in vhost '/'", message.exchange);
@@ -342,24 +368,22 @@ impl ModelledConnection {
     fn broker_confirms(&mut self, broker: &mut ModelledBroker, number: usize, now: u64) {
         let (pick, multiple) = (broker.chance.below(1 << 20), broker.chance.one_in(3));
         let Some(worker) = self.worker(number) else { return };
-        if worker.verdicts.is_empty() {
+        let due: Vec<usize> =
+            (0..worker.verdicts.len()).filter(|at| worker.verdicts[*at].is_due(broker, now)).collect();
+        if due.is_empty() {
             return;
         }
-        let at = usize::try_from(pick).unwrap() % worker.verdicts.len();
-        if !broker.answers_to(&worker.verdicts[at].2) {
-            return;
-        }
-        let (tag, ack, _) = worker.verdicts.remove(at);
+        let PendingConfirm { tag, is_ack: ack, .. } =
+            worker.verdicts.remove(due[usize::try_from(pick).unwrap() % due.len()]);
         // `multiple` covers every unconfirmed lower tag, so the broker may set it only if all those tags have the
         // same verdict.
-        let is_true = |(other, kind, key): &(u64, bool, String)| {
-            *other > tag || (*kind == ack && broker.answers_to(key))
-        };
+        let is_true =
+            |other: &PendingConfirm| other.tag > tag || (other.is_ack == ack && other.is_due(broker, now));
         let true_of_all =
             worker.verdicts.iter().all(is_true) && worker.wire.iter().all(|(other, _)| *other > tag);
         let multiple = multiple && true_of_all;
         if multiple {
-            worker.verdicts.retain(|(other, _, _)| *other > tag);
+            worker.verdicts.retain(|other| other.tag > tag);
         }
         let oldest = worker.ledger.outstanding().next().map(|job| job.id);
         // The broker returns a message before it acks that message, so the ledger records the returns first.
@@ -397,6 +421,9 @@ impl ModelledConnection {
         for probe in &mut self.probes {
             let wait = probe.ledger.outstanding().find_map(|job| job.probe_wait).unwrap_or_default();
             if let Some(id) = stalled_job(probe, u64::try_from(wait.as_micros()).unwrap()) {
+                if self.dispatcher.has_confirmed_nothing_beside(id) {
+                    return self.end(broker, &Doubt::NothingConfirmed);
+                }
                 let closed = std::mem::replace(probe, ModelledWorker::new(None, now));
                 broker.duplicates_max += 1;
                 broker.in_transit.extend(closed.wire.into_iter().map(|(_, message)| message));

@@ -22,13 +22,14 @@ use crate::publisher::{Job, JobId, JobResult, State, lost};
 pub(crate) struct BrokerHub {
     pub(crate) broker: ModelledBroker,
     pub(crate) connections: BTreeMap<u64, ModelledConnection>,
-    last: u64,
+    /// The number of connections that have been opened.
+    pub(crate) opened: u64,
     pub(crate) now: u64,
 }
 
 impl BrokerHub {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { broker: ModelledBroker::new(seed), connections: BTreeMap::new(), last: 0, now: 0 }
+        Self { broker: ModelledBroker::new(seed), connections: BTreeMap::new(), opened: 0, now: 0 }
     }
 
     /// Returns whether any connection can still make progress without a further call from a relay.
@@ -40,6 +41,15 @@ impl BrokerHub {
 /// If a relay calls `receive` this many times without simulated time passing, it is in a busy loop and the test fails.
 /// A healthy relay needs far fewer calls.
 const SPINS_MAX: u32 = 10_000;
+
+/// TCP, the login and the workers' channels take this many round trips.
+const ROUND_TRIPS_TO_CONNECT: u64 = 5;
+
+/// Blocks the relay for a number of round trips to the broker.
+fn wait_for_broker(hub: &RefCell<BrokerHub>, pause: &Pause<'_>, round_trips: u64) {
+    let round_trip = hub.borrow().broker.round_trip;
+    pause(Wish::Time(Duration::from_micros(round_trips * round_trip)));
+}
 
 /// Opens modelled connections for one relay.
 pub(crate) struct ModelledConnector<'y> {
@@ -53,25 +63,27 @@ pub(crate) struct Session<'y> {
     pause: &'y Pause<'y>,
     number: u64,
     state: State,
-    /// The number of times that `receive` has returned nothing since simulated time last passed in it.
-    spins: u32,
+    /// The simulated time at which `receive` last returned nothing, and how often it has done so at that time.
+    spins: (u64, u32),
 }
 
 impl<'y> ModelledConnector<'y> {
     pub(crate) fn open(&self, config: &Settings) -> Result<Session<'y>> {
-        (self.pause)(Wish::Time(Duration::from_millis(5)));
+        wait_for_broker(&self.hub, self.pause, ROUND_TRIPS_TO_CONNECT);
         let mut hub = self.hub.borrow_mut();
         if !hub.broker.is_up {
             let what = "opening a modelled session failed";
             return Err(Error::new(Kind::Unavailable(Server::Broker), what));
         }
-        hub.last += 1;
+        hub.opened += 1;
         let timeout = u64::try_from(config.publish_timeout.as_micros()).unwrap();
-        let (number, now) = (hub.last, hub.now);
-        let connection = ModelledConnection::new(self.relay, config.workers, config.window, timeout, now);
+        let (number, now) = (hub.opened, hub.now);
+        let mut connection = ModelledConnection::new(self.relay, config.workers, config.window, timeout, now);
+        connection.is_mute = hub.broker.mute_connections > 0;
+        hub.broker.mute_connections = hub.broker.mute_connections.saturating_sub(1);
         hub.connections.insert(number, connection);
         let hub = Rc::clone(&self.hub);
-        Ok(Session { hub, pause: self.pause, number, state: State::Open, spins: 0 })
+        Ok(Session { hub, pause: self.pause, number, state: State::Open, spins: (0, 0) })
     }
 }
 
@@ -92,7 +104,8 @@ impl Session<'_> {
         if exchange.is_empty() || known.is_some() {
             return Ok(known.unwrap_or(Presence::There));
         }
-        (self.pause)(Wish::Time(Duration::from_millis(1)));
+        // The question needs a channel, which is opened and closed.
+        wait_for_broker(&self.hub, self.pause, 3);
         if let State::Lost(reason) = self.state() {
             return Err(lost(reason));
         }
@@ -107,7 +120,14 @@ impl Session<'_> {
             let found = self.find_exchange(&job.message.exchange);
             self.with(|it, _, _| it.dispatcher.admits(job.id, preflight_failure(found, was_open)))
         });
-        self.with(|it, broker, now| it.send(broker, jobs, now));
+        let (probes, others): (Vec<Job>, Vec<Job>) =
+            jobs.into_iter().partition(|job| job.probe_wait.is_some());
+        self.with(|it, broker, now| it.send(broker, others, now));
+        for probe in probes {
+            // The relay's thread opens a channel for each probe.
+            wait_for_broker(&self.hub, self.pause, 1);
+            self.with(|it, broker, now| it.send(broker, vec![probe], now));
+        }
     }
 
     pub(crate) fn receive(&mut self, deadline: Instant) -> Option<JobResult> {
@@ -120,11 +140,11 @@ impl Session<'_> {
             let state = self.state();
             let is_news = discriminant(state) != before || matches!(state, State::Lost(_));
             if is_news || clock::now() >= deadline {
-                self.spins += 1;
-                assert!(self.spins < SPINS_MAX, "a relay calls `receive` in a busy loop");
+                let now = self.hub.borrow().now;
+                self.spins = (now, if self.spins.0 == now { self.spins.1 + 1 } else { 0 });
+                assert!(self.spins.1 < SPINS_MAX, "a relay calls `receive` in a busy loop");
                 return None;
             }
-            self.spins = 0;
             (self.pause)(Wish::News(deadline));
         }
     }
@@ -138,7 +158,11 @@ impl Session<'_> {
     }
 
     pub(crate) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {
-        self.with(|it, _, _| it.dispatcher.stop_waiting_for_probe(id, attempt));
+        self.with(|it, broker, _| {
+            // The probe's row is unlocked now, so another relay may send the event too.
+            broker.duplicates_max += 1;
+            it.dispatcher.stop_waiting_for_probe(id, attempt);
+        });
     }
 
     pub(crate) fn is_probing(&self, id: JobId) -> bool {

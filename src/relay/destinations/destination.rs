@@ -5,7 +5,7 @@
 //! routing key.
 //!
 //! If each order has its own routing key, no two events may ever have the same destination. So destinations whose keys
-//! begin with the same words before an id form a *group*, and the relay tests only a few destinations of each group:
+//! begin with the same words before an id form a *group*, and the relay probes only a few destinations of each group:
 //!
 //! | routing key | group |
 //! |---|---|
@@ -26,8 +26,14 @@ pub(super) struct Destination {
     pub(super) key: String,
 }
 
-/// A destination as an operator knows it: an exchange and a routing key.
-pub(crate) type Address = (String, String);
+/// A destination and its group, as an operator knows them.
+#[derive(Debug)]
+pub(super) struct Addresses {
+    pub(super) exchange: String,
+    pub(super) routing_key: String,
+    /// The routing key of the whole group, in which `*` stands for the part that differs from event to event.
+    pub(super) pattern: String,
+}
 
 impl Destination {
     pub(super) fn of(event: &Event, routing: &RouteTable) -> Self {
@@ -41,11 +47,25 @@ impl Destination {
         Self { group, key: text.whole() }
     }
 
-    /// Returns the address of the whole group, in which `*` stands for the part that differs from event to event.
-    pub(super) fn address_of_group(&self, event: &Event, (exchange, routing_key): &Address) -> Address {
-        let id = Some(DestinationText::of(event).rest).filter(|_| self.group != self.key);
-        let pattern =
-            id.and_then(|id| routing_key.rsplit_once(id)).map(|(before, after)| format!("{before}*{after}"));
-        (exchange.clone(), pattern.unwrap_or_else(|| routing_key.clone()))
+    /// Returns a destination to which only the event in this row goes. Its key is the beginning of no [`DestinationText`].
+    pub(super) fn of_row(id: i64) -> Self {
+        let key = format!("row {id}\nalone");
+        Self { group: key.clone(), key }
+    }
+
+    /// Returns a destination that stands for all those of the group which the relay does not track.
+    pub(super) fn untried(group: &str) -> Self {
+        Self { group: group.into(), key: group.into() }
+    }
+}
+
+impl Addresses {
+    pub(super) fn of(event: &Event, routing: &RouteTable) -> Self {
+        let (exchange, routing_key) = routing.route(&event.event_type).address(event).unwrap_or_default();
+        let pattern = match routing_key.rsplit_once(DestinationText::of(event).rest) {
+            Some((before, after)) => format!("{before}*{after}"),
+            None => routing_key.clone(),
+        };
+        Self { exchange, routing_key, pattern }
     }
 }

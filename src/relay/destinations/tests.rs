@@ -1,13 +1,16 @@
 //! Tests how `Destinations` pauses and resumes destinations that send no confirms. The tests control the clock.
 
+use std::time::Instant;
+
 use super::*;
 use crate::config::Config;
 use crate::confirm::{Ledger, Verdict};
-use crate::event::Payload;
 use crate::outbox::DestinationText;
 use crate::testing::simulated::set_clock;
 
-use Admission::{Pause, Send, Test, Wait};
+use Admission::{Pause, Probe, Send, Wait};
+
+const PUBLISH_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The `Destinations` under test, whose events go to the exchange `shop`, and the id of the last row that the test has
 /// created.
@@ -32,22 +35,27 @@ impl Scene {
         scene
     }
 
+    /// Creates a scene in which this routing key is silent, and its next probe is running.
+    fn beside_silent(routing_key: &str) -> (Self, JobId) {
+        let mut scene = Self::after_a_timeout_of(routing_key);
+        let first = scene.leave_probe(routing_key);
+        scene.time_out(first, Doubt::Overdue);
+        let next = scene.leave_probe(routing_key);
+        (scene, next)
+    }
+
     fn row(&mut self, routing_key: &str) -> Row {
         self.last_row += 1;
         Event { routing_key: Some(routing_key.into()), ..Event::new(self.last_row, "01", "paid") }.into()
     }
 
-    /// Asks whether `row` may be sent, as a claim does, and starts a test if that is the answer. Also asserts that the
-    /// claim query would skip the row exactly when the answer is `Pause`.
+    /// Asks whether `row` may be sent, as a claim does, and begins a probe if that is the answer. Also asserts that the
+    /// claim query leaves out no row that may be sent.
     fn offer_row(&mut self, row: &Row) -> Admission {
         let admission = self.destinations.admit(row);
-        let (paused, text) = (self.destinations.paused(), DestinationText::of(row).whole());
-        let is_left_out =
-            paused.beginnings.iter().any(|it| text.starts_with(it)) && !paused.exceptions.contains(&text);
-        assert_eq!(is_left_out, admission == Pause, "{text:?} in {paused:?}");
-        if admission == Test {
-            let message = Message::of(row, Payload::Stored(Vec::new()), &self.destinations.routing).unwrap();
-            self.destinations.begin_test(job(row), row, &message);
+        assert!(admission == Pause || !self.is_left_out(row), "{row:?} in {:?}", self.destinations.paused());
+        if admission == Probe {
+            self.destinations.begin_probe(job(row), row);
         }
         admission
     }
@@ -57,28 +65,47 @@ impl Scene {
         self.offer_row(&row)
     }
 
-    fn receive(&mut self, row: &Row, attempt: &Attempt) {
-        self.destinations.received(job(row), row, attempt, clock::now());
+    fn is_left_out(&self, row: &Row) -> bool {
+        let (paused, text) = (self.destinations.paused(), DestinationText::of(row).whole());
+        paused.beginnings.iter().any(|it| text.starts_with(it)) && !paused.exceptions.contains(&text)
     }
 
-    fn pass_test(&mut self, routing_key: &str) {
+    fn assert_paused(&mut self, routing_key: &str) {
         let row = self.row(routing_key);
-        assert_eq!(self.offer_row(&row), Test);
+        assert_eq!((self.offer_row(&row), self.is_left_out(&row)), (Pause, true), "{routing_key}");
+    }
+
+    fn receive(&mut self, row: &Row, attempt: &Attempt) {
+        self.destinations.received(job(row), row, attempt);
+    }
+
+    fn confirm_probe(&mut self, routing_key: &str) {
+        let row = self.row(routing_key);
+        assert_eq!(self.offer_row(&row), Probe, "{routing_key}");
         self.receive(&row, &confirmed());
     }
 
-    /// Starts a test for `routing_key` and lets its confirm become overdue. Returns the test's job id; the test is
-    /// still running.
-    fn fail_test(&mut self, routing_key: &str) -> JobId {
-        assert_eq!(self.offer(routing_key), Test);
+    /// Begins a probe, and lets its claim stop waiting. The probe is still running afterwards.
+    fn leave_probe(&mut self, routing_key: &str) -> JobId {
+        let row = self.row(routing_key);
+        self.leave_probe_of(&row)
+    }
+
+    fn leave_probe_of(&mut self, row: &Row) -> JobId {
+        assert_eq!(self.offer_row(row), Probe, "{:?}", row.routing_key);
         pass_time(PATIENCE);
-        let (job, attempt) = self.destinations.fail_overdue_tests().remove(0);
-        assert!(attempt.is_shared, "the event of a failed test must not back off");
+        let (job, attempt) = self.destinations.probe_past_patience().unwrap();
+        assert!(attempt.is_shared, "the event of a probe must not back off");
+        self.receive(row, &attempt);
         job
     }
 
+    fn time_out(&mut self, probe: JobId, doubt: Doubt) {
+        self.destinations.end_probe(probe, &Attempt::unknown(&doubt));
+    }
+
     fn silent_keys(&self) -> Vec<String> {
-        self.destinations.silent().into_iter().map(|(_, routing_key)| routing_key).collect()
+        self.destinations.silences().into_iter().map(|it| it.routing_key).collect()
     }
 }
 
@@ -97,192 +124,200 @@ fn pass_time(time: Duration) {
     set_clock(Some(clock::after(time)));
 }
 
-const PUBLISH_TIMEOUT: Duration = Duration::from_secs(15);
-
-#[test]
-fn a_silent_destination_is_paused_until_its_test_is_confirmed() {
-    let mut scene = Scene::after_a_timeout_of("billing");
-    let test = scene.fail_test("billing");
-    scene.pass_test("orders");
-    assert_eq!([scene.offer("billing"), scene.offer("orders")], [Pause, Send]);
-    assert_eq!(scene.silent_keys(), [""; 0], "a slow confirm is no incident yet");
-    pass_time(PUBLISH_TIMEOUT);
-    assert_eq!(scene.silent_keys(), ["billing"]);
-
-    scene.destinations.end_test(test, &Attempt::unknown(&Doubt::Overdue));
-    let test = scene.fail_test("billing");
-    assert_eq!(scene.silent_keys(), ["billing"], "a new test does not end the incident");
-    scene.destinations.has_resumed = false;
-    scene.destinations.end_test(test, &confirmed());
-    assert!(scene.destinations.has_resumed && scene.silent_keys().is_empty());
-    assert_eq!([scene.offer("billing"), scene.offer("never.tested.1")], [Send, Send]);
+fn with_last_error(mut row: Row, in_a_row: u32, doubt: &Doubt) -> Row {
+    row.event.last_error = Some(last_error::unconfirmed(in_a_row, &doubt.text()));
+    row
 }
 
 #[test]
-fn after_a_broker_outage_one_confirmed_test_resumes_its_whole_group() {
+fn a_silent_destination_is_paused_until_its_probe_is_confirmed() {
+    let (mut scene, probe) = Scene::beside_silent("billing");
+    scene.confirm_probe("orders.1");
+    scene.assert_paused("billing");
+    assert_eq!((scene.offer("orders.2"), scene.silent_keys()), (Send, vec!["billing".to_owned()]));
+
+    scene.destinations.revisit = None;
+    scene.destinations.end_probe(probe, &confirmed());
+    assert_eq!((scene.destinations.revisit, scene.silent_keys()), (Some(Revisit::ToSend), Vec::new()));
+    assert_eq!([scene.offer("billing"), scene.offer("never.probed.1")], [Send, Send]);
+}
+
+#[test]
+fn after_a_timeout_on_a_broker_that_is_well_one_confirm_clears_every_destination() {
     let mut scene = Scene::after_a_timeout_of("order.1");
-    let (first, other) = (scene.row("order.1"), scene.row("user.1"));
-    scene.receive(&other, &Attempt::unknown(&Doubt::Timeout(PUBLISH_TIMEOUT)));
-    assert_eq!([scene.offer_row(&first), scene.offer("order.2"), scene.offer("user.1")], [Test, Wait, Wait]);
+    let first = scene.row("order.1");
+    assert_eq!([scene.offer_row(&first), scene.offer("order.2"), scene.offer("user.1")], [Probe, Wait, Wait]);
     scene.receive(&first, &confirmed());
-    assert_eq!([scene.offer("order.2"), scene.offer("user.1")], [Send, Test]);
+    assert_eq!([scene.offer("order.2"), scene.offer("user.1")], [Send, Send]);
+}
+
+#[test]
+fn a_confirm_that_comes_after_its_claim_has_gone_on_clears_the_group_although_other_probes_are_running() {
+    let mut scene = Scene::after_a_timeout_of("order.0");
+    let probes =
+        Vec::from_iter((0..PROBES_PER_GROUP).map(|order| scene.leave_probe(&format!("order.{order}"))));
+    scene.assert_paused("order.999");
+    assert_eq!(scene.silent_keys(), [""; 0], "a slow confirm is no incident");
+    scene.destinations.end_probe(probes[0], &confirmed());
+    assert_eq!(scene.offer("order.999"), Send);
+}
+
+#[test]
+fn a_connection_that_confirms_nothing_gets_no_queue_blamed_and_one_confirm_clears_all_its_destinations() {
+    let mut scene = Scene::after_a_timeout_of("a.1");
+    for probe in ["a.1", "b.1", "c.1"].map(|routing_key| scene.leave_probe(routing_key)) {
+        scene.time_out(probe, Doubt::NothingConfirmed);
+    }
+    let silences = scene.destinations.silences();
+    assert_eq!(Vec::from_iter(silences.iter().map(|it| it.is_queue_at_fault)), [false; 3]);
+    scene.confirm_probe("b.1");
+    assert_eq!([scene.offer("a.1"), scene.offer("c.1")], [Send, Send]);
+}
+
+#[test]
+fn a_backlog_of_former_probes_costs_one_probe() {
+    let mut scene = Scene::new();
+    let backlog = ["a.1", "b.1", "c.1"].map(|key| with_last_error(scene.row(key), 5, &Doubt::Overdue));
+    scene.destinations.claimed(&backlog);
+    assert_eq!(scene.offer_row(&backlog[0]), Probe);
+    scene.receive(&backlog[0], &confirmed());
+    scene.destinations.drained(false);
+    scene.destinations.claimed(&backlog[1..]);
+    assert_eq!([scene.offer_row(&backlog[1]), scene.offer_row(&backlog[2])], [Send, Send]);
+
+    scene.destinations.drained(true);
+    scene.destinations.claimed(&backlog[2..]);
+    assert_eq!(scene.offer_row(&backlog[2]), Probe, "after the backlog, another relay's timeout is news");
 }
 
 #[test]
 fn a_few_silent_routing_keys_pause_their_whole_group_which_is_reported_as_one_pattern() {
     let mut scene = Scene::after_a_timeout_of("us.0");
-    let tests: Vec<JobId> =
-        (0..TESTS_PER_GROUP).map(|order| scene.fail_test(&format!("us.{order}"))).collect();
-    assert_eq!(scene.offer("us.999"), Pause);
-    scene.pass_test("eu.1");
-    assert_eq!(scene.offer("eu.2"), Send);
-    pass_time(PUBLISH_TIMEOUT);
+    let probes = Vec::from_iter((0..PROBES_PER_GROUP).map(|order| scene.leave_probe(&format!("us.{order}"))));
+    scene.assert_paused("us.999");
+    scene.confirm_probe("us.vip.1");
+    assert_eq!(scene.offer("us.vip.2"), Send);
+    probes.into_iter().for_each(|probe| scene.time_out(probe, Doubt::Overdue));
     assert_eq!(scene.silent_keys(), ["us.*"]);
+    assert!(scene.destinations.silences()[0].finding().text.contains("also those for queues that work"));
 
-    tests
-        .into_iter()
-        .for_each(|test| drop(scene.destinations.end_test(test, &Attempt::unknown(&Doubt::Overdue))));
-    let test = scene.fail_test("us.999");
-    scene.destinations.end_test(test, &confirmed());
-    assert_eq!(
-        scene.offer("us.1000"),
-        Send,
-        "keys that no test watches do not keep the group from being sent"
-    );
+    scene.confirm_probe("us.999");
+    assert_eq!([scene.offer("us.0"), scene.offer("us.1000")], [Send, Send]);
 }
 
 #[test]
-fn a_routing_key_that_passed_its_test_is_sent_while_its_group_is_paused() {
-    let mut scene = Scene::after_a_timeout_of("tenant-0");
-    scene.fail_test("tenant-0");
-    scene.fail_test("tenant-1");
-    pass_time(PUBLISH_TIMEOUT);
-    assert_eq!(scene.silent_keys(), ["*"]);
-    scene.pass_test("tenant-100");
-    assert_eq!(scene.silent_keys(), ["tenant-0", "tenant-1"]);
-    for tenant in 2..=TESTS_PER_GROUP {
-        scene.fail_test(&format!("tenant-{tenant}"));
+fn a_silent_tenant_is_paused_alone_and_each_other_tenant_needs_one_probe() {
+    let (mut scene, _) = Scene::beside_silent("tenant-1");
+    scene.confirm_probe("tenant-10");
+    scene.confirm_probe("tenant-2");
+    scene.assert_paused("tenant-1");
+    assert_eq!((scene.offer("tenant-10"), scene.silent_keys()), (Send, vec!["tenant-1".to_owned()]));
+}
+
+#[test]
+fn a_tenant_that_has_confirmed_is_sent_while_its_group_is_paused() {
+    let (mut scene, _) = Scene::beside_silent("tenant-1");
+    scene.confirm_probe("tenant-100");
+    for tenant in 2..=PROBES_PER_GROUP {
+        scene.leave_probe(&format!("tenant-{tenant}"));
     }
-    assert_eq!([scene.offer("tenant-100"), scene.offer("tenant-1000")], [Send, Pause]);
+    scene.assert_paused("tenant-1000");
+    assert_eq!((scene.offer("tenant-100"), scene.silent_keys()), (Send, vec!["*".to_owned()]));
 }
 
 #[test]
-fn a_healthy_destination_is_still_tested_while_many_groups_of_routing_keys_never_confirm() {
-    let mut scene = Scene::after_a_timeout_of("a.0");
-    for group in 'a'..='z' {
-        for order in 0..TESTS_PER_GROUP {
-            scene.offer(&format!("{group}.{order}"));
-            pass_time(PATIENCE);
-            scene.destinations.fail_overdue_tests();
-        }
-    }
-    scene.pass_test("healthy.1");
-    assert_eq!(scene.destinations.tests.len(), 26 + FURTHER_TESTS_MAX);
-    pass_time(PUBLISH_TIMEOUT);
-    assert_eq!(scene.silent_keys(), Vec::from_iter(('a'..='z').map(|group| format!("{group}.*"))));
-}
-
-#[test]
-fn a_new_destination_is_tested_however_many_others_are_silent() {
+fn every_destination_gets_a_probe_however_many_others_are_silent() {
     for has_channel_limit in [false, true] {
         let mut scene = Scene::after_a_timeout_of("a.0");
         if has_channel_limit {
             scene.destinations.use_few_channels();
         }
-        for length in 1..=2 * TESTS_MAX {
-            scene.fail_test(&format!("{}.0", "a".repeat(length)));
-            assert!(scene.destinations.tests.len() < if has_channel_limit { 2 } else { TESTS_MAX });
+        let keys = Vec::from_iter((1..=2 * PROBES_MAX).map(|length| format!("{}.0", "a".repeat(length))));
+        for key in &keys {
+            let probe = scene.leave_probe(key);
+            scene.time_out(probe, Doubt::Overdue);
         }
-        scene.pass_test("healthy.1");
+        let (probed, without_room) = keys.split_at(scene.destinations.probes_max / 2);
+        for key in probed {
+            scene.leave_probe(key);
+        }
+        let last = without_room.last().unwrap();
+        scene.assert_paused(last);
+        scene.confirm_probe("healthy.1");
+        pass_time(SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT);
+        scene.confirm_probe(last);
     }
 }
 
 #[test]
-fn pausing_a_group_does_not_pause_a_group_with_a_longer_prefix() {
-    let mut scene = Scene::after_a_timeout_of("us.0");
-    for order in 0..TESTS_PER_GROUP {
-        scene.fail_test(&format!("us.{order}"));
-    }
-    scene.pass_test("us.vip.1");
-    assert_eq!([scene.offer("us.vip.2"), scene.offer("us.99")], [Send, Pause]);
-}
-
-#[test]
-fn claims_leave_out_a_destination_whose_test_was_abandoned() {
+fn only_the_probe_of_a_silent_destination_waits_longer_than_publish_timeout() {
     let mut scene = Scene::after_a_timeout_of("billing");
-    let row = scene.row("orders");
-    assert_eq!(scene.offer_row(&row), Test);
-    scene.receive(&row, &Attempt::unknown(&Doubt::Abandoned("an alarm".into())));
-    assert_eq!(scene.offer("orders"), Pause);
-}
-
-#[test]
-fn a_paused_destination_resumes_after_a_quick_nack_but_not_after_a_slow_one() {
-    let mut scene = Scene::after_a_timeout_of("billing");
-    let test = scene.fail_test("billing");
-    pass_time(2 * SLOW_NACK);
-    scene.destinations.end_test(test, &Attempt::busy("nacked"));
-    assert_eq!(scene.offer("billing"), Test);
-    let (test, _) = scene.destinations.fail_overdue_tests().remove(0);
-    scene.destinations.end_test(test, &Attempt::busy("nacked"));
-    assert_eq!(scene.offer("billing"), Send);
+    let waits =
+        [Doubt::NothingConfirmed, Doubt::Overdue, Doubt::NothingConfirmed, Doubt::Overdue].map(|doubt| {
+            let row = scene.row("billing");
+            let wait = scene.destinations.begin_probe(job(&row), &row);
+            scene.time_out(job(&row), doubt);
+            wait.as_secs()
+        });
+    assert_eq!(waits, [15, 15, 60, 60]);
 }
 
 #[test]
 fn one_event_without_a_confirm_does_not_pause_a_destination_that_confirms_others() {
     let mut scene = Scene::new();
-    let mut odd = scene.row("orders");
-    odd.event.last_error = Some(last_error::unconfirmed(3, &Doubt::Overdue.text()));
-    let rows = [odd.clone(), scene.row("orders")];
-    scene.destinations.claimed(&rows);
-    let mut ready = rows.map(Box::new);
+    let odd = with_last_error(scene.row("orders"), 1, &Doubt::Overdue);
+    scene.receive(&odd, &Attempt::unknown(&Doubt::Overdue));
+    let mut ready = [odd.clone(), scene.row("orders")].map(Box::new);
     scene.destinations.sort(&mut ready);
-    assert_eq!([scene.offer_row(&ready[0]), scene.offer_row(&ready[1])], [Test, Wait]);
+    assert_eq!([scene.offer_row(&ready[0]), scene.offer_row(&ready[1])], [Probe, Wait]);
     assert_eq!(ready[1].id, odd.id);
     scene.receive(&ready[0], &confirmed());
 
-    assert_eq!(scene.offer_row(&odd), Test);
-    pass_time(PATIENCE);
-    assert!(!scene.destinations.fail_overdue_tests()[0].1.is_shared, "the odd event backs off");
-    assert_eq!(scene.offer("orders"), Send);
+    for _ in 0..2 {
+        let probe = scene.leave_probe_of(&odd);
+        assert_eq!(scene.offer("orders"), Send);
+        scene.time_out(probe, Doubt::Overdue);
+    }
 }
 
 #[test]
-fn a_destination_needs_a_test_only_after_a_timeout_or_a_slow_nack() {
-    let lost = Attempt::unknown(&Doubt::ConnectionLost("reset".into()));
-    for (attempt, took, expected) in [
-        (Attempt::unknown(&Doubt::WorkersStuck), Duration::ZERO, Test),
-        (Attempt::busy("nacked"), 2 * SLOW_NACK, Test),
-        (Attempt::busy("nacked"), Duration::ZERO, Send),
-        (lost, 2 * SLOW_NACK, Send),
+fn a_destination_needs_a_probe_only_after_its_own_timeout_or_a_slow_nack() {
+    for (attempt, expected) in [
+        (Attempt::unknown(&Doubt::Overdue), Probe),
+        (Attempt { doubt: Some(Doubt::Overdue), ..Attempt::busy("nacked") }, Probe),
+        (Attempt::busy("nacked"), Send),
+        (Attempt::unknown(&Doubt::Timeout(PUBLISH_TIMEOUT)), Send),
+        (Attempt::unknown(&Doubt::Abandoned(last_error::HAD_TO_GO_ON.into())), Send),
+        (Attempt::unknown(&Doubt::ConnectionLost("reset".into())), Send),
     ] {
         let mut scene = Scene::new();
-        let (row, claimed_at) = (scene.row("orders"), clock::now());
-        pass_time(took);
-        scene.destinations.received(job(&row), &row, &attempt, claimed_at);
+        let row = scene.row("orders");
+        scene.receive(&row, &attempt);
         assert_eq!(scene.offer("orders"), expected, "{attempt:?}");
     }
 }
 
 #[test]
-fn a_silent_destination_is_no_longer_reported_once_it_has_gone_unused() {
-    let mut scene = Scene::after_a_timeout_of("billing");
-    let test = scene.fail_test("billing");
-    scene.pass_test("orders");
-    pass_time(2 * TEST_TIMEOUTS * PUBLISH_TIMEOUT);
-    scene.destinations.forget_unused();
+fn a_silent_destination_is_forgotten_once_it_has_had_no_event_for_long() {
+    let (mut scene, probe) = Scene::beside_silent("billing");
+    let long = 2 * SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT;
+    pass_time(long);
+    scene.destinations.drained(true);
     assert_eq!(scene.silent_keys(), ["billing"]);
-    scene.destinations.end_test(test, &Attempt::unknown(&Doubt::Overdue));
-    scene.destinations.forget_unused();
-    assert_eq!((scene.silent_keys().len(), scene.offer("billing")), (0, Test));
+    scene.time_out(probe, Doubt::Overdue);
+    pass_time(long);
+    scene.destinations.drained(true);
+    assert!(scene.destinations.tracked.is_empty());
 }
 
 #[test]
-fn one_silent_and_one_slow_routing_key_do_not_get_their_whole_group_reported_as_silent() {
-    let mut scene = Scene::after_a_timeout_of("tenant-1");
-    scene.fail_test("tenant-1");
-    let slow = scene.fail_test("tenant-2");
-    scene.destinations.end_test(slow, &confirmed());
-    pass_time(PUBLISH_TIMEOUT);
-    assert_eq!(scene.silent_keys(), ["tenant-1"]);
+fn the_number_of_tracked_destinations_is_limited() {
+    let (mut scene, _) = Scene::beside_silent("order.0");
+    for order in 1..ENTRIES_MAX + 20 {
+        let row = scene.row(&format!("order.{order}"));
+        scene.destinations.begin_probe(job(&row), &row);
+        scene.receive(&row, &confirmed());
+    }
+    assert_eq!(scene.destinations.tracked.len(), ENTRIES_MAX);
+    scene.assert_paused("order.0");
 }

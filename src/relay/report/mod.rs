@@ -19,7 +19,8 @@ use log::Level;
 
 use crate::clock;
 use crate::config::TableName;
-use crate::diagnosis::{ServerState, broker, split};
+use crate::diagnosis::broker::Silence;
+use crate::diagnosis::{ServerState, split};
 use crate::error::finding::Finding;
 use crate::error::{Error, Server};
 use crate::event::Reason;
@@ -61,8 +62,8 @@ pub(super) struct Reporter {
     /// The problems that the latest checks found, by what was checked. They are kept so that a lasting problem is
     /// logged only once.
     findings: BTreeMap<&'static str, Vec<Finding>>,
-    /// The exchange and routing key of each destination that was last reported as silent.
-    silent: Vec<(String, String)>,
+    /// The destinations that were last reported as silent.
+    silences: Vec<Silence>,
     /// The outcomes that the current tick has settled so far.
     tally: Tally,
     /// The number of events in the current tick that got no confirm from the broker, and must wait for a back-off
@@ -117,13 +118,14 @@ impl Reporter {
     }
 
     /// Reports the destinations that confirm nothing, if they are not the ones that were reported last.
-    pub(super) fn silent(&mut self, addresses: Vec<(String, String)>) {
-        if addresses != self.silent {
+    pub(super) fn silent(&mut self, silences: Vec<Silence>) {
+        if silences != self.silences {
+            let mut addresses =
+                Vec::from_iter(silences.iter().map(|it| (it.exchange.clone(), it.routing_key.clone())));
+            addresses.dedup();
             self.emit(Happening::SilentDestinations(&addresses));
-            let findings =
-                addresses.iter().map(|(exchange, routing_key)| broker::silent(exchange, routing_key));
-            self.found("destinations", findings.collect());
-            self.silent = addresses;
+            self.found("destinations", silences.iter().map(Silence::finding).collect());
+            self.silences = silences;
         }
     }
 

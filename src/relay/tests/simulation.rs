@@ -7,6 +7,9 @@
 //! models cover each SQL statement, triggers that keep a row unchanged, the pool of sessions, and the publisher's
 //! threads and sockets. Stage 1 is not simulated.
 //!
+//! A run has two halves. Faults strike in the first, and `checks.rs` sees that nothing is lost or reordered. In the
+//! second the faults stay as they are, and `recovery.rs` sees that the sendable events leave in time.
+//!
 //! Each of these defects, if put into the relay, is found within a few hundred simulated runs: settling before the
 //! confirm, ignoring returned messages, applying a multiple ack to all messages, skipping an event of a key, sending a
 //! key's events at once or after a failure, never returning to the table's start, counting outages as failures, and
@@ -18,6 +21,7 @@
 
 mod checks;
 mod faults;
+mod recovery;
 mod relays;
 mod traffic;
 mod world;
@@ -29,7 +33,7 @@ use std::thread;
 
 use world::World;
 
-/// The number of simulated runs, each with its own seed, unless `SIM_SEEDS` sets another. `make test` runs a tenth of
+/// The number of simulated runs, each with its own seed, unless `SIM_SEEDS` sets another. `make test` runs a twentieth of
 /// them.
 const SEEDS: u64 = 10_000;
 
@@ -75,7 +79,7 @@ fn number(name: &str) -> Option<u64> {
 }
 
 #[test]
-fn no_simulated_run_loses_invents_reorders_or_wrongly_fails_an_event() {
+fn no_simulated_run_loses_invents_reorders_delays_or_wrongly_fails_an_event() {
     let total = Total::default();
     if let Some(seed) = number("SIM_SEED") {
         record(seed, &play(seed, &total));

@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::outbox::tests::rows::{ModelRow, ModelStatus};
+use crate::outbox::tests::rows::ModelStatus;
 use crate::publisher::tests::broker;
 
 use super::world::{SECOND, World};
@@ -13,17 +13,20 @@ const NOTICED_WITHIN: u64 = 2 * SECOND;
 /// Checks that an event is PUBLISHED only after a queue has taken it, that nacks alone never make an event DEAD, and
 /// that a lost claim sends nothing more.
 pub(super) fn after_each_step(world: &mut World) {
-    let is_pressed = |it: &ModelRow| it.event_type == broker::FULL && it.status == ModelStatus::Dead;
-    let pressed = world.servers.rows.borrow().rows.iter().find(|it| is_pressed(it)).map(|it| it.id);
-    assert_eq!(pressed, None, "an event became DEAD although the broker only nacked it");
+    for (id, event_type) in std::mem::take(&mut world.servers.rows.borrow_mut().dead) {
+        assert_ne!(event_type, broker::FULL, "{id} became DEAD although the broker only nacked it");
+    }
     let sent = std::mem::take(&mut world.servers.hub.borrow_mut().broker.sent);
+    // A relay notices nothing while it asks for an exchange and opens a channel.
+    let noticed_within = NOTICED_WITHIN + 8 * world.servers.hub.borrow().broker.round_trip;
     for (relay, event_id) in sent {
         let lost_at = world.servers.rows.borrow().lost_at.get(&(relay, event_id.parse().unwrap())).copied();
         // Exempt a relay that was frozen when or after it lost the claim. On waking, its channel workers may send the
         // messages that they already had, before the relay notices the loss.
         let lost_at = lost_at.filter(|at| world.relays[relay].frozen_until < *at);
         let late = lost_at.map_or(0, |at| world.now - at);
-        assert!(late < NOTICED_WITHIN, "{event_id} is sent {late} us after its claim was lost");
+        assert!(late < noticed_within, "{event_id} is sent {late} us after its claim was lost");
+        world.repeats += u64::from(!world.sent.insert(event_id));
     }
     let published = std::mem::take(&mut world.servers.rows.borrow_mut().published);
     if published.is_empty() {
@@ -32,7 +35,7 @@ pub(super) fn after_each_step(world: &mut World) {
     let (rows, hub) = (world.servers.rows.borrow(), world.servers.hub.borrow());
     for id in published {
         let event_id = rows.get(id).unwrap().event_id();
-        assert!(hub.broker.received.contains(&event_id), "{id} is PUBLISHED, and no queue has it");
+        assert!(hub.broker.has_received.contains(&event_id), "{id} is PUBLISHED, and no queue has it");
     }
 }
 
@@ -64,7 +67,7 @@ pub(super) fn at_the_end(world: &World) -> u64 {
         // An event spends an attempt only when the broker rejected that very event. Events for the exchange `GONE` are
         // exempt: once the relay knows that this exchange is missing, it fails them without sending them.
         let refused = hub.broker.refused.get(&row.event_id()).copied().unwrap_or_default();
-        let said_once_for_all = row.exchange.is_some();
+        let said_once_for_all = row.exchange == Some(broker::GONE);
         assert!(said_once_for_all || row.fail_count <= refused, "{row:?} was refused {refused} times");
         if !kind.has_guilty() {
             assert_eq!(row.fail_count, 0, "{row:?}");

@@ -2,6 +2,7 @@
 
 use crate::testing::simulated::Chance;
 
+use super::traffic::QUEUES;
 use super::world::{SECOND, World};
 
 /// The kinds of faults that may occur in one simulated run. The run's random seed selects the variant.
@@ -42,6 +43,10 @@ impl FaultMix {
         matches!(self, Self::Database | Self::Alarms)
     }
 
+    fn has_broker_faults(self) -> bool {
+        matches!(self, Self::Servers | Self::All)
+    }
+
     /// Returns whether a run with these faults must deliver every event without duplicates.
     pub(super) fn makes_no_duplicates(self) -> bool {
         matches!(self, Self::Calm) || self.has_one_relay()
@@ -60,6 +65,8 @@ pub(super) struct Faults {
     /// A relay is killed once in this many steps, on average. Zero means never.
     kills_one_in: u64,
     pub(super) struck: u64,
+    /// True once a queue has been silent.
+    pub(super) had_silence: bool,
 }
 
 impl Faults {
@@ -71,6 +78,7 @@ impl Faults {
             until: if matches!(kind, FaultMix::Alarms | FaultMix::Events) { 15 } else { 6 } * SECOND,
             kills_one_in: 0,
             struck: 0,
+            had_silence: false,
         }
     }
 
@@ -102,7 +110,7 @@ pub(super) fn strike(world: &mut World) {
     let what = match world.faults.kind {
         FaultMix::Database => world.chance.pick(&[0, 1, 2, 3, KEEPS]).unwrap(),
         FaultMix::Alarms => ALARM,
-        _ => world.chance.below(KEEPS + 2),
+        _ => world.chance.below(KEEPS + 3),
     };
     match what {
         0 => world.servers.rows.borrow_mut().loses_one_in = 20,
@@ -126,12 +134,7 @@ pub(super) fn strike(world: &mut World) {
             let mut hub = world.servers.hub.borrow_mut();
             hub.broker.has_alarm = !hub.broker.has_alarm;
         }
-        11 => {
-            world.duplicates_max += world.at_stake();
-            let mut hub = world.servers.hub.borrow_mut();
-            let is_slow = hub.broker.is_slow();
-            hub.broker.set_slow(!is_slow);
-        }
+        11 => silence_or_resume_a_queue(world),
         12 => {
             // The relay freezes, as with SIGSTOP or a paused machine. Some freezes last so long that the database ends
             // the relay's idle transactions.
@@ -141,6 +144,7 @@ pub(super) fn strike(world: &mut World) {
             world.relays[number].frozen_until = now + long;
         }
         KEEPS => world.keep(),
+        14 => cut_off_a_node(world),
         _ => {
             if world.chance.one_in(2) {
                 // A relay that exits forgets the confirms that it could not write, so their events are sent again.
@@ -152,6 +156,40 @@ pub(super) fn strike(world: &mut World) {
             }
         }
     }
+}
+
+/// Ends the faults under which no event at all can be sent, and leaves the others as they are. One more fault may strike
+/// first, so that many runs have a fault that is still fresh.
+pub(super) fn stop_striking(world: &mut World) {
+    if world.faults.kind.has_broker_faults() {
+        match world.chance.below(3) {
+            0 => silence_or_resume_a_queue(world),
+            1 => cut_off_a_node(world),
+            _ => {}
+        }
+    }
+    (world.faults.next_at, world.faults.kills_one_in) = (u64::MAX, 0);
+    let (mut rows, mut hub) = (world.servers.rows.borrow_mut(), world.servers.hub.borrow_mut());
+    (rows.is_up, rows.loses_one_in) = (true, 0);
+    (hub.broker.is_up, hub.broker.has_alarm) = (true, false);
+}
+
+fn silence_or_resume_a_queue(world: &mut World) {
+    world.duplicates_max += world.at_stake();
+    world.faults.had_silence = true;
+    let queue = world.chance.pick(&QUEUES).unwrap();
+    let broker = &mut world.servers.hub.borrow_mut().broker;
+    if !broker.silent.insert(queue) {
+        broker.resume(queue);
+    }
+}
+
+/// Makes the open connections confirm nothing for as long as they last. A load balancer may lead up to two further
+/// connections to the same node.
+fn cut_off_a_node(world: &mut World) {
+    let mut hub = world.servers.hub.borrow_mut();
+    hub.connections.values_mut().for_each(|connection| connection.is_mute = true);
+    hub.broker.mute_connections = world.chance.below(3);
 }
 
 /// Models an operator who repairs or breaks the broker's exchanges and queues: switches between a broker that accepts

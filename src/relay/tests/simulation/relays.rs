@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use corosensei::{Coroutine, Yielder};
 
+use crate::clock;
 use crate::config::Settings;
 use crate::error::Result;
 use crate::event::Attempt;
@@ -16,11 +17,11 @@ use crate::outbox::{ClaimRequest, ClaimResult, Late, LateConfirm, Lease, Settled
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{BrokerHub, ModelledConnector, Session};
 use crate::publisher::{Job, JobId, JobResult, NodeOrder, State};
-use crate::relay::Stop;
 use crate::relay::broker::{Connection, Connector};
 use crate::relay::concurrency::DrainMode;
 use crate::relay::engine::Engine;
 use crate::relay::walk::Walk;
+use crate::relay::{IDLE_WAKE_UP, Stop};
 use crate::testing::simulated::{Pause, Wish};
 
 /// The servers that all relays share.
@@ -43,24 +44,25 @@ pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &St
 
 /// Polls in a loop like `Relay::run`, but without logging, purging, or waking early when events are committed.
 fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pause<'_>) {
-    let interval = config.interval;
     let wire = Wire { rows: servers.rows, pause, config: config.clone(), relay };
     let table = ModelOutbox::new(wire);
     let connector = ModelledConnector { hub: servers.hub, pause, relay };
     let mut engine = Engine::on(table, connector, config);
     let mut walk = Walk::new();
+    let mut next_poll = clock::now();
     while !stop.requested() {
         let tick = engine.tick(&mut walk, DrainMode::Poll, stop);
-        let delay = match engine.report.health.retry_after(interval) {
-            _ if tick.more => continue,
-            Some(delay) => delay,
-            None => interval,
-        };
-        if !tick.stopped {
-            pause(Wish::Time(delay / 2));
-            engine.report_broker_state();
-            pause(Wish::Time(delay / 2));
+        let next = engine.next_tick(&walk, &tick, &mut next_poll);
+        let put_off = walk.put_off_until().filter(|at| *at < next && tick.trouble.is_none());
+        let until = put_off.unwrap_or(next);
+        while !(engine.maintain_broker()
+            || engine.watch_probes()
+            || stop.requested()
+            || clock::now() >= until)
+        {
+            pause(Wish::Time(IDLE_WAKE_UP.min(until - clock::now())));
         }
+        walk.is_between_polls = put_off.is_some() && clock::now() < next;
     }
 }
 

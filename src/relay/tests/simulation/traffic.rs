@@ -2,28 +2,36 @@
 //! the commit, so rows can appear out of id order. Only one transaction at a time writes events of a given key.
 
 use std::collections::HashSet;
+use std::sync::LazyLock;
 
+use crate::event::last_error::{self, Doubt};
 use crate::outbox::tests::rows::{ModelDatabase, ModelRow, ModelStatus};
 use crate::publisher::tests::broker;
 use crate::testing::simulated::Chance;
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
 
-/// The event types to draw from. A type that is listed several times is drawn more often.
-const KINDS: [&str; 12] = [
-    "fine",
-    "fine",
-    "fine",
-    "fine",
-    "fine",
-    broker::SLOW,
-    broker::GONE,
-    broker::FULL,
-    broker::UNBOUND,
-    broker::UNBOUND,
-    broker::MALFORMED,
-    broker::KILLER,
-];
+/// The ordering keys of a backlog. No other transaction writes these keys.
+static BACKLOG_KEYS: LazyLock<Vec<String>> = LazyLock::new(|| (0..300).map(|it| format!("k{it}")).collect());
+
+/// The queues that accept every message unless they are silent. A queue that is listed several times is drawn more
+/// often.
+pub(super) const QUEUES: [&str; 6] = ["queue-1", "queue-1", "queue-1", "queue-2", "queue-2", "queue-3"];
+
+/// The event types that the broker may reject.
+const GUILTY: [&str; 6] =
+    [broker::GONE, broker::FULL, broker::UNBOUND, broker::UNBOUND, broker::MALFORMED, broker::KILLER];
+
+/// The way in which the events of a simulated run name their queues.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Routing {
+    /// Each queue has an event type of its own.
+    ByType,
+    /// Each event has a routing key of its own, such as `queue-1.17`.
+    KeyForEachEvent,
+    /// The events have one type, and their routing key is the queue's name, as with a queue for each tenant.
+    KeyForEachQueue,
+}
 
 /// A writer's transaction that has not ended yet.
 struct Open {
@@ -40,18 +48,20 @@ pub(super) struct Writers {
     pub(super) next_at: u64,
     /// True if the writers produce only events that the broker accepts.
     pub(super) only_fine: bool,
+    routing: Routing,
     pub(super) rolled_back: HashSet<i64>,
     pub(super) committed: HashSet<i64>,
 }
 
 impl Writers {
-    pub(super) fn new(to_come: u64, only_fine: bool) -> Self {
+    pub(super) fn new(to_come: u64, only_fine: bool, routing: Routing) -> Self {
         Self {
             open: Vec::new(),
             last_id: 0,
             to_come,
             next_at: 0,
             only_fine,
+            routing,
             rolled_back: HashSet::new(),
             committed: HashSet::new(),
         }
@@ -89,30 +99,66 @@ impl Writers {
         let key = key.filter(|key| !is_taken(key));
         let mut rows = Vec::new();
         for _ in 0..chance.between(1, 5) {
-            self.last_id += 1;
-            let limit = if self.only_fine { 6 } else { KINDS.len() };
-            let kind = chance.pick(&KINDS[..limit]).unwrap();
+            let queues = if self.only_fine || chance.one_in(2) { &QUEUES } else { &GUILTY };
+            let queue = chance.pick(queues).unwrap();
             rows.push(ModelRow {
-                id: self.last_id,
-                event_type: kind,
-                exchange: (kind == broker::GONE).then_some(broker::GONE),
                 key,
-                bytes: usize::try_from(chance.between(1, 60)).unwrap(),
-                status: ModelStatus::Waiting,
-                created_at: now,
                 available_at: chance.one_in(8).then(|| now + chance.between(0, 3_000_000)),
                 expired_at: chance.one_in(12).then(|| now + chance.between(500_000, 6_000_000)),
-                last_retried_at: None,
-                fail_count: 0,
-                last_error: None,
-                lock: None,
-                is_kept: false,
-                outside: false,
+                ..self.row(queue, now, chance)
             });
         }
         let longest = if chance.one_in(5) { 3_000_000 } else { 30_000 };
         let ends_at = now + chance.between(1, longest);
         self.open.push(Open { rows, ends_at, commits: !chance.one_in(6) });
+    }
+
+    /// Writes `count` events in one short transaction. They have no ordering key, a few keys or a key each. If
+    /// `were_probes` is true, an earlier relay has sent every event without a confirm, as during a long incident.
+    pub(super) fn write_backlog(&mut self, count: u64, were_probes: bool, now: u64, chance: &mut Chance) {
+        let keys = chance.pick(&[0, 0, 20, BACKLOG_KEYS.len()]).unwrap();
+        let attempts = if were_probes { chance.pick(&[1, 5]) } else { None };
+        let last_error = attempts.map(|in_a_row| last_error::unconfirmed(in_a_row, &Doubt::Overdue.text()));
+        let mut keys = BACKLOG_KEYS[..keys].iter().cycle();
+        let mut rows = Vec::new();
+        for _ in 0..count {
+            let queue = chance.pick(&QUEUES).unwrap();
+            let key = keys.next().map(String::as_str);
+            rows.push(ModelRow { key, last_error: last_error.clone(), ..self.row(queue, now, chance) });
+        }
+        self.open.push(Open { rows, ends_at: now, commits: true });
+    }
+
+    /// Returns the next row, with an event for `queue` that is due at once.
+    fn row(&mut self, queue: &'static str, now: u64, chance: &mut Chance) -> ModelRow {
+        self.last_id += 1;
+        let (event_type, routing_key) = match self.routing {
+            Routing::KeyForEachEvent => (queue, Some(format!("{queue}.{}", self.last_id))),
+            Routing::KeyForEachQueue if QUEUES.contains(&queue) => ("paid", Some(queue.into())),
+            Routing::ByType | Routing::KeyForEachQueue => (queue, None),
+        };
+        ModelRow {
+            id: self.last_id,
+            event_type,
+            exchange: if queue == broker::GONE {
+                Some(broker::GONE)
+            } else {
+                routing_key.as_ref().map(|_| "shop")
+            },
+            routing_key,
+            key: None,
+            bytes: usize::try_from(chance.between(1, 60)).unwrap(),
+            status: ModelStatus::Waiting,
+            created_at: now,
+            available_at: None,
+            expired_at: None,
+            last_retried_at: None,
+            fail_count: 0,
+            last_error: None,
+            lock: None,
+            is_kept: false,
+            outside: false,
+        }
     }
 }
 
@@ -152,10 +198,14 @@ pub(super) fn tidy_up(rows: &mut ModelDatabase) {
             rows.retry(id);
         }
     }
-    // An event whose message makes the broker close the connection uses up no attempts and never becomes DEAD, so the
-    // operator has to skip it.
+    skip_killers(rows, 0);
+}
+
+/// Models an operator who skips all but the first `kept` events whose messages make the broker close the connection.
+/// Such an event uses up no attempts, and never becomes DEAD.
+pub(super) fn skip_killers(rows: &mut ModelDatabase, kept: usize) {
     let killers = rows.rows.iter().filter(|it| it.event_type == broker::KILLER && it.is_unfinished());
-    let killers: Vec<i64> = killers.map(|it| it.id).collect();
+    let killers: Vec<i64> = killers.skip(kept).map(|it| it.id).collect();
     killers.into_iter().for_each(|id| {
         rows.skip(id);
     });

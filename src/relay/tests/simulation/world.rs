@@ -2,6 +2,7 @@
 //! other actors take their turn, servers fail, and the relay may die.
 
 use std::cell::RefCell;
+use std::collections::HashSet;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
@@ -9,28 +10,38 @@ use corosensei::CoroutineResult;
 
 use crate::config::OnDead;
 use crate::config::Settings;
-use crate::outbox::tests::rows::ModelDatabase;
+use crate::outbox::tests::rows::{ModelDatabase, micros};
 use crate::publisher::tests::session::BrokerHub;
 use crate::relay::Stop;
 use crate::testing::simulated::{Chance, Wish, set_clock};
 
 use super::checks;
 use super::faults::{self, FaultMix, Faults};
+use super::recovery;
 use super::relays::{Life, Servers, life};
-use super::traffic::{Writers, keep, meddle, tidy_up};
+use super::traffic::{QUEUES, Routing, Writers, keep, meddle, tidy_up};
 
 /// Virtual time is counted in microseconds.
 pub(super) const SECOND: u64 = 1_000_000;
 
 /// Every simulated run must have finished all its events by this virtual time. An event that is still unfinished counts
 /// as stuck, and fails the test.
-const HEALED_BY: u64 = 900 * SECOND;
+const HEALED_BY: u64 = 3600 * SECOND;
+
+/// One run in this many has a backlog. Such a run takes several times as long as another.
+const BACKLOG_ONE_IN: u64 = 12;
+
+/// The broker's round trip is at most this long. A confirm may take longer, because it also waits for the disk.
+const ROUND_TRIP_MAX: u64 = 300_000;
+
+/// A connection that has work takes its next step within this time.
+const QUICK_STEP_MAX: u64 = 6_000;
 
 /// One simulated relay process, with the time at which it runs next.
 pub(super) struct RelayProcess {
     pub(super) life: Option<Life>,
     pub(super) stop: Stop,
-    config: Settings,
+    pub(super) config: Settings,
     wakes_at: u64,
     /// True if an answer from the broker wakes the relay before `wakes_at`.
     wakes_on_answer: bool,
@@ -41,6 +52,7 @@ pub(super) struct RelayProcess {
 }
 
 pub(super) struct World {
+    pub(super) seed: u64,
     pub(super) chance: Chance,
     pub(super) now: u64,
     pub(super) servers: Servers,
@@ -50,10 +62,14 @@ pub(super) struct World {
     pub(super) on_dead: OnDead,
     /// The highest number of duplicates that the faults so far can explain.
     pub(super) duplicates_max: u64,
+    /// The events that a relay has published, and the number of times that one of them was published again.
+    pub(super) sent: HashSet<String>,
+    pub(super) repeats: u64,
+    /// The number of events in the run's backlog, or zero if the run has none.
+    backlog: u64,
     connections_act_at: u64,
     in_transit_at: u64,
     start: Instant,
-    pub(super) is_healed: bool,
     pub(super) steps: u64,
 }
 
@@ -67,8 +83,14 @@ impl World {
         let hub = Rc::new(RefCell::new(BrokerHub::new(seed)));
         let servers = Servers { rows, hub };
         let to_come = chance.between(3, 14);
+        let routing =
+            chance.pick(&[Routing::ByType, Routing::KeyForEachEvent, Routing::KeyForEachQueue]).unwrap();
         let mut world = Self {
-            writers: Writers::new(to_come, !kind.has_guilty()),
+            seed,
+            backlog: if chance.one_in(BACKLOG_ONE_IN) { chance.between(100, 300) } else { 0 },
+            sent: HashSet::new(),
+            repeats: 0,
+            writers: Writers::new(to_come, !kind.has_guilty(), routing),
             faults: Faults::new(kind),
             relays: Vec::new(),
             now: SECOND,
@@ -77,7 +99,6 @@ impl World {
             connections_act_at: 0,
             in_transit_at: 0,
             start: Instant::now(),
-            is_healed: false,
             steps: 0,
             servers,
             chance,
@@ -98,10 +119,19 @@ impl World {
             relay.wakes_at = world.chance.between(0, 2 * SECOND);
             world.relays.push(relay);
         }
-        if kind.has_guilty() {
-            world.servers.hub.borrow_mut().broker.accepts_all = false;
-        }
+        world.draw_broker();
         world
+    }
+
+    /// Draws the broker's speed. A confirm takes from 1 ms to half of the shortest `publish_timeout`.
+    fn draw_broker(&mut self) {
+        let longest = self.relays.iter().map(|it| micros(it.config.publish_timeout)).min().unwrap() / 2;
+        // A slow broker makes a run long, and matters most beside a backlog.
+        let is_slow = self.chance.one_in(if self.backlog > 0 { 2 } else { 6 });
+        let broker = &mut self.servers.hub.borrow_mut().broker;
+        broker.confirm_time = self.chance.between(1_000, if is_slow { longest } else { 20_000 });
+        broker.round_trip = (broker.confirm_time / self.chance.between(1, 4)).min(ROUND_TRIP_MAX);
+        broker.accepts_all = !self.faults.kind.has_guilty();
     }
 
     fn config(&mut self) -> Settings {
@@ -109,10 +139,13 @@ impl World {
             Settings::from(crate::config::Config::new("postgres://u@h/d", "amqp://u@h").unwrap());
         let chance = &mut self.chance;
         let mut count = |least, most| usize::try_from(chance.between(least, most)).unwrap();
-        config.batch_rows = count(1, 12);
-        config.batch_bytes = count(40, 600);
+        // Small limits divide a few events among many claims and windows. A backlog needs larger ones, or a relay that
+        // sends its events one by one would be as fast as any other.
+        let scale = if self.backlog > 0 { 10 } else { 1 };
+        config.batch_rows = scale * count(1, 12);
+        config.batch_bytes = scale * scale * count(40, 600);
         config.workers = count(1, 2);
-        config.window = count(1, 5);
+        config.window = scale * count(1, 5);
         config.on_dead = self.on_dead;
         config.min_age = Duration::from_millis(chance.between(0, 1) * 500);
         config.max_age = chance.one_in(10).then(|| Duration::from_secs(20));
@@ -125,27 +158,48 @@ impl World {
         config
     }
 
-    /// Runs the simulation to its end: first with faults, and then without them until every event is finished.
+    /// Runs the simulation to its end. Faults strike in the first half. In the second half they stay as they are, and
+    /// the sendable events must leave in time. Then all faults end, and every event must be finished.
     pub(super) fn play(&mut self) {
+        self.play_first_half();
+        recovery::check(self);
+        self.heal();
         while !self.is_over() {
             self.step();
         }
-        let stopped: Vec<Life> = self.relays.iter_mut().filter_map(|it| it.life.take()).collect();
-        drop(stopped);
+        self.relays.iter_mut().for_each(|it| it.life = None);
+    }
+
+    pub(super) fn play_first_half(&mut self) {
+        let backlog_at = self.faults.until - self.chance.between(0, 2) * SECOND;
+        while self.now < backlog_at {
+            self.step();
+        }
+        if self.backlog > 0 {
+            let were_probes = self.faults.kind != FaultMix::Calm && self.chance.one_in(3);
+            self.writers.write_backlog(self.backlog, were_probes, self.now, &mut self.chance);
+        }
+        // A few more transactions follow, so that writers go on into the second half.
+        self.writers.to_come += self.chance.between(0, 6);
+        let until = self.now.max(self.faults.until);
+        while self.now <= until {
+            self.step();
+        }
+        faults::stop_striking(self);
+    }
+
+    fn heal(&mut self) {
+        self.servers.rows.borrow_mut().rows.iter_mut().for_each(|it| it.is_kept = false);
+        let broker = &mut self.servers.hub.borrow_mut().broker;
+        QUEUES.into_iter().for_each(|queue| broker.resume(queue));
+        broker.accepts_all = true;
     }
 
     fn is_over(&mut self) -> bool {
-        if !self.is_healed {
-            if self.writers.acts_at().is_none() && self.now > self.faults.until {
-                self.heal();
-            }
-            return false;
-        }
-        assert!(self.now < HEALED_BY, "{:#?} are stuck", self.unfinished());
         let mut rows = self.servers.rows.borrow_mut();
         tidy_up(&mut rows);
         let is_done = !rows.rows.iter().any(|it| it.holds(OnDead::Block));
-        is_done && self.servers.hub.borrow().broker.in_transit.is_empty()
+        is_done && self.writers.acts_at().is_none() && self.servers.hub.borrow().broker.in_transit.is_empty()
     }
 
     fn unfinished(&self) -> Vec<crate::outbox::tests::rows::ModelRow> {
@@ -153,19 +207,9 @@ impl World {
         rows.rows.iter().filter(|it| it.holds(OnDead::Block)).cloned().collect()
     }
 
-    fn heal(&mut self) {
-        self.is_healed = true;
-        let mut rows = self.servers.rows.borrow_mut();
-        (rows.is_up, rows.loses_one_in) = (true, 0);
-        rows.rows.iter_mut().for_each(|it| it.is_kept = false);
-        let mut hub = self.servers.hub.borrow_mut();
-        (hub.broker.is_up, hub.broker.has_alarm) = (true, false);
-        hub.broker.set_slow(false);
-        hub.broker.accepts_all = true;
-    }
-
     /// Advances the time to the next actor, and lets that actor take one step.
-    fn step(&mut self) {
+    pub(super) fn step(&mut self) {
+        assert!(self.now < HEALED_BY, "{:#?} are stuck", self.unfinished());
         self.steps += 1;
         let relay = (0..self.relays.len())
             .min_by_key(|it| self.relays[*it].wakes_at.max(self.relays[*it].frozen_until));
@@ -174,7 +218,7 @@ impl World {
         let is_busy = self.servers.hub.borrow().is_busy();
         let connections_at = if is_busy { self.connections_act_at.max(self.now) } else { u64::MAX };
         let writers_at = self.writers.acts_at().unwrap_or(u64::MAX);
-        let faults_at = if self.is_healed { u64::MAX } else { self.faults.next_at };
+        let faults_at = self.faults.next_at;
         let has_in_transit = !self.servers.hub.borrow().broker.in_transit.is_empty();
         let in_transit_at = if has_in_transit { self.in_transit_at.max(self.now) } else { u64::MAX };
         let at = relay_at.min(connections_at).min(writers_at).min(faults_at).min(in_transit_at);
@@ -236,6 +280,8 @@ impl World {
         };
         let relay = &mut self.relays[number];
         (relay.wakes_at, relay.wakes_on_answer) = (at, wakes_on_answer);
+        // The relay may have handed messages to its channel workers, which do not wait for a sleeping connection.
+        self.connections_act_at = self.connections_act_at.min(self.now + QUICK_STEP_MAX);
         if self.faults.kills_now(&mut self.chance) {
             self.kill(number);
         }
@@ -251,6 +297,19 @@ impl World {
         (relay.wakes_at, relay.frozen_until) = (again_at, 0);
     }
 
+    /// Replaces every relay with a newly started one, on a node that works. The new relays find no locks, and no row has
+    /// a `last_error`.
+    pub(super) fn restart_relays(&mut self) {
+        for number in 0..self.relays.len() {
+            self.kill(number);
+            self.relays[number].wakes_at = self.now;
+        }
+        self.servers.hub.borrow_mut().broker.mute_connections = 0;
+        let mut rows = self.servers.rows.borrow_mut();
+        rows.end_all();
+        rows.rows.iter_mut().for_each(|row| row.last_error = None);
+    }
+
     /// Returns an upper limit for the events that are sent but not yet PUBLISHED. A fault at this moment may duplicate
     /// them.
     pub(super) fn at_stake(&self) -> u64 {
@@ -259,7 +318,7 @@ impl World {
         let hub = self.servers.hub.borrow();
         let in_transit = u64::try_from(hub.broker.in_transit.len() + hub.broker.held()).unwrap();
         let in_flight: u64 = hub.connections.values().map(|it| it.in_flight()).sum();
-        let received = unfinished.filter(|it| hub.broker.received.contains(&it.event_id()));
+        let received = unfinished.filter(|it| hub.broker.has_received.contains(&it.event_id()));
         in_transit + in_flight + u64::try_from(received.count()).unwrap()
     }
 
@@ -267,7 +326,8 @@ impl World {
         let hub = Rc::clone(&self.servers.hub);
         let mut hub = hub.borrow_mut();
         let BrokerHub { broker, connections, .. } = &mut *hub;
-        let mut is_quick = false;
+        // Some steps only wait for a timeout, and those can be far apart.
+        let mut next_at = self.now + self.chance.between(50, 200_000);
         for connection in connections.values_mut() {
             if !connection.is_busy(broker) {
                 continue;
@@ -275,18 +335,17 @@ impl World {
             let number = connection.relay;
             set_clock(Some(self.clock_of(number)));
             let relay = &mut self.relays[number];
-            for _ in 0..=broker.chance.below(4) {
+            for _ in 0..=broker.chance.below(4) + u64::try_from(connection.window).unwrap() / 4 {
                 connection.step(broker, self.now, relay.frozen_until > self.now);
             }
-            is_quick |= connection.is_quick(broker);
+            if let Some(at) = connection.has_work_at(broker) {
+                next_at = next_at.min(at.max(self.now) + self.chance.between(50, QUICK_STEP_MAX));
+            }
             if relay.wakes_on_answer && connection.has_results() {
                 relay.wakes_at = relay.wakes_at.min(self.now + 1);
             }
         }
-        // Advance the virtual time in larger steps while all broker connections are only waiting, so that the run needs
-        // fewer steps.
-        let delay_max = if is_quick { 6_000 } else { 200_000 };
-        self.connections_act_at = self.now + self.chance.between(50, delay_max);
+        self.connections_act_at = next_at;
     }
 
     /// Returns the number of rows whose updates a simulated trigger discards. These rows cannot be marked as PUBLISHED,

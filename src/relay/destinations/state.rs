@@ -1,0 +1,136 @@
+//! The state of one destination, and the probe that is running for it. This file does no I/O; it only reads the clock.
+//!
+//! ```text
+//!              ┌── a probe is answered, in any state ──► Confirming
+//!              │
+//! Untried ─────┼── a probe times out, while its connection confirms other messages ──► Silent
+//! Doubted ─────┤                                                                         ▲
+//!              └── a probe times out, and its connection confirms nothing ──► Undecided ─┘
+//! ```
+//!
+//! A timeout on an ordinary channel leads to `Doubted`. Only the end of a probe makes the other transitions.
+
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::event::last_error::Doubt;
+use crate::event::{Attempt, Outcome, Version};
+use crate::publisher::JobId;
+
+use super::destination::Addresses;
+
+/// What the relay knows about whether a destination confirms.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::relay) enum State {
+    /// Nothing is known. This is also the state of every destination that the relay does not track.
+    Untried,
+    /// A message for the destination has timed out on an ordinary channel. The cause may have been the network.
+    Doubted,
+    /// A probe has timed out on a connection that confirmed nothing, so the fault lies with the queue or with the node.
+    Undecided,
+    /// A probe has timed out while its connection confirmed other messages, so the fault lies with the queue.
+    Silent,
+    /// The broker has answered a probe, so the destination's events are sent as usual.
+    Confirming,
+}
+
+/// A destination that the relay tracks.
+#[derive(Debug)]
+pub(super) struct Tracked {
+    pub(super) group: String,
+    pub(super) addresses: Addresses,
+    state: State,
+    /// The time of the last evidence for `state`.
+    since: Instant,
+    probe: Option<Probe>,
+    /// True if the last probe was lost with its connection.
+    pub(super) has_lost_probe: bool,
+}
+
+/// An event whose message is in flight on a channel of its own.
+#[derive(Debug)]
+pub(super) struct Probe {
+    pub(super) job: JobId,
+    pub(super) version: Version,
+    /// The probe's claim waits for the outcome until this moment. The value is `None` once the claim has stopped
+    /// waiting.
+    pub(super) awaited_until: Option<Instant>,
+}
+
+impl Tracked {
+    pub(super) fn new(group: String, addresses: Addresses) -> Self {
+        Self {
+            group,
+            addresses,
+            state: State::Untried,
+            since: clock::now(),
+            probe: None,
+            has_lost_probe: false,
+        }
+    }
+
+    /// Moves to `Doubted`, unless a probe is about to tell more, or has already shown more.
+    pub(super) fn doubt(&mut self) {
+        self.has_lost_probe = false;
+        if self.probe.is_none() && !self.has_failed_probe() {
+            (self.state, self.since) = (State::Doubted, clock::now());
+        }
+    }
+
+    pub(super) fn begin_probe(&mut self, probe: Probe) {
+        debug_assert!(self.probe.is_none(), "a destination has one probe at a time");
+        debug_assert!(self.state != State::Confirming, "a destination that confirms needs no probe");
+        self.probe = Some(probe);
+    }
+
+    /// Lets the probe's claim go on. The state stays as it is, because a short wait is no evidence of silence.
+    pub(super) fn stop_waiting(&mut self) {
+        debug_assert!(self.probe.is_some(), "a claim waits only for a running probe");
+        self.probe.iter_mut().for_each(|probe| probe.awaited_until = None);
+    }
+
+    /// Ends the probe, and moves to the state that its outcome shows.
+    pub(super) fn end_probe(&mut self, attempt: &Attempt) -> Option<Probe> {
+        debug_assert!(self.probe.is_some(), "a probe ends once");
+        self.has_lost_probe = matches!(attempt.doubt, Some(Doubt::ConnectionLost(_)));
+        let shown = match (&attempt.outcome, &attempt.doubt) {
+            (_, Some(Doubt::Overdue)) => Some(State::Silent),
+            (_, Some(Doubt::NothingConfirmed)) if self.state == State::Silent => Some(State::Silent),
+            (_, Some(Doubt::NothingConfirmed)) => Some(State::Undecided),
+            (Outcome::Confirmed(_) | Outcome::Refused(_) | Outcome::Busy(_), _) => Some(State::Confirming),
+            // The probe was not sent, or its connection ended for another reason.
+            (Outcome::Unknown(_) | Outcome::Unsent | Outcome::Invalid(_), _) => None,
+        };
+        if let Some(state) = shown {
+            (self.state, self.since) = (state, clock::now());
+        }
+        self.probe.take()
+    }
+
+    pub(super) fn state(&self) -> State {
+        self.state
+    }
+
+    pub(super) fn probe(&self) -> Option<&Probe> {
+        self.probe.as_ref()
+    }
+
+    pub(super) fn is_awaited(&self) -> bool {
+        self.probe.as_ref().is_some_and(|probe| probe.awaited_until.is_some())
+    }
+
+    pub(super) fn has_failed_probe(&self) -> bool {
+        matches!(self.state, State::Undecided | State::Silent)
+    }
+
+    /// Returns whether the destination suggests that queues are silent now. A doubt counts only while it is being
+    /// probed, because another relay may have sent the destination's last event.
+    pub(super) fn is_alarming(&self) -> bool {
+        self.has_failed_probe() || (self.state == State::Doubted && self.probe.is_some())
+    }
+
+    /// Returns for how long nothing has been learned about the destination, or zero while a probe is running.
+    pub(super) fn idle_time(&self) -> Duration {
+        if self.probe.is_some() { Duration::ZERO } else { clock::since(self.since) }
+    }
+}
