@@ -149,6 +149,16 @@ pub(crate) fn nacked() -> String {
     )
 }
 
+/// Returns the `last_error` for a returned message that a blank column has diverted from its route. The text replaces
+/// the advice at the end of `returned`, because no change of the route helps such an event.
+pub(crate) fn diverted(returned: &str, column: &str) -> String {
+    let cause = returned.rsplit_once("; ").map_or(returned, |(cause, _advice)| cause);
+    format!(
+        "{cause}; the event's {column} is blank, so unroutable = \"accept\" does not apply: \
+         correct that column, or provide a queue"
+    )
+}
+
 /// Returns `why` with the prefix which says that a queue may already have the message.
 pub(crate) fn in_doubt(why: &str) -> String {
     format!("{IN_DOUBT}{}", why.trim_start_matches(IN_DOUBT))

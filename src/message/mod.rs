@@ -133,10 +133,36 @@ impl RouteEntry {
     /// Returns whether the event counts as published if the broker routes it to no queue.
     ///
     /// `accept` is meant for an exchange that may have no subscriber yet. A row that names the default exchange is
-    /// meant for one queue, and would be lost if that queue is missing.
+    /// meant for one queue, and would be lost if that queue is missing. A message that a blank column has diverted
+    /// would be lost although its subscribers exist.
     pub(crate) fn accepts_unroutable(&self, event: &Event) -> bool {
         let (own_exchange, _) = self.overrides(event);
-        self.unroutable == route::Unroutable::Accept && own_exchange != Some("")
+        self.unroutable == route::Unroutable::Accept
+            && own_exchange != Some("")
+            && self.diverting_blank(event).is_none()
+    }
+
+    /// Returns the name of a blank column that sends the event's message elsewhere than this route would. A column is
+    /// blank if it is empty or has only whitespace.
+    ///
+    /// The application probably meant such a column to be unset. The message is sent as the row says all the same,
+    /// because the value may be intended: a fanout exchange ignores the routing key.
+    pub(crate) fn diverting_blank(&self, event: &Event) -> Option<&'static str> {
+        let is_blank = |text: &str| text.trim().is_empty();
+        let is_routes_key = |key| limits::routing_key(event, &self.routing_key).is_ok_and(|it| it == key);
+        match self.overrides(event) {
+            (Some(exchange), _) if is_blank(exchange) && exchange != self.exchange => Some("exchange"),
+            (_, Some(key)) if !is_blank(key) => None,
+            (_, Some(key)) if !is_routes_key(key) => Some("routing_key"),
+            _ => [
+                ("ordering_key", event.ordering_key.as_deref()),
+                ("event_type", Some(&event.event_type)),
+                ("event_id", Some(&event.event_id)),
+            ]
+            .into_iter()
+            .find(|(column, value)| value.is_some_and(is_blank) && self.routing_key.uses(column))
+            .map(|(column, _)| column),
+        }
     }
 }
 

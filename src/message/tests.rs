@@ -77,8 +77,12 @@ fn a_rows_empty_exchange_or_routing_key_overrides_the_route_unless_both_would_be
         (("news", "key"), (Some(""), Some("")), ("news", "key", false)),
         (("news", "key"), (Some(""), None), ("", "key", true)),
         (("news", "key"), (Some(""), Some("queue")), ("", "queue", true)),
-        (("news", "key"), (None, Some("")), ("news", "", false)),
-        (("news", "key"), (Some("own"), Some("")), ("own", "", false)),
+        (("news", "key"), (None, Some("")), ("news", "", true)),
+        (("news", "key"), (None, Some(" \t")), ("news", " \t", true)),
+        (("news", "key"), (Some(" "), None), (" ", "key", true)),
+        (("news", "key"), (Some("own"), Some("")), ("own", "", true)),
+        (("news", ""), (None, Some("")), ("news", "", false)),
+        (("news", ""), (Some("own"), Some("")), ("own", "", false)),
         (("news", ""), (Some(""), Some("")), ("news", "", false)),
         (("news", ""), (Some(""), None), ("news", "", false)),
         (("", "key"), (None, None), ("", "key", false)),
@@ -87,7 +91,7 @@ fn a_rows_empty_exchange_or_routing_key_overrides_the_route_unless_both_would_be
         (("", "key"), (None, Some("queue")), ("", "queue", false)),
         (("", "key"), (Some(""), None), ("", "key", true)),
         (("", "key"), (Some(""), Some("queue")), ("", "queue", true)),
-        (("", "key"), (Some("own"), Some("")), ("own", "", false)),
+        (("", "key"), (Some("own"), Some("")), ("own", "", true)),
     ];
     for (route, row, (exchange, routing_key, mandatory)) in cases {
         let event = Event { exchange: row.0.map(Into::into), routing_key: row.1.map(Into::into), ..event() };
@@ -100,6 +104,32 @@ fn a_rows_empty_exchange_or_routing_key_overrides_the_route_unless_both_would_be
                 "route {route:?} with {unroutable:?}, row {row:?}"
             );
         }
+    }
+}
+
+#[test]
+fn a_blank_value_in_a_routes_routing_key_makes_the_message_mandatory() {
+    let keyed = |key: Option<&str>, own: Option<&str>| Event {
+        ordering_key: key.map(Into::into),
+        routing_key: own.map(Into::into),
+        ..event()
+    };
+    // Each case has the route's template, the event, and the message's routing key and `mandatory`.
+    let cases = [
+        ("{ordering_key}", keyed(Some("7"), None), ("7", false)),
+        ("{ordering_key}", keyed(Some(""), None), ("", true)),
+        ("order.{ordering_key}", keyed(Some(" "), None), ("order. ", true)),
+        ("{ordering_key}", keyed(Some(""), Some("")), ("", true)),
+        ("{ordering_key}", keyed(None, Some("")), ("", true)),
+        ("{ordering_key}", keyed(Some(""), Some("own")), ("own", false)),
+        ("{event_type}", keyed(Some(""), None), ("order.created", false)),
+        ("{event_type}", Event { event_type: " ".into(), ..event() }, (" ", true)),
+        ("{event_id}", Event { event_id: " ".into(), ..event() }, (" ", true)),
+    ];
+    for (template, event, expected) in cases {
+        let routing = Routing { fallback: to("news", template, Unroutable::Accept), ..routing() };
+        let message = encode(&event, Payload::Stored(Vec::new()), &routing).unwrap();
+        assert_eq!((message.routing_key.as_str(), message.mandatory), expected, "{template}, {event:?}");
     }
 }
 

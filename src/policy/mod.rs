@@ -28,6 +28,7 @@ use std::time::Duration;
 use crate::config::Settings;
 use crate::event::Attempt;
 use crate::event::Outcome;
+use crate::event::Reason;
 use crate::event::Row;
 use crate::event::last_error;
 
@@ -103,6 +104,11 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
     let text = |why| last_error::keeping_doubt(before, why);
     match attempt.outcome {
         Outcome::Confirmed(receipt) => Settlement::Published(receipt),
+        Outcome::Refused(why) if attempt.reason == Some(Reason::Unroutable) => {
+            let blank = config.routing.route(&event.event_type).diverting_blank(event);
+            let why = blank.map(|column| last_error::diverted(&why, column)).unwrap_or(why);
+            refused(fail_count, text(why), config)
+        }
         Outcome::Refused(why) => refused(fail_count, text(why), config),
         // A nack is back-pressure from the broker. It does not raise `fail_count`, so it never makes an event DEAD. The
         // back-off doubles with each nack, because a queue may stay full for hours.

@@ -47,7 +47,8 @@ pub enum Unroutable {
     #[default]
     Fail,
     /// The event counts as published. This suits publish/subscribe, where an exchange may have no subscriber yet. The
-    /// message is not published as `mandatory`, unless the event itself names the default exchange.
+    /// message is not published as `mandatory`, unless the event itself names the default exchange, or one of its
+    /// fields is blank and sends it elsewhere than the route would.
     Accept,
 }
 
@@ -146,6 +147,11 @@ impl Template {
             _ => key.map(Into::into).ok_or("ordering_key"),
         };
         Ok(placeholders::expand(&self.0, value)?.concat())
+    }
+
+    /// Returns whether the template has the placeholder with this name.
+    pub(crate) fn uses(&self, name: &str) -> bool {
+        self.0.contains(&format!("{{{name}}}"))
     }
 }
 

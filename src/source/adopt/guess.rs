@@ -121,8 +121,8 @@ fn ordering_key(column: &SourceColumn) -> Line {
 }
 
 /// Proposes `routing_key`, and turns empty keys into null if the table has no exchange column. The relay ignores an
-/// empty routing key only on the default exchange. On any other, the empty key would replace the route's key, and a
-/// route that accepts unroutable messages would drop the event.
+/// empty routing key only on the default exchange. On any other, the empty key would replace the route's key, and the
+/// event would fail as unroutable.
 fn routing_key(column: &SourceColumn, roles: &Roles<'_>) -> Line {
     let name = &column.name;
     if roles.exchange.is_some() || !column.all_values().contains(&Some("")) {

@@ -1,4 +1,4 @@
-//! Rows whose `exchange` or `routing_key` is empty, as ORMs write unset texts.
+//! Rows whose `exchange`, `routing_key` or `ordering_key` is empty, as ORMs write unset texts.
 
 use serde_json::{Value, json};
 
@@ -63,4 +63,85 @@ fn an_unroutable_row_that_names_the_default_exchange_fails_even_if_its_route_acc
         row.last_error.as_ref().unwrap().contains(&format!("there is no queue \"{missing}\"")),
         "{row:?}"
     );
+}
+
+#[test]
+fn a_row_with_a_blank_routing_key_is_delivered_by_a_fanout_exchange() {
+    let (mut world, _, queue) = subscribed();
+    world.insert_with("order.paid", "{}", "created_at, routing_key", "'2020-01-01', ''");
+
+    world.once(&[], 0);
+    assert_eq!(Vec::from_iter(world.broker.drain_ready(&queue).iter().map(|it| &*it.routing_key)), [""]);
+}
+
+/// Returns a world whose route accepts unroutable messages, and a queue that subscribes to the ordering key `7`.
+fn subscribed_to_a_key(further_configuration: &str) -> (World, String) {
+    let world = World::new();
+    let (exchange, queue) = (unique("orders"), world.queue());
+    world.broker.declare_exchange(&exchange, ExchangeType::Topic);
+    world.broker.bind(&queue, &exchange, "order.7");
+    world.configure(&format!(
+        "min_age = '0s'\n[[route]]\nevent_type = '*'\nexchange = '{exchange}'\n\
+         routing_key = 'order.{{ordering_key}}'\nunroutable = 'accept'\n{further_configuration}"
+    ));
+    (world, queue)
+}
+
+/// These rows have an event id, an ordering key, an exchange and a routing key. The id of a row with a blank column
+/// begins with that column's name.
+const ROWS: &str = "values
+    ('subscribed', '7', null, null), ('unsubscribed', '8', null, null), ('exchange', '9', '', null),
+    ('routing_key', '11', null, ''), ('routing_key of spaces', '10', null, '  '), ('ordering_key', '', null, null)";
+
+/// Relays `ROWS`, and expects that only those with a blank column fail, each with an error that names the column.
+#[track_caller]
+fn assert_blank_rows_fail(world: &mut World, queue: &str) {
+    let previewed = json(world, &["once", "--dry-run", "--payload"], 0);
+    let events = previewed["events"].as_array().unwrap();
+    let mandatory = Vec::from_iter(events.iter().map(|event| event["message"]["mandatory"].clone()));
+    assert_eq!(mandatory, [false, false, true, true, true, true], "{previewed:#}");
+
+    world.once(&[], 75);
+    assert_eq!(world.arrivals(queue), ["subscribed"]);
+    assert_eq!((world.published(), world.count("FAILED")), (2, 4));
+    let unroutable = json(world, &["list", "--error", "unroutable"], 0);
+    assert_eq!(unroutable["events"].as_array().unwrap().len(), 4);
+    for event in unroutable["events"].as_array().unwrap() {
+        let column = event["event_id"].as_str().unwrap().split(' ').next().unwrap();
+        let error = event["last_error"].as_str().unwrap();
+        assert!(error.contains(&format!("the event's {column} is blank")), "{error}");
+        assert!(!error.contains("set unroutable"), "{error}");
+    }
+}
+
+#[test]
+fn a_row_that_a_blank_column_makes_unroutable_fails_even_if_its_route_accepts_loss() {
+    let (mut world, queue) = subscribed_to_a_key("");
+    world.sql(&format!(
+        "insert into event_outbox (event_id, ordering_key, exchange, routing_key, event_type, payload)
+        select *, 'order.paid', '{{}}' from ({ROWS}) as given"
+    ));
+    assert_blank_rows_fail(&mut world, &queue);
+}
+
+#[test]
+fn a_sources_row_that_a_blank_column_makes_unroutable_fails_even_if_its_route_accepts_loss() {
+    let (mut world, queue) = subscribed_to_a_key(
+        r#"[[source]]
+        table = "own_outbox"
+        pending = "true"
+        done = "delete"
+        order_by = "position"
+        event_id = "name"
+        event_type = "'order.paid'"
+        payload = "'{}'::text"
+        ordering_key = "aggregate"
+        exchange = "exchange"
+        routing_key = "topic""#,
+    );
+    world.sql(&format!(
+        "create table own_outbox (name text unique, aggregate text, exchange text, topic text, position serial);
+        insert into own_outbox {ROWS}"
+    ));
+    assert_blank_rows_fail(&mut world, &queue);
 }
