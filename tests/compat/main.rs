@@ -11,6 +11,8 @@ mod harness;
 mod history;
 #[path = "../it/released/messages.rs"]
 mod messages;
+#[path = "../it/released/operating.rs"]
+mod operating;
 #[path = "../it/released/releases.rs"]
 mod releases;
 #[path = "../it/released/scene.rs"]
@@ -75,6 +77,18 @@ fn earlier_relays_produce_the_expected_exchanges_previews_and_event_ids() {
         Scene { relay, ..Scene::empty().after_init() }.declares_previews_and_sends();
         Scene { relay, ..Scene::empty() }.after_init().derives_event_ids();
         Scene { relay, ..Scene::empty().after_init() }.derives_event_ids();
+    }
+}
+
+/// These runs show that the frozen reasons, headers, samples and lower bounds match the release.
+#[test]
+fn earlier_relays_produce_the_expected_reasons_duplicate_headers_samples_and_lower_bounds() {
+    for relay in relays_since("a36dda2") {
+        let scene = || Scene { relay, ..Scene::empty().after_init() };
+        scene().classifies_last_errors();
+        scene().sends_events_with_last_errors();
+        scene().previews_samples();
+        scene().marks_lower_bounds();
     }
 }
 

@@ -14,11 +14,12 @@ pub struct Release {
     pub table: &'static str,
 }
 
-pub const RELEASES: [Release; 4] = [
+pub const RELEASES: [Release; 5] = [
     Release { commit: "b8339dc", surface: "0.1.0/surface.json", table: "0.1.0/table-v1.sql" },
     Release { commit: "ccd660d", surface: "ccd660d/surface.json", table: "ccd660d/table-v2.sql" },
     Release { commit: "bc84988", surface: "bc84988/surface.json", table: "bc84988/table-v3.sql" },
     Release { commit: "0263ad9", surface: "0263ad9/surface.json", table: "bc84988/table-v3.sql" },
+    Release { commit: "a36dda2", surface: "a36dda2/surface.json", table: "bc84988/table-v3.sql" },
 ];
 
 /// Returns the first release of each table format. A release that keeps the format names the file of the one before it.

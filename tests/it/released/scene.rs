@@ -92,7 +92,7 @@ impl Scene<'_> {
         self
     }
 
-    fn json(&self, arguments: &[&str], code: i32) -> Value {
+    pub fn json(&self, arguments: &[&str], code: i32) -> Value {
         serde_json::from_str(&self.run(&[arguments, &["--json"]].concat(), code)).unwrap()
     }
 
@@ -205,7 +205,7 @@ impl Scene<'_> {
 
 /// Expects each field of `promised` in `found`, with the same value. A document may gain fields, but the properties and the
 /// headers of a message may not, because consumers receive them.
-fn assert_has_fields(found: &Value, promised: &Value, path: &str) {
+pub fn assert_has_fields(found: &Value, promised: &Value, path: &str) {
     let is_sent = path.ends_with(".properties") || path.ends_with(".headers");
     match (found, promised) {
         (Value::Object(found), Value::Object(promised)) if !is_sent => {

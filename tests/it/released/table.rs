@@ -32,9 +32,29 @@ fn rows_of_a_source_get_the_released_default_event_ids() {
     Scene::empty().after_init().derives_event_ids();
 }
 
-/// These tests run over twenty commands on the table of each release.
+#[test]
+fn events_with_released_last_errors_are_sent_with_the_same_duplicate_header() {
+    Scene::empty().after_init().sends_events_with_last_errors();
+}
+
+#[test]
+fn a_released_configuration_still_gets_the_same_samples_in_a_dry_run() {
+    Scene::empty().after_init().previews_samples();
+}
+
+/// These tests run many commands, or fill a large table.
 mod slow {
     use super::*;
+
+    #[test]
+    fn released_last_errors_keep_their_reasons_and_causes() {
+        Scene::empty().after_init().classifies_last_errors();
+    }
+
+    #[test]
+    fn figures_about_a_large_backlog_are_exact_or_marked_as_lower_bounds() {
+        Scene::empty().after_init().marks_lower_bounds();
+    }
 
     #[test]
     fn the_table_of_each_later_release_works_without_init() {

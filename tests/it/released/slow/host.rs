@@ -66,3 +66,8 @@ fn a_program_that_uses_the_builder_compiles_and_sends_the_same_messages() {
 fn a_program_that_configures_everything_with_settings_compiles_and_sends_the_same_messages() {
     host_sends_its_messages("0263ad9");
 }
+
+#[test]
+fn a_program_that_retries_skipped_events_compiles_and_sends_the_same_messages() {
+    host_sends_its_messages("a36dda2");
+}
