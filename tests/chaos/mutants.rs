@@ -139,7 +139,7 @@ const MUTANTS: [Mutant; 14] = [
     },
     Mutant {
         name: "never-pauses",
-        what: "a destination that confirms nothing is neither tested nor paused",
+        what: "a destination that confirms nothing is neither probed nor paused",
         breaks: &["I18"],
         kinds: &[Kind::QueueSilent],
         poison_percent: 6,

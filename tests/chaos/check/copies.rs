@@ -101,7 +101,7 @@ pub fn cost(fault: &Fault) -> u64 {
         "ExchangeGone" => 2 * all(window),
         // Messages in flight to the queue may never be confirmed, which closes the connection after `publish_timeout`.
         "QueueGone" => all(window),
-        // Each relay resets its connection once. After that only its tests of the queue are sent again.
+        // Each relay resets its connection once. After that only its probes of the queue are sent again.
         "QueueSilent" => all(window) + retries,
         // A claim yields to the migration without waiting for the confirms of a slow broker.
         "Migration" => all(window),
