@@ -3,6 +3,7 @@
 //! Each connection has four threads: per direction one reads into a queue and one writes from it, so that latency
 //! does not cost throughput. All state is under one lock; a connection is alive as long as it is in there.
 
+mod frames;
 mod pipe;
 #[cfg(test)]
 mod tests;
@@ -16,6 +17,7 @@ use std::time::{Duration, Instant};
 
 use socket2::{Domain, SockRef, Socket, Type};
 
+use self::frames::Frames;
 use self::pipe::{CHUNK, Content, Faults, Pipe, Step};
 
 /// The buffer is small, so that a peer that sends into a stalled direction blocks soon.
@@ -47,6 +49,8 @@ pub struct Proxy {
 
 struct Shared {
     target: SocketAddr,
+    /// Whether the clients speak AMQP without TLS, so that the proxy can follow their frames.
+    is_amqp: bool,
     listener: TcpListener,
     state: Mutex<State>,
     /// This is notified when the sockets of a connection have been closed.
@@ -57,6 +61,8 @@ struct Shared {
 struct State {
     faults: [Faults; 2],
     refuse: bool,
+    /// This many of the next connections are mute from their start.
+    mute_next: u64,
     ended: bool,
     accepted: u64,
     bytes: [u64; 2],
@@ -70,6 +76,7 @@ struct State {
 struct Live {
     link: Arc<Link>,
     pipes: [Pipe; 2],
+    frames: Frames,
 }
 
 /// The sockets of a connection, and the condition variables that wake its threads.
@@ -82,13 +89,22 @@ struct Link {
 impl Proxy {
     /// A proxy for the server that listens, or will listen, on this port of 127.0.0.1.
     pub fn to(port: u16) -> Proxy {
+        Proxy::start(port, false)
+    }
+
+    /// A proxy for a broker without TLS. It forwards its clients' frames only when they are complete, and can `mute`.
+    pub fn to_broker(port: u16) -> Proxy {
+        Proxy::start(port, true)
+    }
+
+    fn start(port: u16, is_amqp: bool) -> Proxy {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port");
         // Accepted connections inherit this buffer size.
         SockRef::from(&listener).set_recv_buffer_size(RECEIVE_BUFFER).expect("a receive buffer");
         let own = listener.local_addr().expect("a bound socket has an address").port();
         let target = SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let (state, gone) = (Mutex::default(), Condvar::new());
-        let shared = Arc::new(Shared { target, listener, state, gone });
+        let shared = Arc::new(Shared { target, is_amqp, listener, state, gone });
         let acceptor = thread::spawn({
             let shared = Arc::clone(&shared);
             move || accept(&shared)
@@ -139,6 +155,18 @@ impl Proxy {
         self.change(direction, |faults| faults.cut_after = Some(bytes));
     }
 
+    /// Drops every message that is published on the live connections, and on the `next` ones. All other frames pass, so
+    /// the broker seems to be a node that confirms nothing. A mute connection stays mute, even after `heal`.
+    pub fn mute(&self, next: u64) {
+        assert!(
+            self.shared.is_amqp,
+            "only a proxy from `Proxy::to_broker` can tell messages from other frames"
+        );
+        let mut state = self.shared.lock();
+        state.mute_next = next;
+        state.live.values_mut().for_each(|live| live.frames.is_mute = true);
+    }
+
     /// Resets every live connection on both sides, and returns when that has happened.
     pub fn reset(&self) {
         self.end_all(true);
@@ -157,6 +185,7 @@ impl Proxy {
     /// Ends all faults. Delayed data is forwarded at once, and swallowed data stays lost.
     pub fn heal(&self) {
         self.refuse(false);
+        self.shared.lock().mute_next = 0;
         self.change(ToServer, |faults| *faults = Faults::default());
         self.change(ToClient, |faults| *faults = Faults::default());
     }
@@ -277,7 +306,14 @@ impl Shared {
             let mut state = self.lock();
             let swallow = state.faults[index].swallow;
             let Some(live) = state.live.get_mut(&id) else { return };
+            let content = match content {
+                Content::Data(data, _) if self.is_amqp && direction == ToServer => {
+                    Content::Data(live.frames.filter(&data), 0)
+                }
+                content => content,
+            };
             match content {
+                Content::Data(data, _) if data.is_empty() => {}
                 Content::Data(data, _) if swallow => state.swallowed += data.len(),
                 Content::Data(..) => live.push(direction, content),
                 Content::Close | Content::Reset => {
@@ -400,7 +436,10 @@ fn serve(shared: &Shared, id: u64, client: TcpStream) {
     let link = Arc::new(Link { client, server, wake: Default::default() });
     {
         let mut state = shared.lock();
-        state.live.insert(id, Live { link: Arc::clone(&link), pipes: Default::default() });
+        let mut frames = Frames::default();
+        frames.is_mute = state.mute_next > 0;
+        state.mute_next = state.mute_next.saturating_sub(1);
+        state.live.insert(id, Live { link: Arc::clone(&link), pipes: Default::default(), frames });
         // `reset` may have been called while this thread was connecting.
         if state.ended || state.refuse {
             state.end(id, true);

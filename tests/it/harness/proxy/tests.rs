@@ -24,8 +24,12 @@ struct World {
 
 impl World {
     fn new() -> World {
+        World::behind(Proxy::to)
+    }
+
+    fn behind(proxy_to: fn(u16) -> Proxy) -> World {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
-        let proxy = Proxy::to(listener.local_addr().unwrap().port());
+        let proxy = proxy_to(listener.local_addr().unwrap().port());
         let (sender, ended) = crossbeam_channel::unbounded();
         // The echo thread lives as long as the test process, and costs nothing while nobody connects.
         thread::spawn(move || {
@@ -333,6 +337,52 @@ fn a_refusing_proxy_resets_new_connections_and_keeps_the_live_ones() {
     world.proxy.heal();
     drop(world.connected());
     assert_eq!(world.proxy.accepted(), 2);
+}
+
+const PROTOCOL_HEADER: &[u8] = b"AMQP\0\0\x09\x01";
+
+fn frame(kind: u8, channel: u8, content: &[u8]) -> Vec<u8> {
+    [&[kind, 0, channel][..], &(content.len() as u32).to_be_bytes(), content, &[0xCE]].concat()
+}
+
+/// Returns the three frames of a message: Basic.Publish, the header and the body.
+fn message(channel: u8) -> [Vec<u8>; 3] {
+    [frame(1, channel, &[0, 60, 0, 40, 7]), frame(2, channel, b"header"), frame(3, channel, b"body")]
+}
+
+#[test]
+fn mute_drops_only_the_messages_of_the_live_connection_and_of_the_next_ones() {
+    let world = World::behind(Proxy::to_broker);
+    let connect = || {
+        let mut stream = world.connect();
+        assert_eq!(echo(&mut stream, PROTOCOL_HEADER), PROTOCOL_HEADER);
+        stream
+    };
+    let mut live = connect();
+    world.proxy.mute(1);
+    let (mut next, mut later) = (connect(), connect());
+    world.proxy.heal();
+    let declare_and_heartbeat = [frame(1, 1, &[0, 40, 0, 10]), frame(8, 0, &[])].concat();
+    let all = [message(1).concat(), declare_and_heartbeat.clone()].concat();
+    for stream in [&mut live, &mut next] {
+        stream.write_all(&all).unwrap();
+        assert_eq!(take(stream, declare_and_heartbeat.len()), declare_and_heartbeat);
+    }
+    assert_eq!(echo(&mut later, &all), all);
+}
+
+#[test]
+fn a_message_that_began_before_the_mute_passes_whole_however_its_bytes_are_split() {
+    let [publish, header, body] = message(1);
+    let before = [PROTOCOL_HEADER, &publish].concat();
+    let after = [header.clone(), message(2).concat(), body.clone(), message(1).concat()].concat();
+    for size in 1..=after.len() {
+        let mut frames = Frames::default();
+        let mut passed: Vec<u8> = before.chunks(size).flat_map(|bytes| frames.filter(bytes)).collect();
+        frames.is_mute = true;
+        passed.extend(after.chunks(size).flat_map(|bytes| frames.filter(bytes)));
+        assert_eq!(passed, [&before[..], &header, &body].concat(), "in pieces of {size} bytes");
+    }
 }
 
 #[test]
