@@ -7,6 +7,7 @@ use std::fs;
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
+use crate::backlog::Cut;
 use crate::faults::Kind::{self, BrokerRoad, DatabaseCloses, RelayFreeze};
 use crate::faults::Trouble::{Refuse, Reset, Slow, Stall, Swallow, SwallowAnswers};
 use crate::run::{self, Plan};
@@ -24,7 +25,7 @@ const RESENDS_ALONE: &str = "resends-alone";
 
 /// The backlog is cut up to this many times. `RESENDS_ALONE` shows only if a cut meets a full window, and a cut may
 /// fall between two claims.
-const BACKLOG_CUTS: u32 = 8;
+const BACKLOG_CUTS: usize = 8;
 
 /// A defect: its name in `defects.rs`, what it is, the invariants of which one at least has to be found broken,
 /// the faults that favour it, and how many events in a hundred are made to be refused.
@@ -182,10 +183,10 @@ pub fn all(seed: u64) -> ExitCode {
         let began = Instant::now();
         let plan = Plan {
             kinds: mutant.kinds.to_vec(),
-            backlog_cuts: if mutant.name == RESENDS_ALONE {
-                BACKLOG_CUTS
-            } else {
-                u32::from(mutant.breaks.is_empty())
+            backlog_cuts: match mutant.name {
+                RESENDS_ALONE => vec![Cut::Reset; BACKLOG_CUTS],
+                _ if mutant.breaks.is_empty() => vec![Cut::Reset, Cut::Timeout],
+                _ => Vec::new(),
             },
             poison_percent: mutant.poison_percent,
             long_percent: mutant.long_percent,

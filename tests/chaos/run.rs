@@ -7,7 +7,7 @@ use std::sync::{Mutex, OnceLock};
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use crate::backlog::cut_far_from_the_broker;
+use crate::backlog::{Cut, cut_far_from_the_broker};
 use crate::check::report::{Report, kinds_least};
 use crate::check::{Change, Facts, Logs, Violations};
 use crate::cluster::NODE_FAULTS;
@@ -30,6 +30,10 @@ const RECOVERY: Duration = Duration::from_secs(3);
 /// The relays are sampled for at least this long after the last fault.
 const REST: Duration = Duration::from_secs(22);
 
+/// A run with at most this much time for faults leaves out the opening faults that wait for a timeout, so that `make test`
+/// stays quick.
+const SHORT_RUN: Duration = Duration::from_secs(10);
+
 /// How often a run that may end early is judged.
 const LOOK_EVERY: Duration = Duration::from_secs(3);
 
@@ -40,9 +44,9 @@ pub struct Plan {
     /// How long faults go on.
     pub faults: Duration,
     pub kinds: Vec<Kind>,
-    /// How many backlogs have their connections cut before the other faults begin. The cuts stop after a backlog that
-    /// is late.
-    pub backlog_cuts: u32,
+    /// Before the other faults begin, each of these cuts strikes a backlog of its own. The cuts stop after a backlog
+    /// that is late.
+    pub backlog_cuts: Vec<Cut>,
     pub table: Table,
     /// How many nodes the broker has.
     pub nodes: usize,
@@ -62,11 +66,12 @@ pub struct Plan {
 impl Plan {
     /// Returns a plan with every kind of fault that needs no cluster.
     pub fn all(seed: u64, faults: Duration) -> Plan {
+        let is_long = faults > SHORT_RUN;
         Plan {
             seed,
             faults,
             kinds: Kind::all(),
-            backlog_cuts: 1,
+            backlog_cuts: if is_long { vec![Cut::Reset, Cut::Timeout] } else { vec![Cut::Reset] },
             table: Table::Plain,
             nodes: 1,
             hands: 2,
@@ -84,7 +89,7 @@ impl Plan {
     pub fn cluster(seed: u64, faults: Duration) -> Plan {
         Plan {
             kinds: NODE_FAULTS.map(Kind::BrokerNode).into_iter().chain([Kind::QueueSilent]).collect(),
-            backlog_cuts: 0,
+            backlog_cuts: Vec::new(),
             nodes: NODES,
             hands: 1,
             pause_ms: (3000, 5000),
@@ -173,8 +178,8 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
             // This fault comes first, because an earlier one would excuse the waits of the healthy events.
             silence::strike_alone(world, ledger, transactions.fetch_add(1, Ordering::Relaxed));
         }
-        for _ in 0..plan.backlog_cuts {
-            if !cut_far_from_the_broker(world, ledger, transactions.fetch_add(1, Ordering::Relaxed)) {
+        for cut in &plan.backlog_cuts {
+            if !cut_far_from_the_broker(world, ledger, transactions.fetch_add(1, Ordering::Relaxed), *cut) {
                 break;
             }
         }

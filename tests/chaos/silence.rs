@@ -14,7 +14,7 @@ use crate::harness::{Nodes, poll};
 use crate::ledger::{Entry, Fault, Ledger, Millis, Silence, now};
 use crate::setting::STALLING;
 use crate::world::{World, lock};
-use crate::writers::write_backlog;
+use crate::writers::{Backlog, write_backlog};
 
 /// The silence lasts twice as long as the relays have to learn of it, so that its second half shows the waits afterwards.
 const ALONE: Duration = Duration::from_secs(12);
@@ -23,7 +23,8 @@ const ALONE: Duration = Duration::from_secs(12);
 const ALONE_IN_A_CLUSTER: Duration = Duration::from_secs(30);
 
 /// The backlog fills a claim of every relay. Without it, one relay could miss the silent queue and hide the others' waits.
-const BACKLOG: u64 = 600;
+const BACKLOG: Backlog =
+    Backlog { queue: STALLING, event_type: "stalling.of_backlog", count: 600, has_own_routing_keys: false };
 
 /// The queue is declared through node 0, so its first leader is there. Without its leader the queue may nack at once, which
 /// would be no silence.
@@ -36,8 +37,7 @@ pub fn strike_alone(world: &World, ledger: &Ledger, tx: u64) {
     let mut client = world.connect().expect("a session");
     let start = strike(world, ledger, FOLLOWER_FROM, || {
         let began = Instant::now();
-        write_backlog(&mut client, ledger, tx, (STALLING, "stalling.of_backlog"), BACKLOG)
-            .expect("a backlog");
+        write_backlog(&mut client, ledger, tx, &BACKLOG).expect("a backlog");
         thread::sleep(time.saturating_sub(began.elapsed()));
     });
     ledger.append(&[Entry::Fault(Fault {

@@ -70,11 +70,13 @@ impl World {
         topology(&rabbit.url())
             .unwrap_or_else(|error| panic!("cannot declare exchanges and queues: {error}"));
         declare_stalling(&rabbit.url(), nodes.all.len()).expect("the stalling queue");
-        let to = |port| (0..RELAYS).map(|_| Road { proxy: Proxy::to(port), taken: Mutex::new(()) }).collect();
+        let roads = |to: fn(u16) -> Proxy, port| {
+            (0..RELAYS).map(|_| Road { proxy: to(port), taken: Mutex::new(()) }).collect()
+        };
         fs::write(folder.join("outboxd.toml"), setting::config(table)).expect("a configuration file");
         World {
-            broker_roads: to(rabbit.port()),
-            database_roads: to(postgres.port()),
+            broker_roads: roads(Proxy::to_broker, rabbit.port()),
+            database_roads: roads(Proxy::to, postgres.port()),
             postgres: Mutex::new(postgres),
             broker_urls: nodes.all.iter().map(Rabbit::url).collect(),
             node_ports: nodes.all.iter().map(Rabbit::port).collect(),
@@ -88,6 +90,11 @@ impl World {
     /// Opens a database session that bypasses the proxies.
     pub fn connect(&self) -> Result<Client, postgres::Error> {
         connect(&self.database.url)
+    }
+
+    /// Returns every relay's proxy to the broker, for a fault that strikes alone and so needs no lock.
+    pub fn broker_proxies(&self) -> impl Iterator<Item = &Proxy> {
+        self.broker_roads.iter().map(|road| &road.proxy)
     }
 
     /// How many connections a relay has opened to the broker, and to the database.

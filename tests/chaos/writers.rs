@@ -278,14 +278,7 @@ impl Writer<'_> {
             1 => Draft::to(STALLING, Fate::Kept, 0, size).of_key(key),
             2 => Draft::to(STALLING, Fate::Kept, 1, size),
             // With a routing key for each order, the relay cannot learn the destinations one by one.
-            _ => {
-                let routing_key = format!("order.{}", self.dice.below(1_000_000));
-                Draft {
-                    routing_key: Some(routing_key.clone()),
-                    address: (STALLING, routing_key, STALLING),
-                    ..Draft::to(STALLING, Fate::Kept, 2, size)
-                }
-            }
+            _ => Draft::to(STALLING, Fate::Kept, 2, size).of_order(self.dice.below(1_000_000)),
         }
     }
 
@@ -314,19 +307,26 @@ impl Writer<'_> {
     }
 }
 
-/// Commits `count` small events of one type without a key, in transaction number `tx`. The queue has the name of its
-/// exchange.
-pub fn write_backlog(
-    client: &mut Client,
-    ledger: &Ledger,
-    tx: u64,
-    (queue, event_type): (&'static str, &str),
-    count: u64,
-) -> Fallible<()> {
-    let address = (queue, event_type.into(), queue);
-    let draft = Draft { address, ..Draft::to(queue, Fate::Kept, 0, 0) }.of_type(event_type);
+/// Small events of one type without an ordering key, which are written at once.
+pub struct Backlog {
+    /// The queue has the name of its exchange.
+    pub queue: &'static str,
+    pub event_type: &'static str,
+    pub count: u64,
+    /// Whether each event has a routing key such as `order.17`, in place of its type.
+    pub has_own_routing_keys: bool,
+}
+
+/// Commits a backlog in transaction number `tx`.
+pub fn write_backlog(client: &mut Client, ledger: &Ledger, tx: u64, backlog: &Backlog) -> Fallible<()> {
+    let Backlog { queue, event_type, count, has_own_routing_keys } = *backlog;
+    let draft = |n| {
+        let address = (queue, event_type.into(), queue);
+        let draft = Draft { address, ..Draft::to(queue, Fate::Kept, 0, 0) }.of_type(event_type);
+        if has_own_routing_keys { draft.of_order(n) } else { draft }
+    };
     let mut transaction = client.transaction()?;
-    let attempts = (0..count).map(|n| draft.insert(&mut transaction, n, tx).map(Entry::Attempt));
+    let attempts = (0..count).map(|n| draft(n).insert(&mut transaction, n, tx).map(Entry::Attempt));
     ledger.append(&attempts.collect::<Fallible<Vec<_>>>()?);
     transaction.commit()?;
     ledger.append(&[Entry::Ended { tx, outcome: Outcome::Committed, at: now() }]);
@@ -409,6 +409,12 @@ impl Draft {
 
     fn of_key(self, key: String) -> Draft {
         Draft { key: Some(key), ..self }
+    }
+
+    /// Gives the event the routing key of one order, such as `order.17`.
+    fn of_order(mut self, number: u64) -> Draft {
+        self.address.1 = format!("order.{number}");
+        Draft { routing_key: Some(self.address.1.clone()), ..self }
     }
 
     fn of_type(self, event_type: &str) -> Draft {

@@ -8,10 +8,19 @@ use super::{Event, Facts, Violations};
 /// This limit covers the relays' timeouts and back-offs, and a slow machine.
 pub const GONE_WITHIN: Millis = 20_000;
 
+/// The ledger's name for a timeout on a broker that is far away, and stays so until the backlog is gone.
+pub const TIMEOUT_FAR: &str = "BrokerTimeoutFar";
+
+/// Returns the limit after a fault of this kind. After a timeout, a relay may open channels and probe destinations before
+/// it sends at full speed, and each such step takes a round trip.
+pub fn gone_within(kind: &str) -> Millis {
+    if kind == TIMEOUT_FAR { 2 * GONE_WITHIN } else { GONE_WITHIN }
+}
+
 pub fn judge(facts: &Facts, violations: &mut Violations) {
     for fault in &facts.faults {
         let lasted = lasted(facts, fault);
-        if lasted > GONE_WITHIN {
+        if lasted > gone_within(&fault.kind) {
             let Fault { kind, healed, .. } = fault;
             violations
                 .add("I17", format!("{lasted} ms after {kind} ended at {healed}, its backlog was not gone"));
@@ -74,5 +83,20 @@ mod tests {
         assert_eq!(late(Fate::Kept, &[(900, 2000), (1500, 25_000)]), "");
         assert_eq!(late(Fate::Kept, &[(100, 200)]), "");
         assert_eq!(late(Fate::Brittle, &[(900, 2000)]), "");
+    }
+
+    #[test]
+    fn a_backlog_has_twice_the_time_after_a_timeout_on_a_slow_broker_but_may_not_trickle() {
+        let fault = |kind: &str, start, healed| Fault { kind: kind.into(), relay: None, start, healed };
+        for (every, expected) in [(400, ""), (500, "I17")] {
+            let trickle = (0..100).map(|n| {
+                let mut event = event(&n.to_string(), Fate::Kept).published();
+                event.changes[1].at = 5_000 + n * every;
+                (n.to_string(), event)
+            });
+            let faults = vec![fault(TIMEOUT_FAR, 2_000, 5_000), fault("Migration", 46_000, 48_000)];
+            let facts = Facts { events: trickle.collect(), faults, ..Facts::default() };
+            assert_eq!(verdict(judge, &facts), expected, "an event every {every} ms");
+        }
     }
 }
