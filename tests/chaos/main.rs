@@ -39,6 +39,7 @@ mod fleet;
 mod inbox;
 mod ledger;
 mod mutants;
+mod mute;
 mod run;
 mod setting;
 mod silence;

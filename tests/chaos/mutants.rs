@@ -188,6 +188,7 @@ pub fn all(seed: u64) -> ExitCode {
                 _ if mutant.breaks.is_empty() => vec![Cut::Reset, Cut::Timeout],
                 _ => Vec::new(),
             },
+            has_mute_node: mutant.breaks.is_empty(),
             poison_percent: mutant.poison_percent,
             long_percent: mutant.long_percent,
             table: if mutant.name == DELETES_UNCONFIRMED { Table::Deleting } else { Table::Plain },

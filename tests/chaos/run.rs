@@ -17,9 +17,9 @@ use crate::faults::{Injector, Kind, clean_up, migrate, restore};
 use crate::fleet::Fleet;
 use crate::ledger::{Entry, Fault, Ledger, Millis, now};
 use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS, Table};
-use crate::silence;
 use crate::world::{self, World, lock};
 use crate::writers::{PLAIN_APPEND, WRITERS, Writer};
+use crate::{mute, silence};
 
 /// The run starts with this much time without faults, to measure the relays' normal use of resources.
 const CALM: Duration = Duration::from_secs(6);
@@ -47,6 +47,8 @@ pub struct Plan {
     /// Before the other faults begin, each of these cuts strikes a backlog of its own. The cuts stop after a backlog
     /// that is late.
     pub backlog_cuts: Vec<Cut>,
+    /// Whether the relays meet a node that confirms nothing, after the cuts.
+    pub has_mute_node: bool,
     pub table: Table,
     /// How many nodes the broker has.
     pub nodes: usize,
@@ -72,6 +74,7 @@ impl Plan {
             faults,
             kinds: Kind::all(),
             backlog_cuts: if is_long { vec![Cut::Reset, Cut::Timeout] } else { vec![Cut::Reset] },
+            has_mute_node: is_long,
             table: Table::Plain,
             nodes: 1,
             hands: 2,
@@ -90,6 +93,7 @@ impl Plan {
         Plan {
             kinds: NODE_FAULTS.map(Kind::BrokerNode).into_iter().chain([Kind::QueueSilent]).collect(),
             backlog_cuts: Vec::new(),
+            has_mute_node: false,
             nodes: NODES,
             hands: 1,
             pause_ms: (3000, 5000),
@@ -182,6 +186,9 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
             if !cut_far_from_the_broker(world, ledger, transactions.fetch_add(1, Ordering::Relaxed), *cut) {
                 break;
             }
+        }
+        if plan.has_mute_node {
+            mute::strike_alone(world, ledger);
         }
         if plan.kinds.contains(&Kind::Migration) {
             // One migration runs alone, so that each run has writers' waits that no other fault excuses.

@@ -20,6 +20,7 @@
 //! | I16 | each row of the source becomes exactly one event | `moves` |
 //! | I17 | soon after a fault its backlog is gone | `backlog` |
 //! | I18 | beside a queue that confirms nothing, the events of other queues arrive promptly | `healthy` |
+//! | I19 | a relay soon leaves a node that confirms nothing | `mute` |
 
 pub mod audit;
 pub mod backlog;
@@ -29,6 +30,7 @@ pub mod delivery;
 pub mod failover;
 pub mod healthy;
 pub mod moves;
+pub mod mute;
 pub mod order;
 pub mod processes;
 pub mod recovery;
@@ -169,6 +171,7 @@ impl Facts {
         waits::judge(self, &mut violations);
         backlog::judge(self, &mut violations);
         healthy::judge(self, &mut violations);
+        mute::judge(self, &mut violations);
         violations
     }
 
@@ -179,6 +182,7 @@ impl Facts {
         order::arrivals(self, &mut violations);
         changes::judge(self, &mut violations);
         processes::connections(self, &mut violations);
+        mute::judge(self, &mut violations);
         violations
     }
 }

@@ -10,7 +10,7 @@ use super::copies::{bound, copies};
 use super::delivery::is_kept;
 use super::order::compared;
 use super::processes::memory;
-use super::{Change, Facts, Violations, backlog, healthy, recovery, waits};
+use super::{Change, Facts, Violations, backlog, healthy, mute, recovery, waits};
 
 /// Returns how many of the possible `kinds` of faults a run must inject. A run with fewer proves too little.
 pub fn kinds_least(kinds: usize) -> usize {
@@ -56,6 +56,8 @@ pub struct Report {
     pub longest_backlog_ms: u64,
     /// The waits of healthy events during each silence of a queue.
     pub silences: Vec<healthy::Waits>,
+    /// The longest time until a relay published again after its node fell mute, in milliseconds.
+    pub longest_mute_ms: Option<u64>,
     /// Of each relay: its memory before the first fault, and at rest after the last one, in KiB.
     pub memory: Vec<(u64, u64)>,
     pub failovers: Vec<Failover>,
@@ -79,6 +81,7 @@ impl Report {
             longest_wait_ms: waits::beside_migrations(facts).map(|(from, to)| to - from).max().unwrap_or(0),
             longest_backlog_ms: facts.faults.iter().map(|it| backlog::lasted(facts, it)).max().unwrap_or(0),
             silences: facts.silences.iter().map(|it| healthy::waits(facts, it)).collect(),
+            longest_mute_ms: mute::recoveries(facts).filter_map(|(_, took)| took).max(),
             unhandled: facts.audits.iter().map(|audit| audit.missing.len()).sum(),
             failovers: facts.failovers.clone(),
             memory: (0..RELAYS).filter_map(|relay| memory(relay, facts)).collect(),
@@ -190,6 +193,9 @@ impl fmt::Display for Report {
         writeln!(f, "backlogs     outlasted their fault by at most {} ms", self.longest_backlog_ms)?;
         for waits in self.silences.iter().filter(|it| it.median_afterwards().is_some()) {
             writeln!(f, "silent queue {waits}")?;
+        }
+        if let Some(longest) = self.longest_mute_ms {
+            writeln!(f, "mute node    relays published again after at most {longest} ms")?;
         }
         let ends: Vec<String> = self.ends.iter().map(|(end, count)| format!("{count} {end}")).collect();
         writeln!(
