@@ -27,6 +27,16 @@ const RESENDS_ALONE: &str = "resends-alone";
 /// fall between two claims.
 const BACKLOG_CUTS: usize = 8;
 
+/// The defect that needs a timeout on a slow broker.
+const BLAMES_SLOW_CONFIRMS: &str = "blames-slow-confirms";
+
+/// A confirm times out up to this many times, because a relay with `BLAMES_SLOW_CONFIRMS` may send in bursts, and so be
+/// in time by chance.
+const TIMEOUT_CUTS: usize = 3;
+
+/// The defect that needs a node that confirms nothing.
+const STAYS_ON_MUTE_NODE: &str = "stays-on-mute-node";
+
 /// A defect: its name in `defects.rs`, what it is, the invariants of which one at least has to be found broken,
 /// the faults that favour it, and how many events in a hundred are made to be refused.
 struct Mutant {
@@ -40,7 +50,7 @@ struct Mutant {
 }
 
 /// The last entry is the unchanged relay, under the faults of all the others. It must cause no violation.
-const MUTANTS: [Mutant; 14] = [
+const MUTANTS: [Mutant; 16] = [
     Mutant {
         name: "nack-is-ack",
         what: "a nack counts as an ack, as the client's ConfirmSmoother has it",
@@ -147,6 +157,22 @@ const MUTANTS: [Mutant; 14] = [
         long_percent: 0,
     },
     Mutant {
+        name: BLAMES_SLOW_CONFIRMS,
+        what: "a destination is paused because a confirm took longer than a claim waits",
+        breaks: &["I17"],
+        kinds: &[BrokerRoad(Slow)],
+        poison_percent: 6,
+        long_percent: 0,
+    },
+    Mutant {
+        name: STAYS_ON_MUTE_NODE,
+        what: "a connection that confirms nothing at all is kept",
+        breaks: &["I19"],
+        kinds: &[BrokerRoad(Reset)],
+        poison_percent: 6,
+        long_percent: 0,
+    },
+    Mutant {
         name: "none",
         what: "no defect",
         breaks: &[],
@@ -185,10 +211,11 @@ pub fn all(seed: u64) -> ExitCode {
             kinds: mutant.kinds.to_vec(),
             backlog_cuts: match mutant.name {
                 RESENDS_ALONE => vec![Cut::Reset; BACKLOG_CUTS],
+                BLAMES_SLOW_CONFIRMS => vec![Cut::Timeout; TIMEOUT_CUTS],
                 _ if mutant.breaks.is_empty() => vec![Cut::Reset, Cut::Timeout],
                 _ => Vec::new(),
             },
-            has_mute_node: mutant.breaks.is_empty(),
+            has_mute_node: mutant.name == STAYS_ON_MUTE_NODE || mutant.breaks.is_empty(),
             poison_percent: mutant.poison_percent,
             long_percent: mutant.long_percent,
             table: if mutant.name == DELETES_UNCONFIRMED { Table::Deleting } else { Table::Plain },
