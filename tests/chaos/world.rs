@@ -151,14 +151,16 @@ pub fn connections(pid: u32, port: u16) -> u64 {
         .filter_map(|entry| fs::read_link(entry.path()).ok())
         .filter_map(|link| Some(link.to_str()?.strip_prefix("socket:[")?.strip_suffix(']')?.to_owned()))
         .collect();
-    let is_one = |line: &&str| {
+    let table = fs::read_to_string("/proc/net/tcp").unwrap_or_default();
+    let inodes = table.lines().filter_map(|line| {
         // The columns are: number, local address, remote address, state, queues, timer, retransmits, user, timeout,
         // inode.
         let words: Vec<&str> = line.split_whitespace().collect();
-        let there = words.get(2).is_some_and(|address| address.ends_with(&format!(":{port:04X}")));
-        there && words.get(3) == Some(&"01") && words.get(9).is_some_and(|inode| own.contains(*inode))
-    };
-    fs::read_to_string("/proc/net/tcp").unwrap_or_default().lines().filter(is_one).count() as u64
+        let is_established_there = words.get(2)?.ends_with(&format!(":{port:04X}")) && *words.get(3)? == "01";
+        words.get(9).copied().filter(|inode| is_established_there && own.contains(*inode))
+    });
+    // The table can list a socket several times, if other sockets open or close while it is read.
+    inodes.collect::<HashSet<_>>().len() as u64
 }
 
 /// Opens a session with a connect timeout of 10 s.
