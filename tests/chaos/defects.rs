@@ -78,8 +78,18 @@ const PATCHES: &[(&str, &str, &str)] = &[
     ),
     (
         "relay/destinations/mod.rs",
-        "let is_all_well =",
+        "if row.unreadable.is_some() {",
         r#"if crate::defect("never-pauses") { return Admission::Send; }"#,
+    ),
+    (
+        "relay/destinations/state.rs",
+        "self.probe.iter_mut().for_each(",
+        r#"if crate::defect("blames-slow-confirms") { self.state = State::Silent; }"#,
+    ),
+    (
+        "publisher/dispatcher.rs",
+        "self.probes.get(&id) == Some(&false)",
+        r#"if crate::defect("stays-on-mute-node") { return false; }"#,
     ),
     // The rest is `refusals-without-claim`: the settlements of a lost claim are written on another session.
     (

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use url::Url;
 
-use crate::harness::{Broker, ExchangeType, unique, wait_until};
+use crate::harness::{Broker, ExchangeType, Proxy, unique, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, World};
 
@@ -167,9 +167,25 @@ fn a_missing_exchange_with_a_non_latin_name_fails_only_its_own_events() {
     assert!(world.row(refused).last_error.unwrap().contains(&format!("declare exchange \"{missing}\"")));
 }
 
-/// These tests wait for the one second by which a relay delays a nack, or for nacks that come once a second.
+/// These tests wait for `publish_timeout`, for the one second by which a relay delays a nack, or for nacks that come
+/// once a second.
 mod slow {
     use super::*;
+
+    #[test]
+    fn once_reaches_a_good_node_after_two_connections_that_confirm_nothing() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, 100);
+        let mut url = Url::parse(&world.amqp_url).unwrap();
+        let proxy = Proxy::to_broker(url.port().unwrap());
+        url.set_port(Some(proxy.port())).unwrap();
+        world.amqp_url = url.into();
+        proxy.mute(2);
+        let output = world.once(&["--publish-timeout", "3s"], 0);
+        assert_eq!((world.published(), proxy.accepted()), (100, 3), "{output:?}");
+        assert!(!output.stderr.contains("other events are still sent"), "no queue is blamed: {output:?}");
+    }
 
     #[test]
     fn a_channel_that_only_nacks_is_replaced_and_no_event_fails() {

@@ -206,6 +206,9 @@ pub(super) fn tidy_up(rows: &mut ModelDatabase) {
 pub(super) fn skip_killers(rows: &mut ModelDatabase, kept: usize) {
     let killers = rows.rows.iter().filter(|it| it.event_type == broker::KILLER && it.is_unfinished());
     let killers: Vec<i64> = killers.skip(kept).map(|it| it.id).collect();
+    for row in rows.rows.iter_mut().filter(|it| killers.contains(&it.id)) {
+        row.is_kept = false;
+    }
     killers.into_iter().for_each(|id| {
         rows.skip(id);
     });
