@@ -190,8 +190,8 @@ pub(super) fn end_probe(
     destinations: &mut Destinations,
 ) {
     let version = destinations.end_probe(job, &attempt);
+    destinations.probes_ended_late += 1;
     if let (Outcome::Confirmed(receipt), Some(version)) = (attempt.outcome, version) {
         pending.confirms.keep_after_claim(job.row, receipt, version);
-        destinations.confirmed_late += 1;
     }
 }

@@ -356,7 +356,7 @@ impl Relay {
     ) -> Tick {
         self.engine.pending.confirms.begin_run();
         (self.walk.is_thorough, self.walk.is_between_polls) = (true, false);
-        let (mut total, confirmed_late) = (Tally::default(), self.engine.destinations.confirmed_late);
+        let (mut total, probes_ended_before) = (Tally::default(), self.engine.destinations.probes_ended_late);
         let mut may_reconnect = true;
         let tick = loop {
             let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
@@ -377,12 +377,12 @@ impl Relay {
             }
         };
         let mut tally = self.engine.pending.confirms.end_run(total);
-        // A probe that was confirmed late has been counted twice: as unconfirmed, and then as published. Remove the
-        // first count. But while a destination is paused, keep one unconfirmed event in the tally, so that the caller
-        // sees that events are left.
+        // The event of a probe that ended late is counted as unconfirmed, and again when it is published. Remove the
+        // first count, except for the events that are still in the table.
         let destinations = &self.engine.destinations;
-        let removable = tally.unconfirmed.saturating_sub(destinations.is_any_paused().into());
-        let counted_twice = removable.min(destinations.confirmed_late - confirmed_late);
+        let still_unconfirmed = destinations.unanswered().max(destinations.revisit.is_some().into());
+        let removable = tally.unconfirmed.saturating_sub(still_unconfirmed);
+        let counted_twice = removable.min(destinations.probes_ended_late - probes_ended_before);
         tally.unconfirmed -= counted_twice;
         tally.claimed -= counted_twice;
         Tick { tally, ..tick }

@@ -103,8 +103,8 @@ pub(super) struct Destinations {
     trusts_last_error: bool,
     rejected: Rejected,
     pub(super) revisit: Option<Revisit>,
-    /// The number of events that were settled as unconfirmed, and whose probe was confirmed afterwards.
-    pub(super) confirmed_late: u64,
+    /// The number of probes that have ended after their claim had settled the event as unconfirmed.
+    pub(super) probes_ended_late: u64,
 }
 
 // These methods decide what is done with events.
@@ -118,7 +118,7 @@ impl Destinations {
             trusts_last_error: true,
             rejected: Rejected::default(),
             revisit: None,
-            confirmed_late: 0,
+            probes_ended_late: 0,
         }
     }
 
@@ -254,9 +254,9 @@ impl Destinations {
         self.tracked.values().any(|it| it.probe().is_some() && states.contains(&it.state()))
     }
 
-    /// Returns whether a probe has failed or is still running, so that events may have been left in the table.
-    pub(super) fn is_any_paused(&self) -> bool {
-        self.tracked.values().any(|it| it.probe().is_some() || it.has_failed_probe())
+    /// Returns the number of destinations whose last probe has failed or is still running.
+    pub(super) fn unanswered(&self) -> u64 {
+        self.tracked.values().filter(|it| it.probe().is_some() || it.has_failed_probe()).count() as u64
     }
 
     fn state(&self, destination: &Destination) -> State {
