@@ -97,6 +97,10 @@ pub(super) struct Destinations {
     /// The destinations that are doubted or were probed, by [`Destination::key`]. The map is empty while all is well.
     tracked: BTreeMap<String, Tracked>,
     probes_max: usize,
+    /// False after a timeout, until a probe is answered or a drain has seen all due events. No probe that is likely to
+    /// fail begins before that. On a distant broker such probes could use up `publish_timeout`, and the connection
+    /// would be reset before a queue that works has had its turn.
+    has_tried_others: bool,
     /// True if the next claimed event whose `last_error` names a timeout casts doubt on its destination. That is how a
     /// relay learns from another relay, or from the previous run of `once`. One such event is enough for a backlog, so
     /// the others are not slowed by their `last_error`.
@@ -115,6 +119,7 @@ impl Destinations {
             publish_timeout: config.publish_timeout,
             tracked: BTreeMap::new(),
             probes_max: PROBES_MAX,
+            has_tried_others: false,
             trusts_last_error: true,
             rejected: Rejected::default(),
             revisit: None,
@@ -207,10 +212,13 @@ impl Destinations {
         // A destination that has found no room for a long time gets its turn, or its recovery would go unnoticed.
         let has_waited =
             self.tracked.get(&destination.key).is_some_and(|it| it.idle_time() >= self.long_wait());
-        let is_limited = self.is_likely_to_fail(destination) && !has_waited;
+        let probes_max = match self.is_likely_to_fail(destination) && !has_waited {
+            false => self.probes_max,
+            true if self.has_tried_others => self.probes_max / 2,
+            true => 0,
+        };
         let probes_of_group = self.members(&destination.group).filter_map(Tracked::probe).count();
-        probes_of_group < PROBES_PER_GROUP
-            && self.probes().count() < if is_limited { self.probes_max / 2 } else { self.probes_max }
+        probes_of_group < PROBES_PER_GROUP && self.probes().count() < probes_max
     }
 
     /// Returns whether a probe of the destination has failed before, or its group has had probes and no answer.
@@ -314,6 +322,7 @@ impl Destinations {
     }
 
     fn doubt(&mut self, event: &Event) {
+        self.has_tried_others = false;
         self.track(Destination::of(event, &self.routing), event).doubt();
         self.track(Destination::of_row(event.id), event).doubt();
     }
@@ -346,6 +355,8 @@ impl Destinations {
         if self.tracked.values().all(|it| it.state() == State::Confirming) {
             self.tracked.clear();
             self.trusts_last_error |= has_found_all;
+        } else if has_found_all && !self.has_tried_others {
+            (self.has_tried_others, self.revisit) = (true, Some(Revisit::ToSend));
         }
     }
 }
@@ -378,6 +389,7 @@ impl Destinations {
         let probed = self.probed_by(job)?;
         let version = probed.end_probe(attempt)?.version;
         if probed.state() != State::Confirming {
+            self.has_tried_others &= attempt.doubt != Some(Doubt::NothingConfirmed);
             self.revisit = self.revisit.max(Some(Revisit::ToProbe));
             return Some(version);
         }
@@ -387,7 +399,7 @@ impl Destinations {
         let is_cleared = |it: &Tracked| groups.contains(&it.group) || it.state() == State::Undecided;
         self.tracked
             .retain(|_, it| it.state() == State::Confirming || it.probe().is_some() || !is_cleared(it));
-        self.revisit = Some(Revisit::ToSend);
+        (self.has_tried_others, self.revisit) = (true, Some(Revisit::ToSend));
         Some(version)
     }
 

@@ -85,7 +85,7 @@ impl Scene {
         self.receive(&row, &confirmed());
     }
 
-    /// Begins a probe, and lets its claim stop waiting. The probe is still running afterwards.
+    /// Begins a probe, and lets its claim and the drain end. The probe is still running afterwards.
     fn leave_probe(&mut self, routing_key: &str) -> JobId {
         let row = self.row(routing_key);
         self.leave_probe_of(&row)
@@ -97,6 +97,7 @@ impl Scene {
         let (job, attempt) = self.destinations.probe_past_patience().unwrap();
         assert!(attempt.is_shared, "the event of a probe must not back off");
         self.receive(row, &attempt);
+        self.destinations.drained(true);
         job
     }
 
@@ -170,6 +171,13 @@ fn a_connection_that_confirms_nothing_gets_no_queue_blamed_and_one_confirm_clear
     }
     let silences = scene.destinations.silences();
     assert_eq!(Vec::from_iter(silences.iter().map(|it| it.is_queue_at_fault)), [false; 3]);
+    scene.assert_paused("b.1");
+    assert_eq!(
+        scene.destinations.admission(&Destination::untried("other")),
+        Probe,
+        "untried ones come first"
+    );
+    scene.destinations.drained(true);
     scene.confirm_probe("b.1");
     assert_eq!([scene.offer("a.1"), scene.offer("c.1")], [Send, Send]);
 }
