@@ -162,9 +162,9 @@ pub(super) fn strike(world: &mut World) {
 /// first, so that many runs have a fault that is still fresh.
 pub(super) fn stop_striking(world: &mut World) {
     if world.faults.kind.has_broker_faults() {
-        match world.chance.below(3) {
+        match world.chance.below(4) {
             0 => silence_or_resume_a_queue(world),
-            1 => cut_off_a_node(world),
+            1 | 2 => cut_off_a_node(world),
             _ => {}
         }
     }
@@ -189,7 +189,7 @@ fn silence_or_resume_a_queue(world: &mut World) {
 fn cut_off_a_node(world: &mut World) {
     let mut hub = world.servers.hub.borrow_mut();
     hub.connections.values_mut().for_each(|connection| connection.is_mute = true);
-    hub.broker.mute_connections = world.chance.below(3);
+    hub.broker.mute_connections = world.chance.pick(&[0, 0, 1, 2]).unwrap();
 }
 
 /// Models an operator who repairs or breaks the broker's exchanges and queues: switches between a broker that accepts

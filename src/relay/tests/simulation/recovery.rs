@@ -11,7 +11,7 @@ use crate::outbox::tests::rows::{ModelRow, micros};
 use crate::publisher::tests::broker::{self, Nature};
 
 use super::traffic::skip_killers;
-use super::world::{SECOND, World};
+use super::world::{RelayProcess, SECOND, World};
 
 /// The table is searched for sendable events this often.
 const LOOK_EVERY: u64 = SECOND / 5;
@@ -53,7 +53,8 @@ struct Limits {
     /// The time that noticing the faults may take:
     ///
     /// - three polls;
-    /// - for each relay, two timeouts: one for the messages in flight, and one to learn which queues are silent;
+    /// - one timeout for the messages in flight;
+    /// - if a queue has been silent, two more timeouts for each relay, to learn which queues are;
     /// - for each connection to a node that confirms nothing, one timeout and one poll. If a queue has been silent,
     ///   that timeout is the long one of its probe;
     /// - for each message that ends its channel or connection, six reconnects to find it.
@@ -74,6 +75,7 @@ impl Limits {
         let timeout = configs().map(|it| micros(it.publish_timeout)).max().unwrap() + reconnect;
         let mute_connections =
             count(hub.connections.values().filter(|it| it.is_mute)) + hub.broker.mute_connections;
+        let for_silence = if world.faults.had_silence { 2 * timeout * count(configs()) } else { 0 };
         let for_mute_connection = poll + timeout * if world.faults.had_silence { 4 } else { 1 };
 
         let unfinished = || rows.rows.iter().filter(|it| it.is_unfinished());
@@ -85,10 +87,7 @@ impl Limits {
         let is_poison = |row: &&ModelRow| matches!(row.event_type, broker::KILLER | broker::MALFORMED);
         let for_poison = 6 * reconnect * count(unfinished().filter(is_poison));
         Self {
-            allowance: 3 * poll
-                + 2 * timeout * count(configs())
-                + mute_connections * for_mute_connection
-                + for_poison,
+            allowance: 3 * poll + timeout + for_silence + mute_connections * for_mute_connection + for_poison,
             // A round is a claim, a confirm and a settle. The factor leaves room for events that are written meanwhile.
             for_sending: 3 * rounds * (hub.broker.confirm_time + SECOND / 5),
             mute_connections,
@@ -132,9 +131,9 @@ impl Wait {
             hub.broker.nature_of(row.exchange.unwrap_or_default(), routing_key) == Nature::Fine
                 && hub.broker.answers_to(routing_key)
         };
-        // No relay can take a row that a frozen relay or a vanished one has locked.
+        // The wait counts once every relay runs, and the database has freed the rows of sessions that have vanished.
         let has_orphan = rows.backends.values().any(|it| it.is_orphan);
-        let thaw = world.relays.iter().map(|it| it.frozen_until).max().unwrap();
+        let thaw = world.relays.iter().map(RelayProcess::runs_from).max().unwrap();
         let unlocked_at = if has_orphan { world.now.max(thaw) } else { thaw };
         let (mut sendable, mut blocked) = (Vec::new(), HashSet::new());
         for row in rows.rows.iter().filter(|it| it.holds(world.on_dead)) {

@@ -28,11 +28,8 @@ pub(super) const SECOND: u64 = 1_000_000;
 /// as stuck, and fails the test.
 const HEALED_BY: u64 = 3600 * SECOND;
 
-/// One run in this many has a backlog. Such a run takes several times as long as another.
-const BACKLOG_ONE_IN: u64 = 12;
-
-/// The broker's round trip is at most this long. A confirm may take longer, because it also waits for the disk.
-const ROUND_TRIP_MAX: u64 = 300_000;
+/// The broker's round trip is at most this long. A busy broker takes longer for a confirm.
+const ROUND_TRIP_MAX: u64 = 400_000;
 
 /// A connection that has work takes its next step within this time.
 const QUICK_STEP_MAX: u64 = 6_000;
@@ -49,6 +46,13 @@ pub(super) struct RelayProcess {
     /// The speed of the relay's clock, to simulate drift. 1000 is the speed of the database's clock, and 1100 is 10%
     /// faster.
     pace: u64,
+}
+
+impl RelayProcess {
+    /// Returns the time from which the process is neither frozen nor waiting for its start.
+    pub(super) fn runs_from(&self) -> u64 {
+        if self.life.is_some() { self.frozen_until } else { self.wakes_at.max(self.frozen_until) }
+    }
 }
 
 pub(super) struct World {
@@ -85,9 +89,12 @@ impl World {
         let to_come = chance.between(3, 14);
         let routing =
             chance.pick(&[Routing::ByType, Routing::KeyForEachEvent, Routing::KeyForEachQueue]).unwrap();
+        // A run with a backlog takes several times as long as another, so most backlogs go to the runs that have faults
+        // of the broker and no rejected events.
+        let has_backlog = chance.one_in(if kind == FaultMix::Servers { 2 } else { 16 });
         let mut world = Self {
             seed,
-            backlog: if chance.one_in(BACKLOG_ONE_IN) { chance.between(100, 300) } else { 0 },
+            backlog: if has_backlog { chance.between(100, 300) } else { 0 },
             sent: HashSet::new(),
             repeats: 0,
             writers: Writers::new(to_come, !kind.has_guilty(), routing),
@@ -103,7 +110,9 @@ impl World {
             servers,
             chance,
         };
-        let relays = if kind.has_one_relay() { 1 } else { world.chance.between(1, 3) };
+        // Several relays can hide that one of them is slow, so most backlogs have a single relay.
+        let is_alone = kind.has_one_relay() || (has_backlog && world.chance.one_in(2));
+        let relays = if is_alone { 1 } else { world.chance.between(1, 3) };
         for _ in 0..relays {
             let config = world.config();
             let pace = world.chance.between(900, 1_100);
@@ -127,10 +136,12 @@ impl World {
     fn draw_broker(&mut self) {
         let longest = self.relays.iter().map(|it| micros(it.config.publish_timeout)).min().unwrap() / 2;
         // A slow broker makes a run long, and matters most beside a backlog.
-        let is_slow = self.chance.one_in(if self.backlog > 0 { 2 } else { 6 });
+        let is_near = self.chance.below(if self.backlog > 0 { 4 } else { 12 }) > 2;
+        let round_trip = self.chance.between(1_000, if is_near { 10_000 } else { ROUND_TRIP_MAX });
+        let is_busy = !is_near && self.chance.one_in(3);
         let broker = &mut self.servers.hub.borrow_mut().broker;
-        broker.confirm_time = self.chance.between(1_000, if is_slow { longest } else { 20_000 });
-        broker.round_trip = (broker.confirm_time / self.chance.between(1, 4)).min(ROUND_TRIP_MAX);
+        broker.round_trip = round_trip;
+        broker.confirm_time = if is_busy { self.chance.between(round_trip, longest) } else { round_trip };
         broker.accepts_all = !self.faults.kind.has_guilty();
     }
 
