@@ -261,7 +261,7 @@ impl ModelledConnection {
         };
         self.has_changed = true;
         self.dispatcher.set_open(!blocked);
-        self.workers.iter_mut().for_each(|worker| worker.waiting_since = now);
+        self.all_workers_mut().for_each(|worker| worker.waiting_since = now);
         if blocked {
             self.take_back_unsent();
         } else {

@@ -104,8 +104,10 @@ impl Session<'_> {
         if exchange.is_empty() || known.is_some() {
             return Ok(known.unwrap_or(Presence::There));
         }
-        // The question needs a channel, which is opened and closed.
-        wait_for_broker(&self.hub, self.pause, 3);
+        // The question needs a channel, which is opened and closed. On a lost connection it fails at once.
+        if !matches!(self.state(), State::Lost(_)) {
+            wait_for_broker(&self.hub, self.pause, 3);
+        }
         if let State::Lost(reason) = self.state() {
             return Err(lost(reason));
         }
@@ -125,7 +127,9 @@ impl Session<'_> {
         self.with(|it, broker, now| it.send(broker, others, now));
         for probe in probes {
             // The relay's thread opens a channel for each probe.
-            wait_for_broker(&self.hub, self.pause, 1);
+            if *self.state() == State::Open {
+                wait_for_broker(&self.hub, self.pause, 1);
+            }
             self.with(|it, broker, now| it.send(broker, vec![probe], now));
         }
     }
