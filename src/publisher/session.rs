@@ -108,6 +108,8 @@ impl Session {
     /// for its confirm, and its end is reported as [`JobResult::ProbeEnded`].
     pub(crate) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {
         self.dispatcher.stop_waiting_for_probe(id, attempt);
+        // A suspect may have waited for the probe's outcome.
+        self.dispatch();
     }
 
     /// Returns whether the job `id` is a probe that is still running on this connection.

@@ -162,10 +162,11 @@ impl Session<'_> {
     }
 
     pub(crate) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {
-        self.with(|it, broker, _| {
+        self.with(|it, broker, now| {
             // The probe's row is unlocked now, so another relay may send the event too.
             broker.duplicates_max += 1;
             it.dispatcher.stop_waiting_for_probe(id, attempt);
+            it.dispatch(broker, now);
         });
     }
 
