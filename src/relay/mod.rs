@@ -370,9 +370,10 @@ impl Relay {
             if self.engine.wait_for_probes(awaited, stop) {
                 continue;
             }
-            // If the probe's connection has confirmed nothing, another node may do better. One more try is enough,
+            // If no connection has confirmed anything, another node may do better. One more try is enough,
             // because a queue that is silent would make each try take another `publish_timeout`.
-            if !(std::mem::take(&mut may_reconnect) && self.engine.is_connection_lost()) {
+            let has_sent_nothing = total.published == 0 && self.engine.is_connection_lost();
+            if !(has_sent_nothing && std::mem::take(&mut may_reconnect)) {
                 break tick;
             }
         };
