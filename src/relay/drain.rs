@@ -256,7 +256,9 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             return;
         }
         let has_other_work = self.is_claiming() || self.claims.iter().any(OpenClaim::has_all_outcomes);
-        let mut next = self.broker.receive(if has_other_work { clock::now() } else { self.next_claim_at });
+        let until =
+            self.destinations.end_of_patience().map_or(self.next_claim_at, |at| at.min(self.next_claim_at));
+        let mut next = self.broker.receive(if has_other_work { clock::now() } else { until });
         while let Some(result) = next {
             self.apply(result);
             next = self.broker.receive(clock::now());

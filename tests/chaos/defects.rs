@@ -87,6 +87,11 @@ const PATCHES: &[(&str, &str, &str)] = &[
         r#"if crate::defect("blames-slow-confirms") { self.state = State::Silent; }"#,
     ),
     (
+        "relay/destinations/state.rs",
+        "let was_cut_short =",
+        r#"if crate::defect("blames-slow-confirms") && self.state == State::Silent { return self.probe.take(); }"#,
+    ),
+    (
         "publisher/dispatcher.rs",
         "self.probes.get(&id) == Some(&false)",
         r#"if crate::defect("stays-on-mute-node") { return false; }"#,

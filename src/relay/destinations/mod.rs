@@ -30,7 +30,7 @@ mod state;
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::config::Settings;
@@ -48,7 +48,8 @@ pub(super) use state::State;
 use state::{Probe, Tracked};
 
 /// A claim waits this long for the confirm of a probe, and not at all if the probe is likely to fail. The wait can be
-/// short, because a later confirm still counts.
+/// short, because a later confirm still counts. It is divided by the number of running probes, so that a queue that
+/// works gets its turn before the probes of many silent ones have timed out.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 /// A probe of a silent destination waits for this many times `publish_timeout`. The wait is long, because the confirm
@@ -212,11 +213,11 @@ impl Destinations {
         // A destination that has found no room for a long time gets its turn, or its recovery would go unnoticed.
         let has_waited =
             self.tracked.get(&destination.key).is_some_and(|it| it.idle_time() >= self.long_wait());
-        let probes_max = match self.is_likely_to_fail(destination) && !has_waited {
-            false => self.probes_max,
-            true if self.has_tried_others => self.probes_max / 2,
-            true => 0,
-        };
+        let gives_way = self.is_likely_to_fail(destination) && !has_waited;
+        if gives_way && !self.has_tried_others {
+            return false;
+        }
+        let probes_max = if gives_way { self.probes_max / 2 } else { self.probes_max };
         let probes_of_group = self.members(&destination.group).filter_map(Tracked::probe).count();
         probes_of_group < PROBES_PER_GROUP && self.probes().count() < probes_max
     }
@@ -370,9 +371,22 @@ impl Destinations {
         let waits_long = is_likely_to_fail
             && self.has_member(&destination.group, State::Silent)
             && self.probes().count() < self.probes_max / 2;
-        let awaited_until = Some(clock::after(if is_likely_to_fail { Duration::ZERO } else { PATIENCE }));
-        self.track(destination, row).begin_probe(Probe { job, version: row.version(), awaited_until });
-        if waits_long { self.long_wait() } else { self.publish_timeout }
+        let timeout = if waits_long { self.long_wait() } else { self.publish_timeout };
+        let running = u32::try_from(self.probes().count()).unwrap_or(0);
+        let patience = if is_likely_to_fail { Duration::ZERO } else { PATIENCE / (running + 1) };
+        let (awaited_until, overdue_at) = (Some(clock::after(patience)), clock::after(timeout));
+        self.track(destination, row).begin_probe(Probe {
+            job,
+            version: row.version(),
+            awaited_until,
+            overdue_at,
+        });
+        timeout
+    }
+
+    /// Returns the moment at which a claim will stop waiting for its probe, if that moment is still to come.
+    pub(super) fn end_of_patience(&self) -> Option<Instant> {
+        self.probes().find_map(|probe| probe.awaited_until).filter(|until| *until > clock::now())
     }
 
     /// Returns the probe whose claim should stop waiting now, with the outcome that the claim writes to the table.
@@ -393,12 +407,10 @@ impl Destinations {
             self.revisit = self.revisit.max(Some(Revisit::ToProbe));
             return Some(version);
         }
-        // The answer speaks for its own event, for the destinations of its group, and for those that failed with a whole
-        // connection. Only those with a running probe still have to answer for themselves.
-        let groups = [Destination::of_row(job.row).group, probed.group.clone()];
-        let is_cleared = |it: &Tracked| groups.contains(&it.group) || it.state() == State::Undecided;
-        self.tracked
-            .retain(|_, it| it.state() == State::Confirming || it.probe().is_some() || !is_cleared(it));
+        // The answer ends the doubts about its own event and about the other destinations of its group.
+        let (groups, timeout) =
+            ([Destination::of_row(job.row).group, probed.group.clone()], self.publish_timeout);
+        self.tracked.retain(|_, it| !groups.contains(&it.group) || it.outlasts_answer_in_group(timeout));
         (self.has_tried_others, self.revisit) = (true, Some(Revisit::ToSend));
         Some(version)
     }
@@ -414,8 +426,8 @@ impl Destinations {
     /// Runs only a few probes at once from now on, because the broker limits the number of channels.
     pub(super) fn use_few_channels(&mut self) {
         self.probes_max = PROBES_AT_CHANNEL_LIMIT;
-        // The question whether an exchange exists needs a channel too. With no destination known to confirm, that
-        // question is asked only when a probe has room.
+        // Before an event is sent, the publisher may open a channel to ask whether its exchange exists. So every
+        // destination needs a probe again, which keeps its events back until a channel is free.
         self.forget_confirms();
     }
 

@@ -8,7 +8,9 @@
 //!              └── a probe times out, and its connection confirms nothing ──► Undecided ─┘
 //! ```
 //!
-//! A timeout on an ordinary channel leads to `Doubted`. Only the end of a probe makes the other transitions.
+//! A timeout on an ordinary channel leads to `Doubted`. A destination is `Untried` again once the relay forgets it: after
+//! an answer in its group, after a long time without events, or to make room. A new timeout also makes the relay forget
+//! the destinations that were `Confirming`.
 
 use std::time::{Duration, Instant};
 
@@ -55,6 +57,7 @@ pub(super) struct Probe {
     /// The probe's claim waits for the outcome until this moment. The value is `None` once the claim has stopped
     /// waiting.
     pub(super) awaited_until: Option<Instant>,
+    pub(super) overdue_at: Instant,
 }
 
 impl Tracked {
@@ -93,9 +96,13 @@ impl Tracked {
     pub(super) fn end_probe(&mut self, attempt: &Attempt) -> Option<Probe> {
         debug_assert!(self.probe.is_some(), "a probe ends once");
         self.has_lost_probe = matches!(attempt.doubt, Some(Doubt::ConnectionLost(_)));
+        let was_cut_short = self.probe.as_ref().is_some_and(|probe| clock::now() < probe.overdue_at);
         let shown = match (&attempt.outcome, &attempt.doubt) {
             (_, Some(Doubt::Overdue)) => Some(State::Silent),
             (_, Some(Doubt::NothingConfirmed)) if self.state == State::Silent => Some(State::Silent),
+            // An older probe has ended the connection. That is no new evidence, so this destination will get the first turn
+            // on a later connection.
+            (_, Some(Doubt::NothingConfirmed)) if self.state == State::Undecided && was_cut_short => None,
             (_, Some(Doubt::NothingConfirmed)) => Some(State::Undecided),
             (Outcome::Confirmed(_) | Outcome::Refused(_) | Outcome::Busy(_), _) => Some(State::Confirming),
             // The probe was not sent, or its connection ended for another reason.
@@ -127,6 +134,16 @@ impl Tracked {
     /// probed, because another relay may have sent the destination's last event.
     pub(super) fn is_alarming(&self) -> bool {
         self.has_failed_probe() || (self.state == State::Doubted && self.probe.is_some())
+    }
+
+    /// Returns whether the relay keeps tracking the destination when another one of its group has answered. A silent
+    /// destination has to answer for itself, unless it has had no event to probe with for a whole timeout.
+    pub(super) fn outlasts_answer_in_group(&self, publish_timeout: Duration) -> bool {
+        match self.state {
+            State::Confirming => true,
+            State::Silent => self.idle_time() < publish_timeout,
+            State::Untried | State::Doubted | State::Undecided => self.probe.is_some(),
+        }
     }
 
     /// Returns for how long nothing has been learned about the destination, or zero while a probe is running.

@@ -164,7 +164,7 @@ fn a_confirm_that_comes_after_its_claim_has_gone_on_clears_the_group_although_ot
 }
 
 #[test]
-fn a_connection_that_confirms_nothing_gets_no_queue_blamed_and_one_confirm_clears_all_its_destinations() {
+fn a_connection_that_confirms_nothing_gets_no_queue_blamed() {
     let mut scene = Scene::after_a_timeout_of("a.1");
     for probe in ["a.1", "b.1", "c.1"].map(|routing_key| scene.leave_probe(routing_key)) {
         scene.time_out(probe, Doubt::NothingConfirmed);
@@ -179,7 +179,52 @@ fn a_connection_that_confirms_nothing_gets_no_queue_blamed_and_one_confirm_clear
     );
     scene.destinations.drained(true);
     scene.confirm_probe("b.1");
-    assert_eq!([scene.offer("a.1"), scene.offer("c.1")], [Send, Send]);
+    assert_eq!([scene.offer("b.2"), scene.offer("c.1")], [Send, Probe]);
+}
+
+#[test]
+fn a_destination_whose_probes_always_end_with_an_older_probe_gets_the_first_turn_in_the_end() {
+    let mut scene = Scene::after_a_timeout_of("silent.1");
+    for _ in 0..=SILENT_PROBE_TIMEOUTS + 1 {
+        let older = scene.leave_probe("silent.1");
+        pass_time(PUBLISH_TIMEOUT - PATIENCE);
+        let younger = scene.leave_probe("good.1");
+        [older, younger].into_iter().for_each(|probe| scene.time_out(probe, Doubt::NothingConfirmed));
+        scene.assert_paused("silent.1");
+        let good = scene.row("good.1");
+        if scene.destinations.admit(&good) == Probe {
+            return;
+        }
+        scene.destinations.drained(true);
+    }
+    panic!("the destination that works never goes first");
+}
+
+#[test]
+fn a_silent_destination_stays_paused_between_two_probes_when_its_neighbour_answers() {
+    let (mut scene, probe) = Scene::beside_silent("order.0");
+    scene.time_out(probe, Doubt::Overdue);
+    scene.confirm_probe("order.1");
+    assert_eq!(scene.silent_keys().len(), 1);
+
+    // Another relay has sent the last event of the silent destination.
+    pass_time(PUBLISH_TIMEOUT);
+    scene.confirm_probe("order.2");
+    assert_eq!((scene.offer("order.3"), scene.silent_keys()), (Send, Vec::new()));
+}
+
+#[test]
+fn claims_wait_for_the_probes_of_thirty_silent_destinations_for_about_a_second_in_all() {
+    let mut scene = Scene::after_a_timeout_of("a.1");
+    let began = clock::now();
+    for letters in 1..=30 {
+        let row = scene.row(&format!("{}.1", "a".repeat(letters)));
+        assert_eq!(scene.offer_row(&row), Probe);
+        set_clock(scene.destinations.end_of_patience());
+        let (_, attempt) = scene.destinations.probe_past_patience().unwrap();
+        scene.receive(&row, &attempt);
+    }
+    assert!(clock::since(began) < 4 * PATIENCE, "{:?}", clock::since(began));
 }
 
 #[test]
@@ -209,6 +254,7 @@ fn a_few_silent_routing_keys_pause_their_whole_group_which_is_reported_as_one_pa
     assert_eq!(scene.silent_keys(), ["us.*"]);
     assert!(scene.destinations.silences()[0].finding().text.contains("also those for queues that work"));
 
+    pass_time(PUBLISH_TIMEOUT);
     scene.confirm_probe("us.999");
     assert_eq!([scene.offer("us.0"), scene.offer("us.1000")], [Send, Send]);
 }
