@@ -23,7 +23,7 @@ groups:
           severity: page
         annotations:
           summary: "The oldest due event has waited for {{ $value | humanizeDuration }}"
-          description: "Events are not sent, or more slowly than they are written. See: outboxd status"
+          description: "Events are not sent, or more slowly than they are written. See: outboxd status. If outboxd_oldest_snapshot_age_seconds or outboxd_oldest_snapshot_age_transactions keeps rising, an old snapshot is the likely cause"
 
       - alert: OutboxdRefused
         expr: >-

@@ -20,9 +20,10 @@ use super::relay::stop_on_signals;
 use super::systemd::Manager;
 use crate::config::Settings;
 use crate::config::parse_duration;
+use crate::diagnosis::events::at_least;
 use crate::error::finding::Finding;
 use crate::event::Tally;
-use crate::outbox::{Backlog, Outbox};
+use crate::outbox::{BacklogSample, Outbox};
 use crate::relay::Trouble;
 use crate::shell;
 use run::RunSummary;
@@ -176,7 +177,7 @@ impl RunSummary {
     fn text(&self, asked: &Once, min_age: Duration) -> String {
         let left = if self.leaves_work() { "more events are due" } else { "no more events are due" };
         match &self.backlog {
-            Some(Ok(backlog)) => nothing_due(backlog, min_age, &self.backoff_note),
+            Some(Ok(sample)) => nothing_due(sample, min_age, &self.backoff_note),
             _ if self.is_uncounted => format!(
                 "0 due; many scheduled, backing off or held back: to count these events, run {}",
                 shell::command("status", None)
@@ -189,7 +190,8 @@ impl RunSummary {
     }
 
     fn json(&self, asked: &Once, error: Option<&str>, exit: Exit) -> Value {
-        let not_due = self.backlog.as_ref().and_then(|it| it.as_ref().ok()).map(|it| {
+        let sample = self.backlog.as_ref().and_then(|it| it.as_ref().ok());
+        let not_due = sample.map(|BacklogSample { backlog: it, .. }| {
             json!({
                 "young": it.young,
                 "backing_off": it.backing_off,
@@ -204,6 +206,7 @@ impl RunSummary {
             "limit": self.at_bound.then(|| asked.bound(&self.tally).1),
             "leaves_work": self.leaves_work(),
             "not_due": not_due,
+            "not_due_more": sample.map(|it| it.more),
             "error": error,
             "exit_code": exit.code(),
         });
@@ -213,7 +216,8 @@ impl RunSummary {
 
 /// Returns the summary for a run that found no due event: how many events wait for each reason, with a hint where a
 /// command helps. `backoff_note` is appended to the part about events that back off.
-pub(super) fn nothing_due(backlog: &Backlog, min_age: Duration, backoff_note: &str) -> String {
+pub(super) fn nothing_due(sample: &BacklogSample, min_age: Duration, backoff_note: &str) -> String {
+    let (backlog, at_least) = (&sample.backlog, at_least(sample.more));
     let young = match min_age {
         Duration::ZERO => "dated up to a minute ahead of the database's clock".into(),
         _ => format!(
@@ -236,7 +240,7 @@ pub(super) fn nothing_due(backlog: &Backlog, min_age: Duration, backoff_note: &s
     ];
     let mut text = String::from("0 due");
     for (count, reason) in reasons.iter().filter(|(count, _)| *count > 0) {
-        text += &format!("; {count} {reason}");
+        text += &format!("; {at_least}{count} {reason}");
     }
     text
 }
@@ -244,18 +248,20 @@ pub(super) fn nothing_due(backlog: &Backlog, min_age: Duration, backoff_note: &s
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::outbox::Backlog;
 
     #[test]
     fn the_summary_says_why_waiting_events_are_not_due() {
         let backlog = Backlog { young: 1, ..Backlog::default() };
         assert_eq!(
-            nothing_due(&backlog, Duration::from_secs(30), ""),
+            nothing_due(&BacklogSample { backlog, more: false }, Duration::from_secs(30), ""),
             "0 due; 1 younger than min_age 30s: to send without waiting, use --min-age 0s"
         );
         let backlog = Backlog { due: 4, backing_off: 2, scheduled: 3, ..Backlog::default() };
         assert_eq!(
-            nothing_due(&backlog, Duration::from_secs(30), ""),
-            "0 due; 2 failed and backing off; 3 scheduled for later; 4 locked by another database session"
+            nothing_due(&BacklogSample { backlog, more: true }, Duration::from_secs(30), ""),
+            "0 due; at least 2 failed and backing off; at least 3 scheduled for later; at least 4 locked by another \
+             database session"
         );
     }
 }

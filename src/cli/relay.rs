@@ -10,7 +10,7 @@ use super::{ignored_file, logging, monitoring, once, print, signals};
 use crate::config::Settings;
 use crate::diagnosis::events;
 use crate::error::finding::Finding;
-use crate::outbox::{self, Outbox};
+use crate::outbox::{self, Outbox, sample_backlog};
 use crate::publisher;
 use crate::relay::{Happening, Relay, Stop};
 
@@ -59,11 +59,11 @@ fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
         let say = move || {
             let min_age = config.min_age;
             let mut outbox = Outbox::with(&config);
-            let backlog = outbox.backlog().unwrap_or_default();
-            let backoff = events::backoff_note(&mut outbox, &backlog);
+            let sample = sample_backlog(&mut outbox).unwrap_or_default();
+            let backoff = events::backoff_note(&mut outbox, &sample.backlog);
             log::info!(
                 min_age:% = humantime::format_duration(min_age),
-                now = once::nothing_due(&backlog, min_age, &backoff).as_str();
+                now = once::nothing_due(&sample, min_age, &backoff).as_str();
                 "waiting: an event is sent only once it is older than min_age, at the next poll"
             );
         };

@@ -13,8 +13,8 @@ use crate::config::Settings;
 use crate::diagnosis::sources;
 use crate::error::Result;
 use crate::outbox::{
-    Backlog, BacklogSample, BlockedKeys, Filter, List, Outbox, Status, Unfinished, backoff_end, refusals,
-    sample_backlog, statuses,
+    Backlog, BacklogSample, BlockedKeys, Filter, List, OldSnapshot, Outbox, Status, Unfinished, backoff_end,
+    refusals, sample_backlog, statuses,
 };
 use crate::source::Survey;
 
@@ -49,6 +49,8 @@ pub(crate) struct Figures {
     pub(super) sample: Option<BacklogSample>,
     pub(super) blocked: Option<BlockedKeys>,
     pub(super) sources: Vec<Survey>,
+    /// The oldest snapshots in the database, however young they are.
+    pub(super) snapshots: Option<Vec<OldSnapshot>>,
 }
 
 impl Figures {
@@ -60,27 +62,26 @@ impl Figures {
         self.sample.as_ref().map(|sample| &sample.backlog)
     }
 
-    /// Reads the figures from the table. If the caller passes a `backlog`, the backlog is not read again. If a part
+    /// Reads the figures from the table. If the caller passes a `sample`, the backlog is not read again. If a part
     /// could not be read, its error text is returned with the figures.
     ///
     /// # Errors
     /// Fails if the counts of WAITING, FAILED and DEAD events cannot be read.
     pub(crate) fn gather(
         outbox: &mut Outbox,
-        backlog: Option<Result<Backlog>>,
+        sample: Option<Result<BacklogSample>>,
     ) -> Result<(Self, Option<String>)> {
         let mut problem = None;
         let unfinished = outbox.unfinished()?;
-        let sample = match backlog {
-            Some(whole) => whole.map(|backlog| BacklogSample { backlog, more: false }),
-            None => sample_backlog(outbox),
-        };
+        let sample = sample.unwrap_or_else(|| sample_backlog(outbox));
         let sample = sample.map_err(|error| problem = Some(error.to_string())).ok();
         let blocked = outbox.blocked_keys().map_err(|error| problem = Some(error.to_string())).ok();
         let sources =
             sources::survey(outbox).map_err(|error| problem = Some(error.to_string())).unwrap_or_default();
+        // A role may be denied the system views. That leaves out two gauges, and is no problem of the table.
+        let snapshots = outbox.old_snapshots(Duration::ZERO, 0).ok();
         let (at, looked) = (SystemTime::now(), Instant::now());
-        Ok((Self { at, looked, unfinished, sample, blocked, sources }, problem))
+        Ok((Self { at, looked, unfinished, sample, blocked, sources, snapshots }, problem))
     }
 }
 

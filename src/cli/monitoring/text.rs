@@ -208,6 +208,11 @@ impl Text {
         let seconds = |age: Option<Duration>| age.unwrap_or_default().as_secs_f64();
         self.optional("outboxd_oldest_due_age_seconds", backlog.map(|it| seconds(it.oldest_due)));
         self.optional("outboxd_oldest_refused_age_seconds", backlog.map(|it| seconds(it.oldest_refused)));
+        let snapshots = figures.and_then(|it| it.snapshots.as_ref());
+        let oldest = snapshots.map(|all| seconds(all.iter().filter_map(|it| it.age).max()));
+        self.optional("outboxd_oldest_snapshot_age_seconds", oldest);
+        let oldest = snapshots.map(|all| all.iter().map(|it| it.transactions).max().unwrap_or(0) as f64);
+        self.optional("outboxd_oldest_snapshot_age_transactions", oldest);
         let blocked = figures.and_then(|it| it.blocked.as_ref());
         self.optional("outboxd_blocked_keys", blocked.map(|it| it.count as f64));
         let bounds = [

@@ -15,7 +15,7 @@ use crate::diagnosis::events;
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
-use crate::outbox::{Backlog, Outbox, are_many_scheduled};
+use crate::outbox::{BacklogSample, Outbox, are_many_scheduled, sample_backlog};
 use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::source::Mover;
 
@@ -39,8 +39,8 @@ pub(super) struct RunSummary {
     /// An error in the table's or a source's setup that keeps events from being sent, even though no SQL statement
     /// fails.
     pub(super) unusable: Option<Error>,
-    /// The counts of the waiting events. They are read only if no event was due.
-    pub(super) backlog: Option<Result<Backlog>>,
+    /// The counts of the waiting events. They are read only if no event was due, and may be lower bounds.
+    pub(super) backlog: Option<Result<BacklogSample>>,
     /// A note that says when the next event's back-off ends. It is empty if no event backs off.
     pub(super) backoff_note: String,
     /// This is true if the backlog was not counted, because so many events are scheduled that counting would be slow.
@@ -150,11 +150,11 @@ fn relay(
         // Counting the backlog reads every scheduled event. If there are many, the count is skipped, unless `--json` or
         // the metrics file needs the numbers.
         let is_uncounted = !asked.json && !wants_figures && are_many_scheduled(relay.outbox()) == Ok(true);
-        backlog = (!is_uncounted).then(|| relay.outbox().backlog());
+        backlog = (!is_uncounted).then(|| sample_backlog(relay.outbox()));
         lock(run).is_uncounted = is_uncounted;
         lock(run).backlog.clone_from(&backlog);
-        if let (Some(Ok(backlog)), false) = (&backlog, asked.json) {
-            let note = events::backoff_note(relay.outbox(), backlog);
+        if let (Some(Ok(sample)), false) = (&backlog, asked.json) {
+            let note = events::backoff_note(relay.outbox(), &sample.backlog);
             lock(run).backoff_note = note;
         }
     }

@@ -23,6 +23,7 @@ fn figures() -> Figures {
         at: SystemTime::now(),
         looked: Instant::now(),
         sources: vec![crate::source::Survey { name: EVIL.into(), ..Default::default() }],
+        snapshots: None,
         unfinished: Unfinished { waiting: 12_345, failed: 2, dead: 1 },
         sample: Some(BacklogSample {
             backlog: Backlog {

@@ -28,6 +28,14 @@ fn figures() -> Figures {
             },
             more: false,
         }),
+        snapshots: Some(vec![crate::outbox::OldSnapshot {
+            kind: "session".into(),
+            name: "4711".into(),
+            application: None,
+            age: Some(Duration::from_secs(600)),
+            transactions: 70_000,
+            state: None,
+        }]),
         blocked: Some(BlockedKeys { count: 1, more: false, heads: Vec::new() }),
         sources: vec![crate::source::Survey {
             name: "tenant_*.outbox".into(),
