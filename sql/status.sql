@@ -321,8 +321,8 @@ group by refused.status, refused.event_type, refused.last_error
 order by min(id)
 
 -- name: old_snapshots
--- Lists the sessions, prepared transactions and replication slots whose old snapshot or transaction id keeps vacuum
--- from removing dead rows in this database. Query texts are not returned, because they may contain data.
+-- Lists the sessions, standbys, prepared transactions and replication slots whose old snapshot or transaction id keeps
+-- vacuum from removing dead rows in this database. Query texts are not returned, because they may contain data.
 -- The statement reads only system views. Without the privileges of pg_read_all_stats, the sessions of other users show
 -- no times.
 -- $seconds float8: the minimum age to report, in seconds
@@ -343,7 +343,7 @@ with here as (
     select transaction from pg_prepared_xacts
 ), held as (
     select
-        'session' as kind,
+        case when is_standby then 'standby' else 'session' end as kind,
         pid::text as name,
         application_name as application,
         extract(epoch from clock_timestamp() - xact_start)::float8 as seconds,
@@ -353,8 +353,9 @@ with here as (
             else greatest(age(backend_xid), age(backend_xmin))
         end as own_transactions,
         state,
-        xact_start is null and state is null and coalesce(age(backend_xid) < $transactions, true) as is_uncertain
-    from pg_stat_activity
+        backend_type is null and not is_standby and coalesce(age(backend_xid) < $transactions, true) as is_uncertain
+    -- A standby with hot_standby_feedback and no slot reports its oldest snapshot to the session that sends it the WAL.
+    from pg_stat_activity, lateral (select datid is null and pid in (select pid from pg_stat_replication)) as wal (is_standby)
     where coalesce(backend_xid, backend_xmin) is not null
         and (pid in (select pid from here) or backend_xid in (select backend_xmin from here))
         -- Vacuum's own snapshot does not hold vacuum back.

@@ -11,12 +11,13 @@ use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Run, bigint, from_row, seconds, values};
 
-/// A session, prepared transaction or replication slot that keeps vacuum from removing dead rows.
+/// A session, standby, prepared transaction or replication slot that keeps vacuum from removing dead rows.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OldSnapshot {
-    /// The kind of the snapshot's holder: `session`, `prepared transaction` or `replication slot`.
+    /// The kind of the snapshot's holder: `session`, `standby`, `prepared transaction` or `replication slot`.
     pub kind: String,
-    /// The process id of the session, or the name of the prepared transaction or the replication slot.
+    /// The process id of the session, or the name of the prepared transaction or the replication slot. A standby is
+    /// named by the process id of its WAL sender.
     pub name: String,
     /// The session's `application_name`, if it has one.
     pub application: Option<String>,
@@ -43,6 +44,11 @@ impl SnapshotHolder {
     /// transaction is left out, because [`OldSnapshot`] has no field to mark it as possibly harmless.
     pub(in crate::outbox) fn own(holders: Vec<Self>) -> Vec<OldSnapshot> {
         holders.into_iter().filter(|it| it.is_own).map(|it| it.snapshot).collect()
+    }
+
+    /// Describes the holder of the snapshot, such as `session 4711 (psql)`.
+    pub(crate) fn owner(&self) -> String {
+        self.snapshot.owner()
     }
 
     pub(crate) fn finding(&self) -> Finding {
@@ -97,6 +103,9 @@ pub const SNAPSHOT_TRANSACTIONS: u64 = 100_000;
 /// The value of [`OldSnapshot::kind`] for a session.
 const SESSION: &str = "session";
 
+const END_ON_STANDBY: &str =
+    "end the long transaction on the standby, whose hot_standby_feedback holds the snapshot";
+
 impl OldSnapshot {
     /// Describes the holder of the snapshot, such as `session 4711 (psql)`.
     fn owner(&self) -> String {
@@ -104,13 +113,15 @@ impl OldSnapshot {
         format!("{} {}{application}", self.kind, self.name)
     }
 
-    /// Returns advice for the operator, with the SQL statement that releases the snapshot.
+    /// Returns advice for the operator, with the SQL statement that releases the snapshot, if there is one.
     pub fn remedy(&self) -> String {
         let name = self.name.replace('\'', "''");
         match self.kind.as_str() {
             SESSION => format!("end the session with: select pg_terminate_backend({name})"),
+            // Ending the WAL sender would cut the replication, and the standby would come back with the same snapshot.
+            "standby" => END_ON_STANDBY.into(),
             "replication slot" => format!(
-                "if the slot is no longer needed, drop it with: select pg_drop_replication_slot('{name}')"
+                "{END_ON_STANDBY}; if the slot is no longer needed, drop it with: select pg_drop_replication_slot('{name}')"
             ),
             _ => format!("end the transaction with: rollback prepared '{name}'"),
         }
@@ -127,7 +138,7 @@ impl fmt::Display for OldSnapshot {
             Some(age) => {
                 format!("for {}", crate::text::age(age))
             }
-            None if kind == SESSION => {
+            None if kind == SESSION && self.state.is_none() => {
                 "for an unknown time (to see how long, grant pg_read_all_stats to the role)".into()
             }
             None => "for an unknown time".into(),
