@@ -11,7 +11,7 @@ use crate::text;
 /// The reason why an event can or cannot be sent now.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Standing {
-    /// The event is due, and the next poll will claim it.
+    /// The event is due, and a relay's next poll or its sweep will claim it.
     Due,
     /// Another session has locked the event's row, normally a relay that is sending the event.
     Sending,
@@ -117,7 +117,9 @@ impl Standing {
     #[doc(hidden)]
     pub fn sentence(&self, at_table: &str) -> String {
         match self {
-            Self::Due => "due now: a running relay will send it at its next poll".into(),
+            Self::Due => "due now: a running relay will send it at its next poll; beside many events that cannot be sent, it \
+                may wait for the relay's slow sweep over the table"
+                .into(),
             Self::Sending => "being sent right now: another session has locked its row".into(),
             Self::Young(moment) => format!("not due: younger than min_age, due {moment}"),
             Self::BackingOff(moment) => {

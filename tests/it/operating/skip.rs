@@ -76,7 +76,7 @@ fn skip_head_changes_nothing_if_the_key_is_not_blocked() {
         assert_eq!(json(&world, &line)["examples"][0]["id"], head);
         let again = says(&world, &line);
         let why = format!(
-            "skipped 0 events\nkey {key} is not blocked: its first event, {}, is due now: a running relay will send it at its next poll\n",
+            "skipped 0 events\nkey {key} is not blocked: its first event, {}, is due now: a running relay will send it at its next poll; beside many events that cannot be sent, it may wait for the relay's slow sweep over the table\n",
             followers[0]
         );
         assert_eq!(again, why);
