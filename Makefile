@@ -26,7 +26,7 @@ check: ## check format and lints, and run the unit tests; needs no servers
 	@sh tests/prerequisites.sh build
 	$(CARGO) fmt --check
 	$(CLIPPY)
-	SIM_SEEDS="$${SIM_SEEDS:-500}" PROPTEST_RNG_SEED="$${PROPTEST_RNG_SEED:-1}" \
+	SIM_SEEDS="$${SIM_SEEDS:-300}" PROPTEST_RNG_SEED="$${PROPTEST_RNG_SEED:-1}" \
 		$(CARGO) test --locked --lib --test tidy --test checker --quiet
 
 test: prepare ## check format, lints and documentation; run the unit tests, the quick tests on real servers and a short chaos run

@@ -55,13 +55,17 @@ select exists (
 )
 
 -- name: search
--- Finds and locks events that may be sent, in three steps:
+-- Finds and locks events that may be sent, in four steps:
 -- 1. The query {span} reads a limited number of unfinished rows. These rows are called the span.
--- 2. `wanted` picks the span's due rows. It picks a row with an ordering key only if the key's first unfinished or DEAD
---    event is also in the span and is due, because otherwise the row has to wait for that event.
--- 3. The query {claimed} locks the rows that were picked.
--- Every result row also has a summary of the span. If no row was locked, the result is one row with only the summary.
--- Index: as in {span}, and the partial index on key and id, once for each key. Locks: as in `lock_wanted`.
+-- 2. `keys` looks up the head of each ordering key in the span, which is the key's first unfinished or DEAD event. It
+--    keeps the keys whose head is due.
+-- 3. `wanted` picks the span's due rows. It picks a row with an ordering key only if the key's head is also in the span,
+--    because otherwise the row has to wait for that event.
+-- 4. The query {claimed} locks the rows that were picked.
+-- The first result row also has a summary of the span. If no row was locked, the result is one row with only the summary.
+-- The summary lists the rows that wait for no other. If the claim has not locked one of them, another relay may have it.
+-- Index: as in {span}, and the partial index on key and id, once for each key. The head's row is read too, which is a
+-- fourth page for each key. Locks: as in `lock_wanted`.
 -- $confirmed int8[]: rows that the broker has confirmed but that are not PUBLISHED yet. They do not block their key
 --
 -- The plan is the same whatever the statistics say (see `begin`).
@@ -71,10 +75,8 @@ with span as materialized (
 {span}
     ) as rows
     offset 0
-), wanted as (
-    select id from span where key is null and is_due
-    union all
-    select unnest(ids)
+), keys as materialized (
+    select keys.key, head.id as head, head.id = keys.first as has_head, keys.ids
     from (
         select key, min(id) as first, array_agg(id) filter (where is_due) as ids
         from span
@@ -82,15 +84,24 @@ with span as materialized (
         group by key
         having min(id) = min(id) filter (where is_due)
     ) as keys
-    where first = (
-        select id
-        from {table} as head
+    cross join lateral (
+        select id, id = keys.first or (status <> 'DEAD' and {due}) as is_due
+        from {table}
         where {of_key keys.key} and status in ({holding}) and id not in (select unnest($confirmed))
         {key_order}
         limit 1
-    )
+    ) as head
+    where head.is_due
+), wanted as (
+    select id from span where key is null and is_due
+    union all
+    select unnest(ids) from keys where has_head
 )
-select claimed.*, summary.*
+select
+    claimed.*,
+    summary.*,
+    case when row_number() over () = 1 then heads.ids end as head_ids,
+    case when row_number() over () = 1 then heads.keys end as head_keys
 from (
     select
         count(*) as span_rows,
@@ -98,6 +109,10 @@ from (
         min(id) filter (where state in ('young', 'tried'))::bigint as first_early
     from span
 ) as summary
+cross join (
+    select array_agg(id::bigint) as ids, array_agg(key::text) as keys
+    from (select id, key from span where key is null and is_due union all select head, key from keys) as free
+) as heads
 left join (
 {claimed}
 ) as claimed on true
@@ -133,6 +148,29 @@ select id, {span_key} as key, {state} as state, {is_paused} as is_paused
     and {not_skipped}
 order by {tried}, available_at
 limit $span
+
+-- name: span_of_heads
+-- Reads the head of each given key, and the given rows, from which the statement `search` then picks the rows to lock.
+-- The relay uses this for events that another relay may be sending. Unlike the statement `keys`, it locks no later rows
+-- of a key.
+-- Index: the partial index on key and id, and the partial index on the ids of unfinished rows. Locks: none.
+-- $keys text[]
+-- $ids int8[]: rows without a key
+-- $confirmed int8[]
+select head.id, head.key, head.state, head.is_paused
+from unnest($keys) as named (key)
+cross join lateral (
+    select id, status, {span_key} as key, {state} as state, {is_paused} as is_paused
+    from {table}
+    where {of_key named.key} and status in ({holding}) and id not in (select unnest($confirmed))
+    {key_order}
+    limit 1
+) as head
+where head.status <> 'DEAD' and {not_skipped}
+union all
+select id, {span_key}, {state}, {is_paused}
+from {table}
+where id = any($ids) and status in ('WAITING', 'FAILED') and {not_skipped}
 
 -- part: not_skipped
 -- True unless the row is in $skipped. That array lists the rows that this relay must not claim now, such as rows that

@@ -85,6 +85,7 @@
 // The main path, from claim to PUBLISHED, in reading order. `docs/design.md` has the layers around it.
 //
 //   relay/drain.rs         checks the broker, and then claims, publishes and settles until nothing is due
+//   relay/walk.rs          decides where in the table the next claim looks
 //   relay/open_claim.rs    holds the state of a claim, and of each of its events
 //   outbox/claim/steps.rs  locks and fetches due rows, with sql/claim.sql
 //   message/mod.rs         turns an event into a message

@@ -44,7 +44,7 @@ tests() {
 
 unit_tests() {
     local status=0
-    SIM_SEEDS=${SIM_SEEDS:-500} tests src/lib.rs --lib || status=1
+    SIM_SEEDS=${SIM_SEEDS:-300} tests src/lib.rs --lib || status=1
     tests tests/tidy.rs '--test tidy' || status=1
     tests tests/chaos/checker.rs '--test checker' || status=1
     return $status

@@ -12,8 +12,8 @@ use crate::event::last_error;
 use crate::event::{Event, Outcome, Payload};
 use crate::event::{Row, Version};
 use crate::outbox::{
-    self, Batch, Chain, Claim, ClaimRequest, ClaimScope, Late, LateConfirm, Left, Outbox, SPAN_MAX, Settled,
-    Store,
+    self, Batch, Chain, Claim, ClaimRequest, ClaimScope, Late, LateConfirm, Left, Outbox, SPAN_MAX, ScanKind,
+    Settled, Store,
 };
 use crate::policy::{self, Settlement};
 
@@ -121,7 +121,7 @@ impl Outbox {
         let scope = match scope.clone() {
             Scope::Walk { after, fresh, barred: keys } => {
                 barred = keys;
-                ClaimScope::Span { after, rows, is_first: fresh }
+                ClaimScope::Span { scan: ScanKind::Pass, after, rows, is_first: fresh }
             }
             Scope::Keys(keys) => ClaimScope::Keys(keys),
             Scope::Events(event_ids) => ClaimScope::Events(event_ids),

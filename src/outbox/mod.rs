@@ -65,7 +65,7 @@ pub use {
 };
 
 pub(crate) use claim::batch::{
-    Batch, ClaimRequest, ClaimScope, ExcludedRows, PausedDestinations, SPAN_MAX, WriteProbe,
+    Batch, ClaimRequest, ClaimScope, ExcludedRows, Head, PausedDestinations, SPAN_MAX, ScanKind, WriteProbe,
 };
 pub(crate) use claim::destination::DestinationText;
 pub(crate) use claim::lease::Lease;

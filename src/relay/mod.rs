@@ -50,6 +50,7 @@ mod link;
 mod pending;
 mod phase;
 mod report;
+mod snapshot;
 mod sources;
 mod tick;
 mod walk;
@@ -87,6 +88,7 @@ use first_confirm::FirstConfirm;
 use host::retention::Retention;
 use limits::RunLimits;
 use report::LogScope;
+use snapshot::SnapshotLog;
 use sources::Sources;
 use walk::Walk;
 
@@ -133,6 +135,7 @@ pub struct Relay {
     sources: Sources,
     retention: Retention,
     first_confirm: FirstConfirm,
+    snapshot_log: SnapshotLog,
     /// The moment at which `run` last checked the table for problems, such as a missing index.
     inspected: Option<Instant>,
 }
@@ -157,6 +160,7 @@ impl Relay {
             sources: Sources::default(),
             retention: Retention::default(),
             first_confirm: FirstConfirm::new(),
+            snapshot_log: SnapshotLog::default(),
             inspected: None,
         }
     }
@@ -242,7 +246,7 @@ impl Relay {
     }
 
     /// Checks the table for problems at intervals, because a migration can damage the table without causing an error,
-    /// for example by dropping an index.
+    /// for example by dropping an index. Also looks for the cause of slow searches.
     fn inspect(&mut self, tick: &Tick, stop: &Stop) {
         let pause = (INSPECT_POLLS * self.engine.config.interval).clamp(INSPECT_MIN, INSPECT_MAX);
         let is_down = tick.trouble.as_ref().is_some_and(|it| !it.error.may_be_of_table());
@@ -253,6 +257,7 @@ impl Relay {
         if let Some(Ok(findings)) = self.outbox().interruptible(Outbox::findings, || stop.requested()) {
             self.engine.report.found("table", findings);
         }
+        self.snapshot_log.update(&mut self.engine, std::mem::take(&mut self.walk.was_slow), stop);
         self.inspected = Some(Instant::now());
     }
 
@@ -308,6 +313,9 @@ impl Relay {
     ///
     /// A tick has no other limit, so fast writers can keep it busy. The application has to wait between ticks, and to
     /// log the [error](Tick::trouble) itself.
+    ///
+    /// Each tick searches the whole table, as `outboxd once` does. So it reads all events that wait behind a blocked key,
+    /// while [`Relay::run`] skips those at most polls.
     pub fn tick(&mut self, stop: &Stop) -> Tick {
         self.tick_within(stop, None, None)
     }

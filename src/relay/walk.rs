@@ -8,20 +8,26 @@
 //!   recently inserted rows.
 //! - **Due times.** When the pass skips the older rows, one claim takes the events whose back-off or scheduled time has
 //!   ended since the previous such claim.
-//! - **The sweep** goes over the whole table in id order, and pauses after each span in which it finds little. It finds
+//! - **The sweep** goes over the older rows in id order, and pauses after each span in which it finds little. It finds
 //!   the events that the other searches miss, such as a row with a low id that was committed late, or a row that was
 //!   changed by hand.
-//! - **Resumed keys.** When a claim is settled and one of its ordering keys has more events, a claim asks for that key.
+//! - **Keys by name.** When a claim is settled and one of its ordering keys has more events, a claim asks for that key.
+//!   The relay also remembers the keys and rows that another relay is sending, and asks for them at each poll. So it takes over
+//!   when the other relay ends.
 //! - **The newest end.** A busy relay claims the newest rows once a second, so that new events need not wait for a
 //!   backlog.
 //!
 //! For example, the rows 1 to 100,000 wait behind DEAD events, and the rows 100,001 and 100,002 have the key `a`:
 //!
 //! 1. The first pass reads twenty spans and finds nothing to send. Its next claim takes both events of `a`.
-//! 2. Later passes begin near row 100,000, and each reads a few rows. The sweep begins at row 1.
+//! 2. A second later one pass reads these rows again, in case a short transaction has committed a row among them. Other
+//!    passes begin near row 100,000, and each reads a few rows. The sweep begins at row 1.
 //! 3. An operator skips the DEAD event before row 7. The sweep finds row 7 within 40 seconds, and its key is resumed.
 //!
 //! All these claims together are the *walk*.
+//!
+//! A relay learns of another relay's keys only when one of its own searches meets them. If the other relay frees a key
+//! among the older rows and then ends, that key waits for the sweep.
 //!
 //! Two kinds of new events still wait for a backlog: those that were written during its insert, so that their ids lie
 //! within it, and those that do not fit into the one claim a second of the newest rows.
@@ -35,7 +41,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock::{self, Throttle};
 use crate::event::Tally;
-use crate::outbox::{Batch, ClaimScope, SPAN_MAX};
+use crate::outbox::{Batch, ClaimScope, SPAN_MAX, ScanKind};
 use crate::source::Unsettled;
 
 use super::cursor::Cursor;
@@ -78,9 +84,12 @@ pub(super) struct Walk {
     /// True if the caller expects a drain to find every due event, as `once` does. The sweep and the search by due time
     /// then run without pauses.
     pub(super) is_thorough: bool,
-    /// True if the next drain runs between two polls. Such a drain starts no new pass, and only continues the searches
-    /// that were paused (see [`Walk::put_off_until`]).
+    /// True if the next drain runs between two polls. Such a drain only continues the searches that were
+    /// paused (see [`Walk::put_off_until`]).
     pub(super) is_between_polls: bool,
+    /// True if a query has taken much longer than its rows explain, as it does among many dead rows. The relay resets
+    /// this when it looks for the cause.
+    pub(super) was_slow: bool,
     pass: Option<Scan>,
     /// True while a search of the whole table is cheap, or is needed. A pass then begins at the first row.
     passes_whole_table: bool,
@@ -89,12 +98,15 @@ pub(super) struct Walk {
     /// The next search by due time covers the events that have become due since this moment.
     due_since: Instant,
     sweep: Option<Scan>,
+    /// The sweep ends at the id after which passes began when the sweep began. It would never reach the table's end if
+    /// blocked rows arrive faster than it reads them.
+    sweep_end: i64,
     sweeps: Turn,
     keys: WaitingKeys,
     newest: Throttle,
     claims_since_newest: u32,
-    /// The kind of search that the last claim served. The searches take turns, so that none starves another.
-    last_place: Place,
+    /// The search that had the last turn. The searches take turns, so that none starves another.
+    last_turn: Place,
     /// The number of rows that the pass reads for each one that it may claim. It grows where few rows can be sent.
     span_factor: usize,
     /// True if the update of some rows had no effect during this drain. Those rows may still be due, so the searches
@@ -129,39 +141,47 @@ impl Walk {
         Self {
             is_thorough: false,
             is_between_polls: false,
+            was_slow: false,
             pass: None,
             passes_whole_table: true,
             new_ids: NewIds::after(START),
             due_times: turn(),
             due_since: clock::now(),
             sweep: None,
+            sweep_end: START,
             sweeps: turn(),
             keys: WaitingKeys::new(),
             newest: NEWEST_THROTTLE,
             claims_since_newest: 0,
-            last_place: Place::Sweep,
+            last_turn: Place::Sweep,
             span_factor: 1,
             has_lost_writes: false,
             unsettled: Arc::default(),
         }
     }
 
-    /// Returns the time at which a paused search (the sweep, or the search by due time) may continue, or `None` if no
-    /// search is waiting.
+    /// Returns the time at which a paused search may continue, or `None` if no search is waiting.
     pub(super) fn put_off_until(&self) -> Option<Instant> {
         let sweep = (self.sweep.is_some() || self.sweeps.is_wanted).then_some(self.sweeps.not_before);
         let due_times = self.due_times.is_wanted.then_some(self.due_times.not_before);
-        sweep.into_iter().chain(due_times).min().filter(|_| !self.has_lost_writes)
+        sweep
+            .into_iter()
+            .chain(due_times)
+            .chain(self.new_ids.skipped_until())
+            .min()
+            .filter(|_| !self.has_lost_writes)
     }
 
     fn has_work(&self, place: Place) -> bool {
         let may_go_on =
-            |turn: &Turn| !self.has_lost_writes && (self.is_thorough || clock::now() >= turn.not_before);
+            |not_before: Instant| !self.has_lost_writes && (self.is_thorough || clock::now() >= not_before);
         match place {
-            Place::Pass => self.pass.is_some(),
+            Place::Pass => self.pass.is_some() || self.new_ids.skipped_until().is_some_and(may_go_on),
             Place::Keys => !self.keys.is_empty(),
-            Place::DueTimes => self.due_times.is_wanted && may_go_on(&self.due_times),
-            Place::Sweep => (self.sweep.is_some() || self.sweeps.is_wanted) && may_go_on(&self.sweeps),
+            Place::DueTimes => self.due_times.is_wanted && may_go_on(self.due_times.not_before),
+            Place::Sweep => {
+                (self.sweep.is_some() || self.sweeps.is_wanted) && may_go_on(self.sweeps.not_before)
+            }
         }
     }
 
@@ -175,14 +195,22 @@ impl Walk {
     }
 
     fn next_place(&self) -> Option<Place> {
-        let after_the_last = PLACES.iter().cycle().skip_while(|place| **place != self.last_place).skip(1);
+        let after_the_last = PLACES.iter().cycle().skip_while(|place| **place != self.last_turn).skip(1);
         let mut in_turn = after_the_last.take(PLACES.len()).copied();
         in_turn
             .find(|place| self.has_work(*place) && !self.must_wait(*place))
             .or(self.has_work(Place::Keys).then_some(Place::Keys))
     }
 
+    /// Lets the next claim of the pass, or of the search by due time, read more rows if this one has found few events.
+    fn adapt_span(&mut self, batch: &Batch) {
+        if batch.more_after.is_some() {
+            self.span_factor = if is_sparse(batch) { (4 * self.span_factor).min(SPAN_MAX) } else { 1 };
+        }
+    }
+
     fn pass_claimed(&mut self, batch: &Batch) {
+        self.adapt_span(batch);
         let Some(pass) = &mut self.pass else { return };
         pass.record(batch);
         let Some(pass) = self.pass.take_if(|_| batch.more_after.is_none()) else { return };
@@ -194,6 +222,7 @@ impl Walk {
     }
 
     fn due_times_claimed(&mut self, batch: &Batch, asked_at: Instant, had_longest_span: bool) {
+        self.adapt_span(batch);
         // If a whole span holds nothing that can be sent, the rest is left to the sweep.
         if batch.more_after.is_none() || (batch.events.is_empty() && had_longest_span) {
             self.due_times = Turn { is_wanted: false, not_before: clock::after(DUE_TIMES_PAUSE) };
@@ -204,8 +233,7 @@ impl Walk {
     fn sweep_claimed(&mut self, batch: &Batch) {
         let Some(sweep) = &mut self.sweep else { return };
         sweep.record(batch);
-        let has_reached_pass =
-            self.pass.is_some_and(|pass| pass.start == START && pass.position <= sweep.position);
+        let is_over = batch.more_after.is_none() || sweep.position >= self.sweep_end;
         if batch.more_after.is_none() {
             self.passes_whole_table |= sweep.was_cheap();
             // If the last events in the table have lower ids than the start of the next pass, the id sequence may have
@@ -214,7 +242,7 @@ impl Walk {
                 self.new_ids = NewIds::after(first.id.saturating_sub(1));
             }
         }
-        self.sweep.take_if(|_| batch.more_after.is_none() || has_reached_pass);
+        self.sweep.take_if(|_| is_over);
         if is_sparse(batch) || self.sweep.is_none() {
             let for_rows = SWEEP_PAUSE_PER_ROW * u32::try_from(batch.rows_in_vain).unwrap_or(u32::MAX);
             let for_time = (SWEEP_PAUSE_FACTOR * batch.span.took).min(SWEEP_PAUSE_MAX);
@@ -239,13 +267,15 @@ impl Cursor for Walk {
         if self.is_between_polls {
             return;
         }
-        self.last_place = Place::Sweep;
+        self.last_turn = Place::Sweep;
         if self.pass.is_none() && self.passes_whole_table {
-            self.pass = Some(Scan::after(START));
+            self.pass = Some(Scan::new(ScanKind::Pass, START));
+            self.keys.forget_missed();
             (self.sweep, self.sweeps.is_wanted, self.due_times.is_wanted) = (None, false, false);
             return;
         }
-        self.pass.get_or_insert_with(|| Scan::after(self.new_ids.after));
+        self.pass.get_or_insert_with(|| self.new_ids.begin_pass(self.is_thorough));
+        self.keys.ask_for_missed();
         self.due_times.is_wanted = true;
         // A thorough walk does not end before its sweep does, so it would never end if each drain asked for another.
         self.sweeps.is_wanted |= was_over || !self.is_thorough;
@@ -262,51 +292,55 @@ impl Cursor for Walk {
         if is_newest_due && !self.keys.is_full() && !self.has_lost_writes {
             return Some(ClaimScope::Newest);
         }
-        self.last_place = place;
+        self.last_turn = place;
         let rows = rows_max.saturating_mul(self.span_factor).min(SPAN_MAX).max(rows_max);
         Some(match place {
-            Place::Pass => self.pass?.scope(rows, rows_max),
-            Place::Keys => match self.keys.take(rows_max, busy_keys()) {
-                keys if keys.is_empty() => return self.next(rows_max, busy_keys),
-                keys => ClaimScope::Keys(keys),
-            },
+            Place::Pass => self
+                .pass
+                .get_or_insert_with(|| self.new_ids.begin_pass(self.is_thorough))
+                .scope(rows, rows_max),
+            Place::Keys => {
+                self.keys.take(rows_max, busy_keys()).or_else(|| self.next(rows_max, busy_keys))?
+            }
             Place::DueTimes => {
                 ClaimScope::DueTimes { within: clock::since(self.due_since) + COMMIT_DELAY, rows }
             }
             Place::Sweep => {
-                self.sweeps.is_wanted &= self.sweep.is_some();
-                self.sweep.get_or_insert_with(|| Scan::after(START)).scope(SPAN_MAX, rows_max)
+                if self.sweep.is_none() {
+                    (self.sweeps.is_wanted, self.sweep_end) = (false, self.new_ids.after);
+                }
+                self.sweep.get_or_insert_with(|| Scan::new(ScanKind::Sweep, START)).scope(SPAN_MAX, rows_max)
             }
         })
     }
 
     fn claimed(&mut self, scope: &ClaimScope, batch: &Batch, took: Duration) {
         self.claims_since_newest = self.claims_since_newest.saturating_add(1);
+        self.was_slow |= scan::is_slow(batch);
         match scope {
             ClaimScope::Newest => {
                 self.newest.ran(took);
                 self.claims_since_newest = 0;
             }
-            ClaimScope::Keys(_) | ClaimScope::Events(_) => return self.keys.claimed_by_name(batch, took),
-            ClaimScope::Span { .. } | ClaimScope::Range { .. } if self.last_place == Place::Sweep => {
-                self.sweep_claimed(batch)
-            }
-            ClaimScope::Span { .. } | ClaimScope::Range { .. } => self.pass_claimed(batch),
+            ClaimScope::Keys(keys) => return self.keys.claimed_by_name(keys, batch, took),
+            ClaimScope::Heads(_) | ClaimScope::Events(_) => {}
+            ClaimScope::Span { scan, .. } | ClaimScope::Range { scan, .. } => match scan {
+                ScanKind::Pass => self.pass_claimed(batch),
+                ScanKind::Sweep => self.sweep_claimed(batch),
+            },
             ClaimScope::DueTimes { rows, .. } => {
                 let asked_at = clock::now().checked_sub(took).unwrap_or(self.due_since);
                 self.due_times_claimed(batch, asked_at, *rows >= SPAN_MAX);
             }
         }
-        let has_own_span = self.last_place != Place::Sweep && *scope != ClaimScope::Newest;
-        if has_own_span && batch.more_after.is_some() {
-            self.span_factor = if is_sparse(batch) { (4 * self.span_factor).min(SPAN_MAX) } else { 1 };
-        }
         self.keys.met(batch);
     }
 
     fn claim_failed(&mut self, scope: ClaimScope) {
-        if let ClaimScope::Keys(keys) = scope {
-            self.keys.resume(keys);
+        match scope {
+            ClaimScope::Keys(keys) => self.keys.resume(keys),
+            ClaimScope::Heads(heads) => self.keys.ask_for(heads),
+            _ => {}
         }
     }
 

@@ -34,7 +34,10 @@ pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
     let Some((own, others)) = pool.idle.split_last_mut() else { return };
     let is_backlog = !matches!(
         scope,
-        ClaimScope::Span { is_first: true, .. } | ClaimScope::DueTimes { .. } | ClaimScope::Events(_)
+        ClaimScope::Span { is_first: true, .. }
+            | ClaimScope::DueTimes { .. }
+            | ClaimScope::Heads(_)
+            | ClaimScope::Events(_)
     );
     let next = others.last_mut().filter(|_| is_backlog && ROUND_TRIPS.contains(&own.session.round_trip));
     // Open this claim's transaction before the next claim's, because a pooler may have only one server connection to

@@ -50,6 +50,7 @@ impl ClaimRequest {
 pub(crate) enum ClaimScope {
     /// The claim reads the next unfinished rows in id order.
     Span {
+        scan: ScanKind,
         /// The claim looks only at ids above this one. `i64::MIN` means that it starts at the first row.
         after: i64,
         /// The number of rows to read.
@@ -59,29 +60,56 @@ pub(crate) enum ClaimScope {
     },
     /// The claim locks the due rows with ids above `after` and up to `last`, without first checking which keys are
     /// blocked.
-    Range { after: i64, last: i64 },
+    Range { scan: ScanKind, after: i64, last: i64 },
     /// The claim reads up to `rows` rows that became due no longer ago than `within`.
     DueTimes { within: Duration, rows: usize },
     /// The claim takes the newest due events, so that new events overtake a backlog.
     Newest,
     /// The claim takes the next due events of these ordering keys.
     Keys(Vec<String>),
+    /// The claim takes only these heads, if they are due.
+    Heads(Vec<Head>),
     /// The claim takes the events that have these event ids. An application uses this scope to publish its own events
     /// right after its commit (stage 1).
     Events(Vec<String>),
 }
 
+/// An event that waits for no other event.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Head {
+    /// The event is the first unfinished or DEAD one of this ordering key, whichever row that is by now.
+    OfKey(String),
+    /// The event has no ordering key, and is in the row with this id.
+    Row(i64),
+}
+
+/// The search in id order that a claim serves. `relay/walk.rs` describes both.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ScanKind {
+    Pass,
+    Sweep,
+}
+
 /// A claim reads at most this many rows to find its events, unless its own limit on events is higher.
 pub(crate) const SPAN_MAX: usize = 5000;
 
+impl Head {
+    pub(in crate::outbox) fn of(id: i64, key: Option<String>) -> Self {
+        key.map_or(Self::Row(id), Self::OfKey)
+    }
+}
+
 /// A summary of a claim's span, which is the rows that the claim read to find its events.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct SpanSummary {
     pub(crate) rows: usize,
     pub(crate) last_id: Option<i64>,
     /// The first row that is younger than `min_age`, or was tried during this drain. Such a row will become due later,
     /// but a search by due time will not find it.
     pub(crate) first_early: Option<i64>,
+    /// The span's due rows without a key, and the due heads of its keys, each with its row id. The head of a key may lie
+    /// before the span. The claim empties this list when it fills [`Batch::missed`].
+    pub(crate) heads: Vec<(i64, Head)>,
     /// An estimate of the server's time for the claim's queries, which is their duration minus the round trips.
     pub(crate) took: Duration,
 }
@@ -137,6 +165,8 @@ pub(crate) struct Batch {
     /// The keys of which the claim has locked rows, but not the key's head, which is the event that must be sent first.
     /// That event is locked by another claim, not yet due, or DEAD.
     pub(crate) blocked_keys: Vec<String>,
+    /// The due heads that the claim has met and not taken. Another relay is probably sending them.
+    pub(crate) missed: Vec<Head>,
     /// The requested keys or event ids that did not fit into the claim's limits on rows and bytes. The caller has to
     /// request them again.
     pub(crate) overflow: Vec<String>,

@@ -18,7 +18,9 @@ use crate::outbox::sql::{
 use crate::outbox::table::Queried;
 use crate::outbox::table::ids::renumber;
 
-use super::batch::{ClaimRequest, ClaimScope, ExcludedRows, Left, PausedDestinations, SPAN_MAX, SpanSummary};
+use super::batch::{
+    ClaimRequest, ClaimScope, ExcludedRows, Head, Left, PausedDestinations, SPAN_MAX, SpanSummary,
+};
 use super::fetch;
 use super::order::Locked;
 use super::steps::ClaimQueries;
@@ -206,7 +208,7 @@ impl<'a> PostgresQueries<'a> {
                 let values = values.or(&values![due_ids]).or(&rows_max_of(1));
                 return self.search(outer, &sql::claim::SPAN_BY_ID.replace("{among}", among), values, read);
             }
-            ClaimScope::Range { after, last } => {
+            ClaimScope::Range { after, last, .. } => {
                 let lock = sql::claim::LOCK_WANTED.replace("{is_wanted}", "{in_range}");
                 let values = values![first_id = first_id(*after), last_id = *last].or(&rows_max_of(1));
                 return Ok((
@@ -220,6 +222,21 @@ impl<'a> PostgresQueries<'a> {
             }
             // Without the index by due time, this search would read the whole backlog, so it is skipped.
             ClaimScope::DueTimes { .. } => return Ok(Default::default()),
+            ClaimScope::Heads(heads) => {
+                let (mut keys, mut ids) = (Vec::new(), Vec::new());
+                for head in heads {
+                    match head {
+                        Head::OfKey(key) => keys.push(key),
+                        Head::Row(id) => ids.push(id),
+                    }
+                }
+                return self.search(
+                    outer,
+                    sql::claim::SPAN_OF_HEADS,
+                    values![keys, ids].or(&rows_max_of(1)),
+                    read,
+                );
+            }
             ClaimScope::Newest => (sql::claim::NEWEST, rows_max_of(1)),
             ClaimScope::Keys(keys) => (sql::claim::KEYS, values![keys].or(&rows_max_of(keys.len()))),
             ClaimScope::Events(event_ids) => (sql::claim::EVENTS, values![event_ids].or(&own)),
@@ -245,9 +262,7 @@ impl<'a> PostgresQueries<'a> {
         let mut summary = None;
         let rows = self.query(&search, values, |row| {
             if summary.is_none() {
-                let rows = usize::try_from(row.try_get::<_, i64>("span_rows")?).unwrap_or(0);
-                summary =
-                    Some(from_row!(row => SpanSummary { last_id, first_early; rows, took: Duration::ZERO }));
+                summary = Some(read_summary(row)?);
             }
             // The first column is the id. It is null in the row that only describes the span.
             row.try_get::<_, Option<i64>>(0)?.map(|_| read(row)).transpose()
@@ -310,6 +325,16 @@ impl<'a> PostgresQueries<'a> {
 /// Returns the lowest id after the position `after`. The position `i64::MIN` is before every id.
 fn first_id(after: i64) -> i64 {
     if after == i64::MIN { after } else { after.saturating_add(1) }
+}
+
+/// Reads the summary of a span from the first result row of the statement `search`.
+fn read_summary(row: &postgres::Row) -> Queried<SpanSummary> {
+    let rows = usize::try_from(row.try_get::<_, i64>("span_rows")?).unwrap_or(0);
+    let ids: Option<Vec<i64>> = row.try_get("head_ids")?;
+    let keys: Option<Vec<Option<String>>> = row.try_get("head_keys")?;
+    let heads = ids.into_iter().flatten().zip(keys.into_iter().flatten());
+    let heads = heads.map(|(id, key)| (id, Head::of(id, key))).collect();
+    Ok(from_row!(row => SpanSummary { last_id, first_early; rows, heads, took: Duration::ZERO }))
 }
 
 /// Returns a function that reads the result rows of one locking statement. It looks up the column positions only once.

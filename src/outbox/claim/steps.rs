@@ -87,7 +87,9 @@ impl Search {
             if fit == rows.len() || asked <= 1 {
                 rows.truncate(fit);
                 self.batch.rows_fitting = self.rows_fitting(fit, bytes);
-                self.note_end(&rows, asked, span);
+                self.batch.span = span;
+                self.note_end(&rows, asked);
+                self.note_missed(&rows);
                 return Ok(rows);
             }
             // The rows beyond the byte limit are locked too, so other claims would skip them. Release all rows, and
@@ -100,8 +102,8 @@ impl Search {
 
     /// Records where the next claim should continue. That is after the last locked row if this claim is full, and
     /// otherwise after the end of its span.
-    fn note_end(&mut self, locked: &[Locked], asked: usize, span: SpanSummary) {
-        self.batch.span = span;
+    fn note_end(&mut self, locked: &[Locked], asked: usize) {
+        let span = &self.batch.span;
         if locked.len() >= asked {
             self.batch.more_after = locked.last().map(|row| row.id);
             return;
@@ -116,6 +118,15 @@ impl Search {
             ClaimScope::Range { after, .. } => Some(after),
             _ => None,
         };
+    }
+
+    /// Records the due heads that the claim has not locked, except those that the next claim of its search will reach.
+    fn note_missed(&mut self, locked: &[Locked]) {
+        let goes_on_after = self.batch.more_after.filter(|_| !matches!(self.scope, ClaimScope::Heads(_)));
+        let is_passed = |id: i64| goes_on_after.is_none_or(|last| id <= last);
+        let is_locked = |id: i64| locked.binary_search_by_key(&id, |row| row.id).is_ok();
+        let missed = self.batch.span.heads.drain(..).filter(|(id, _)| is_passed(*id) && !is_locked(*id));
+        self.batch.missed = missed.map(|(_, head)| head).collect();
     }
 
     /// Returns how many rows the next claim should ask for, given that `rows` rows took `bytes` bytes.

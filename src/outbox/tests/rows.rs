@@ -46,6 +46,9 @@ pub(crate) struct ModelRow {
     /// True if the row became DEAD or EXPIRED, or if an operator changed it. The order guarantee does not cover such a
     /// row.
     pub(crate) outside: bool,
+    /// True if the row was committed long after its insert, or an operator has skipped it. The row and the later rows of
+    /// its key may then wait for one sweep.
+    pub(crate) waits_for_sweep: bool,
 }
 
 impl ModelRow {
@@ -149,6 +152,12 @@ pub(crate) struct ModelDatabase {
     pub(crate) now: u64,
     /// The committed rows, in id order.
     pub(crate) rows: Vec<ModelRow>,
+    /// A search counts each row that waits for its key as this many rows, so that a small model has many spans.
+    pub(crate) weight: usize,
+    /// A search from the table's start needs this long to step over the rows that vacuum may not remove.
+    pub(crate) time_for_dead_rows: u64,
+    /// The time that searches have spent on dead rows, and on the rows that were blocked when the run began.
+    pub(crate) time_in_vain: u64,
     pub(crate) backends: BTreeMap<u64, Backend>,
     pub(crate) is_up: bool,
     /// A session is lost with a chance of one in this number, both before and after each statement. Zero means never.
@@ -172,6 +181,9 @@ impl ModelDatabase {
             chance: Chance::new(seed ^ 0xDB),
             now: 0,
             rows: Vec::new(),
+            weight: 1,
+            time_for_dead_rows: 0,
+            time_in_vain: 0,
             backends: BTreeMap::new(),
             is_up: true,
             loses_one_in: 0,
@@ -332,7 +344,7 @@ impl ModelDatabase {
         if !row.is_unfinished() && row.status != ModelStatus::Dead {
             return false;
         }
-        (row.status, row.outside) = (ModelStatus::Skipped, true);
+        (row.status, row.outside, row.waits_for_sweep) = (ModelStatus::Skipped, true, true);
         true
     }
 }

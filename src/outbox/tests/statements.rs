@@ -2,6 +2,7 @@
 //! statement sees the rows that were committed when it began, but checks a row again in its latest version when it
 //! locks the row.
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use crate::clock;
@@ -14,7 +15,7 @@ use crate::event::Row as Fetched;
 use crate::outbox::claim::batch::SpanSummary;
 use crate::outbox::claim::order::Locked;
 use crate::outbox::claim::steps::ClaimQueries;
-use crate::outbox::{ClaimRequest, ClaimScope, DestinationText, ExcludedRows, Left};
+use crate::outbox::{ClaimRequest, ClaimScope, DestinationText, ExcludedRows, Head, Left, SPAN_MAX};
 
 pub(super) struct ModelQueries<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,
@@ -27,22 +28,70 @@ impl ModelQueries<'_, '_> {
         self.wire.round_trip(self.session, what)
     }
 
-    /// Models the statements `span_by_id` and `span_by_due_time`. The rows are returned in id order.
-    fn span<'r>(&self, rows: &'r ModelDatabase, scope: &ClaimScope) -> Vec<&'r ModelRow> {
-        let others = rows
-            .rows
-            .iter()
-            .filter(|row| row.is_unfinished() && !self.request.excluded.rows.contains(&row.id));
-        match *scope {
-            ClaimScope::Span { after, rows: most, .. } => {
-                others.filter(|row| row.id > after).take(most).collect()
+    /// Models the statement `search` up to its locks. Returns the rows that it picks, in id order, and its summary.
+    fn search<'r>(
+        &self,
+        rows: &'r ModelDatabase,
+        scope: &ClaimScope,
+        drain_age: u64,
+        is_due: impl Fn(&ModelRow) -> bool,
+    ) -> (Vec<&'r ModelRow>, SpanSummary) {
+        let (config, ExcludedRows { rows: excluded, confirmed, .. }) =
+            (&self.wire.config, &self.request.excluded);
+        let most = match *scope {
+            ClaimScope::Span { rows, .. } | ClaimScope::DueTimes { rows, .. } => rows,
+            _ => usize::MAX,
+        };
+        let head_of = |row: &ModelRow| {
+            rows.holding(row.key?, config.on_dead).find(|earlier| !confirmed.contains(&earlier.id))
+        };
+        let is_in_scope = |row: &&ModelRow| match *scope {
+            ClaimScope::DueTimes { within, .. } => {
+                row.available_at.is_some_and(|at| at <= rows.now && at + micros(within) > rows.now)
             }
-            ClaimScope::DueTimes { within, rows: most } => {
-                let has_come = |at: u64| at <= rows.now && at + micros(within) > rows.now;
-                others.filter(|row| row.available_at.is_some_and(has_come)).take(most).collect()
+            ClaimScope::Span { after, .. } => row.id > after,
+            ClaimScope::Heads(ref heads) => {
+                heads.contains(&Head::of(row.id, row.key.map(Into::into)))
+                    && head_of(row).is_none_or(|head| head.id == row.id)
             }
-            _ => Vec::new(),
+            _ => false,
+        };
+        let unfinished = rows.rows.iter().filter(|row| row.is_unfinished() && !excluded.contains(&row.id));
+        let (mut wanted, mut summary) = (Vec::<&ModelRow>::new(), SpanSummary::default());
+        let mut keys_seen = HashSet::new();
+        for row in unfinished.filter(is_in_scope) {
+            let head = head_of(row);
+            let is_first = row.key.is_none_or(|key| keys_seen.insert(key));
+            if is_first && is_due(row) && head.is_none_or(&is_due) {
+                summary.heads.push((head.unwrap_or(row).id, Head::of(row.id, row.key.map(Into::into))));
+            }
+            let waits =
+                head.is_some_and(|head| head.id != row.id && !wanted.iter().any(|it| it.id == head.id));
+            if is_due(row) && !waits {
+                wanted.push(row);
+            }
+            let is_early = row.is_early(config, rows.now, drain_age);
+            summary.first_early = summary.first_early.or(is_early.then_some(row.id));
+            summary.last_id = Some(row.id);
+            summary.rows = most.min(summary.rows + if waits { rows.weight } else { 1 });
+            if summary.rows == most {
+                break;
+            }
         }
+        (wanted, summary)
+    }
+
+    /// Returns the server's time for a search, and counts the part of it that was spent in vain.
+    fn time_of_search(&self, scope: &ClaimScope, summary: &SpanSummary) -> Duration {
+        let mut rows = self.wire.rows.borrow_mut();
+        let for_rows = u64::try_from(summary.rows).unwrap();
+        let is_from_start = matches!(scope, ClaimScope::Span { after: i64::MIN, .. });
+        let for_dead_rows = if is_from_start { rows.time_for_dead_rows } else { 0 };
+        let is_old = summary.last_id.and_then(|id| rows.get(id)).is_some_and(|row| row.created_at == 0);
+        rows.time_in_vain += for_dead_rows + if is_old { for_rows } else { 0 };
+        // Some searches are slow for no reason, so that relays also change between their ways of searching.
+        let for_chance = if rows.chance.one_in(5) { 30_000 } else { 0 };
+        Duration::from_micros(for_rows + for_dead_rows + for_chance)
     }
 
     /// Models the SQL part `due_unless_paused`.
@@ -68,54 +117,37 @@ impl ClaimQueries for ModelQueries<'_, '_> {
     }
 
     fn lock(&mut self, scope: &ClaimScope, asked: usize) -> Result<(Vec<Locked>, SpanSummary)> {
-        let (config, session, drain_age) =
-            (&self.wire.config, self.session, micros(clock::since(self.request.drain_began)));
-        let (relay, ExcludedRows { rows: excluded, confirmed, .. }) =
-            (self.wire.relay, &self.request.excluded);
-        // A relay searches by new ids, by due times and in sweeps only after a slow search. Some searches are reported
-        // as slow, so that the simulation covers those paths although its tables are small.
-        let is_slow = self.wire.rows.borrow_mut().chance.one_in(3);
-        let mut summary = SpanSummary {
-            took: Duration::from_millis(if is_slow { 30 } else { 1 }),
-            ..SpanSummary::default()
-        };
+        let (config, session, relay) = (&self.wire.config, self.session, self.wire.relay);
+        let (excluded, drain_age) =
+            (&self.request.excluded.rows, micros(clock::since(self.request.drain_began)));
+        let mut summary = SpanSummary::default();
         // The statement judges which rows are due by the time of its snapshot, even if the clock advances while it
         // runs.
         let seen = |rows: &mut ModelDatabase| {
             let is_due =
-                |row: &&ModelRow| row.is_due(config, rows.now, drain_age) && !self.is_paused(row, rows.now);
-            let due = rows.rows.iter().filter(is_due);
+                |row: &ModelRow| row.is_due(config, rows.now, drain_age) && !self.is_paused(row, rows.now);
+            let due = rows.rows.iter().filter(|row| is_due(row));
             let seen: Vec<(i64, Option<&'static str>)> = match scope {
-                ClaimScope::Span { .. } | ClaimScope::DueTimes { .. } => {
-                    let span = self.span(rows, scope);
-                    summary.rows = span.len();
-                    summary.last_id = span.iter().map(|row| row.id).max();
-                    summary.first_early =
-                        span.iter().find(|row| row.is_early(config, rows.now, drain_age)).map(|it| it.id);
-                    let is_wanted = |row: &&ModelRow| {
-                        row.key.is_none_or(|key| {
-                            let head =
-                                rows.holding(key, config.on_dead).find(|it| !confirmed.contains(&it.id));
-                            head.is_some_and(|head| span.iter().any(|it| it.id == head.id && is_due(it)))
-                        })
-                    };
-                    span.iter()
-                        .copied()
-                        .filter(is_due)
-                        .filter(is_wanted)
-                        .map(|row| (row.id, row.key))
-                        .collect()
+                ClaimScope::Span { .. } | ClaimScope::DueTimes { .. } | ClaimScope::Heads(_) => {
+                    let wanted;
+                    (wanted, summary) = self.search(rows, scope, drain_age, is_due);
+                    wanted.into_iter().map(|row| (row.id, row.key)).collect()
                 }
-                ClaimScope::Range { after, last } => due
+                ClaimScope::Range { after, last, .. } => due
                     .filter(|row| (after + 1..=*last).contains(&row.id) && !excluded.contains(&row.id))
                     .map(|row| (row.id, row.key))
                     .collect(),
                 ClaimScope::Newest => {
                     let is_head =
                         |key, id| rows.holding(key, config.on_dead).next().is_some_and(|row| row.id == id);
+                    let may_go = |row: &ModelRow| row.key.is_none_or(|key| is_head(key, row.id));
+                    let mut considered = 0;
                     due.rev()
-                        .filter(|row| !excluded.contains(&row.id))
-                        .filter(|row| row.key.is_none_or(|key| is_head(key, row.id)))
+                        .take_while(|row| {
+                            considered += if may_go(row) { 1 } else { rows.weight };
+                            considered <= SPAN_MAX
+                        })
+                        .filter(|row| !excluded.contains(&row.id) && may_go(row))
                         .map(|row| (row.id, row.key))
                         .collect()
                 }
@@ -131,6 +163,9 @@ impl ClaimQueries for ModelQueries<'_, '_> {
             (rows.now, seen)
         };
         let (began, seen) = self.wire.execute(session, seen)?;
+        if matches!(scope, ClaimScope::Span { .. } | ClaimScope::DueTimes { .. }) {
+            summary.took = self.time_of_search(scope, &summary);
+        }
         let each = match scope {
             ClaimScope::Keys(keys) => (asked / keys.len().max(1)).max(1),
             _ => usize::MAX,

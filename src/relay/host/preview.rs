@@ -9,7 +9,7 @@ use crate::error::finding::Finding;
 use crate::event::Event;
 use crate::event::Row;
 use crate::message::Message;
-use crate::outbox::{Claim, ClaimRequest, ClaimScope, Outbox, SPAN_MAX};
+use crate::outbox::{Claim, ClaimRequest, ClaimScope, Outbox, SPAN_MAX, ScanKind};
 use crate::policy::{Settlement, decide, end_unsent};
 use crate::source;
 
@@ -147,7 +147,8 @@ pub(crate) fn preview_each(
         events.push(event);
     };
     for look in 0..LOOKS_MAX {
-        let scope = ClaimScope::Span { after, rows: SPAN_MAX.max(limit), is_first: look == 0 };
+        let scope =
+            ClaimScope::Span { scan: ScanKind::Pass, after, rows: SPAN_MAX.max(limit), is_first: look == 0 };
         let (claim, batch) =
             outbox.claim_batch(ClaimRequest::new(scope, limit, std::time::Instant::now()))?;
         claim.map_or(Ok(()), Claim::give_back)?;

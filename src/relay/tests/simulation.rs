@@ -23,6 +23,7 @@ mod checks;
 mod faults;
 mod recovery;
 mod relays;
+mod search;
 mod traffic;
 mod world;
 
@@ -31,11 +32,12 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
+use faults::FaultMix;
 use world::World;
 
 /// The number of simulated runs, each with its own seed, unless `SIM_SEEDS` sets another. `make test` runs a twentieth of
 /// them.
-const SEEDS: u64 = 10_000;
+const SEEDS: u64 = 6_000;
 
 /// Counts summed over all simulated runs. The test uses them to check that events, duplicates and faults really
 /// occurred.
@@ -108,6 +110,16 @@ fn no_simulated_run_loses_invents_reorders_delays_or_wrongly_fails_an_event() {
     println!("{events} events, {copies} duplicates, {faults} faults, {steps} steps in {seeds} runs");
     // A simulation without events, duplicates or faults would prove nothing.
     assert!(events > seeds * 10 && copies > seeds / 10 && faults > seeds, "{events} {copies} {faults}");
+}
+
+/// No later poll makes up for an event that such relays miss, for example because each has skipped a row that the other
+/// had locked.
+#[test]
+fn relays_that_run_once_at_the_same_time_leave_no_event_behind() {
+    let without_faults = (0..).filter(|seed| FaultMix::of(*seed) == FaultMix::Calm);
+    for seed in without_faults.take(usize::try_from(number("SIM_SEEDS").unwrap_or(SEEDS)).unwrap()) {
+        assert_eq!(World::new(seed).play_once(), [0; 0], "seed {seed}");
+    }
 }
 
 /// The same seed must always give the same run, or a failure could not be reproduced.

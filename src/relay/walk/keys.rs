@@ -1,10 +1,11 @@
-//! Queues the ordering keys that the next claims ask for by name.
+//! Queues the ordering keys that the next claims ask for by name, and the events that another relay may leave behind.
 
-use std::collections::{HashSet, VecDeque};
+use std::collections::{BTreeSet, HashSet, VecDeque};
+use std::iter::from_fn;
 use std::time::Duration;
 
 use crate::clock::Throttle;
-use crate::outbox::Batch;
+use crate::outbox::{Batch, ClaimScope, Head};
 use crate::relay::key_queues::{KeyState, KeysLeft};
 
 use super::FEW_EVENTS;
@@ -23,20 +24,28 @@ const FEW_KEYS_THROTTLE: Throttle = Throttle::new(20, Duration::ZERO);
 pub(super) struct WaitingKeys {
     /// The ordering keys whose earlier events are settled, and that have further events to claim.
     resumed: VecDeque<String>,
-    /// The ordering keys for which a claim locked rows but could not send them. Such a key's first event may be in
-    /// another relay's claim, which has skipped those rows, so the key must be tried again. But the first event may
-    /// also be DEAD, so these keys do not share a claim with resumed keys.
-    withheld: VecDeque<String>,
+    /// The heads that the current drain asks for. They may be locked or blocked, so the claim leaves the later events of
+    /// their keys alone.
+    doubtful: BTreeSet<Head>,
+    /// The due heads that a claim could not take. The next poll asks for them again, because the relay that is sending
+    /// them may end at any time.
+    missed: BTreeSet<Head>,
     small_claims: Throttle,
 }
 
 impl WaitingKeys {
     pub(super) fn new() -> Self {
-        Self { resumed: VecDeque::new(), withheld: VecDeque::new(), small_claims: FEW_KEYS_THROTTLE }
+        Self {
+            resumed: VecDeque::new(),
+            doubtful: BTreeSet::new(),
+            missed: BTreeSet::new(),
+            small_claims: FEW_KEYS_THROTTLE,
+        }
     }
 
+    /// Returns whether the current drain has no key left to ask for.
     pub(super) fn is_empty(&self) -> bool {
-        self.resumed.is_empty() && self.withheld.is_empty()
+        self.resumed.is_empty() && self.doubtful.is_empty()
     }
 
     pub(super) fn are_many(&self) -> bool {
@@ -51,48 +60,76 @@ impl WaitingKeys {
         self.resumed.len() < FEW_EVENTS && !self.small_claims.is_due()
     }
 
-    /// Takes up to `count` keys, each once. A key that an open claim has is dropped, because that claim's settle
-    /// resumes it.
-    pub(super) fn take(&mut self, count: usize, busy_keys: HashSet<String>) -> Vec<String> {
-        let mut left_out = busy_keys;
-        let queue = if self.resumed.is_empty() { &mut self.withheld } else { &mut self.resumed };
-        let queued = std::iter::from_fn(|| queue.pop_front());
-        queued.filter(|key| left_out.insert(key.clone())).take(count).collect()
+    /// Returns a scope with up to `count` resumed keys, or else with doubtful heads. A key that an open claim has is
+    /// dropped, because that claim's settle resumes it.
+    pub(super) fn take(&mut self, count: usize, mut busy_keys: HashSet<String>) -> Option<ClaimScope> {
+        let resumed = from_fn(|| self.resumed.pop_front());
+        let keys: Vec<String> = resumed.filter(|key| busy_keys.insert(key.clone())).take(count).collect();
+        if !keys.is_empty() {
+            return Some(ClaimScope::Keys(keys));
+        }
+        let is_busy = |head: &Head| matches!(head, Head::OfKey(key) if busy_keys.contains(key));
+        let heads: Vec<Head> =
+            from_fn(|| self.doubtful.pop_first()).filter(|it| !is_busy(it)).take(count).collect();
+        (!heads.is_empty()).then_some(ClaimScope::Heads(heads))
     }
 
     pub(super) fn resume(&mut self, keys: impl IntoIterator<Item = String>) {
         self.resumed.extend(keys);
     }
 
-    /// Records the result of a claim that asked for keys by name. The keys that did not fit into the claim are queued
-    /// again.
-    pub(super) fn claimed_by_name(&mut self, batch: &Batch, took: Duration) {
+    pub(super) fn ask_for(&mut self, heads: impl IntoIterator<Item = Head>) {
+        add(&mut self.doubtful, heads);
+    }
+
+    /// Lets the drain that begins now ask for the heads that earlier drains have missed.
+    pub(super) fn ask_for_missed(&mut self) {
+        add(&mut self.doubtful, std::mem::take(&mut self.missed));
+    }
+
+    /// Forgets the missed heads, because a pass over the whole table will find them again.
+    pub(super) fn forget_missed(&mut self) {
+        self.missed.clear();
+    }
+
+    /// Records the result of a claim that asked for the resumed keys `asked`. The keys that did not fit into the claim
+    /// are queued again. Another relay has probably taken those of which the claim got nothing.
+    pub(super) fn claimed_by_name(&mut self, asked: &[String], batch: &Batch, took: Duration) {
         if batch.events.len() < FEW_EVENTS {
             self.small_claims.ran(took);
         }
         self.resume(batch.overflow.iter().cloned());
+        let kept: HashSet<&String> =
+            batch.chains.iter().map(|chain| &chain.key).chain(&batch.overflow).collect();
+        add(&mut self.missed, asked.iter().filter(|key| !kept.contains(key)).cloned().map(Head::OfKey));
     }
 
-    /// Records the result of a claim that did not ask for keys by name. The keys that the claim took are removed from
-    /// the queue of resumed keys.
+    /// Records the result of any other claim. The keys that the claim took are removed from the queue of resumed keys.
     pub(super) fn met(&mut self, batch: &Batch) {
         let taken: HashSet<&String> = batch.chains.iter().map(|chain| &chain.key).collect();
         self.resumed.retain(|key| !taken.contains(key));
+        add(&mut self.missed, batch.missed.iter().cloned());
         // A claim without events is never settled, so `settled` will not queue its blocked keys.
         if batch.events.is_empty() {
-            self.withhold(batch.blocked_keys.iter().cloned());
+            self.ask_for(batch.blocked_keys.iter().cloned().map(Head::OfKey));
         }
     }
 
+    /// Queues the keys of a committed claim that have more events. It also queues the keys whose rows the claim had
+    /// locked and could not send, because the relay that has their head has skipped those rows.
     pub(super) fn settled(&mut self, left: KeysLeft) {
-        let with_more = left.keys.into_iter().filter(|(_, state)| *state == KeyState::HasMore);
-        self.resume(with_more.map(|(key, _)| key));
-        self.withhold(left.withheld);
+        for (key, state) in left.keys {
+            // A search also misses the keys that this relay is sending itself.
+            let head = Head::OfKey(key.clone());
+            self.missed.remove(&head);
+            self.doubtful.remove(&head);
+            self.resumed.extend((state == KeyState::HasMore).then_some(key));
+        }
+        self.ask_for(left.withheld.into_iter().map(Head::OfKey));
     }
+}
 
-    /// Queues keys whose locked rows could not be sent. Keys beyond `KEYS_MAX` are left to the next pass or sweep.
-    fn withhold(&mut self, keys: impl IntoIterator<Item = String>) {
-        self.withheld.extend(keys);
-        self.withheld.truncate(KEYS_MAX);
-    }
+/// Adds heads to a set. Those beyond [`KEYS_MAX`] are left to the next pass or sweep.
+fn add(set: &mut BTreeSet<Head>, heads: impl IntoIterator<Item = Head>) {
+    set.extend(heads.into_iter().take(KEYS_MAX.saturating_sub(set.len())));
 }

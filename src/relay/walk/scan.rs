@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::outbox::{Batch, ClaimScope};
+use crate::outbox::{Batch, ClaimScope, ScanKind};
 
 use super::{COMMIT_DELAY, FEW_EVENTS};
 
@@ -13,48 +13,68 @@ use super::{COMMIT_DELAY, FEW_EVENTS};
 const CHEAP_ROWS: usize = 200;
 const CHEAP_TIME: Duration = Duration::from_millis(20);
 
+/// A query needs at most about this long for each row that it returns.
+const TIME_PER_ROW: Duration = Duration::from_micros(25);
+
+/// Returns whether a claim's search has taken much longer than the rows of its span explain.
+pub(super) fn is_slow(batch: &Batch) -> bool {
+    batch.span.took > CHEAP_TIME + time_for(batch.span.rows)
+}
+
+fn time_for(rows: usize) -> Duration {
+    TIME_PER_ROW * u32::try_from(rows).unwrap_or(u32::MAX)
+}
+
 /// A pass or a sweep that is under way.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scan {
+    kind: ScanKind,
     pub(super) began: Instant,
     pub(super) start: i64,
     /// The next claim looks after this id.
     pub(super) position: i64,
     rows_in_vain: usize,
-    /// The total duration of the scan's queries that found only few events.
+    /// The time that the scan's queries have taken beyond [`TIME_PER_ROW`] for each of their events.
     time_in_vain: Duration,
-    /// The id of the first row that was younger than `min_age`, or was already tried during this drain. The search by
-    /// due time will not find such a row, so the next pass must begin before it.
-    first_early: Option<i64>,
+    /// The id of the first row that was younger than `min_age`, was already tried during this drain, or that a claim by
+    /// range may have skipped. No other search would find such a row soon, so the next pass must begin before it.
+    first_left: Option<i64>,
     /// True if the last claim was filled with events that had nearly consecutive ids and could all be sent. The next
     /// claim then simply takes the next range of ids, which saves the database a search.
     is_amid_backlog: bool,
 }
 
 impl Scan {
-    pub(super) fn after(start: i64) -> Self {
+    pub(super) fn new(kind: ScanKind, start: i64) -> Self {
         Self {
+            kind,
             began: clock::now(),
             start,
             position: start,
             rows_in_vain: 0,
             time_in_vain: Duration::ZERO,
-            first_early: None,
+            first_left: None,
             is_amid_backlog: false,
         }
     }
 
     pub(super) fn scope(&self, rows: usize, rows_max: usize) -> ClaimScope {
-        let after = self.position;
+        let (scan, after) = (self.kind, self.position);
         match self.is_amid_backlog {
-            true => ClaimScope::Range { after, last: after.saturating_add_unsigned(2 * rows_max as u64) },
-            false => ClaimScope::Span { after, rows, is_first: after == self.start },
+            true => {
+                ClaimScope::Range { scan, after, last: after.saturating_add_unsigned(2 * rows_max as u64) }
+            }
+            false => ClaimScope::Span { scan, after, rows, is_first: after == self.start },
         }
     }
 
     pub(super) fn record(&mut self, batch: &Batch) {
         let position = batch.more_after.unwrap_or(self.position);
         let ids_passed = position.abs_diff(self.position);
+        // A claim by range does not see the rows that it skips, so any gap among its ids may be a locked row.
+        let has_gap = self.is_amid_backlog && ids_passed > batch.events.len() as u64;
+        let in_gap = has_gap.then_some(self.position.saturating_add(1));
+        self.first_left = [self.first_left, batch.span.first_early, in_gap].into_iter().flatten().min();
         // If many of this claim's keys have further events, the next ids probably belong to those keys. The next claim
         // would lock them in vain, because they must wait for this claim's events.
         let open_keys = batch.chains.iter().filter(|chain| chain.more).count();
@@ -63,10 +83,7 @@ impl Scan {
             && open_keys <= batch.events.len() / FEW_EVENTS;
         self.position = position;
         self.rows_in_vain += batch.rows_in_vain;
-        if batch.events.len() < FEW_EVENTS {
-            self.time_in_vain += batch.span.took;
-        }
-        self.first_early = self.first_early.or(batch.span.first_early);
+        self.time_in_vain += batch.span.took.saturating_sub(time_for(batch.events.len()));
     }
 
     pub(super) fn was_cheap(&self) -> bool {
@@ -77,24 +94,44 @@ impl Scan {
 /// Tracks the id after which a pass begins when it reads only the recently inserted rows.
 #[derive(Debug)]
 pub(super) struct NewIds {
+    /// The rows up to this id are left to the other searches.
     pub(super) after: i64,
-    /// The highest id that a pass has seen, and when. It becomes `after` once a pass has begun [`COMMIT_DELAY`] later.
+    /// The highest id that a pass has seen, and the time [`COMMIT_DELAY`] later. The id becomes `after` once a pass has
+    /// read those rows again from that time on.
     next: Option<(i64, Instant)>,
+    /// The id up to which a pass has read many rows that cannot be sent. Until the time in `next`, passes skip these
+    /// rows, because frequent polls would read them again and again.
+    after_blocked: i64,
+    /// True if the last pass has skipped such rows. Another pass must then follow, even if no poll asks for it.
+    has_skipped: bool,
 }
 
 impl NewIds {
     pub(super) fn after(id: i64) -> Self {
-        Self { after: id, next: None }
+        Self { after: id, next: None, after_blocked: id, has_skipped: false }
     }
 
-    /// Advances the id after which the next pass begins. A pass is the scan to the table's end, in id order, that each
-    /// drain makes. `highest` is the highest id that the last claim of the finished `pass` saw. If `pass` read many
-    /// rows that cannot be sent, the next pass begins where that last claim began, to avoid reading them all again.
+    /// Begins a pass over the recent rows. A pass that is thorough skips none of them.
+    pub(super) fn begin_pass(&mut self, is_thorough: bool) -> Scan {
+        let is_early = self.next.is_some_and(|(_, at)| clock::now() < at);
+        self.has_skipped = is_early && !is_thorough && self.after_blocked > self.after;
+        Scan::new(ScanKind::Pass, if self.has_skipped { self.after_blocked } else { self.after })
+    }
+
+    /// Returns the time at which a pass has to read the rows that the last one has skipped.
+    pub(super) fn skipped_until(&self) -> Option<Instant> {
+        self.next.map(|(_, at)| at).filter(|_| self.has_skipped)
+    }
+
+    /// Advances the id after which the next pass begins. `highest` is the highest id that the last claim of the finished
+    /// `pass` saw.
     pub(super) fn advance(&mut self, pass: &Scan, highest: Option<i64>) {
-        let committed = self.next.take_if(|(_, seen)| pass.began >= *seen + COMMIT_DELAY).map(|(id, _)| id);
-        let after_backlog = (!pass.was_cheap()).then_some(pass.position);
-        let after = committed.into_iter().chain(after_backlog).fold(self.after, i64::max);
-        self.after = pass.first_early.map_or(after, |early| after.min(early.saturating_sub(1)));
-        self.next = self.next.or(highest.map(|id| (id, clock::now())));
+        let highest = highest.unwrap_or(pass.position);
+        let last_done = pass.first_left.map_or(i64::MAX, |left| left.saturating_sub(1));
+        let committed = self.next.take_if(|(_, at)| pass.began >= *at).map_or(self.after, |(id, _)| id);
+        self.has_skipped &= pass.start > self.after;
+        self.after = self.after.max(committed).min(last_done);
+        self.after_blocked = if pass.was_cheap() { self.after_blocked } else { highest }.min(last_done);
+        self.next = self.next.or((highest > self.after).then(|| (highest, clock::after(COMMIT_DELAY))));
     }
 }

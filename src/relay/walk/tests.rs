@@ -1,12 +1,11 @@
-//! Tests where `Walk` looks, and how many rows it reads. The tests in this file run one relay on a model of a table,
-//! with a clock that they move. The `simulation` module runs several relays, which compete for the rows.
+//! Tests where `Walk` looks, and how many rows it reads. The tests run one relay on a model of a table, with a clock
+//! that they move. `relay/tests/simulation.rs` runs several relays, which compete for the rows.
 
-mod simulation;
-
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use super::*;
 use crate::event::{Event, Row};
+use crate::outbox::Head;
 use crate::relay::key_queues::KeyState;
 use crate::testing::simulated::set_clock;
 
@@ -65,6 +64,10 @@ impl Model {
         let rows = (1..=blocked).map(|id| (id, State::Blocked)).collect();
         let mut model = Self { walk: Walk::new(), rows, rows_read: 0, claims: 0 };
         model.drain();
+        if blocked > 0 {
+            set_clock(Some(clock::after(COMMIT_DELAY)));
+            model.drain();
+        }
         (model.rows_read, model.claims) = (0, 0);
         model
     }
@@ -84,7 +87,7 @@ impl Model {
             ClaimScope::Span { after, rows, .. } => {
                 (self.rows.range(after + 1..).map(|(id, _)| *id).take(rows).collect(), rows)
             }
-            ClaimScope::Range { after, last } => {
+            ClaimScope::Range { after, last, .. } => {
                 (self.rows.range(after + 1..=last).map(|(id, _)| *id).collect(), 0)
             }
             ClaimScope::DueTimes { within, rows } => {
@@ -191,6 +194,19 @@ fn with_many_blocked_rows_an_event_committed_slightly_out_of_id_order_is_sent_at
 }
 
 #[test]
+fn a_burst_of_blocked_rows_is_read_twice_and_hides_no_short_transaction() {
+    let mut model = Model::beside(100_000);
+    model.rows.extend((100_002..=150_000).map(|id| (id, State::Blocked)));
+    model.run(SECOND / 2, SECOND / 20);
+    model.rows.insert(100_001, State::Due);
+    // A commit wakes the relay once, and its next poll is an hour away.
+    model.drain();
+    model.run(SECOND, 3600 * SECOND);
+    assert!(model.is_sent(100_001));
+    assert!(model.rows_read < 2 * 50_000 + 4 * SPAN_MAX, "{}", model.rows_read);
+}
+
+#[test]
 fn with_many_blocked_rows_an_event_is_sent_as_soon_as_it_reaches_min_age() {
     let mut model = Model::beside(100_000);
     model.rows.insert(100_001, State::YoungUntil(clock::after(10 * SECOND)));
@@ -242,8 +258,8 @@ fn the_keys_of_a_failed_claim_are_requested_again_in_a_claim_of_their_own() {
     model.walk.settled(left, &Tally::default());
     let failed = model.walk.next(ROWS_MAX, &HashSet::new).unwrap();
     model.walk.claim_failed(failed);
-    for key in ["a", "d"] {
-        assert_eq!(model.walk.next(ROWS_MAX, &HashSet::new), Some(ClaimScope::Keys(vec![key.into()])));
+    for scope in [ClaimScope::Keys(vec!["a".into()]), ClaimScope::Heads(vec![Head::OfKey("d".into())])] {
+        assert_eq!(model.walk.next(ROWS_MAX, &HashSet::new), Some(scope));
     }
     assert!(model.walk.is_over());
 }
@@ -275,6 +291,7 @@ fn a_claim_omits_duplicate_keys_and_keys_held_by_another_open_claim() {
 fn the_search_by_due_time_gets_its_turn_even_while_many_keys_wait_to_be_claimed() {
     let mut walk = Model::beside(10_000).walk;
     resume(&mut walk, 0..2 * keys::KEYS_MANY);
+    set_clock(Some(clock::after(DUE_TIMES_PAUSE)));
     walk.begin();
     let scopes = [(); 2].map(|()| walk.next(ROWS_MAX, &HashSet::new).unwrap());
     assert!(matches!(scopes, [ClaimScope::Keys(_), ClaimScope::DueTimes { .. }]), "{scopes:?}");
@@ -285,6 +302,7 @@ fn the_search_by_due_time_gets_its_turn_even_while_many_keys_wait_to_be_claimed(
 #[test]
 fn the_search_by_due_time_ends_even_if_its_claims_are_full_of_rows_that_cannot_be_sent() {
     let mut walk = Model::beside(10_000).walk;
+    set_clock(Some(clock::after(DUE_TIMES_PAUSE)));
     walk.begin();
     let mut claims = 0;
     while let Some(scope) = walk.next(ROWS_MAX, &HashSet::new) {
@@ -297,4 +315,26 @@ fn the_search_by_due_time_ends_even_if_its_claims_are_full_of_rows_that_cannot_b
         claims += 1;
         assert!(claims < 10, "{walk:?}");
     }
+}
+
+/// The relay that has the key's head has skipped the rows that this claim had locked.
+#[test]
+fn a_key_is_asked_for_again_after_a_claim_that_has_locked_its_rows_and_could_send_none() {
+    let mut walk = Model::beside(0).walk;
+    walk.begin();
+    let scope = walk.next(ROWS_MAX, &HashSet::new).unwrap();
+    walk.claimed(&scope, &Batch { blocked_keys: vec!["a".into()], ..Batch::default() }, Duration::ZERO);
+    assert_eq!(walk.next(ROWS_MAX, &HashSet::new), Some(ClaimScope::Heads(vec![Head::OfKey("a".into())])));
+}
+
+#[test]
+fn a_row_that_a_claim_by_range_has_skipped_is_read_again() {
+    let mut model = Model::beside(100_000);
+    // The row in the gap stands for one that another relay has locked, and leaves behind.
+    model.rows.extend((100_001..101_000).filter(|id| *id != 100_550).map(|id| (id, State::Due)));
+    model.rows.extend((101_000..102_000).map(|id| (id, State::Blocked)));
+    model.run(SECOND, SECOND);
+    model.rows.insert(100_550, State::Due);
+    model.run(SECOND / 10, SECOND / 10);
+    assert!(model.is_sent(100_550));
 }

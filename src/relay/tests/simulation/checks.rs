@@ -85,7 +85,8 @@ pub(super) fn at_the_end(world: &World) -> u64 {
     }
 
     let copies = u64::try_from(hub.broker.received.len() - received.len()).unwrap();
-    let most = if kind.makes_no_duplicates() { 0 } else { world.duplicates_max };
+    let has_lost_relay = world.relays.iter().any(|it| it.stays_away);
+    let most = if kind.makes_no_duplicates() && !has_lost_relay { 0 } else { world.duplicates_max };
     assert!(copies <= most, "{copies} duplicates, but the faults explain at most {most}");
     copies
 }

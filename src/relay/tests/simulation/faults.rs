@@ -2,13 +2,14 @@
 
 use crate::testing::simulated::Chance;
 
+use super::search;
 use super::traffic::QUEUES;
 use super::world::{SECOND, World};
 
 /// The kinds of faults that may occur in one simulated run. The run's random seed selects the variant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FaultMix {
-    /// No faults occur.
+    /// No faults occur, except that one of several relays ends for good.
     Calm,
     /// Servers, relays and the network between them fail.
     Servers,
@@ -75,7 +76,11 @@ impl Faults {
         Self {
             kind,
             next_at,
-            until: if matches!(kind, FaultMix::Alarms | FaultMix::Events) { 15 } else { 6 } * SECOND,
+            until: match kind {
+                FaultMix::Alarms | FaultMix::Events => 15 * SECOND,
+                FaultMix::Calm => 8 * SECOND,
+                _ => 6 * SECOND,
+            },
             kills_one_in: 0,
             struck: 0,
             had_silence: false,
@@ -168,10 +173,34 @@ pub(super) fn stop_striking(world: &mut World) {
             _ => {}
         }
     }
+    if world.relays.len() > 1 && (world.faults.kind == FaultMix::Calm || world.chance.one_in(3)) {
+        end_a_relay_for_good(world);
+    }
+    search::free_a_key(world);
     (world.faults.next_at, world.faults.kills_one_in) = (u64::MAX, 0);
     let (mut rows, mut hub) = (world.servers.rows.borrow_mut(), world.servers.hub.borrow_mut());
     (rows.is_up, rows.loses_one_in) = (true, 0);
     (hub.broker.is_up, hub.broker.has_alarm) = (true, false);
+}
+
+/// Kills or stops the relay that has locked the most rows. The other relays have to take over.
+fn end_a_relay_for_good(world: &mut World) {
+    let locked_by = |relay: &usize| {
+        let rows = world.servers.rows.borrow();
+        rows.rows
+            .iter()
+            .filter_map(|row| rows.backends.get(&row.lock?))
+            .filter(|it| it.relay == *relay)
+            .count()
+    };
+    let number = (0..world.relays.len()).max_by_key(locked_by).unwrap();
+    world.relays[number].stays_away = true;
+    if world.chance.one_in(2) {
+        world.kill(number);
+    } else {
+        world.duplicates_max += world.kept();
+        world.relays[number].stop.request();
+    }
 }
 
 fn silence_or_resume_a_queue(world: &mut World) {

@@ -4,14 +4,19 @@
 //! An event is *sendable* if it is due, its ordering key is free, and its queue answers on some node that a relay can
 //! reach. The yardstick is the same run with newly started relays, on rows without a `last_error`. The relays that have
 //! lived through the faults may take twice as long as those, plus [`Limits::allowance`].
+//!
+//! Three kinds of events may also wait for the sweep: those that were committed long after their insert, those behind an
+//! event that an operator has skipped, and those behind an event with a due time, if a relay has ended for good. That
+//! relay may have sent the earlier event before any other has seen that the key is free.
 
 use std::collections::HashSet;
 
 use crate::outbox::tests::rows::{ModelRow, micros};
 use crate::publisher::tests::broker::{self, Nature};
 
-use super::traffic::skip_killers;
-use super::world::{RelayProcess, SECOND, World};
+use super::search::time_of_sweep;
+use super::traffic::{skip_killers, stays_blocked};
+use super::world::{SECOND, World};
 
 /// The table is searched for sendable events this often.
 const LOOK_EVERY: u64 = SECOND / 5;
@@ -29,7 +34,15 @@ pub(super) fn check(world: &mut World) {
             wait.sendable_ids(world),
         );
     }
+    let mut wait = Wait { includes_swept: true, since: world.now, ..wait };
+    let limit = limits.allowance + limits.for_sending + time_of_sweep(world);
+    assert!(
+        wait.ends_within(world, limit),
+        "these events still wait after a sweep and {limit} µs in all: {:?}",
+        wait.sendable_ids(world)
+    );
     check_costs(world, &limits, &before);
+    check_search_costs(world, &before);
 }
 
 /// Plays the run's first half again, restarts all relays, and returns the time until the sendable events have left. The
@@ -78,7 +91,7 @@ impl Limits {
         let for_silence = if world.faults.had_silence { 2 * timeout * count(configs()) } else { 0 };
         let for_mute_connection = poll + timeout * if world.faults.had_silence { 4 } else { 1 };
 
-        let unfinished = || rows.rows.iter().filter(|it| it.is_unfinished());
+        let unfinished = || rows.rows.iter().filter(|it| it.is_unfinished() && !stays_blocked(it));
         let at_once = configs().map(|it| it.batch_rows.min(it.window * it.workers)).min().unwrap();
         let with_key = |key| count(unfinished().filter(|it| it.key == Some(key)));
         let keys: HashSet<&str> = unfinished().filter_map(|it| it.key).collect();
@@ -98,13 +111,15 @@ impl Limits {
 /// The wait for the events that were committed when the second half began.
 struct Wait {
     committed: HashSet<i64>,
+    /// True if the wait includes the events that may have to wait for a sweep.
+    includes_swept: bool,
     /// The time from which the wait counts. It is the moment at which the last of the events became sendable.
     since: u64,
 }
 
 impl Wait {
     fn begin(world: &World) -> Self {
-        Self { committed: world.writers.committed.clone(), since: world.now }
+        Self { committed: world.writers.committed.clone(), includes_swept: false, since: world.now }
     }
 
     /// Plays until no sendable event is left. Returns false if the wait lasts longer than `limit`.
@@ -131,13 +146,18 @@ impl Wait {
             hub.broker.nature_of(row.exchange.unwrap_or_default(), routing_key) == Nature::Fine
                 && hub.broker.answers_to(routing_key)
         };
-        // The wait counts once every relay runs, and the database has freed the rows of sessions that have vanished.
+        // The wait counts once every relay runs or has ended for good, and the database has freed the rows of sessions that have vanished.
         let has_orphan = rows.backends.values().any(|it| it.is_orphan);
-        let thaw = world.relays.iter().map(RelayProcess::runs_from).max().unwrap();
+        let thaw = world.relays.iter().map(|it| it.is_steady_from(world.now)).max().unwrap();
         let unlocked_at = if has_orphan { world.now.max(thaw) } else { thaw };
         let (mut sendable, mut blocked) = (Vec::new(), HashSet::new());
-        for row in rows.rows.iter().filter(|it| it.holds(world.on_dead)) {
-            if !row.is_unfinished() || row.is_kept || !can_arrive(row) {
+        let has_lost_relay = world.relays.iter().any(|it| it.stays_away);
+        let has_freed_key = |row: &ModelRow| row.available_at.is_some() && !row.holds(world.on_dead);
+        let is_left_to_sweep = |row: &ModelRow| {
+            !self.includes_swept && (row.waits_for_sweep || (has_lost_relay && has_freed_key(row)))
+        };
+        for row in rows.rows.iter().filter(|it| it.holds(world.on_dead) || is_left_to_sweep(it)) {
+            if !row.is_unfinished() || row.is_kept || !can_arrive(row) || is_left_to_sweep(row) {
                 blocked.extend(row.key);
             } else if self.committed.contains(&row.id) && row.key.is_none_or(|key| !blocked.contains(key)) {
                 sendable.push((row.id, row.available_at.unwrap_or(0).max(unlocked_at)));
@@ -167,6 +187,7 @@ struct Costs {
     connections: u64,
     repeats: u64,
     unfinished: u64,
+    time_in_vain: u64,
 }
 
 impl Costs {
@@ -178,6 +199,7 @@ impl Costs {
             connections: world.servers.hub.borrow().opened,
             repeats: world.repeats,
             unfinished: count(rows.rows.iter().filter(was_sent)),
+            time_in_vain: rows.time_in_vain,
         }
     }
 }
@@ -204,6 +226,26 @@ fn check_costs(world: &World, limits: &Limits, before: &Costs) {
     let repeats = world.repeats - before.repeats;
     let repeats_max = before.unfinished + (connections + count(configs())) * (in_flight + 10) + probes;
     assert!(repeats <= repeats_max, "{repeats} messages were sent again, but {repeats_max} are enough");
+}
+
+/// Checks that the relays do not read the dead and the blocked rows at every poll, while a writer goes on steadily.
+fn check_search_costs(world: &mut World, before: &Costs) {
+    // A relay reads the whole table again when a rejected event or a probe has ended its drain.
+    if world.writers.stream.is_none() || world.faults.kind.has_guilty() || world.faults.had_silence {
+        return;
+    }
+    while world.now < before.at + 6 * SECOND {
+        world.step();
+    }
+    let (hub, rows) = (world.servers.hub.borrow(), world.servers.rows.borrow());
+    let old_rows = rows.weight * rows.rows.iter().filter(|it| it.created_at == 0).count();
+    let whole_table = rows.time_for_dead_rows + u64::try_from(old_rows).unwrap();
+    // A new relay reads the whole table twice, and its sweep may have just begun. A lost connection costs further passes.
+    let passes = 3 * count(world.relays.iter()) + 2 * (hub.opened - before.connections);
+    // Each relay's sweep may use 2 % of the time.
+    let time_max = passes * whole_table + count(world.relays.iter()) * (world.now - before.at) / 45;
+    let time = rows.time_in_vain - before.time_in_vain;
+    assert!(time <= time_max, "searches have spent {time} µs on old rows, but {time_max} µs are enough");
 }
 
 fn count<T>(items: impl Iterator<Item = T>) -> u64 {

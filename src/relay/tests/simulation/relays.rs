@@ -34,20 +34,28 @@ pub(super) struct Servers {
 pub(super) type Life = Coroutine<(), Wish, ()>;
 
 /// Starts a relay's process as a coroutine.
-pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &Stop) -> Life {
+pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &Stop, runs_once: bool) -> Life {
     let (servers, config, stop) = (servers.clone(), Box::new(config.clone()), stop.clone());
     Coroutine::new(move |yielder: &Yielder<(), Wish>, ()| {
         let pause = |wish| yielder.suspend(wish);
-        run(relay, servers, *config, &stop, &pause);
+        let wire = Wire { rows: servers.rows, pause: &pause, config: (*config).clone(), relay };
+        let connector = ModelledConnector { hub: servers.hub, pause: &pause, relay };
+        let mut engine = Engine::on(ModelOutbox::new(wire), connector, *config);
+        if runs_once { once(&mut engine, &stop) } else { run(&mut engine, &stop, &pause) }
     })
 }
 
+type ModelEngine<'y> = Engine<ModelOutbox<'y>, ModelledConnector<'y>>;
+
+/// Publishes the due events like `Relay::tick`.
+fn once(engine: &mut ModelEngine<'_>, stop: &Stop) {
+    let mut walk = Walk::new();
+    walk.is_thorough = true;
+    while engine.tick(&mut walk, DrainMode::Poll, stop).more {}
+}
+
 /// Polls in a loop like `Relay::run`, but without logging, purging, or waking early when events are committed.
-fn run(relay: usize, servers: Servers, config: Settings, stop: &Stop, pause: &Pause<'_>) {
-    let wire = Wire { rows: servers.rows, pause, config: config.clone(), relay };
-    let table = ModelOutbox::new(wire);
-    let connector = ModelledConnector { hub: servers.hub, pause, relay };
-    let mut engine = Engine::on(table, connector, config);
+fn run(engine: &mut ModelEngine<'_>, stop: &Stop, pause: &Pause<'_>) {
     let mut walk = Walk::new();
     let mut next_poll = clock::now();
     while !stop.requested() {

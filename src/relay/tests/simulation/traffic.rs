@@ -2,6 +2,7 @@
 //! the commit, so rows can appear out of id order. Only one transaction at a time writes events of a given key.
 
 use std::collections::HashSet;
+use std::iter::repeat_n;
 use std::sync::LazyLock;
 
 use crate::event::last_error::{self, Doubt};
@@ -13,6 +14,15 @@ const KEYS: [&str; 3] = ["a", "b", "c"];
 
 /// The ordering keys of a backlog. No other transaction writes these keys.
 static BACKLOG_KEYS: LazyLock<Vec<String>> = LazyLock::new(|| (0..300).map(|it| format!("k{it}")).collect());
+
+/// The ordering keys whose first event is DEAD from the beginning of a run. No operator frees them.
+pub(super) const BLOCKED_KEYS: [&str; 3] = ["blocked-1", "blocked-2", "blocked-3"];
+
+/// The ordering key whose first event is DEAD until an operator skips it.
+pub(super) const FREED_KEY: &str = "freed";
+
+/// A transaction that lasts longer than this counts as long. A relay allows one second, but its clock may be fast.
+const SHORT_TRANSACTION_MAX: u64 = 850_000;
 
 /// The queues that accept every message unless they are silent. A queue that is listed several times is drawn more
 /// often.
@@ -40,7 +50,34 @@ struct Open {
     commits: bool,
 }
 
+/// Many events that are written at once.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Backlog {
+    pub(super) events: u64,
+    /// The number of ordering keys, which is at most 300.
+    pub(super) keys: usize,
+}
+
+/// A writer that commits a few rows at a fixed rate, until all faults end.
+pub(super) struct Stream {
+    key: Option<&'static str>,
+    rows: u64,
+    every: u64,
+    next_at: u64,
+}
+
+impl Stream {
+    pub(super) fn of_blocked_rows(every: u64) -> Self {
+        Self { key: Some(BLOCKED_KEYS[0]), rows: 1, every, next_at: 0 }
+    }
+
+    pub(super) fn of_events(rows: u64, every: u64) -> Self {
+        Self { key: None, rows, every, next_at: 0 }
+    }
+}
+
 pub(super) struct Writers {
+    pub(super) stream: Option<Stream>,
     open: Vec<Open>,
     last_id: i64,
     /// The number of transactions that have yet to begin.
@@ -56,6 +93,7 @@ pub(super) struct Writers {
 impl Writers {
     pub(super) fn new(to_come: u64, only_fine: bool, routing: Routing) -> Self {
         Self {
+            stream: None,
             open: Vec::new(),
             last_id: 0,
             to_come,
@@ -70,7 +108,8 @@ impl Writers {
     /// Returns the time of the next begin or commit, or `None` once all transactions have ended.
     pub(super) fn acts_at(&self) -> Option<u64> {
         let begins = (self.to_come > 0).then_some(self.next_at);
-        self.open.iter().map(|it| it.ends_at).chain(begins).min()
+        let streams = self.stream.as_ref().map(|it| it.next_at);
+        self.open.iter().map(|it| it.ends_at).chain(begins).chain(streams).min()
     }
 
     pub(super) fn act(&mut self, now: u64, chance: &mut Chance, rows: &mut ModelDatabase) {
@@ -91,6 +130,12 @@ impl Writers {
             self.next_at = now + chance.between(1, 400_000);
             self.begin(now, chance);
         }
+        if let Some(stream) = self.stream.take_if(|it| it.next_at <= now) {
+            let row = |_| ModelRow { key: stream.key, ..self.row(QUEUES[0], now, chance) };
+            let rows = (0..stream.rows).map(row).collect();
+            self.open.push(Open { rows, ends_at: now, commits: true });
+            self.stream = Some(Stream { next_at: now + stream.every, ..stream });
+        }
     }
 
     fn begin(&mut self, now: u64, chance: &mut Chance) {
@@ -108,18 +153,28 @@ impl Writers {
                 ..self.row(queue, now, chance)
             });
         }
-        let longest = if chance.one_in(5) { 3_000_000 } else { 30_000 };
+        let longest = chance.pick(&[30_000, 30_000, 30_000, SHORT_TRANSACTION_MAX, 3_000_000]).unwrap();
         let ends_at = now + chance.between(1, longest);
+        rows.iter_mut().for_each(|row| row.waits_for_sweep = ends_at > now + SHORT_TRANSACTION_MAX);
         self.open.push(Open { rows, ends_at, commits: !chance.one_in(6) });
     }
 
-    /// Writes `count` events in one short transaction. They have no ordering key, a few keys or a key each. If
-    /// `were_probes` is true, an earlier relay has sent every event without a confirm, as during a long incident.
-    pub(super) fn write_backlog(&mut self, count: u64, were_probes: bool, now: u64, chance: &mut Chance) {
-        let keys = chance.pick(&[0, 0, 20, BACKLOG_KEYS.len()]).unwrap();
+    /// Writes a backlog in one short transaction. The events of a key alternate with those of the other keys, or follow
+    /// each other. If `were_probes` is true, an earlier relay has sent every event without a confirm, as during a long
+    /// incident.
+    pub(super) fn write_backlog(
+        &mut self,
+        backlog: Backlog,
+        were_probes: bool,
+        now: u64,
+        chance: &mut Chance,
+    ) {
+        let (count, keys) = (backlog.events, backlog.keys);
+        let in_a_row =
+            if chance.one_in(3) { usize::try_from(count).unwrap().div_ceil(keys.max(1)) } else { 1 };
         let attempts = if were_probes { chance.pick(&[1, 5]) } else { None };
-        let last_error = attempts.map(|in_a_row| last_error::unconfirmed(in_a_row, &Doubt::Overdue.text()));
-        let mut keys = BACKLOG_KEYS[..keys].iter().cycle();
+        let last_error = attempts.map(|attempts| last_error::unconfirmed(attempts, &Doubt::Overdue.text()));
+        let mut keys = BACKLOG_KEYS[..keys].iter().flat_map(|key| repeat_n(key, in_a_row)).cycle();
         let mut rows = Vec::new();
         for _ in 0..count {
             let queue = chance.pick(&QUEUES).unwrap();
@@ -127,6 +182,20 @@ impl Writers {
             rows.push(ModelRow { key, last_error: last_error.clone(), ..self.row(queue, now, chance) });
         }
         self.open.push(Open { rows, ends_at: now, commits: true });
+    }
+
+    /// Writes `count` rows that wait behind DEAD events, before the run begins. One of them has the key [`FREED_KEY`].
+    pub(super) fn write_blocked(&mut self, count: u64, chance: &mut Chance) {
+        let (mut rows, freed) = (Vec::new(), chance.below(count));
+        for key in BLOCKED_KEYS.into_iter().chain([FREED_KEY]) {
+            let row = self.row(QUEUES[0], 0, chance);
+            rows.push(ModelRow { key: Some(key), status: ModelStatus::Dead, outside: true, ..row });
+        }
+        for place in 0..count {
+            let key = if place == freed { Some(FREED_KEY) } else { chance.pick(&BLOCKED_KEYS) };
+            rows.push(ModelRow { key, ..self.row(QUEUES[0], 0, chance) });
+        }
+        self.open.push(Open { rows, ends_at: 0, commits: true });
     }
 
     /// Returns the next row, with an event for `queue` that is due at once.
@@ -158,13 +227,18 @@ impl Writers {
             lock: None,
             is_kept: false,
             outside: false,
+            waits_for_sweep: false,
         }
     }
 }
 
+pub(super) fn stays_blocked(row: &ModelRow) -> bool {
+    row.key.is_some_and(|key| BLOCKED_KEYS.contains(&key))
+}
+
 /// Lets the operator skip or retry a random event. Returns the number of duplicates that this may cause.
 pub(super) fn meddle(chance: &mut Chance, rows: &mut ModelDatabase) -> u64 {
-    let ids: Vec<i64> = rows.rows.iter().map(|it| it.id).collect();
+    let ids: Vec<i64> = rows.rows.iter().filter(|it| !stays_blocked(it)).map(|it| it.id).collect();
     let Some(id) = chance.pick(&ids) else { return 0 };
     if chance.one_in(3) {
         rows.skip(id);
@@ -187,8 +261,12 @@ pub(super) fn keep(chance: &mut Chance, rows: &mut ModelDatabase, relays: u64) -
     relays - 1
 }
 
-/// Models the operator after the faults have ended: DEAD events are retried, or skipped if they can never be sent.
+/// Models the operator after the faults have ended: DEAD events are retried, or skipped if they can never be sent. The
+/// rows of the blocked keys are skipped too, because sending them would only make the run longer.
 pub(super) fn tidy_up(rows: &mut ModelDatabase) {
+    for row in rows.rows.iter_mut().filter(|it| stays_blocked(it) && it.lock.is_none()) {
+        (row.status, row.outside) = (ModelStatus::Skipped, true);
+    }
     let dead = rows.rows.iter().filter(|it| it.status == ModelStatus::Dead);
     let dead: Vec<(i64, &str)> = dead.map(|it| (it.id, it.event_type)).collect();
     for (id, event_type) in dead {

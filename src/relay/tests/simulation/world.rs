@@ -19,7 +19,8 @@ use super::checks;
 use super::faults::{self, FaultMix, Faults};
 use super::recovery;
 use super::relays::{Life, Servers, life};
-use super::traffic::{QUEUES, Routing, Writers, keep, meddle, tidy_up};
+use super::search;
+use super::traffic::{Backlog, QUEUES, Routing, Writers, keep, meddle, stays_blocked, tidy_up};
 
 /// Virtual time is counted in microseconds.
 pub(super) const SECOND: u64 = 1_000_000;
@@ -43,15 +44,26 @@ pub(super) struct RelayProcess {
     /// True if an answer from the broker wakes the relay before `wakes_at`.
     wakes_on_answer: bool,
     pub(super) frozen_until: u64,
+    /// True if nobody starts the process again when it ends.
+    pub(super) stays_away: bool,
     /// The speed of the relay's clock, to simulate drift. 1000 is the speed of the database's clock, and 1100 is 10%
     /// faster.
     pace: u64,
 }
 
 impl RelayProcess {
-    /// Returns the time from which the process is neither frozen nor waiting for its start.
-    pub(super) fn runs_from(&self) -> u64 {
-        if self.life.is_some() { self.frozen_until } else { self.wakes_at.max(self.frozen_until) }
+    /// Returns the time from which the process is neither frozen nor waiting for its start, or has ended for good.
+    pub(super) fn is_steady_from(&self, now: u64) -> u64 {
+        match (&self.life, self.stays_away) {
+            (Some(_), false) => self.frozen_until,
+            (None, false) => self.wakes_at.max(self.frozen_until),
+            (Some(_), true) => now,
+            (None, true) => 0,
+        }
+    }
+
+    fn next_step_at(&self) -> u64 {
+        if self.life.is_none() && self.stays_away { u64::MAX } else { self.wakes_at.max(self.frozen_until) }
     }
 }
 
@@ -64,17 +76,21 @@ pub(super) struct World {
     pub(super) relays: Vec<RelayProcess>,
     pub(super) faults: Faults,
     pub(super) on_dead: OnDead,
+    /// The relays agree on `max_age`. Otherwise one could send an event that another has taken for expired, and has
+    /// already sent the next event of its key.
+    max_age: Option<Duration>,
     /// The highest number of duplicates that the faults so far can explain.
     pub(super) duplicates_max: u64,
     /// The events that a relay has published, and the number of times that one of them was published again.
     pub(super) sent: HashSet<String>,
     pub(super) repeats: u64,
-    /// The number of events in the run's backlog, or zero if the run has none.
-    backlog: u64,
+    pub(super) backlog: Option<Backlog>,
     connections_act_at: u64,
     in_transit_at: u64,
     start: Instant,
     pub(super) steps: u64,
+    /// True if each relay publishes the due events and exits, as `outboxd once` does.
+    runs_once: bool,
 }
 
 impl World {
@@ -89,12 +105,18 @@ impl World {
         let to_come = chance.between(3, 14);
         let routing =
             chance.pick(&[Routing::ByType, Routing::KeyForEachEvent, Routing::KeyForEachQueue]).unwrap();
-        // A run with a backlog takes several times as long as another, so most backlogs go to the runs that have faults
-        // of the broker and no rejected events.
-        let has_backlog = chance.one_in(if kind == FaultMix::Servers { 2 } else { 16 });
+        // A run with a backlog takes several times as long as another, so most backlogs go to the runs in which no
+        // rejected events hide a delay.
+        let has_backlog = chance.one_in(match kind {
+            FaultMix::Servers | FaultMix::Calm => 3,
+            _ => 16,
+        });
         let mut world = Self {
             seed,
-            backlog: if has_backlog { chance.between(100, 300) } else { 0 },
+            backlog: has_backlog.then(|| Backlog {
+                events: chance.between(100, 300),
+                keys: chance.pick(&[0, 0, 20, 300]).unwrap(),
+            }),
             sent: HashSet::new(),
             repeats: 0,
             writers: Writers::new(to_come, !kind.has_guilty(), routing),
@@ -102,16 +124,19 @@ impl World {
             relays: Vec::new(),
             now: SECOND,
             on_dead,
+            max_age: chance.one_in(10).then(|| Duration::from_secs(20)),
             duplicates_max: 0,
             connections_act_at: 0,
             in_transit_at: 0,
             start: Instant::now(),
             steps: 0,
+            runs_once: false,
             servers,
             chance,
         };
-        // Several relays can hide that one of them is slow, so most backlogs have a single relay.
-        let is_alone = kind.has_one_relay() || (has_backlog && world.chance.one_in(2));
+        // Several relays can hide that one of them is slow, so most backlogs with faults have a single relay.
+        let is_alone =
+            kind.has_one_relay() || (has_backlog && kind != FaultMix::Calm && world.chance.one_in(2));
         let relays = if is_alone { 1 } else { world.chance.between(1, 3) };
         for _ in 0..relays {
             let config = world.config();
@@ -123,12 +148,16 @@ impl World {
                 wakes_at: 0,
                 wakes_on_answer: false,
                 frozen_until: 0,
+                stays_away: false,
                 pace,
             };
             relay.wakes_at = world.chance.between(0, 2 * SECOND);
             world.relays.push(relay);
         }
         world.draw_broker();
+        search::draw_table(&mut world);
+        search::draw_long_backlog(&mut world);
+        search::draw_busy_relay(&mut world);
         world
     }
 
@@ -136,7 +165,7 @@ impl World {
     fn draw_broker(&mut self) {
         let longest = self.relays.iter().map(|it| micros(it.config.publish_timeout)).min().unwrap() / 2;
         // A slow broker makes a run long, and matters most beside a backlog.
-        let is_near = self.chance.below(if self.backlog > 0 { 4 } else { 12 }) > 2;
+        let is_near = self.chance.below(if self.backlog.is_some() { 4 } else { 12 }) > 2;
         let round_trip = self.chance.between(1_000, if is_near { 10_000 } else { ROUND_TRIP_MAX });
         let is_busy = !is_near && self.chance.one_in(3);
         let broker = &mut self.servers.hub.borrow_mut().broker;
@@ -152,14 +181,14 @@ impl World {
         let mut count = |least, most| usize::try_from(chance.between(least, most)).unwrap();
         // Small limits divide a few events among many claims and windows. A backlog needs larger ones, or a relay that
         // sends its events one by one would be as fast as any other.
-        let scale = if self.backlog > 0 { 10 } else { 1 };
+        let scale = if self.backlog.is_some() { 10 } else { 1 };
         config.batch_rows = scale * count(1, 12);
         config.batch_bytes = scale * scale * count(40, 600);
         config.workers = count(1, 2);
         config.window = scale * count(1, 5);
         config.on_dead = self.on_dead;
         config.min_age = Duration::from_millis(chance.between(0, 1) * 500);
-        config.max_age = chance.one_in(10).then(|| Duration::from_secs(20));
+        config.max_age = self.max_age;
         config.interval = Duration::from_millis(chance.between(2, 40) * 100);
         config.publish_timeout = Duration::from_millis(chance.between(10, 40) * 100);
         config.grace = Duration::from_secs(2);
@@ -181,14 +210,34 @@ impl World {
         self.relays.iter_mut().for_each(|it| it.life = None);
     }
 
+    /// Lets the writers finish, and then runs all relays once, at about the same time. Returns the events that they leave
+    /// behind, except those of the keys that were blocked from the beginning.
+    pub(super) fn play_once(&mut self) -> Vec<i64> {
+        (self.runs_once, self.writers.stream) = (true, None);
+        self.relays.iter_mut().for_each(|relay| relay.wakes_at = u64::MAX);
+        while self.writers.acts_at().is_some() {
+            self.step();
+        }
+        search::free_a_key(self);
+        // By this time every event is due.
+        let start = self.now + 4 * SECOND;
+        self.relays.iter_mut().for_each(|relay| relay.wakes_at = start + self.chance.below(50_000));
+        while self.relays.iter().any(|relay| relay.next_step_at() < u64::MAX) {
+            self.step();
+        }
+        self.unfinished().iter().filter(|row| !stays_blocked(row)).map(|row| row.id).collect()
+    }
+
     pub(super) fn play_first_half(&mut self) {
-        let backlog_at = self.faults.until - self.chance.between(0, 2) * SECOND;
+        // A relay takes over the backlog of another only if it has searched that backlog before.
+        let (least, most) = if self.faults.kind == FaultMix::Calm { (3, 6) } else { (0, 2) };
+        let backlog_at = self.faults.until - self.chance.between(least, most) * SECOND;
         while self.now < backlog_at {
             self.step();
         }
-        if self.backlog > 0 {
+        if let Some(backlog) = self.backlog {
             let were_probes = self.faults.kind != FaultMix::Calm && self.chance.one_in(3);
-            self.writers.write_backlog(self.backlog, were_probes, self.now, &mut self.chance);
+            self.writers.write_backlog(backlog, were_probes, self.now, &mut self.chance);
         }
         // A few more transactions follow, so that writers go on into the second half.
         self.writers.to_come += self.chance.between(0, 6);
@@ -200,6 +249,7 @@ impl World {
     }
 
     fn heal(&mut self) {
+        self.writers.stream = None;
         self.servers.rows.borrow_mut().rows.iter_mut().for_each(|it| it.is_kept = false);
         let broker = &mut self.servers.hub.borrow_mut().broker;
         QUEUES.into_iter().for_each(|queue| broker.resume(queue));
@@ -222,10 +272,7 @@ impl World {
     pub(super) fn step(&mut self) {
         assert!(self.now < HEALED_BY, "{:#?} are stuck", self.unfinished());
         self.steps += 1;
-        let relay = (0..self.relays.len())
-            .min_by_key(|it| self.relays[*it].wakes_at.max(self.relays[*it].frozen_until));
-        let relay = relay.unwrap();
-        let relay_at = self.relays[relay].wakes_at.max(self.relays[relay].frozen_until);
+        let (relay_at, relay) = self.relays.iter().map(RelayProcess::next_step_at).zip(0..).min().unwrap();
         let is_busy = self.servers.hub.borrow().is_busy();
         let connections_at = if is_busy { self.connections_act_at.max(self.now) } else { u64::MAX };
         let writers_at = self.writers.acts_at().unwrap_or(u64::MAX);
@@ -274,7 +321,8 @@ impl World {
         let relay = &mut self.relays[number];
         if relay.life.is_none() {
             relay.stop = Stop::new();
-            relay.life = Some(life(number, &self.servers, &relay.config, &relay.stop));
+            relay.life = Some(life(number, &self.servers, &relay.config, &relay.stop, self.runs_once));
+            relay.stays_away |= self.runs_once;
         }
         let Some(life) = relay.life.as_mut() else { return };
         let wish = match life.resume(()) {

@@ -1,5 +1,9 @@
 //! A relay beside many blocked keys: it reads few pages for a new event, and misses nothing.
 
+use std::time::{Duration, Instant};
+
+use serde_json::{Value, json};
+
 use super::scheduled::share_read;
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
@@ -58,4 +62,48 @@ fn a_relay_finds_late_commits_and_unblocked_keys_below_the_newest_id() {
     expected.sort();
     arrived.sort();
     assert_eq!(arrived, expected);
+}
+
+/// The sweep would need 80 seconds to come back to these rows.
+#[test]
+fn a_relay_takes_over_the_keys_and_rows_that_another_session_has_held_for_a_while() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let held = ["null", "'a'", "'b'"].map(|key| world.insert_with(&queue, "{}", "ordering_key", key));
+    world.insert_with(&queue, "{}", "ordering_key", "'a'");
+    world.sql(&format!(
+        "insert into event_outbox (event_id, event_type, payload, ordering_key, status)
+        select 'e' || n, '{queue}', '{{}}', 'blocked', case n when 0 then 'DEAD' else 'WAITING' end
+        from generate_series(0, 200000) as n"
+    ));
+    let (mut first, mut second) = (world.database.connect(), world.database.connect());
+    let lock = "select from event_outbox where id = any($1) for update";
+    let (mut without_key, mut with_keys) = (first.transaction().unwrap(), second.transaction().unwrap());
+    without_key.execute(lock, &[&&held[..1]]).unwrap();
+    with_keys.execute(lock, &[&&held[1..]]).unwrap();
+    let relay = world.start(&["--interval", "200ms", "--min-age", "0s"]);
+    let mut published = 0;
+    for (holder, events) in [(without_key, 1), (with_keys, 3)] {
+        // New events are sent for a while, so that the relay's passes have left the locked rows behind.
+        let began = Instant::now();
+        while began.elapsed() < Duration::from_secs(4) {
+            world.insert(&queue, "{}");
+            published += 1;
+            world.wait_for_published_by(&relay, published);
+        }
+        holder.rollback().unwrap();
+        published += events;
+        world.wait_for_published_by(&relay, published);
+    }
+}
+
+#[test]
+fn an_idle_once_counts_only_a_part_of_very_many_blocked_events() {
+    let mut world = World::new();
+    world.sql(
+        "insert into event_outbox (event_id, event_type, payload, ordering_key, status)
+        select 'e' || n, 't', '{}', 'k', case n when 0 then 'DEAD' else 'WAITING' end from generate_series(0, 201000) as n",
+    );
+    let summary: Value = serde_json::from_str(&world.once(&["--json", "--min-age", "0s"], 0).stdout).unwrap();
+    assert_eq!((&summary["not_due"]["held_back"], &summary["not_due_more"]), (&json!(200_000), &json!(true)));
 }

@@ -82,8 +82,11 @@ fn a_second_relay_sends_only_the_late_committed_event_of_a_key_that_the_first_re
     let rest = insert_chain(&mut standing.world.client, &standing.queue, Some("k"), 5);
     assert!(late < rest[0]);
     standing.has_in_flight(&rest[..2]);
+    // The first relay is frozen meanwhile, because its own searches could find the late event too.
+    standing.relay.signal("STOP");
     writer.batch_execute("commit").unwrap();
     assert_eq!(standing.another_run(), "claimed 1: published 1\n");
+    standing.relay.signal("CONT");
     assert_eq!(statuses(&mut standing.world, &rest), ["WAITING"; 5]);
     assert_eq!(standing.goes_on(), [&[rest[0], late], &rest[1..]].concat());
 }

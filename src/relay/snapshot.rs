@@ -1,0 +1,44 @@
+//! Names an old snapshot in the log when it slows the relay's searches.
+
+use crate::outbox::{Outbox, SnapshotHolder};
+
+use super::Stop;
+use super::engine::Engine;
+
+/// A role without `pg_read_all_stats` cannot see for how long another role's session has held its snapshot. Such a
+/// snapshot is named if it is at least this many transactions old.
+const TRANSACTIONS_MIN: u64 = 1000;
+
+/// Remembers whose snapshot the log has named, so that each is named once.
+#[derive(Debug, Default)]
+pub(super) struct SnapshotLog {
+    named: Option<String>,
+}
+
+impl SnapshotLog {
+    /// Looks for an old snapshot if a search was slow, and logs its holder. Also logs when that holder has gone.
+    pub(super) fn update(&mut self, engine: &mut Engine, was_search_slow: bool, stop: &Stop) {
+        if !was_search_slow && self.named.is_none() {
+            return;
+        }
+        // A younger snapshot may be that of another relay's claim, which waits for its confirms.
+        let age_min = engine.config.publish_timeout;
+        let look = move |outbox: &mut Outbox| outbox.snapshot_holders(age_min, TRANSACTIONS_MIN);
+        // An error is ignored, because the relay works without this query, and `outboxd check` reports the error.
+        let Some(Ok(holders)) = engine.table.interruptible(look, || stop.requested()) else { return };
+        let is_gone = |named: &mut String| !holders.iter().map(SnapshotHolder::owner).any(|it| it == *named);
+        if let Some(owner) = self.named.take_if(is_gone) {
+            log::info!("{owner} no longer keeps vacuum from removing dead rows");
+        }
+        if let Some(oldest) = holders.first().filter(|_| was_search_slow && self.named.is_none()) {
+            let mut finding = oldest.finding();
+            if oldest.is_certain {
+                // The snapshot may be that of a dump, which should be allowed to finish.
+                finding.remedy =
+                    finding.remedy.map(|remedy| format!("wait until it is released, or {remedy}"));
+            }
+            finding.log();
+            self.named = Some(oldest.owner());
+        }
+    }
+}
