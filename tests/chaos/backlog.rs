@@ -50,7 +50,7 @@ impl Cut {
             // Only the stalling queue is bound for every routing key. It is healthy during this fault.
             Cut::Timeout => (STALLING, "stalling.of_orders", 2_500, true),
         };
-        Backlog { queue, event_type, count, has_own_routing_keys }
+        Backlog { queue, event_type, count, has_own_routing_keys, ordering_key: None }
     }
 
     /// Cuts the connections of all relays, because one healthy relay would send the backlog for the others. Returns when

@@ -96,6 +96,11 @@ const PATCHES: &[(&str, &str, &str)] = &[
         "self.probes.get(&id) == Some(&false)",
         r#"if crate::defect("stays-on-mute-node") { return false; }"#,
     ),
+    (
+        "relay/walk/keys.rs",
+        "add(&mut self.doubtful, std::mem::take(",
+        r#"if crate::defect("no-takeover") { self.missed.clear(); }"#,
+    ),
     // The rest is `refusals-without-claim`: the settlements of a lost claim are written on another session.
     (
         "relay/drain.rs",

@@ -44,6 +44,7 @@ mod run;
 mod setting;
 mod silence;
 mod stopwatch;
+mod takeover;
 mod world;
 mod writers;
 

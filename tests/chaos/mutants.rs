@@ -37,6 +37,9 @@ const TIMEOUT_CUTS: usize = 3;
 /// The defect that needs a node that confirms nothing.
 const STAYS_ON_MUTE_NODE: &str = "stays-on-mute-node";
 
+/// The defect that needs a relay that stays away.
+const NO_TAKEOVER: &str = "no-takeover";
+
 /// A defect: its name in `defects.rs`, what it is, the invariants of which one at least has to be found broken,
 /// the faults that favour it, and how many events in a hundred are made to be refused.
 struct Mutant {
@@ -50,7 +53,7 @@ struct Mutant {
 }
 
 /// The last entry is the unchanged relay, under the faults of all the others. It must cause no violation.
-const MUTANTS: [Mutant; 16] = [
+const MUTANTS: [Mutant; 17] = [
     Mutant {
         name: "nack-is-ack",
         what: "a nack counts as an ack, as the client's ConfirmSmoother has it",
@@ -165,6 +168,14 @@ const MUTANTS: [Mutant; 16] = [
         long_percent: 0,
     },
     Mutant {
+        name: NO_TAKEOVER,
+        what: "a relay forgets the keys that another relay is sending",
+        breaks: &["I17"],
+        kinds: &[BrokerRoad(Slow)],
+        poison_percent: 6,
+        long_percent: 0,
+    },
+    Mutant {
         name: STAYS_ON_MUTE_NODE,
         what: "a connection that confirms nothing at all is kept",
         breaks: &["I19"],
@@ -216,6 +227,7 @@ pub fn all(seed: u64) -> ExitCode {
                 _ => Vec::new(),
             },
             has_mute_node: mutant.name == STAYS_ON_MUTE_NODE || mutant.breaks.is_empty(),
+            has_takeover: mutant.name == NO_TAKEOVER || mutant.breaks.is_empty(),
             poison_percent: mutant.poison_percent,
             long_percent: mutant.long_percent,
             table: if mutant.name == DELETES_UNCONFIRMED { Table::Deleting } else { Table::Plain },

@@ -19,7 +19,7 @@ use crate::ledger::{Entry, Fault, Ledger, Millis, now};
 use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS, Table};
 use crate::world::{self, World, lock};
 use crate::writers::{PLAIN_APPEND, WRITERS, Writer};
-use crate::{mute, silence};
+use crate::{mute, silence, takeover};
 
 /// The run starts with this much time without faults, to measure the relays' normal use of resources.
 const CALM: Duration = Duration::from_secs(6);
@@ -49,6 +49,8 @@ pub struct Plan {
     pub backlog_cuts: Vec<Cut>,
     /// Whether the relays meet a node that confirms nothing, after the cuts.
     pub has_mute_node: bool,
+    /// Whether a relay then stays away during the backlog of an ordering key.
+    pub has_takeover: bool,
     pub table: Table,
     /// How many nodes the broker has.
     pub nodes: usize,
@@ -75,6 +77,7 @@ impl Plan {
             kinds: Kind::all(),
             backlog_cuts: if is_long { vec![Cut::Reset, Cut::Timeout] } else { vec![Cut::Reset] },
             has_mute_node: is_long,
+            has_takeover: is_long,
             table: Table::Plain,
             nodes: 1,
             hands: 2,
@@ -94,6 +97,7 @@ impl Plan {
             kinds: NODE_FAULTS.map(Kind::BrokerNode).into_iter().chain([Kind::QueueSilent]).collect(),
             backlog_cuts: Vec::new(),
             has_mute_node: false,
+            has_takeover: false,
             nodes: NODES,
             hands: 1,
             pause_ms: (3000, 5000),
@@ -189,6 +193,9 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         }
         if plan.has_mute_node {
             mute::strike_alone(world, ledger);
+        }
+        if plan.has_takeover {
+            takeover::strike_alone(world, &fleet, ledger, transactions.fetch_add(1, Ordering::Relaxed));
         }
         if plan.kinds.contains(&Kind::Migration) {
             // One migration runs alone, so that each run has writers' waits that no other fault excuses.

@@ -23,8 +23,13 @@ const ALONE: Duration = Duration::from_secs(12);
 const ALONE_IN_A_CLUSTER: Duration = Duration::from_secs(30);
 
 /// The backlog fills a claim of every relay. Without it, one relay could miss the silent queue and hide the others' waits.
-const BACKLOG: Backlog =
-    Backlog { queue: STALLING, event_type: "stalling.of_backlog", count: 600, has_own_routing_keys: false };
+const BACKLOG: Backlog = Backlog {
+    queue: STALLING,
+    event_type: "stalling.of_backlog",
+    count: 600,
+    has_own_routing_keys: false,
+    ordering_key: None,
+};
 
 /// The queue is declared through node 0, so its first leader is there. Without its leader the queue may nack at once, which
 /// would be no silence.

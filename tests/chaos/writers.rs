@@ -315,14 +315,17 @@ pub struct Backlog {
     pub count: u64,
     /// Whether each event has a routing key such as `order.17`, in place of its type.
     pub has_own_routing_keys: bool,
+    pub ordering_key: Option<&'static str>,
 }
 
 /// Commits a backlog in transaction number `tx`.
 pub fn write_backlog(client: &mut Client, ledger: &Ledger, tx: u64, backlog: &Backlog) -> Fallible<()> {
-    let Backlog { queue, event_type, count, has_own_routing_keys } = *backlog;
+    let Backlog { queue, event_type, count, has_own_routing_keys, ordering_key } = *backlog;
     let draft = |n| {
         let address = (queue, event_type.into(), queue);
-        let draft = Draft { address, ..Draft::to(queue, Fate::Kept, 0, 0) }.of_type(event_type);
+        let draft =
+            Draft { address, key: ordering_key.map(Into::into), ..Draft::to(queue, Fate::Kept, 0, 0) }
+                .of_type(event_type);
         if has_own_routing_keys { draft.of_order(n) } else { draft }
     };
     let mut transaction = client.transaction()?;
