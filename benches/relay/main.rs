@@ -34,7 +34,9 @@ mod scheduled;
 mod settings;
 mod silent;
 mod size;
+mod snapshot;
 mod sources;
+mod takeover;
 mod versus;
 mod writers;
 
@@ -49,7 +51,7 @@ use world::World;
 type Measure = fn(&World) -> Vec<Table>;
 
 /// Name, heading and code. The manual links to the headings.
-const GROUPS: [(&str, &str, Measure); 15] = [
+const GROUPS: [(&str, &str, Measure); 17] = [
     ("versus", "Beside a hand-written loop", versus::measure),
     ("size", "Memory and size", size::measure),
     ("latency", "Latency", latency::measure),
@@ -62,6 +64,8 @@ const GROUPS: [(&str, &str, Measure); 15] = [
     ("backlog", "New events beside a backlog", backlog::measure),
     ("blocked", "Finding events beside blocked keys", blocked::measure),
     ("recovery", "After a lost connection", recovery::measure),
+    ("takeover", "When one of two relays ends", takeover::measure),
+    ("snapshot", "Beside an old snapshot", snapshot::measure),
     ("silent", "Beside a silent queue", silent::measure),
     ("settings", "Settings", settings::measure),
     ("sources", "Sources", sources::measure),

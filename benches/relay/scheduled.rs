@@ -1,4 +1,4 @@
-//! What does a poll read beside many events that are scheduled, or that back off?
+//! What does a search of the whole table read beside many events that are scheduled, or that back off?
 
 use std::thread;
 use std::time::{Duration, Instant};
@@ -42,14 +42,14 @@ pub fn measure(world: &World) -> Vec<Table> {
     let mut table = Table::new(
         &format!(
             "Pages of the table and its indexes that are read, from the cache or the disk, when nothing can be published.\n\
-             A poll's pages are the mean of {POLLS} polls after a relay's first."
+             `Relay::tick` searches the whole table, as `once` does. Its pages are the mean of {POLLS} calls after a relay's first."
         ),
         &[
             "backlog",
             "events",
             "the table, pages",
-            "a poll, ms",
-            "a poll, pages",
+            "`Relay::tick`, ms",
+            "`Relay::tick`, pages",
             "`once`, pages",
             "the larger, % of the table",
         ],
