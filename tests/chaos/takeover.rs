@@ -4,6 +4,8 @@
 use std::thread;
 use std::time::Duration;
 
+use postgres::Client;
+
 use crate::check::backlog::GONE_WITHIN;
 use crate::faults::Kind;
 use crate::fleet::Fleet;
@@ -28,20 +30,29 @@ const CONFIRM_DELAY: Duration = Duration::from_millis(25);
 /// The sender is killed when this many events are left.
 const LEFT_AT_KILL: i64 = 100;
 
-/// These rows make the backlog look as long as one of 100,000 events, which would take minutes to send. They wait behind
-/// a DEAD event, and no trigger records them.
-const FILL: &str = "set session_replication_role = replica; \
-    insert into event_outbox (event_id, event_type, payload, ordering_key, status) \
-    select 'filler-' || n, 'filler', '{}', 'filler', case n when 0 then 'DEAD' else 'WAITING' end \
-    from generate_series(0, 100000) as n";
+/// Blocked rows surround the backlog, and stand in for a long backlog, which would take minutes to send. The sweep needs
+/// a minute for those before it, and those after it hide it from the claims of the newest rows.
+const BLOCKED_BEFORE: i32 = 150_000;
+const BLOCKED_AFTER: i32 = 6_000;
+
+/// Adds rows that wait behind a DEAD event.
+fn add_blocked(client: &mut Client, rows: i32) {
+    let sql = "insert into event_outbox (event_id, event_type, payload, ordering_key, status) \
+        select gen_random_uuid(), 'filler', '{}', 'filler', case n when 0 then 'DEAD' else 'WAITING' end \
+        from generate_series(0, $1) as n";
+    client.execute(sql, &[&rows]).expect("blocked rows");
+}
 
 /// Writes the backlog in transaction number `tx`, and kills its sender. That relay is started again when the backlog is
 /// gone, or is later than I17 allows. No other fault may strike meanwhile.
 pub fn strike_alone(world: &World, fleet: &Fleet<'_>, ledger: &Ledger, tx: u64) {
     world.broker_proxies().for_each(|proxy| proxy.delay(ToClient, CONFIRM_DELAY));
     let (mut client, mut filler) = (world.connect().expect("a session"), world.connect().expect("a session"));
+    // This session fires no triggers, so the checker does not see the blocked rows.
+    filler.batch_execute("set session_replication_role = replica").expect("a setting");
+    add_blocked(&mut filler, BLOCKED_BEFORE);
     write_backlog(&mut client, ledger, tx, &BACKLOG).expect("a backlog");
-    filler.batch_execute(FILL).expect("blocked rows");
+    add_blocked(&mut filler, BLOCKED_AFTER);
     let mut left_at_most = |most: i64| {
         let sql =
             "select count(*) from event_outbox where ordering_key = $1 and status in ('WAITING', 'FAILED')";

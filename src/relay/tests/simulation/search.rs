@@ -77,5 +77,5 @@ pub(super) fn time_of_sweep(world: &World) -> u64 {
     // relay's clock may be a tenth slow.
     let time = (spans * 2 * SECOND + 50 * rows.time_for_dead_rows) * 12 / 10;
     // A sweep that is under way does not cover the rows that have arrived since it began.
-    if world.writers.stream.is_some() { 2 * time } else { time }
+    2 * time
 }
