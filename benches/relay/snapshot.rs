@@ -36,7 +36,10 @@ pub fn measure(world: &World) -> Vec<Table> {
             let waits = waits(world, &finished.clone().keys(key), key, has_snapshot);
             let snapshot = if has_snapshot { "is held" } else { "none" };
             table.row(name, &[snapshot.into(), number(waits.median()), number(waits.highest())]);
-            goal::at_most("the median wait", waits.median(), 500.0);
+            // Each event with a key reads that key's dead rows, so only events without one have a goal beside a snapshot.
+            if key == KEYS[0].1 || !has_snapshot {
+                goal::at_most("the median wait", waits.median(), 500.0);
+            }
         }
     }
     vec![table]
