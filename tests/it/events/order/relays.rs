@@ -163,11 +163,14 @@ mod slow {
             writer.commit().unwrap();
             let rest = insert_chain(client, &standing.queue, Some("k"), 5);
             standing.has_in_flight(&rest[..2]);
+            // The first relay is frozen meanwhile, because its own searches could find the requeued event too.
+            standing.relay.signal("STOP");
             set(&mut standing.world.client, &[head], "status = 'WAITING'");
             // The last three events are unlocked and due, but wait behind those that the first relay has locked.
             assert_eq!(standing.another_run(), "claimed 1: published 1\n", "{first}");
             assert_eq!(statuses(&mut standing.world, &rest), ["WAITING"; 5]);
             assert!(standing.another_run().starts_with("0 due"));
+            standing.relay.signal("CONT");
             assert_eq!(standing.goes_on(), [&[rest[0], head], &rest[1..]].concat(), "{first}");
         }
     }
