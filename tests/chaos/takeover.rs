@@ -46,6 +46,8 @@ fn add_blocked(client: &mut Client, rows: i32) {
 /// Writes the backlog in transaction number `tx`, and kills its sender. That relay is started again when the backlog is
 /// gone, or is later than I17 allows. No other fault may strike meanwhile.
 pub fn strike_alone(world: &World, fleet: &Fleet<'_>, ledger: &Ledger, tx: u64) {
+    // The fault begins with the slow confirms, which already delay the events that an earlier fault has left.
+    let start = now();
     world.broker_proxies().for_each(|proxy| proxy.delay(ToClient, CONFIRM_DELAY));
     let (mut client, mut filler) = (world.connect().expect("a session"), world.connect().expect("a session"));
     // This session fires no triggers, so the checker does not see the blocked rows.
@@ -68,7 +70,7 @@ pub fn strike_alone(world: &World, fleet: &Fleet<'_>, ledger: &Ledger, tx: u64) 
         |relay: &usize| last_sender.as_ref().is_some_and(|row| row.get::<_, &str>(0) == name(*relay));
     // A table that deletes its published events does not show the sender.
     let relay = (0..RELAYS).find(is_sender).unwrap_or(1);
-    let (mut ship, start) = (lock(fleet.ship(relay)), now());
+    let mut ship = lock(fleet.ship(relay));
     fleet.kill(&mut ship);
     let kind = Kind::RelayKill.name();
     ledger.append(&[Entry::Fault(Fault { kind, relay: Some(relay), start, healed: now() })]);
