@@ -12,8 +12,8 @@
 //!   the events that the other searches miss, such as a row with a low id that was committed late, or a row that was
 //!   changed by hand.
 //! - **Keys by name.** When a claim is settled and one of its ordering keys has more events, a claim asks for that key.
-//!   The relay also remembers the keys and rows that another relay is sending, and asks for them at each poll. So it takes over
-//!   when the other relay ends.
+//!   The relay also remembers the keys and rows that another relay is sending, and asks for them at each poll. So it
+//!   takes over when the other relay ends.
 //! - **The newest end.** A busy relay claims the newest rows once a second, so that new events need not wait for a
 //!   backlog.
 //!
@@ -98,8 +98,8 @@ pub(super) struct Walk {
     /// The next search by due time covers the events that have become due since this moment.
     due_since: Instant,
     sweep: Option<Scan>,
-    /// The sweep ends at the id after which passes began when the sweep began. It would never reach the table's end if
-    /// blocked rows arrive faster than it reads them.
+    /// The id at which the running sweep ends. It is fixed when the sweep begins, because blocked rows may arrive faster
+    /// than the sweep reads them. Higher ids are left to the passes and to the next sweep.
     sweep_end: i64,
     sweeps: Turn,
     keys: WaitingKeys,

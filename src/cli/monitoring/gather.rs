@@ -49,7 +49,7 @@ pub(crate) struct Figures {
     pub(super) sample: Option<BacklogSample>,
     pub(super) blocked: Option<BlockedKeys>,
     pub(super) sources: Vec<Survey>,
-    /// The oldest snapshots in the database, however young they are.
+    /// The snapshots that are held now, without a minimum age. The gauges give the age of the oldest.
     pub(super) snapshots: Option<Vec<OldSnapshot>>,
 }
 

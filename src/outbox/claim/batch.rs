@@ -83,7 +83,7 @@ pub(crate) enum Head {
     Row(i64),
 }
 
-/// The search in id order that a claim serves. `relay/walk.rs` describes both.
+/// The search in id order that a claim serves. `relay/walk.rs` describes the pass and the sweep.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ScanKind {
     Pass,

@@ -100,8 +100,8 @@ impl Tracked {
         let shown = match (&attempt.outcome, &attempt.doubt) {
             (_, Some(Doubt::Overdue)) => Some(State::Silent),
             (_, Some(Doubt::NothingConfirmed)) if self.state == State::Silent => Some(State::Silent),
-            // An older probe has ended the connection. That is no new evidence, so this destination will get the first turn
-            // on a later connection.
+            // The timeout of an older probe has reset the connection, which says nothing about this destination. Its
+            // idle time keeps growing, and `has_room_for_probe` favours a destination that has been idle for long.
             (_, Some(Doubt::NothingConfirmed)) if self.state == State::Undecided && was_cut_short => None,
             (_, Some(Doubt::NothingConfirmed)) => Some(State::Undecided),
             (Outcome::Confirmed(_) | Outcome::Refused(_) | Outcome::Busy(_), _) => Some(State::Confirming),

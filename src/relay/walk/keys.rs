@@ -82,7 +82,7 @@ impl WaitingKeys {
         add(&mut self.doubtful, heads);
     }
 
-    /// Lets the drain that begins now ask for the heads that earlier drains have missed.
+    /// Makes the next claims try again for the due events that earlier claims could not lock. Each poll calls this.
     pub(super) fn ask_for_missed(&mut self) {
         add(&mut self.doubtful, std::mem::take(&mut self.missed));
     }

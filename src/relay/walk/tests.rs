@@ -199,7 +199,7 @@ fn a_burst_of_blocked_rows_is_read_twice_and_hides_no_short_transaction() {
     model.rows.extend((100_002..=150_000).map(|id| (id, State::Blocked)));
     model.run(SECOND / 2, SECOND / 20);
     model.rows.insert(100_001, State::Due);
-    // A commit wakes the relay once, and its next poll is an hour away.
+    // The commit triggers one poll. No other poll follows, so the relay has to read the skipped rows by itself.
     model.drain();
     model.run(SECOND, 3600 * SECOND);
     assert!(model.is_sent(100_001));

@@ -230,7 +230,7 @@ fn check_costs(world: &World, limits: &Limits, before: &Costs) {
 
 /// Checks that the relays do not read the dead and the blocked rows at every poll, while a writer goes on steadily.
 fn check_search_costs(world: &mut World, before: &Costs) {
-    // A relay reads the whole table again when a rejected event or a probe has ended its drain.
+    // These runs are left out, because a relay rightly reads the whole table after each probe or lost connection.
     if world.writers.stream.is_none() || world.faults.kind.has_guilty() || world.faults.had_silence {
         return;
     }
