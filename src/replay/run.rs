@@ -37,6 +37,8 @@ const STREAM_LAG: Duration = Duration::from_secs(7);
 /// With a rate limit, a window holds only the events for about this many seconds, so that they are not sent in bursts.
 const BURST_SECONDS: f64 = 0.1;
 
+const NEEDS_WRITE_PERMISSION: &str = "the broker's user needs the write permission on amq.default";
+
 struct ReplayRun<'a> {
     replay: &'a Replay,
     config: &'a Settings,
@@ -230,6 +232,9 @@ impl ReplayRun<'_> {
             // Save a checkpoint before the first message is sent. If this run dies, the next run then resumes it,
             // instead of refusing a queue that is no longer empty.
             self.store.save(&self.checkpoint)?;
+            if self.replay.dry_run {
+                self.require_write_permission()?;
+            }
         }
         let events = published::fetch(&mut self.store.outbox, rows)?;
         self.fetched += events.len() as u64;
@@ -252,6 +257,13 @@ impl ReplayRun<'_> {
         }
         self.store.save(&self.checkpoint)?;
         sent.and(counted)
+    }
+
+    /// Fails if the broker would refuse the replay's messages, which a dry run does not send.
+    fn require_write_permission(&mut self) -> Result<()> {
+        let Some(why) = self.session.write_denial("")? else { return Ok(()) };
+        let what = format!("replaying to queue {:?} would fail: {why}", self.replay.queue);
+        Err(Error::new(Kind::Denied(Server::Broker), what).with_remedy(NEEDS_WRITE_PERMISSION))
     }
 
     /// Sends the window's events until each has an outcome. Stops early if the broker sends only nacks for
@@ -329,8 +341,7 @@ impl ReplayRun<'_> {
             (Outcome::Busy(_), _) => None,
             (_, Some(Reason::Unroutable)) => no_queue(&mut self.store, self.replay, "the queue is gone")?,
             (Outcome::Refused(why), Some(Reason::Denied)) => {
-                let remedy = "the broker's user needs the write permission on amq.default";
-                return Err(failed(Kind::Denied(Server::Broker), &why).with_remedy(remedy));
+                return Err(failed(Kind::Denied(Server::Broker), &why).with_remedy(NEEDS_WRITE_PERMISSION));
             }
             (Outcome::Refused(why) | Outcome::Invalid(why), _) => Some(Fate::Refused(why)),
             (Outcome::Unknown(why), _) => return Err(failed(Kind::Unavailable(Server::Broker), &why)),

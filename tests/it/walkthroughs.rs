@@ -29,9 +29,14 @@ fn steps(page: &'static str) -> Vec<Step> {
 
 /// Runs the page's commands in their order. The variables that a command exports apply to the later ones.
 fn follow(world: &World, page: &'static str) {
+    follow_with(world, page, &[]);
+}
+
+/// Works like [`follow`], with further `variables`. These win over those of `world`.
+fn follow_with(world: &World, page: &'static str, variables: &[(&str, &str)]) {
     let folder = Path::new(OUTBOXD).parent().unwrap().display();
     let path = format!("{folder}:{}", std::env::var("PATH").unwrap());
-    let environment = [&world.env()[..], &[("PATH", &path)]].concat();
+    let environment = [&world.env()[..], &[("PATH", &path)], variables].concat();
     let mut exports = String::new();
     for Step { command, output } in steps(page) {
         if command.starts_with("export ") {
@@ -100,6 +105,9 @@ fn the_purge_example_in_the_database_manual_prints_the_documented_output() {
 /// These tests need a virtual host, which takes seconds to create.
 mod slow {
     use super::*;
+    use crate::check::grants::grant_as_documented;
+    use crate::harness::Postgres;
+    use crate::world::init;
 
     #[test]
     fn the_tutorial_works_as_it_is_written() {
@@ -108,17 +116,35 @@ mod slow {
     }
 
     #[test]
-    fn the_steps_of_the_incident_work_as_they_are_written() {
-        let mut world = World::with_broker(&own_virtual_host());
+    fn the_on_call_role_can_follow_the_steps_of_the_incident_as_they_are_written() {
+        // The test needs its own server, because the manual's roles have fixed names.
+        let server = Postgres::start(&Default::default());
+        let mut world = World::on(server.database_from("outbox", init), &own_virtual_host());
+        grant_as_documented(&mut world);
+        world.configure("[[route]]\nevent_type = 'order.*'\nexchange = ''\nbody = '{\"data\": {payload}}'");
         world.broker.declare_queue("order.shipped", &[]);
         for event_type in ["order.paid", "order.shipped"] {
             world.sql(&format!(
                 "select outbox_append('{event_type}', '{{}}', 'order-' || n) from generate_series(1, 120) as n"
             ));
         }
+        // These events were in the queue when it was deleted.
+        world.sql(
+            "insert into event_outbox (event_id, event_type, payload, status, created_at, published_at)
+            select n, 'order.paid', '{}', 'PUBLISHED', now() - interval '1 hour', now() - interval '1 hour'
+            from generate_series(1001, 1040) as n",
+        );
         let _relay = world.start(&["--interval", "100ms", "--min-age", "0s", "--backoff-base", "10ms"]);
         wait_until("the incident has happened", DEADLINE, || (world.count("DEAD") == 120).then_some(()));
-        follow(&world, include_str!("../../docs/incident.md"));
-        assert_eq!(["order.paid", "order.shipped"].map(|queue| world.broker.queue_len(queue)), [119, 120]);
+
+        let on_call = world.database.url_as("outbox_oncall");
+        let variables = [("DATABASE_URL", on_call.as_str()), ("OUTBOXD_CONFIG", world.config_path())];
+        let (until_retried, replay) = include_str!("../../docs/incident.md").split_once("## 7.").unwrap();
+        let consume = |queue| Vec::from_iter(world.broker.drain_ready(queue).into_iter().map(|it| it.body));
+        follow_with(&world, until_retried, &variables);
+        assert_eq!(consume("order.shipped").len(), 120);
+        assert_eq!(consume("order.paid"), [br#"{"data": {}}"#; 119]);
+        follow_with(&world, replay, &variables);
+        assert_eq!(consume("order.paid"), [br#"{"data": {}}"#; 40]);
     }
 }

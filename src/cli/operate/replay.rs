@@ -25,6 +25,10 @@ use crate::error::{Error, Kind};
 use crate::outbox::{Outbox, published};
 use crate::replay::{self, Replay, Replayed, Stopped};
 
+/// The table does not record how an event was sent, so a replay cannot tell whether the relay has routes.
+const NO_ROUTES: &str = "this replay has no routes, so it sends each payload as it is stored; if the relay's routes set \
+    body, headers or content_type, add the relay's configuration with --config";
+
 pub(super) fn command() -> Command {
     let own =
         ["amqp_url", "window", "window_bytes", "publish_timeout", "payload_max", "on_dead", "retention"];
@@ -85,6 +89,8 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
     if !replay.dry_run {
         guards::explain_signals();
     }
+    let warnings = Vec::from_iter(config.routing.routes.is_empty().then_some(NO_ROUTES));
+    warnings.iter().for_each(|warning| print::error(format_args!("warning: {warning}")));
     let mut outbox = Outbox::with(config);
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let (names, path) = (std::mem::take(&mut replay.filter.events), filter::one::<PathBuf>(asked, "ids"));
@@ -94,7 +100,7 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
     let not_found = found.not_found + replayed.gone;
     let stopped = replayed.stopped.map(|why| explain(why, &replay.queue));
     if asked.get_flag("json") {
-        let more = json!({ "not_found": not_found, "stopped": stopped.as_ref().map(|it| it.0) });
+        let more = json!({ "not_found": not_found, "stopped": stopped.as_ref().map(|it| it.0), "warnings": warnings });
         print::line(report::merged(as_json(&replay, &replayed), more));
     } else {
         summary(&replay, &replayed, not_found).iter().for_each(|line| print::line(print::one_line(line)));

@@ -105,19 +105,39 @@ impl CheckpointStore {
 
     /// Saves the checkpoint, and first creates the checkpoint table if it is missing.
     pub(crate) fn save(&mut self, checkpoint: &Checkpoint) -> Result<()> {
-        if self.lock.is_some() && !self.has_table {
-            let print = shell::outboxd("replay --print-schema", self.outbox.table());
-            let create = Query::new("creating the table for checkpoints", schema!("0011_replays"), values![]);
-            let created = create.writing().after(sql::replay::TABLE_LOCK).rows(&mut self.outbox);
-            created
-                .map_err(|it| if_denied(it, Some(&format!("have the outbox's owner run: {print} | psql"))))?;
-            self.has_table = true;
+        if !self.has_table {
+            self.create_table()?;
         }
         let Checkpoint { span: Span { began, after: after_id, last: last_id }, refused, held_back, .. } =
             *checkpoint;
         let (refused, held_back) = (bigint(refused), bigint(held_back));
         let held_keys = Vec::from_iter(checkpoint.held_keys.iter().cloned());
         self.write(sql::replay::SAVE, values![began, after_id, last_id, refused, held_back, held_keys])
+    }
+
+    /// Creates the checkpoint table. A dry run only finds out whether the role may do so.
+    fn create_table(&mut self) -> Result<()> {
+        let what = "creating the table for checkpoints";
+        let print = shell::outboxd("replay --print-schema", self.outbox.table());
+        let remedy = format!("have the outbox's owner run: {print} | psql");
+        if self.lock.is_some() {
+            let create = Query::new(what, schema!("0011_replays"), values![]).writing();
+            create
+                .after(sql::replay::TABLE_LOCK)
+                .rows(&mut self.outbox)
+                .map_err(|it| if_denied(it, Some(&remedy)))?;
+        } else {
+            let schema = values![schema = self.outbox.table().schema.clone()];
+            if !Query::new(what, sql::replay::MAY_CREATE_TABLE, schema)
+                .row(&mut self.outbox)?
+                .get::<bool>("may_create")?
+            {
+                let denied = Error::new(Kind::Denied(Server::Database), format!("{what} is not permitted"));
+                return Err(denied.with_remedy(remedy));
+            }
+        }
+        self.has_table = true;
+        Ok(())
     }
 
     pub(crate) fn delete(&mut self) -> Result<()> {

@@ -16,6 +16,13 @@ fn block(name: &str) -> String {
     block.lines().filter(|line| !line.starts_with("```")).collect::<Vec<_>>().join("\n")
 }
 
+/// Creates the manual's database roles.
+pub fn grant_as_documented(world: &mut World) {
+    let replays = world.outboxd(&["replay", "--print-schema"]).stdout;
+    world.sql(&replays);
+    world.sql(&block("database grants"));
+}
+
 /// Runs a statement that must fail, and returns its SQLSTATE.
 fn refused(client: &mut Client, sql: &str) -> String {
     let error = client.batch_execute(sql).expect_err(sql);
@@ -28,7 +35,7 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
     let url = world.database.url.clone();
     // The whole block must work in a database that has no inbox.
-    world.sql(&block("database grants"));
+    grant_as_documented(&mut world);
     assert_eq!(run(&["init", "--inbox"], &database_env(&url)).code, Some(0));
     world.sql(&block("consumer grants"));
     let url_of = |role: &str| url.replace("postgres@", &format!("{role}@"));

@@ -4,7 +4,7 @@ mod broker;
 mod database;
 mod drift;
 mod events;
-mod grants;
+pub mod grants;
 mod preview;
 mod routes;
 mod secrets;
