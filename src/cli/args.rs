@@ -144,6 +144,7 @@ fn status() -> Command {
     settings(Command::new("status"), &names)
         .about("Show the backlog, and whether both servers are reachable")
         .arg(switch("json", "print JSON"))
+        .arg(switch("no-history", "do not count the finished events, which reads the whole table"))
         .after_help(examples("outboxd status", "outboxd status --json --config /etc/outboxd.toml"))
 }
 

@@ -118,7 +118,7 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
         }
         "check" => Ok(check::check(matches, environment)),
         "config" => config::show(matches, environment, has("json")),
-        "status" => config().map(|(config, _)| status::status(config, has("json"))),
+        "status" => config().map(|(config, _)| status::status(config, has("json"), !has("no-history"))),
         _ => operate::perform(name, matches, environment),
     };
     done.unwrap_or_else(|problems: Problems| {

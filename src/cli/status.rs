@@ -11,7 +11,7 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Result};
 use crate::outbox::{
     self, BacklogSample, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, RefusalGroup, Refusals,
-    ServerInfo, SnapshotHolder, StatusCount, with_new_causes,
+    ServerInfo, SnapshotHolder, StatusCount, Unfinished, with_new_causes,
 };
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
 use crate::shell;
@@ -37,8 +37,8 @@ struct BrokerView {
 
 struct DatabaseView {
     server: ServerInfo,
-    /// The number of events in each status. It is an error if the table is too large to be counted in time.
-    counts: Result<Vec<StatusCount>>,
+    /// The number of events in each status, or `None` for a status that was not counted.
+    counts: Vec<(String, Option<u64>)>,
     sample: BacklogSample,
     /// A note that says when the next event's back-off ends. It is empty if no event backs off.
     backoff_note: String,
@@ -50,9 +50,9 @@ struct DatabaseView {
 }
 
 /// Prints the status. The exit code comes from the first outage found, in this order: database, broker, sources.
-pub(crate) fn status(config: Settings, as_json: bool) -> Exit {
+pub(crate) fn status(config: Settings, as_json: bool, counts_history: bool) -> Exit {
     let min_age = humantime::format_duration(config.min_age).to_string();
-    let status = look(&config);
+    let status = look(&config, counts_history);
     if as_json {
         print::line(status.json());
     } else {
@@ -68,13 +68,14 @@ pub(crate) fn status(config: Settings, as_json: bool) -> Exit {
     broken.into_iter().flatten().chain(&outage).next().map_or(Exit::Done, |error| error.kind().into())
 }
 
-fn look(config: &Settings) -> Overview {
+fn look(config: &Settings, counts_history: bool) -> Overview {
     let broker = Session::with(config).map(|mut session| {
         let seen = BrokerView { info: session.broker(), node: session.node(), alarms: session.probe() };
         session.close(CLOSE_MAX);
         seen
     });
-    let database = look_at_database(config, broker.as_ref().is_ok_and(|it| it.alarms.is_ok()));
+    let database =
+        look_at_database(config, broker.as_ref().is_ok_and(|it| it.alarms.is_ok()), counts_history);
     Overview {
         table: config.database.table.clone(),
         database: (outbox::describe(&config.database), database),
@@ -82,15 +83,17 @@ fn look(config: &Settings) -> Overview {
     }
 }
 
-fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<DatabaseView> {
+fn look_at_database(config: &Settings, is_broker_usable: bool, counts_history: bool) -> Result<DatabaseView> {
     let mut outbox = Outbox::with(config);
     let (server, mut findings) = (outbox.server()?, outbox.findings());
     // Stop if a finding is an error. For example, the counts would be wrong if row-level security hid rows from this
     // role.
     findings.iter().flatten().find_map(Finding::to_error).map_or(Ok(()), Err)?;
-    let (counts, sample) = (outbox.counts(), outbox::sample_backlog(&mut outbox)?);
+    let ((counts, uncounted), sample) =
+        (count(&mut outbox, counts_history), outbox::sample_backlog(&mut outbox)?);
     let (refusals, blocked) = (outbox::refusals(&mut outbox), outbox.blocked_keys());
     if let Ok(findings) = &mut findings {
+        findings.extend(uncounted);
         findings.extend(
             events::unattended(&sample.backlog, config).filter(|_| is_broker_usable && !server.read_only),
         );
@@ -99,6 +102,32 @@ fn look_at_database(config: &Settings, is_broker_usable: bool) -> Result<Databas
     let sources = diagnosis::sources::survey(&mut outbox);
     let backoff_note = events::backoff_note(&mut outbox, &sample.backlog);
     Ok(DatabaseView { server, counts, sample, backoff_note, refusals, blocked, snapshots, findings, sources })
+}
+
+/// Counts the events by status. If the history is not counted, or is too long to be counted in time, the counts of the
+/// WAITING, FAILED and DEAD events come from their indexes. Also returns a warning if a count has failed.
+fn count(outbox: &mut Outbox, counts_history: bool) -> (Vec<(String, Option<u64>)>, Option<Finding>) {
+    let history_error = match counts_history.then(|| outbox.counts()) {
+        Some(Ok(counts)) => return (ordered(&counts), None),
+        Some(Err(error)) => Some(error),
+        None => None,
+    };
+    let (known, warning) = match outbox.unfinished() {
+        Ok(Unfinished { waiting, failed, dead }) => {
+            let remedy = "delete old events with outboxd purge, or add --no-history";
+            let warn = |error| {
+                Finding::warning("counts", format!("the finished events are not counted: {error}"), remedy)
+            };
+            (vec![waiting, failed, dead], history_error.map(warn))
+        }
+        Err(error) => {
+            let text = format!("no events are counted: {error}");
+            (Vec::new(), Some(Finding::warning("counts", text, "try again, or run outboxd check")))
+        }
+    };
+    let counts =
+        STATUSES.iter().enumerate().map(|(place, status)| (status.to_string(), known.get(place).copied()));
+    (counts.collect(), warning)
 }
 
 /// Prints one section of the status, or the error that kept it from being read.
@@ -125,14 +154,14 @@ impl Overview {
         self.print_broker();
         let Ok(seen) = seen else { return };
         print::line("");
-        match &seen.counts {
-            Ok(counts) => {
-                for (status, count) in ordered(counts) {
-                    let status = print::one_line(&status);
-                    print::line(format_args!("{status:<9} {count:>10}{}", self.see(&status, count)));
+        for (status, count) in &seen.counts {
+            let status = print::one_line(status);
+            match count {
+                Some(count) => {
+                    print::line(format_args!("{status:<9} {count:>10}{}", self.see(&status, *count)))
                 }
+                None => print::line(format_args!("{status:<9} not counted")),
             }
-            Err(error) => print::line(format_args!("not counted: {error}")),
         }
         print::line("");
         print_backlog(&seen.sample, min_age, &seen.backoff_note);
@@ -196,9 +225,8 @@ impl Overview {
             Err(error) => failed(error),
         };
         let seen = self.database.1.as_ref().ok();
-        let counts = seen.and_then(|it| it.counts.as_ref().ok()).map(|counts| {
-            ordered(counts).into_iter().map(|(status, count)| (status, json!(count))).collect::<Map<_, _>>()
-        });
+        let counts = seen
+            .map(|it| Map::from_iter(it.counts.iter().map(|(status, count)| (status.clone(), json!(count)))));
         let backlog = seen.map(|it| &it.sample.backlog);
         json!({
             "table": self.table.to_string(),
@@ -247,13 +275,13 @@ fn print_backlog(BacklogSample { backlog, more }: &BacklogSample, min_age: &str,
 
 /// Returns the count of each known status, even if it is zero, followed by the counts of any other statuses in the
 /// table.
-fn ordered(counts: &[StatusCount]) -> Vec<(String, u64)> {
+fn ordered(counts: &[StatusCount]) -> Vec<(String, Option<u64>)> {
     let count = |status: &str| counts.iter().find(|it| it.status == status).map_or(0, |it| it.count);
     let others = counts.iter().filter(|it| !STATUSES.contains(&it.status.as_str()));
     STATUSES
         .iter()
-        .map(|status| ((*status).to_string(), count(status)))
-        .chain(others.map(|it| (it.status.clone(), it.count)))
+        .map(|status| ((*status).to_string(), Some(count(status))))
+        .chain(others.map(|it| (it.status.clone(), Some(it.count))))
         .collect()
 }
 
