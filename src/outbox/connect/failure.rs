@@ -92,8 +92,16 @@ pub(super) fn opening_failure(
         SqlState::TOO_MANY_CONNECTIONS => ours.with_remedy(
             "close unused connections, or raise the connection limit; a relay uses two to four connections",
         ),
+        // Amazon RDS Proxy refuses the startup parameter `options` with this code.
+        SqlState::FEATURE_NOT_SUPPORTED if !is_standby(db) => refused_by_pooler(ours),
         _ => ours,
     }
+}
+
+fn refused_by_pooler(error: Error) -> Error {
+    error.of_kind(Kind::Configuration).with_remedy(format!(
+        "a pooler rejects this parameter: for init, connect directly to the server, or apply the SQL of init --print; for other commands, remove the parameter from the URL; {SCHEMA_AT_POOLER}"
+    ))
 }
 
 /// Returns the error's text, followed by the text of each underlying error that is not already part of it.
@@ -133,7 +141,9 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
     let text = format!("{what} failed: {message} (SQLSTATE {})", db.code().code());
     let error = Error::new(kind_of(db.code()), text);
     match *db.code() {
-        _ if lacks_replica_identity(db) => error.of_kind(Kind::Configuration).with_remedy(replica_identity(db)),
+        _ if lacks_replica_identity(db) => {
+            error.of_kind(Kind::Configuration).with_remedy(replica_identity(db))
+        }
         SqlState::DISK_FULL => error.with_remedy("the database's disk is full: free some space there"),
         SqlState::OUT_OF_MEMORY => {
             error.with_remedy("the database is out of memory: its log says which limit to raise")
@@ -142,8 +152,10 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
             error.with_remedy("the database has run out of a resource: see the database's log for details")
         }
         SqlState::INSUFFICIENT_PRIVILEGE => error.with_remedy(ask_check_for_grant()),
-        SqlState::LOCK_NOT_AVAILABLE => error.with_remedy("another session holds the lock; look in pg_locks to \
-            find that session"),
+        SqlState::LOCK_NOT_AVAILABLE => error.with_remedy(
+            "another session holds the lock; look in pg_locks to \
+            find that session",
+        ),
         SqlState::UNDEFINED_TABLE | SqlState::UNDEFINED_COLUMN | SqlState::UNDEFINED_FUNCTION
             if !is_inside(db) =>
         {
@@ -152,14 +164,16 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT => error.with_remedy(
             "the relay stalled for longer than claim_max_idle; other relays may have sent the events since",
         ),
-        SqlState::DATATYPE_MISMATCH => {
-            error.with_remedy(format!("if a column's type was changed, update outboxd's SQL functions by \
-             running: {}", init()))
-        }
-        SqlState::INVALID_FUNCTION_DEFINITION => {
-            error.with_remedy(format!("another function has the name of one of outboxd's functions: rename that \
-                other function, then run: {}", init()))
-        }
+        SqlState::DATATYPE_MISMATCH => error.with_remedy(format!(
+            "if a column's type was changed, update outboxd's SQL functions by \
+             running: {}",
+            init()
+        )),
+        SqlState::INVALID_FUNCTION_DEFINITION => error.with_remedy(format!(
+            "another function has the name of one of outboxd's functions: rename that \
+                other function, then run: {}",
+            init()
+        )),
         SqlState::INVALID_TEXT_REPRESENTATION if db.message().contains(" json") => {
             error.with_remedy("the value must be valid JSON")
         }
@@ -174,11 +188,7 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
             error.with_remedy("check user and password in DATABASE_URL")
         }
         // This message comes from PgBouncer, which does not translate its messages.
-        _ if db.message().contains("startup parameter") => {
-            error.of_kind(Kind::Configuration).with_remedy(
-                format!("a pooler rejects this parameter: for init, connect directly to the server; for other commands, remove the parameter from the URL; {SCHEMA_AT_POOLER}"),
-            )
-        }
+        _ if db.message().contains("startup parameter") => refused_by_pooler(error),
         _ => error,
     }
 }
@@ -228,16 +238,16 @@ fn is_standby(db: &DbError) -> bool {
 fn kind_of(code: &SqlState) -> Kind {
     match code.code().get(..2).unwrap_or_default() {
         "28" => Kind::Denied(Server::Database),
-        // The classes P0, 38 and 39 come from the application's own triggers and functions.
-        "3D" | "3F" | "22" | "23" | "38" | "39" | "P0" => Kind::Configuration,
         // The transaction has reached a time limit, or the server has become read-only.
         "25" if matches!(code.code(), "25P03" | "25P04" | "25006") => UNAVAILABLE,
         // These classes are temporary: connection errors, lack of resources, locks, operator intervention, system
         // errors and deadlocks.
         "08" | "53" | "55" | "57" | "58" | "40" => UNAVAILABLE,
         _ if *code == SqlState::INSUFFICIENT_PRIVILEGE => Kind::Denied(Server::Database),
-        "42" => Kind::Configuration,
-        _ => Kind::Internal,
+        // outboxd has gone on in a transaction that had failed.
+        _ if *code == SqlState::IN_FAILED_SQL_TRANSACTION => Kind::Internal,
+        // Any other refusal depends on the server, the table or a pooler, and will not end by itself.
+        _ => Kind::Configuration,
     }
 }
 
@@ -275,7 +285,8 @@ mod tests {
             ("57P01", Kind::Unavailable(Server::Database)),
             ("55P03", Kind::Unavailable(Server::Database)),
             ("22P02", Kind::Configuration),
-            ("XX000", Kind::Internal),
+            ("XX000", Kind::Configuration),
+            ("0A000", Kind::Configuration),
         ] {
             assert_eq!(kind_of(&SqlState::from_code(code)), kind, "{code}");
         }
