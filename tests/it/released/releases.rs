@@ -10,16 +10,42 @@ pub const FROZEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 /// A release, and its files in `FROZEN`.
 pub struct Release {
     pub commit: &'static str,
+    pub version: &'static str,
     pub surface: &'static str,
     pub table: &'static str,
 }
 
 pub const RELEASES: [Release; 5] = [
-    Release { commit: "b8339dc", surface: "0.1.0/surface.json", table: "0.1.0/table-v1.sql" },
-    Release { commit: "ccd660d", surface: "ccd660d/surface.json", table: "ccd660d/table-v2.sql" },
-    Release { commit: "bc84988", surface: "bc84988/surface.json", table: "bc84988/table-v3.sql" },
-    Release { commit: "0263ad9", surface: "0263ad9/surface.json", table: "bc84988/table-v3.sql" },
-    Release { commit: "a36dda2", surface: "a36dda2/surface.json", table: "bc84988/table-v3.sql" },
+    Release {
+        commit: "b8339dc",
+        version: "0.1.0",
+        surface: "0.1.0/surface.json",
+        table: "0.1.0/table-v1.sql",
+    },
+    Release {
+        commit: "ccd660d",
+        version: "0.1.0",
+        surface: "ccd660d/surface.json",
+        table: "ccd660d/table-v2.sql",
+    },
+    Release {
+        commit: "bc84988",
+        version: "0.1.0",
+        surface: "bc84988/surface.json",
+        table: "bc84988/table-v3.sql",
+    },
+    Release {
+        commit: "0263ad9",
+        version: "0.1.0",
+        surface: "0263ad9/surface.json",
+        table: "bc84988/table-v3.sql",
+    },
+    Release {
+        commit: "a36dda2",
+        version: "0.1.0",
+        surface: "a36dda2/surface.json",
+        table: "bc84988/table-v3.sql",
+    },
 ];
 
 /// Returns the first release of each table format. A release that keeps the format names the file of the one before it.
@@ -40,4 +66,16 @@ pub fn world() -> World {
     rabbit.add_vhost(&place);
     rabbit.set_permissions(&place, "guest", [".*", ".*", ".*"]);
     World::on(Servers::shared().database(), &rabbit.url().replace("%2F", &place))
+}
+
+/// Otherwise `--version` and the metrics would not tell two releases apart, and apt would see no upgrade.
+#[test]
+fn the_version_differs_from_that_of_every_frozen_release() {
+    for Release { commit, version, .. } in RELEASES {
+        assert_ne!(
+            env!("CARGO_PKG_VERSION"),
+            version,
+            "raise the version in Cargo.toml: {commit} has it too"
+        );
+    }
 }
