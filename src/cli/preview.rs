@@ -22,7 +22,9 @@ const SHOWN_MAX: usize = 100;
 /// Prints what a run would do with the first due events. `with_messages` also prints each whole message.
 pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> Exit {
     let (mut events_json, mut not_json) = (EventsJson::default(), NotJson::default());
+    let mut misspelt = None;
     let mut dry_run = preview_each(config, SHOWN_MAX, |event, message| {
+        misspelt = misspelt.take().or_else(|| message?.misspelt_header());
         not_json.count(message);
         let message = message.filter(|_| with_messages);
         if as_json {
@@ -38,6 +40,9 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> 
         samples = if with_messages { read_samples(config, dry_run) } else { Vec::new() };
         samples.iter().for_each(|it| not_json.count(it.message.as_ref()));
         dry_run.findings.extend(not_json.finding());
+        dry_run.findings.extend(
+            misspelt.or_else(|| samples.iter().find_map(|it| it.message.as_ref()?.misspelt_header())),
+        );
     }
     if as_json {
         events_json.end(&dry_run, &samples);

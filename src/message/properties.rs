@@ -9,7 +9,8 @@
 
 use serde_json::{Map, Value};
 
-use super::{APP_ID, Message, SHORT_STRING_MAX};
+use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX};
+use crate::error::finding::Finding;
 
 /// The header that sets the property `priority`.
 pub const PRIORITY: &str = "x-outboxd-priority";
@@ -23,6 +24,12 @@ pub const CONTENT_ENCODING: &str = "x-outboxd-content-encoding";
 pub const CONTENT_TYPE: &str = "x-outboxd-content-type";
 
 const RESERVED: [&str; 5] = [PRIORITY, CORRELATION_ID, REPLY_TO, CONTENT_ENCODING, CONTENT_TYPE];
+
+/// The headers in which a replay names the exchange and the routing key that the event first had.
+pub(crate) const ORIGIN: [&str; 2] = ["x-outboxd-original-exchange", "x-outboxd-original-routing-key"];
+
+/// A header whose name begins like this, in any letter case and with `_` for `-`, was probably meant for outboxd.
+const PREFIX: &str = "x-outboxd";
 
 /// The pseudo-queue for direct reply-to. RabbitMQ closes a channel that names it in `reply_to` without consuming from
 /// it.
@@ -72,6 +79,24 @@ impl Message {
     /// Returns the headers without the reserved ones, which are sent as properties.
     pub(crate) fn plain_headers(&self) -> impl Iterator<Item = (&String, &Value)> {
         self.headers.iter().filter(|(name, _)| !RESERVED.contains(&name.as_str()))
+    }
+
+    /// Returns a warning if a header looks like a reserved one, but is not.
+    pub(crate) fn misspelt_header(&self) -> Option<Finding> {
+        let is_misspelt = |name: &&String| {
+            let is_known = RESERVED.iter().chain(&ORIGIN).chain(&[POSSIBLE_DUPLICATE]).any(|it| it == name);
+            let has_prefix = |start: &str| start.replace('_', "-").eq_ignore_ascii_case(PREFIX);
+            name.get(..PREFIX.len()).is_some_and(has_prefix) && !is_known
+        };
+        let name = self.headers.keys().find(is_misspelt)?;
+        Some(Finding::warning(
+            "events",
+            format!(
+                "event {} has the header {name:?}, which sets no property and is sent as it is",
+                self.message_id
+            ),
+            format!("the reserved headers are {}", RESERVED.join(", ")),
+        ))
     }
 }
 

@@ -10,10 +10,8 @@ use crate::config::OnDead;
 use crate::config::Settings;
 use crate::event::Event;
 use crate::event::Row;
+use crate::message::properties::ORIGIN;
 use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
-
-/// The names of the headers in which a replayed message carries its original exchange and routing key.
-const ORIGIN: [&str; 2] = ["x-outboxd-original-exchange", "x-outboxd-original-routing-key"];
 
 /// The outcome of replaying one event.
 #[derive(Debug, Clone, PartialEq)]

@@ -25,6 +25,7 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Server};
 use crate::event::Reason;
 use crate::event::{Event, Tally};
+use crate::message::Message;
 use crate::outbox::Unsettled;
 use crate::policy::Settlement;
 use crate::publisher::{ConnectedNode, State};
@@ -69,6 +70,8 @@ pub(super) struct Reporter {
     /// The number of events in the current tick that got no confirm from the broker, and must wait for a back-off
     /// before they are sent again.
     backing_off: u64,
+    /// True once the log has warned of a misspelt header. An application writes the same header again and again.
+    has_named_header: bool,
 }
 
 /// How much the relay logs. Each level includes the levels before it. An application that calls `tick` needs only the
@@ -115,6 +118,14 @@ impl Reporter {
             log::info!("the problems reported earlier for the {about} are gone");
         }
         *known = findings;
+    }
+
+    /// Warns of the first message that has a misspelt reserved header.
+    pub(super) fn sending(&mut self, message: &Message) {
+        if let Some(warning) = (!self.has_named_header).then(|| message.misspelt_header()).flatten() {
+            warning.log();
+            self.has_named_header = true;
+        }
     }
 
     /// Reports the destinations that confirm nothing, if they are not the ones that were reported last.

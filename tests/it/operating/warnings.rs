@@ -215,3 +215,17 @@ fn status_counts_the_dead_events_even_if_the_history_cannot_be_counted() {
         assert_eq!(status["warnings"].to_string().contains("are not counted"), is_warned, "{status}");
     }
 }
+
+#[test]
+fn a_misspelt_reserved_header_gets_one_warning_from_a_dry_run_and_one_from_the_relay() {
+    let mut world = World::new();
+    let queue = world.queue();
+    for name in ["x-outboxd-correlation-id", "x-outboxd-correlationid", "X_Outboxd_Priority"] {
+        world.insert_with(&queue, "{}", "headers", &format!(r#"'{{"{name}": "7"}}'"#));
+    }
+    for flags in [&["--min-age", "0s", "--dry-run"][..], &["--min-age", "0s"]] {
+        let stderr = world.once(flags, 0).stderr;
+        assert_eq!(stderr.matches("which sets no property").count(), 1, "{stderr}");
+        assert!(stderr.contains("x-outboxd-correlationid"), "{stderr}");
+    }
+}
