@@ -150,6 +150,15 @@ impl Function {
     }
 }
 
+/// Returns whether the table's functions have the same names as those of the default table, `event_outbox`.
+pub(super) fn shares_default_names(table: &TableName) -> bool {
+    table.name == "outbox"
+}
+
+/// The remedy if the name of such a table's function is taken. Renaming the function would break the applications that
+/// append to the default table.
+pub(super) const CHOOSE_OTHER_NAME: &str = "the table event_outbox has a function of this name too, so give this table another name or another schema";
+
 /// Returns true if two function bodies differ only in indentation, line endings, blank lines and comment lines.
 /// Migration tools often change those.
 fn is_same_code(one: &str, other: &str) -> bool {
@@ -172,6 +181,10 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
             }
             FunctionState::Missing => ("is missing, so an application that calls it cannot write events", ""),
             FunctionState::Outdated => ("is out of date, or depends on its caller's search_path", ""),
+            FunctionState::Foreign if shares_default_names(&home.table) => {
+                let what = format!("function {name} does not append to this table");
+                return Ok(Some(Finding::warning("append", what, CHOOSE_OTHER_NAME)));
+            }
             FunctionState::Foreign => ("does not append to this table", "rename that function, then "),
         };
         return Ok(Some(Finding::warning(

@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use postgres::Client;
 use postgres::error::SqlState;
 
-use super::function::{Function, FunctionState};
+use super::function::{self, Function, FunctionState};
 use super::index::{self, IndexState};
 use super::shape::{Home, PayloadType, Shape};
 use super::wait::{self, PATIENCE, PAUSE};
@@ -272,6 +272,12 @@ impl Init<'_> {
                 FunctionState::Current => {}
                 FunctionState::Earlier => upgrades.push(create),
                 FunctionState::Missing | FunctionState::Outdated => changes.push(create),
+                FunctionState::Foreign if function::shares_default_names(table) => {
+                    let what = format!("function {name} exists and does not append to table {}", self.table);
+                    return Err(
+                        Error::new(Kind::Configuration, what).with_remedy(function::CHOOSE_OTHER_NAME)
+                    );
+                }
                 FunctionState::Foreign => {
                     let job = if function == Function::Notify { "notify relays of" } else { "append to" };
                     return Err(self.name_taken(&format!("function {name} exists and does not {job}")));

@@ -229,3 +229,13 @@ fn a_misspelt_reserved_header_gets_one_warning_from_a_dry_run_and_one_from_the_r
         assert!(stderr.contains("x-outboxd-correlationid"), "{stderr}");
     }
 }
+
+#[test]
+fn init_of_a_table_named_outbox_does_not_advise_renaming_the_function_of_the_default_table() {
+    let output = World::new().outboxd(&["init", "--table", "outbox"]);
+    assert_eq!(output.code, Some(78), "{output:?}");
+    assert!(
+        output.stderr.contains("give this table another name") && !output.stderr.contains("rename"),
+        "{output:?}"
+    );
+}
