@@ -1,7 +1,7 @@
-//! A relay on a thread of an application's own: started, watched, nudged, stopped.
+//! An application runs a relay on a background thread. It observes the relay, wakes it after each commit, and stops it.
 //!
-//! `cargo run --example background`, with `DATABASE_URL` and `AMQP_URL`. Each line that is typed becomes an
-//! event; the end of input (Ctrl-D) ends it.
+//! Set `DATABASE_URL` and `AMQP_URL`, and run `cargo run --example background`. Each line that you type becomes an
+//! event. Ctrl-D ends the program.
 
 #![allow(clippy::print_stdout, reason = "an example is there to be watched")]
 
@@ -24,13 +24,14 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut client = Client::connect(&servers.database_url, NoTls)?;
 
     let mut config = servers.config()?;
-    // There is no stage 1 to wait for. With the default of 30 s, a nudge would find
-    // nothing that is due yet.
+    // This application does not use stage 1, so the relay may send an event at once. With the default `min_age` of 30
+    // s, a new event would not be due when the relay is woken.
     config.claim.min_age = Duration::ZERO;
 
     let (tell, told) = mpsc::channel();
     let relay = Relay::new(config).observed_by(move |happening| match happening {
-        // On the relay's own thread: a host counts here, or passes it on. Anything slow would hold the relay up.
+        // This callback runs on the relay's thread, and blocks the relay while it runs. So it should only count events,
+        // or pass them to another thread.
         Happening::Decided { event, settlement } => {
             match settlement {
                 Settlement::Published(_) => println!("{}: published", event.event_id),
@@ -42,7 +43,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         Happening::TroubleEnded => println!("all is well again"),
         _ => {}
     });
-    // Returns at once. A server that is not there is no error: the relay says so, and goes on trying.
+    // `spawn` returns at once, even while a server is down. The relay then reports an outage, and keeps trying.
     let handle = relay.spawn()?;
 
     println!("Each line becomes an event; the end of input ends it.");
@@ -51,16 +52,18 @@ fn main() -> Result<(), Box<dyn Error>> {
         let event_id =
             outboxd::append(&mut tx, &NewEvent::new("note.written").payload(json!({ "text": line? })))?;
         tx.commit()?;
-        // Without a nudge the event would wait for the next poll.
+        // `nudge` makes the relay poll now. Without it, the event would wait for the next poll.
         handle.nudge();
-        // Waiting keeps each result next to its input, and lets the last event be published before the stop below.
+        // The example waits for the outcome, so that it is printed below its line, and the last event is sent before
+        // the stop.
         while told.recv_timeout(Duration::from_secs(5)).is_ok_and(|it| it != event_id) {}
         if let Some(trouble) = handle.status().trouble {
             println!("not now: {}", trouble.error);
         }
     }
 
-    // What is in flight is finished or handed back. Whichever way it ends, nothing is lost.
+    // `stop` waits for the confirms of the events that were sent. An event without a confirm stays in the table, and is
+    // sent again.
     match handle.stop(Duration::from_secs(10)) {
         Stopped::Ended(total) => println!("ended; {total}"),
         Stopped::Panicked(reason) => println!("ended by a bug: {reason}"),

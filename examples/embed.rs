@@ -1,7 +1,6 @@
-//! A web shop without the web: an order and its event in one transaction, and the event published right after the
-//! commit.
+//! A shop writes an order and its event in one transaction, and publishes the event right after the commit (stage 1).
 //!
-//! `cargo run --example embed`, with `DATABASE_URL` and `AMQP_URL`. It ends by itself.
+//! Set `DATABASE_URL` and `AMQP_URL`, and run `cargo run --example embed`. The program exits after three orders.
 
 #![allow(clippy::print_stdout, reason = "an example is there to be read")]
 
@@ -18,7 +17,8 @@ use serde_json::json;
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// How long a customer may be kept waiting for the broker. The order is safe whatever comes of it.
+/// A request waits at most this long for the broker's confirm. The order is committed by then, so a timeout loses
+/// nothing.
 const PATIENCE: Duration = Duration::from_secs(2);
 
 fn main() -> Result<()> {
@@ -29,17 +29,17 @@ fn main() -> Result<()> {
         "create table if not exists example_orders (id bigserial primary key, item text not null)",
     )?;
 
-    // The relay in the background is the safety net: it sends whatever stage 1 leaves, for whatever reason. It leaves
-    // events alone until they are `min_age` old, so that stage 1 has its chance; the default of both times is 30 s,
-    // and only an example is in such a hurry. Neither needs its servers to be there now.
+    // The relay sends every event that stage 1 has not sent. It waits until an event is `min_age` old, so that stage 1
+    // can go first. `interval` and `min_age` are 30 s by default, and are shorter here to keep the example quick.
+    // Starting the relay and stage 1 succeeds even while a server is down.
     let mut config = servers.config()?;
     config.interval = Duration::from_secs(1);
     config.claim.min_age = Duration::from_secs(2);
     let relay = Relay::start(config.clone())?;
-    // One for the whole application: it is cheap to clone, and callers that come together share their work.
+    // An application needs only one `Stage1`. Clone it for other threads; calls that overlap are sent in one batch.
     let stage1 = Stage1::start(config)?;
 
-    // The usual case: the order is committed, and a moment later its event is with the broker.
+    // In the usual case, the order is committed and stage 1 publishes its event at once.
     let mut tx = client.transaction()?;
     let (order, event_id) = place_order(&mut tx, "a kettle")?;
     tx.commit()?;
@@ -47,7 +47,7 @@ fn main() -> Result<()> {
         println!("order {order} is placed. Its event: {}", meaning(&answer));
     }
 
-    // What is rolled back was never there, and neither was its event: nobody needs to take it back.
+    // A rollback removes the event together with the order, so nothing is published.
     let mut tx = client.transaction()?;
     let (order, event_id) = place_order(&mut tx, "a kettle that is sold out")?;
     tx.rollback()?;
@@ -55,7 +55,7 @@ fn main() -> Result<()> {
         println!("order {order} was rolled back. Its event: {}", meaning(&answer));
     }
 
-    // As if the process had died right after the commit: nobody asks for the event, so the relay sends it.
+    // This order skips stage 1, as if the process had crashed after the commit. The relay then sends the event.
     let mut tx = client.transaction()?;
     let (order, event_id) = place_order(&mut tx, "a teapot")?;
     tx.commit()?;
@@ -66,8 +66,9 @@ fn main() -> Result<()> {
     }
     println!("After {:.1?} it is {}.", started.elapsed(), status(&mut client, &event_id)?);
 
-    // The end of the application. A crash would lose nothing either: what is in flight is due again.
-    drop(stage1); // its last handle ends it; waits a second at most
+    // The application stops both at its shutdown. A crash would lose no event, because unconfirmed events are sent
+    // again. Dropping the last clone of `Stage1` stops it, and waits for a second at most.
+    drop(stage1);
     match relay.stop(Duration::from_secs(10)) {
         Stopped::Ended(total) => println!("The relay has ended in order; {total}."),
         Stopped::Panicked(reason) => println!("The relay had ended by a bug: {reason}"),
@@ -76,21 +77,21 @@ fn main() -> Result<()> {
     Ok(())
 }
 
-/// Writes an order, and the event that tells of it, in the caller's transaction: both are committed, or neither is.
+/// Writes an order and its event in the caller's transaction, so that both are committed or neither is.
 fn place_order(tx: &mut Transaction<'_>, item: &str) -> Result<(i64, String)> {
     let order: i64 =
         tx.query_one("insert into example_orders (item) values ($1) returning id", &[&item])?.get(0);
     let event = NewEvent::new("order.created")
         .payload(json!({ "order": order, "item": item }))
-        // The events of one order leave in the order in which they were written.
+        // Events with the same ordering key are published in the order in which they were written.
         .ordering_key(format!("order-{order}"))
         .header("tenant", "acme");
     let event_id = outboxd::append(tx, &event)?;
     Ok((order, event_id))
 }
 
-/// What an answer means for whoever placed the order. None is a reason to tell the customer anything but "thank you":
-/// the order is committed, and its event with it.
+/// Explains an answer of stage 1. No answer should make the request fail, because the order and its event are
+/// committed.
 fn meaning(answer: &Answer) -> String {
     match answer {
         Answer::Published => "published. The broker has it.".into(),
@@ -99,7 +100,7 @@ fn meaning(answer: &Answer) -> String {
         Answer::HeldBack | Answer::NotDue => "not its turn yet. The relay sends it when it is.".into(),
         Answer::Left(why) => format!("left to the relay, which goes on trying: {why}"),
         Answer::Unknown(why) => format!("sent, and perhaps taken. The relay sends it again: {why}"),
-        // Worth an alarm for the operator: a queue is missing or full, or a route is wrong.
+        // This answer deserves an alert, because a queue is missing or full, or a route is wrong.
         Answer::Refused(why) => format!("refused. It is tried again, or dead: {why}"),
         Answer::Finished(status) => format!("over: it is {status}."),
         Answer::NotFound => "not found, as it must be after a rollback.".into(),
@@ -107,7 +108,7 @@ fn meaning(answer: &Answer) -> String {
     }
 }
 
-/// What the outbox says of an event.
+/// Reads the event's status from the outbox table.
 fn status(client: &mut Client, event_id: &str) -> Result<String> {
     let sql = "select status::text from event_outbox where event_id = $1";
     Ok(client.query_one(sql, &[&event_id])?.get(0))

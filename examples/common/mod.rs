@@ -1,4 +1,4 @@
-//! What the examples share: where their servers are, and what an example needs there before it begins.
+//! Finds the servers for an example, and creates the table and the queue that the example needs.
 //!
 //! Run the examples on test servers only; `make servers` starts some.
 
@@ -6,16 +6,16 @@ use std::env;
 use std::error::Error;
 
 use amiquip::{Connection, QueueDeclareOptions};
-use outboxd::{Config, outbox, publisher};
+use outboxd::{Config, outbox};
 
-/// Where the servers are.
+/// The URLs of the database and the broker.
 pub(crate) struct Servers {
     pub(crate) database_url: String,
     pub(crate) amqp_url: String,
 }
 
 impl Servers {
-    /// Those that `DATABASE_URL` and `AMQP_URL` name.
+    /// Reads the URLs from `DATABASE_URL` and `AMQP_URL`.
     pub(crate) fn from_environment() -> Result<Self, Box<dyn Error>> {
         let named = |name| {
             let start = "cargo run --example demo -- servers";
@@ -25,13 +25,13 @@ impl Servers {
         Ok(Self { database_url: named("DATABASE_URL")?, amqp_url: named("AMQP_URL")? })
     }
 
-    /// The relay's configuration: its defaults for these servers.
+    /// Returns the default configuration for these servers.
     pub(crate) fn config(&self) -> Result<Config, Box<dyn Error>> {
         Ok(Config::new(&self.database_url, &self.amqp_url)?)
     }
 
-    /// Makes the outbox, as `outboxd init` does, and a queue for this type of event: without a route, an event goes to
-    /// the queue that is named after its type. Both are left alone when they are there.
+    /// Creates the outbox table and a queue for this event type, unless they exist. Without a route, an event goes to
+    /// the queue that is named after its type.
     pub(crate) fn prepare(&self, event_type: &str) -> Result<(), Box<dyn Error>> {
         outbox::init(&self.config()?.database)?;
         let mut connection = self.broker()?;
@@ -41,9 +41,10 @@ impl Servers {
         Ok(())
     }
 
-    /// A connection to the broker, in the clear. What the client says of a failure may hold the URL, so it is not told.
+    /// Connects to the broker without TLS. The client's error is left out, because it may contain the URL with its
+    /// password.
     pub(crate) fn broker(&self) -> Result<Connection, Box<dyn Error>> {
-        let failed = |_| format!("no connection to the broker {}", publisher::describe_url(&self.amqp_url));
+        let failed = |_| "connecting to the broker failed; check AMQP_URL";
         Ok(Connection::insecure_open(&self.amqp_url).map_err(failed)?)
     }
 }

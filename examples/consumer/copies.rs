@@ -1,4 +1,4 @@
-//! Something to consume: events that arrive twice, as they do when a relay dies at a bad moment.
+//! Publishes a few events twice, so that the consumer gets duplicates as it would after a relay's crash.
 
 use std::error::Error;
 use std::time::Duration;
@@ -9,10 +9,10 @@ use outboxd::relay::Answer;
 use outboxd::{Config, NewEvent, Outbox, Settings, Stage1, append_all};
 use serde_json::json;
 
-/// How long the broker may take.
+/// Stage 1 waits at most this long for the broker's confirms.
 const LIMIT: Duration = Duration::from_secs(10);
 
-/// Three orders are paid, and each of their events is sent twice.
+/// Appends the events of three paid orders, and publishes each of them twice.
 pub(crate) fn send(client: &mut Client, config: Config, event_type: &str) -> Result<(), Box<dyn Error>> {
     let paid = (1..=3).map(|order| NewEvent::new(event_type).payload(json!({ "order": order })));
     let mut tx = client.transaction()?;
@@ -22,8 +22,8 @@ pub(crate) fn send(client: &mut Client, config: Config, event_type: &str) -> Res
     let settings = Settings::from(config);
     let stage1 = Stage1::start_with(settings.clone())?;
     published(&stage1, &ids)?;
-    // As `outboxd retry --status published --id ...` does. Stage 1 answers before it settles the row, and retry
-    // passes the row over until then.
+    // This makes the events due again, as `outboxd retry --status published` does. It may take several tries, because
+    // stage 1 answers before it has unlocked the rows, and `retry` skips a locked row.
     let events: Vec<_> = ids.iter().cloned().map(Reference::Event).collect();
     let filter = Filter { events, statuses: vec![Status::Published], ..Filter::default() };
     let again = Retry { filter, deadline: Deadline::Keep, rate: None, limit: None, dry_run: false };

@@ -1,7 +1,7 @@
 //! A consumer that handles each event once, although it may receive it twice.
 //!
-//! `cargo run --example consumer`, with `DATABASE_URL` and `AMQP_URL`, sends itself three events twice, and
-//! ends when nothing more comes. With a queue's name as its argument it consumes that queue until it is interrupted.
+//! Set `DATABASE_URL` and `AMQP_URL`, and run `cargo run --example consumer`. The program sends itself three events
+//! twice, and exits when the queue is empty. Given a queue's name, it consumes that queue until you interrupt it.
 
 #![allow(clippy::print_stdout, reason = "an example is there to be read")]
 
@@ -17,14 +17,14 @@ use amiquip::{Connection, ConsumerMessage, ConsumerOptions, Delivery, QueueDecla
 use outboxd::inbox;
 use outboxd::postgres::{Client, NoTls};
 
-/// Who handles the events: another consumer of the same events has another name.
+/// The inbox records handled events under this name. Another consumer of the same events needs another name.
 const CONSUMER: &str = "billing";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let servers = common::Servers::from_environment()?;
     let config = servers.config()?;
     let mut client = Client::connect(&servers.database_url, NoTls)?;
-    // Once: the inbox, as `outboxd init --inbox` makes it, and what the work needs: an invoice for each paid order.
+    // The consumer needs the inbox table, which `outboxd init --inbox` also creates, and a table for its invoices.
     inbox::init(&config.database)?;
     client.batch_execute(
         "create table if not exists example_invoices (id bigserial primary key, paid text not null)",
@@ -40,7 +40,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     }
 }
 
-/// Consumes a queue until nothing has come for as long as `idle`.
+/// Consumes a queue until no message has arrived for the time `idle`.
 fn consume(
     client: &mut Client,
     mut connection: Connection,
@@ -48,7 +48,7 @@ fn consume(
     idle: Duration,
 ) -> Result<(), Box<dyn Error>> {
     let channel = connection.open_channel(None)?;
-    // Limits the messages that are delivered and not yet acknowledged.
+    // The broker delivers at most 20 messages that this consumer has not acknowledged yet.
     channel.qos(0, 20, false)?;
     let queue = channel.queue_declare(queue, QueueDeclareOptions { durable: true, ..Default::default() })?;
     let consumer = queue.consume(ConsumerOptions { no_ack: false, ..Default::default() })?;
@@ -56,11 +56,12 @@ fn consume(
         let ConsumerMessage::Delivery(delivery) = message else {
             return Err(format!("the consumer was ended: {message:?}").into());
         };
-        // An error ends this program: what is not acknowledged comes again.
+        // An error ends this program, and the broker then delivers the unacknowledged messages again.
         match handle(client, &delivery)? {
-            // Only after the commit. After a crash in between the message comes again, and the inbox knows it.
+            // The ack comes after the commit. After a crash between the two, the message is delivered again, and the
+            // inbox recognises it.
             Handled::Yes => consumer.ack(delivery)?,
-            // Without requeue, since it would only come again. A dead-letter exchange keeps it.
+            // The message is not requeued, because it would be rejected again. A dead-letter exchange can keep it.
             Handled::Never => consumer.reject(delivery, false)?,
         }
     }
@@ -68,11 +69,11 @@ fn consume(
     Ok(())
 }
 
-/// What became of a message.
+/// The result of handling a message.
 enum Handled {
-    /// Now, or by an earlier copy of it.
+    /// The event has been handled, by this message or by a duplicate of it.
     Yes,
-    /// It is no event of ours.
+    /// The message has no id, so it is not from an outbox.
     Never,
 }
 
@@ -83,7 +84,7 @@ fn handle(client: &mut Client, delivery: &Delivery) -> Result<Handled, Box<dyn E
     };
     let paid = String::from_utf8_lossy(&delivery.body);
     let mut tx = client.transaction()?;
-    // The inbox entry and the work commit together, or neither does.
+    // The inbox entry and the invoice are in one transaction, so both are committed or neither is.
     if inbox::first_time(&mut tx, CONSUMER, id)? {
         tx.execute("insert into example_invoices (paid) values ($1)", &[&paid])?;
         println!("{id}  handled: {paid}");
