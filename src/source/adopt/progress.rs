@@ -42,16 +42,10 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     let mut doubts = Vec::from_iter(doubt_of_marks(marks));
     doubts.extend(roles.rest.iter().filter_map(|it| doubt_of_column(it, roles, &unset)));
     doubts.extend(doubt_of_coverage(roles, coverage));
-    if doubts.is_empty() {
-        let remark = filter_names(roles)
-            .map(|names| format!("if the poller also filters on {names}, add that condition to `pending`"));
-        return [Line::filled("pending", unset).remarking(remark), Line::filled("done", set)];
-    }
-    let mut pending = Line { key: "pending", sql: None, remarks: Vec::new(), candidates: Vec::new() };
-    for Doubt { why, candidates } in doubts {
-        pending = pending.remarking([why]).offering(candidates);
-    }
-    let done = match marks.iter().any(|it| !it.seen.done.is_empty()) {
+    // An empty table may be new, or its poller may delete each row that it has sent.
+    let has_pending_rows = marks.iter().any(|it| !it.seen.pending.is_empty());
+    let has_marked_rows = marks.iter().any(|it| !it.seen.done.is_empty());
+    let done = match has_marked_rows || (has_pending_rows && doubts.is_empty()) {
         true => Line::filled("done", set),
         false => Line::open(
             "done",
@@ -59,6 +53,15 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
             [set, delete()],
         ),
     };
+    if doubts.is_empty() {
+        let remark = filter_names(roles)
+            .map(|names| format!("if the poller also filters on {names}, add that condition to `pending`"));
+        return [Line::filled("pending", unset).remarking(remark), done];
+    }
+    let mut pending = Line { key: "pending", sql: None, remarks: Vec::new(), candidates: Vec::new() };
+    for Doubt { why, candidates } in doubts {
+        pending = pending.remarking([why]).offering(candidates);
+    }
     [pending.offering([unset]), done]
 }
 

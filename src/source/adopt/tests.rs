@@ -60,8 +60,14 @@ fn adopt_derives_pending_and_done_from_a_boolean_or_timestamp_column_that_means_
             "sent = true, sent_at = now()",
         ),
     ] {
-        assert_eq!([line(table, "pending"), line(table, "done")], [pending, done], "{table}");
+        // These tables are empty, so `done` is only offered: their pollers may be deleting the rows.
+        assert_eq!(
+            [line(table, "pending"), offer(table, "done")],
+            [pending, &format!("# {done}")],
+            "{table}"
+        );
     }
+    assert_eq!(line("sent bool required = false / true", "done"), "sent = true");
 }
 
 #[test]
