@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::goal;
+use crate::floor;
 use crate::process::memory_mib;
 use crate::rounds::scaled;
 use crate::table::{Table, count, number};
@@ -41,7 +41,7 @@ pub fn measure(world: &World) -> Vec<Table> {
         let published = world.number("select count(*) from event_outbox where status = 'PUBLISHED'");
         assert!(published < backlog.count as f64, "the backlog is too small for this machine");
         table.row(name, &[number(wait), number(published / seconds), number(rss)]);
-        goal::at_most("the time to PUBLISHED", wait, 10.0);
+        floor::at_most("the time to PUBLISHED", wait, 10.0);
     }
     vec![table]
 }

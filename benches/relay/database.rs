@@ -1,6 +1,6 @@
 //! What does publishing an event cost the database, if the relay marks it, and if it deletes it?
 
-use crate::goal;
+use crate::floor;
 use crate::process::server_cpu_seconds;
 use crate::rounds::{Rounds, in_turns};
 use crate::table::{Table, count, number, spread};
@@ -8,7 +8,7 @@ use crate::world::{Events, World};
 
 const ROUNDS: usize = 3;
 
-/// Label, `retention`, and the goal for bytes of log.
+/// Label, `retention`, and the floor for bytes of log.
 const CASES: [(&str, &str, Option<f64>); 2] =
     [("marked PUBLISHED", "none", None), ("deleted, with `retention = \"0s\"`", "0s", Some(200.0))];
 
@@ -41,7 +41,7 @@ pub fn measure(world: &World) -> Vec<Table> {
         let bytes = Rounds::of(&costs, |it| it.log_bytes).median();
         table.row(name, &[number(bytes), number(with_images), spread(&Rounds::of(&costs, |it| it.cpu_us))]);
         if let Some(bytes_max) = bytes_max {
-            goal::at_most("the write-ahead log", bytes, bytes_max);
+            floor::at_most("the write-ahead log", bytes, bytes_max);
         }
     }
     vec![table]

@@ -15,7 +15,7 @@
 #[path = "../../tests/it/harness/mod.rs"]
 mod harness;
 
-mod goal;
+mod floor;
 mod page;
 mod process;
 mod rounds;
@@ -89,7 +89,7 @@ fn main() {
     let servers = Servers::start(durable, RabbitOptions::default());
     let chosen: Vec<_> = groups.iter().map(|(_, heading, _)| *heading).collect();
     let mut page = Page::open(&servers, &GROUPS.map(|(_, heading, _)| heading), &chosen);
-    let mut failed = Vec::new();
+    let (mut failed, mut below_floor) = (Vec::new(), Vec::new());
     for (name, heading, measure) in groups {
         println!("\n## {heading}");
         let began = Instant::now();
@@ -98,7 +98,12 @@ fn main() {
             Ok(tables) => page.write(heading, &tables),
             Err(_) => failed.push(name),
         }
+        // A trial has other sizes or another binary than the floors are made for.
+        if floor::take_missed() > 0 && !page::is_trial() {
+            below_floor.push(name);
+        }
         println!("\n{name} took {} s", began.elapsed().as_secs());
     }
     assert!(failed.is_empty(), "these groups failed: {}", failed.join(" "));
+    assert!(below_floor.is_empty(), "these groups missed a floor: {}", below_floor.join(" "));
 }

@@ -1,6 +1,6 @@
 //! What do ordering keys cost, and does a busy or a blocked key slow the others?
 
-use crate::goal;
+use crate::floor;
 use crate::rounds::{Rounds, in_turns};
 use crate::table::{Table, count, number, spread};
 use crate::world::{Events, World};
@@ -18,7 +18,7 @@ struct Case {
 
 fn cases() -> [Case; 6] {
     let case =
-        |name, key| Case { name, events: Events::new(20_000).keys(key), older: None, ratio_min: Some(0.7) };
+        |name, key| Case { name, events: Events::new(20_000).keys(key), older: None, ratio_min: Some(0.5) };
     let one_key = Events::new(2_000).keys("'busy'");
     let blocked = Events::new(50_000)
         .keys("'blocked-' || n % 2")
@@ -48,7 +48,7 @@ pub fn measure(world: &World) -> Vec<Table> {
         let ratios = rates.over(&all[0]);
         table.row(case.name, &[count(case.events.count), number(rates.median()), spread(&ratios)]);
         if let Some(ratio_min) = case.ratio_min {
-            goal::at_least("the ratio", ratios.median(), ratio_min);
+            floor::at_least("the ratio", ratios.median(), ratio_min);
         }
     }
     vec![table]

@@ -33,14 +33,13 @@ impl Page {
             text.filter(|_| !chosen.contains(&heading)).unwrap_or(NOT_MEASURED).to_owned()
         };
         let sections: Vec<_> = headings.iter().map(|heading| (*heading, kept(heading))).collect();
-        let is_trial = divisor() > 1 || cfg!(debug_assertions) || other_binary().is_some();
         let would_mix = !old.starts_with(&head) && sections.iter().any(|(_, text)| text != NOT_MEASURED);
-        if is_trial {
+        if is_trial() {
             println!("{PATH} stays as it is: this is a trial");
         } else if would_mix {
             println!("{PATH} stays as it is: its other groups are of another commit, machine or server");
         }
-        Self { head, sections, is_written: !is_trial && !would_mix }
+        Self { head, sections, is_written: !is_trial() && !would_mix }
     }
 
     /// Replaces one section, and writes the file.
@@ -55,6 +54,11 @@ impl Page {
             fs::write(PATH, page).unwrap();
         }
     }
+}
+
+/// Returns whether this run measures anything else than the release build at the full sizes.
+pub fn is_trial() -> bool {
+    divisor() > 1 || cfg!(debug_assertions) || other_binary().is_some()
 }
 
 fn head(servers: &Servers) -> String {

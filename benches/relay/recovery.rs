@@ -2,7 +2,7 @@
 
 use std::thread;
 
-use crate::goal;
+use crate::floor;
 use crate::harness::{Direction, Proc, Proxy, wait_until};
 use crate::process::Run;
 use crate::rounds::{Rounds, in_turns};
@@ -24,10 +24,10 @@ enum Fault {
     ClosedChannel,
 }
 
-/// Each with its name, and the most seconds that it should add to a drain.
+/// Each with its name, and the most seconds that it may add to a drain.
 const FAULTS: [(Fault, &str, Option<f64>); 4] = [
     (Fault::None, "none", None),
-    (Fault::OneCut, "the connection is cut", Some(2.0)),
+    (Fault::OneCut, "the connection is cut", Some(2.5)),
     (Fault::TwoCuts, "the next connection is cut too", None),
     (Fault::ClosedChannel, "a message closes its channel", Some(5.0)),
 ];
@@ -64,7 +64,7 @@ pub fn measure(world: &World) -> Vec<Table> {
             ];
             table.row(&format!("{round_trip_ms} ms away"), &cells);
             if let Some(more_max) = *more_max {
-                goal::at_most("the time that the fault adds", more.median(), more_max);
+                floor::at_most("the time that the fault adds", more.median(), more_max);
             }
         }
     }

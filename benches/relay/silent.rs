@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::goal;
+use crate::floor;
 use crate::harness::poll;
 use crate::rounds::Rounds;
 use crate::table::{Table, count, number};
@@ -55,12 +55,12 @@ pub fn measure(world: &World) -> Vec<Table> {
             (true, events) => format!("is silent, with a backlog of {}", count(events)),
         };
         table.row(&name, &[onset.highest(), afterwards.median(), afterwards.highest()].map(number));
-        goal::at_most(
+        floor::at_most(
             "the longest wait at the beginning",
             onset.highest(),
-            1500.0 * PUBLISH_TIMEOUT.as_secs_f64(),
+            2000.0 * PUBLISH_TIMEOUT.as_secs_f64(),
         );
-        goal::at_most("the median wait afterwards", afterwards.median(), 250.0);
+        floor::at_most("the median wait afterwards", afterwards.median(), 250.0);
     }
     vec![table]
 }

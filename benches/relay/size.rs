@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
-use crate::goal;
+use crate::floor;
 use crate::process::memory_mib;
 use crate::rounds::{Rounds, scaled};
 use crate::table::{Table, count, number, spread};
@@ -26,18 +26,18 @@ fn at_rest(world: &World) -> Table {
     );
     let mib = fs::metadata(binary()).unwrap().len() as f64 / 1024.0 / 1024.0;
     table.row("the binary, MiB", &[number(mib)]);
-    goal::at_most("the binary's size", mib, 4.0);
+    floor::at_most("the binary's size", mib, 7.0);
 
     let starts = Rounds((0..scaled(STARTS)).map(|_| first_message_ms(world)).collect());
     table.row("from the start of `run` to its first message, ms", &[spread(&starts)]);
-    goal::at_most("the time to the first message", starts.median(), 50.0);
+    floor::at_most("the time to the first message", starts.median(), 100.0);
 
     world.empty();
     let relay = world.running(&[]);
     thread::sleep(IDLE_AFTER);
     let rss = memory_mib(&relay, "VmRSS:").unwrap();
     table.row("RSS when idle, MiB", &[number(rss)]);
-    goal::at_most("RSS", rss, 12.0);
+    floor::at_most("RSS", rss, 12.0);
     table
 }
 

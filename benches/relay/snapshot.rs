@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::goal;
+use crate::floor;
 use crate::harness::wait_until;
 use crate::rounds::Rounds;
 use crate::table::{Table, count, number};
@@ -36,9 +36,9 @@ pub fn measure(world: &World) -> Vec<Table> {
             let waits = waits(world, &finished.clone().keys(key), key, has_snapshot);
             let snapshot = if has_snapshot { "is held" } else { "none" };
             table.row(name, &[snapshot.into(), number(waits.median()), number(waits.highest())]);
-            // Each event with a key reads that key's dead rows, so only events without one have a goal beside a snapshot.
+            // Each event with a key reads that key's dead rows, so only events without one have a floor beside a snapshot.
             if key == KEYS[0].1 || !has_snapshot {
-                goal::at_most("the median wait", waits.median(), 500.0);
+                floor::at_most("the median wait", waits.median(), 500.0);
             }
         }
     }

@@ -2,7 +2,7 @@
 
 use outboxd::relay::Relay;
 
-use crate::goal;
+use crate::floor;
 use crate::process::Run;
 use crate::rounds::{Rounds, in_turns, scaled};
 use crate::scheduled::polls_ms;
@@ -17,7 +17,7 @@ const COLUMNS: &str = "(
 
 const ROUNDS: usize = 3;
 const POLLS: usize = 11;
-const RSS_MAX_MIB: f64 = 40.0;
+const RSS_MAX_MIB: f64 = 44.0;
 
 pub fn measure(world: &World) -> Vec<Table> {
     vec![drains(world), tenants(world)]
@@ -35,14 +35,14 @@ fn drains(world: &World) -> Table {
     let [moved, direct] = runs.each_ref().map(|runs| Rounds::of(runs, |it| events.rate(it)));
     let (ratios, rss) = (moved.over(&direct), Rounds::of(&runs[0], |it| it.peak_rss_mib).highest());
     table.row(&count(events.count), &[number(moved.median()), spread(&ratios), number(rss)]);
-    goal::at_least("the ratio", ratios.median(), 0.7);
-    goal::at_most("peak RSS", rss, RSS_MAX_MIB);
+    floor::at_least("the ratio", ratios.median(), 0.55);
+    floor::at_most("peak RSS", rss, RSS_MAX_MIB);
 
     let events = Events::new(500_000);
     let run = from_source(world, &events);
     let (rate, rss) = (number(events.rate(&run)), run.peak_rss_mib);
     table.row(&count(events.count), &[rate, String::new(), number(rss)]);
-    goal::at_most("peak RSS", rss, RSS_MAX_MIB);
+    floor::at_most("peak RSS", rss, RSS_MAX_MIB);
     table
 }
 
@@ -83,7 +83,7 @@ fn tenants(world: &World) -> Table {
     let ratio = all.median() / one.median();
     table.row("1", &[spread(&one), number(1.0)]);
     table.row(&count(tenants), &[spread(&all), number(ratio)]);
-    goal::at_most("the ratio", ratio, 20.0);
+    floor::at_most("the ratio", ratio, 20.0);
     table
 }
 

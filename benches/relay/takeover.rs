@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crate::goal;
+use crate::floor;
 use crate::harness::{Proc, wait_until};
 use crate::table::{Table, count, number};
 use crate::world::{DEADLINE, Events, SOON, World, binary};
@@ -29,7 +29,7 @@ pub fn measure(world: &World) -> Vec<Table> {
         world.fill(&events);
         let pause = pause(world, signal);
         table.row(name, &[count(events.count), format!("SIG{signal}"), number(pause)]);
-        goal::at_most("the pause", pause, 3.0);
+        floor::at_most("the pause", pause, 3.0);
     }
     vec![table]
 }

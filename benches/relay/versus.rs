@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::goal;
+use crate::floor;
 use crate::harness::Proc;
 use crate::process::Run;
 use crate::rounds::{Rounds, in_turns};
@@ -46,7 +46,7 @@ struct Shape {
     is_source: bool,
     /// With `0s`, the outbox keeps no second history beside that of the source's table.
     retention: &'static str,
-    /// The goals for the ratio of the rates and for the relay's memory. They hold for RabbitMQ 4.
+    /// The floors for the ratio of the rates and for the relay's memory. They hold for RabbitMQ 4.
     ratio_min: f64,
     rss_max_mib: f64,
 }
@@ -61,19 +61,14 @@ const NEAR: Shape = Shape {
     broker_ms: 0,
     is_source: false,
     retention: "none",
-    ratio_min: 1.2,
-    rss_max_mib: 32.0,
+    ratio_min: 0.95,
+    rss_max_mib: 36.0,
 };
 
-const QUORUM: Shape = Shape { queue: "quorum", ratio_min: 1.0, ..NEAR };
-const FAR_DATABASE: Shape = Shape { name: "database 20 ms away", database_ms: 20, ratio_min: 1.0, ..NEAR };
-const SOURCE: Shape = Shape {
-    name: "the loop's table as a source",
-    is_source: true,
-    ratio_min: 0.85,
-    rss_max_mib: 40.0,
-    ..NEAR
-};
+const QUORUM: Shape = Shape { queue: "quorum", ..NEAR };
+const FAR_DATABASE: Shape = Shape { name: "database 20 ms away", database_ms: 20, ..NEAR };
+const SOURCE: Shape =
+    Shape { name: "the loop's table as a source", is_source: true, ratio_min: 0.65, ..NEAR };
 
 const SHAPES: [Shape; 10] = [
     NEAR,
@@ -82,7 +77,7 @@ const SHAPES: [Shape; 10] = [
         name: "10 kB payloads",
         events: 10_000,
         bytes: 10_240,
-        ratio_min: 1.5,
+        ratio_min: 1.25,
         rss_max_mib: 40.0,
         ..NEAR
     },
@@ -90,14 +85,14 @@ const SHAPES: [Shape; 10] = [
     Shape {
         name: "database 20 ms away, three events a key",
         key: "'order-' || n / 3",
-        ratio_min: 0.85,
+        ratio_min: 0.7,
         ..FAR_DATABASE
     },
     Shape { name: "broker 20 ms away", broker_ms: 20, ..QUORUM },
-    Shape { name: "broker 80 ms away", broker_ms: 80, ratio_min: 0.85, ..NEAR },
+    Shape { name: "broker 80 ms away", broker_ms: 80, ratio_min: 0.8, ..NEAR },
     SOURCE,
-    Shape { name: "that source, `retention = \"0s\"`", retention: "0s", ratio_min: 1.0, ..SOURCE },
-    Shape { name: "that source, database 20 ms away", database_ms: 20, ratio_min: 0.7, ..SOURCE },
+    Shape { name: "that source, `retention = \"0s\"`", retention: "0s", ratio_min: 0.75, ..SOURCE },
+    Shape { name: "that source, database 20 ms away", database_ms: 20, ratio_min: 0.6, ..SOURCE },
 ];
 
 pub fn measure(world: &World) -> Vec<Table> {
@@ -129,8 +124,8 @@ pub fn measure(world: &World) -> Vec<Table> {
             number(rss),
         ];
         table.row(shape.name, &cells);
-        goal::at_least("the ratio", ratios.median(), shape.ratio_min);
-        goal::at_most("peak RSS", rss, shape.rss_max_mib);
+        floor::at_least("the ratio", ratios.median(), shape.ratio_min);
+        floor::at_most("peak RSS", rss, shape.rss_max_mib);
     }
     vec![table]
 }

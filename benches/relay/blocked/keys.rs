@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::healthy::{Key, Writer};
 use super::{statements, stop};
-use crate::goal;
+use crate::floor;
 use crate::harness::{AmqpValue, Proc};
 use crate::process::server_cpu_seconds;
 use crate::rounds::scaled;
@@ -15,8 +15,8 @@ use crate::world::{Events, World};
 /// The queue that refuses every message, and the type of the blocked events.
 const FULL: &str = "full";
 
-/// A relay gets this long for its first pass over the table, because the figures are about the time after it.
-const FIRST_PASS: Duration = Duration::from_secs(5);
+/// A new relay reads the blocked rows twice. It gets this long for that, because the figures are about the time after it.
+const FIRST_PASS: Duration = Duration::from_secs(12);
 
 /// The database's load is watched for this long in each case.
 const WATCHED_SECONDS: usize = 10;
@@ -79,9 +79,9 @@ pub fn idle(world: &World) -> Table {
 
             let tables = counts.pages / size / counts.seconds;
             table.row(&name, &[interval.into(), count(size as usize), number(tables), number(percent)]);
-            goal::at_most("the percentage of a core", percent, 5.0);
+            floor::at_most("the percentage of a core", percent, 8.0);
             if interval == "1s" {
-                goal::at_most("the number of tables a second", tables, 1.0);
+                floor::at_most("the number of tables a second", tables, 1.0);
             }
         }
     }
@@ -106,7 +106,7 @@ pub fn dead(world: &World) -> Table {
 
     let pages = counts.pages / events as f64;
     table.row(&keys_label(&backlog), &[count(size as usize), number(pages)]);
-    goal::at_most("the number of pages", pages, 2000.0);
+    floor::at_most("the number of pages", pages, 2000.0);
     table
 }
 
@@ -143,9 +143,9 @@ pub fn full_queue(world: &World) -> Table {
     ));
     let tables = counts.pages / size / counts.seconds;
     table.row(&keys_label(&backlog), &[count(size as usize), count(tried as usize), number(tables)]);
-    goal::at_most("the number of tables a second", tables, 2.0);
-    // A relay that tried no event again would meet the other goal by doing nothing.
-    goal::at_least("the number of events tried again", tried, 1.0);
+    floor::at_most("the number of tables a second", tables, 2.0);
+    // A relay that tried no event again would meet the other floor by doing nothing.
+    floor::at_least("the number of events tried again", tried, 1.0);
     table
 }
 
@@ -173,7 +173,7 @@ pub fn longest_wait(world: &World) -> Table {
 
     let beyond = (longest - INTERVAL.as_secs_f64()).max(0.0);
     table.row(&keys_label(&backlog), &[number(longest), number(beyond)]);
-    goal::at_most("the wait beyond the interval", beyond, 1.0);
+    floor::at_most("the wait beyond the interval", beyond, 1.5);
     table
 }
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use super::healthy::{Key, Writer};
 use super::statements::{self, untracked_session};
 use super::stop;
-use crate::goal;
+use crate::floor;
 use crate::harness::{Proc, poll, wait_until};
 use crate::process::server_cpu_seconds;
 use crate::rounds::{Rounds, in_turns, scaled};
@@ -39,7 +39,7 @@ pub fn one_key(world: &World) -> Table {
         let pages = counts.pages / published;
         let ratio = pages / *first_row.get_or_insert(pages);
         table.row(&count(backlog.count), &[count(published as usize), number(pages), number(ratio)]);
-        goal::at_most("the ratio", ratio, 2.0);
+        floor::at_most("the ratio", ratio, 2.0);
     }
     table
 }
@@ -73,7 +73,7 @@ pub fn one_by_one(world: &World) -> Table {
 
         let transactions = counts.transactions / events as f64;
         table.row(name, &[number(transactions), number(counts.statements / events as f64)]);
-        goal::at_most("the number of transactions", transactions, 1.5);
+        floor::at_most("the number of transactions", transactions, 1.5);
     }
     table
 }
