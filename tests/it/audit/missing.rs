@@ -174,11 +174,19 @@ fn the_documented_grants_are_enough_for_audit_and_replay() {
     shop.sql(&grants[..2].join("\n"));
     shop.says(77, &as_role(AUDIT), &["grant select on event_inbox"]);
     shop.sql(&grants[2]);
-    shop.says(77, &as_role(&pipe()), &["replay --print-schema"]);
+    // A dry run fails wherever the replay would.
+    let replays = [format!("{} --dry-run", as_role(&pipe())), as_role(&pipe())];
+    for replay in &replays {
+        shop.says(77, replay, &["replay --print-schema"]);
+    }
     shop.sql(&shop.run(0, "outboxd replay --print-schema").stdout);
-    shop.says(77, &as_role(&pipe()), &["grant select, insert, update, delete"]);
+    for replay in &replays {
+        shop.says(77, replay, &["grant select, insert, update, delete"]);
+    }
     shop.sql(&grants[3]);
-    shop.run(0, &as_role(&pipe()));
+    for replay in &replays {
+        shop.run(0, replay);
+    }
     assert_eq!(shop.arrivals(), named([2, 3]));
     // A role without the privilege to record its purge can still purge.
     shop.sql(&format!("grant delete, update on event_inbox to {role}; set role {role}"));

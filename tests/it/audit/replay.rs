@@ -72,6 +72,22 @@ fn a_replayed_message_matches_the_original_but_does_not_reach_cc_or_bcc_queues()
 }
 
 #[test]
+fn a_replay_warns_if_it_has_no_routes() {
+    let shop = Shop::with(1);
+    let assert_warned = |is_warned: bool| {
+        for flags in ["--dry-run", "--dry-run --json", "", "--json"] {
+            let output = shop.run(0, &format!("{REPLAY} --allow-nonempty {flags}"));
+            assert_eq!(output.stderr.contains("has no routes"), is_warned, "{output:?}");
+            let is_in_json = is_warned && flags.contains("--json");
+            assert_eq!(output.stdout.contains("has no routes"), is_in_json, "{output:?}");
+        }
+    };
+    assert_warned(true);
+    fan_out(&shop);
+    assert_warned(false);
+}
+
+#[test]
 fn replay_skips_expired_events_unless_no_deadline_is_given() {
     let mut shop = Shop::with(2);
     shop.set("expired_at = now() + (id - 1) * interval '1 hour'");
@@ -223,6 +239,18 @@ fn replay_reads_ids_from_common_export_formats_and_sends_nothing_from_others() {
 /// These tests wait for real timeouts.
 mod slow {
     use super::*;
+    use crate::harness::rabbit;
+
+    #[test]
+    fn a_dry_run_fails_as_the_replay_does_if_the_broker_user_may_not_write() {
+        let (mut shop, user) = (Shop::with(1), unique("replayer"));
+        rabbit().add_user(&user, "guest");
+        rabbit().set_permissions("/", &user, [".*", "^$", ".*"]);
+        shop.world.amqp_url = shop.world.amqp_url.replacen("guest", &user, 1);
+        for flags in ["--dry-run", ""] {
+            shop.says(77, &format!("{REPLAY} {flags}"), &["needs the write permission on amq.default"]);
+        }
+    }
 
     #[test]
     fn replay_rejects_standard_input_unless_the_ids_flag_is_given() {

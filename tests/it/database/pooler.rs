@@ -1,7 +1,10 @@
 //! PgBouncer in transaction mode. Each transaction may run on another server session, so session state is lost or leaks
 //! to other clients.
 
+use std::io::{self, Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::LazyLock;
+use std::thread;
 
 use super::{EVENTS, RUN, goes_on};
 use crate::harness::{Pooler, Servers};
@@ -103,4 +106,41 @@ fn init_refuses_to_run_through_a_pooler_and_says_to_connect_directly() {
         database.connect().query_one("select to_regclass('event_outbox') is not null", &[]).unwrap().get(0);
     let refused = output.code == Some(78) && output.stderr.contains("directly");
     assert!(refused && !made, "{output:?}");
+}
+
+#[test]
+fn check_passes_and_init_names_the_way_out_behind_a_pooler_that_refuses_options_as_rds_proxy_does() {
+    let mut world = World::new();
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let server = super::port(&world.database.url);
+    let url = super::with_port(&world.database.url, listener.local_addr().unwrap().port());
+    world.database.url = format!("{url}{}sslmode=disable", if url.contains('?') { '&' } else { '?' });
+    thread::spawn(move || {
+        for client in listener.incoming().flatten() {
+            thread::spawn(move || refuse_options(client, server));
+        }
+    });
+    let check = world.outboxd(&["check"]);
+    assert_eq!(check.code, Some(0), "{check:?}");
+    let init = world.outboxd(&["init"]);
+    assert!(init.code == Some(78) && init.stderr.contains("init --print"), "{init:?}");
+}
+
+/// Refuses a login that has the startup parameter `options`, and passes any other session on to the server's port.
+fn refuse_options(mut client: TcpStream, port: u16) -> io::Result<()> {
+    let mut length = [0; 4];
+    client.read_exact(&mut length)?;
+    let mut login = vec![0; u32::from_be_bytes(length) as usize - length.len()];
+    client.read_exact(&mut login)?;
+    if login.split(|byte| *byte == 0).any(|word| word == b"options") {
+        let fields = b"SFATAL\0C0A000\0MFeature not supported\0\0";
+        let length = u32::try_from(length.len() + fields.len()).unwrap().to_be_bytes();
+        return client.write_all(&[b"E", &length[..], fields].concat());
+    }
+    let mut server = TcpStream::connect(("127.0.0.1", port))?;
+    server.write_all(&[&length[..], &login].concat())?;
+    let (mut from_server, mut to_client) = (server.try_clone()?, client.try_clone()?);
+    thread::spawn(move || io::copy(&mut from_server, &mut to_client));
+    io::copy(&mut client, &mut server)?;
+    server.shutdown(Shutdown::Both)
 }
