@@ -200,8 +200,9 @@ fn finished_and_dead_rows_and_unknown_statuses_are_never_changed() {
 fn one_worker_with_a_window_of_one_sends_in_the_order_of_ids() {
     let mut world = World::new();
     let queue = world.queue();
-    // The higher ids are the older events, so the test would notice an order by time.
-    let ids: Vec<i64> = (1..=40)
+    // The higher ids are the older events, so the test would notice an order by time. There are only two batches,
+    // because a drain of more batches also claims the newest rows once it has lasted a second.
+    let ids: Vec<i64> = (1..=14)
         .map(|n| {
             let created = format!("clock_timestamp() - interval '1 hour' - {n} * interval '1 minute'");
             world.insert_with(&queue, "{}", "created_at", &created)
