@@ -138,7 +138,7 @@ mod slow {
         wait_until("the incident has happened", DEADLINE, || (world.count("DEAD") == 120).then_some(()));
 
         let on_call = world.database.url_as("outbox_oncall");
-        let variables = [("DATABASE_URL", on_call.as_str()), ("OUTBOXD_CONFIG", world.config_path())];
+        let variables = [("DATABASE_URL", on_call.as_str())];
         let (until_retried, replay) = include_str!("../../docs/incident.md").split_once("## 7.").unwrap();
         let consume = |queue| Vec::from_iter(world.broker.drain_ready(queue).into_iter().map(|it| it.body));
         follow_with(&world, until_retried, &variables);
