@@ -40,6 +40,8 @@ pub(super) enum FunctionState {
     Earlier,
     Missing,
     Outdated,
+    /// The function of this name appends to the table that [`namesake`] returns.
+    OfNamesake,
     /// A function with this name exists, but is not outboxd's function for this table.
     Foreign,
 }
@@ -139,25 +141,36 @@ impl Function {
             is_same_code(found, &body(table)) || has_path && is_same_code(found, &body(&bare))
         };
         let target: Option<String> = row.try_get("target")?;
-        let is_for = |it: String| found.contains(&format!(" into {it} (")) || target == Some(it);
+        let is_for = |table: &TableName| {
+            let names = [quoted_table(table), quoted_table(&TableName { schema: None, ..table.clone() })];
+            names.into_iter().any(|it| found.contains(&format!(" into {it} (")) || target == Some(it))
+        };
         Ok(if is_made_by(self.text()) || EARLIER_APPENDS.into_iter().any(is_made_by) {
             if row.try_get("lacks_trigger")? { FunctionState::Outdated } else { FunctionState::Current }
-        } else if row.try_get("is_ours")? || is_for(quoted_table(table)) || is_for(quoted_table(&bare)) {
+        } else if row.try_get("is_ours")? || is_for(table) {
             FunctionState::Outdated
+        } else if namesake(table).is_some_and(|other| is_for(&other)) {
+            FunctionState::OfNamesake
         } else {
             FunctionState::Foreign
         })
     }
 }
 
-/// Returns whether the table's functions have the same names as those of the default table, `event_outbox`.
-pub(super) fn shares_default_names(table: &TableName) -> bool {
-    table.name == "outbox"
+/// Returns the other table whose functions get the same names as this table's. Only `outbox` and the default table,
+/// `event_outbox`, have such a namesake.
+fn namesake(table: &TableName) -> Option<TableName> {
+    let name = match table.name.as_str() {
+        "outbox" => "event_outbox",
+        "event_outbox" => "outbox",
+        _ => return None,
+    };
+    Some(TableName { name: name.into(), ..table.clone() })
 }
 
-/// The remedy if the name of such a table's function is taken. Renaming the function would break the applications that
-/// append to the default table.
-pub(super) const CHOOSE_OTHER_NAME: &str = "the table event_outbox has a function of this name too, so give this table another name or another schema";
+/// The remedy for [`FunctionState::OfNamesake`]. Renaming the function would break the applications that call it.
+pub(super) const CHOOSE_OTHER_NAME: &str = "tables named outbox and event_outbox get the same function names, and the other table uses this function; \
+    check --table, or give this table another name or schema";
 
 /// Returns true if two function bodies differ only in indentation, line endings, blank lines and comment lines.
 /// Migration tools often change those.
@@ -181,7 +194,7 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
             }
             FunctionState::Missing => ("is missing, so an application that calls it cannot write events", ""),
             FunctionState::Outdated => ("is out of date, or depends on its caller's search_path", ""),
-            FunctionState::Foreign if shares_default_names(&home.table) => {
+            FunctionState::OfNamesake => {
                 let what = format!("function {name} does not append to this table");
                 return Ok(Some(Finding::warning("append", what, CHOOSE_OTHER_NAME)));
             }

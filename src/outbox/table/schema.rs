@@ -272,7 +272,7 @@ impl Init<'_> {
                 FunctionState::Current => {}
                 FunctionState::Earlier => upgrades.push(create),
                 FunctionState::Missing | FunctionState::Outdated => changes.push(create),
-                FunctionState::Foreign if function::shares_default_names(table) => {
+                FunctionState::OfNamesake => {
                     let what = format!("function {name} exists and does not append to table {}", self.table);
                     return Err(
                         Error::new(Kind::Configuration, what).with_remedy(function::CHOOSE_OTHER_NAME)

@@ -7,6 +7,7 @@ use outboxd::outbox::Outbox;
 use serde_json::{Value, json};
 
 use super::{DEAD, FAILED, PUBLISHED, SCHEDULED, WAITING, json, says, write, write_keyed};
+use crate::harness::Servers;
 use crate::world::{World, outboxd_on};
 
 fn outbox(url: &str) -> Outbox {
@@ -231,11 +232,15 @@ fn a_misspelt_reserved_header_gets_one_warning_from_a_dry_run_and_one_from_the_r
 }
 
 #[test]
-fn init_of_a_table_named_outbox_does_not_advise_renaming_the_function_of_the_default_table() {
-    let output = World::new().outboxd(&["init", "--table", "outbox"]);
-    assert_eq!(output.code, Some(78), "{output:?}");
-    assert!(
-        output.stderr.contains("give this table another name") && !output.stderr.contains("rename"),
-        "{output:?}"
-    );
+fn init_does_not_advise_renaming_the_function_that_outbox_and_event_outbox_would_share() {
+    for (first, second) in [("event_outbox", "outbox"), ("outbox", "event_outbox")] {
+        let database = Servers::shared().database();
+        let init = |table| outboxd_on(&database.url, &["init", "--table", table]);
+        assert_eq!(init(first).code, Some(0));
+        let output = init(second);
+        let is_advice_safe = output.stderr.contains("another name") && !output.stderr.contains("rename");
+        assert!(output.code == Some(78) && is_advice_safe, "{output:?}");
+    }
+    let printed = World::new().outboxd(&["init", "--print", "--table", "outbox"]);
+    assert!(printed.stderr.contains("replaces that table's outbox_append"), "{printed:?}");
 }
