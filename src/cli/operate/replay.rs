@@ -27,7 +27,7 @@ use crate::replay::{self, Replay, Replayed, Stopped};
 
 /// The table does not record how an event was sent, so a replay cannot tell whether the relay has routes.
 const NO_ROUTES: &str = "this replay has no routes, so it sends each payload as it is stored; if the relay's routes set \
-    body, headers or content_type, add the relay's configuration with --config";
+    body, headers or content_type, name the file that has those routes with --config";
 
 pub(super) fn command() -> Command {
     let own =
