@@ -73,7 +73,8 @@ const MUTANTS: [Mutant; 17] = [
     Mutant {
         name: "settle-before-confirm",
         what: "what is sent is published",
-        breaks: &["I1"],
+        // I1 breaks only if a fault happens to strike a message on its way. Each refused message breaks I5.
+        breaks: &["I1", "I5"],
         kinds: &[BrokerRoad(Reset), BrokerRoad(Swallow), BrokerRoad(Refuse)],
         poison_percent: 6,
         long_percent: 20,
