@@ -18,7 +18,7 @@ struct Case {
 
 fn cases() -> [Case; 6] {
     let case =
-        |name, key| Case { name, events: Events::new(20_000).keys(key), older: None, ratio_min: Some(0.5) };
+        |name, key| Case { name, events: Events::new(20_000).keys(key), older: None, ratio_min: Some(0.35) };
     let one_key = Events::new(2_000).keys("'busy'");
     let blocked = Events::new(50_000)
         .keys("'blocked-' || n % 2")

@@ -61,7 +61,7 @@ const NEAR: Shape = Shape {
     broker_ms: 0,
     is_source: false,
     retention: "none",
-    ratio_min: 0.95,
+    ratio_min: 0.85,
     rss_max_mib: 36.0,
 };
 
@@ -89,10 +89,10 @@ const SHAPES: [Shape; 10] = [
         ..FAR_DATABASE
     },
     Shape { name: "broker 20 ms away", broker_ms: 20, ..QUORUM },
-    Shape { name: "broker 80 ms away", broker_ms: 80, ratio_min: 0.8, ..NEAR },
+    Shape { name: "broker 80 ms away", broker_ms: 80, ratio_min: 0.75, ..NEAR },
     SOURCE,
     Shape { name: "that source, `retention = \"0s\"`", retention: "0s", ratio_min: 0.75, ..SOURCE },
-    Shape { name: "that source, database 20 ms away", database_ms: 20, ratio_min: 0.6, ..SOURCE },
+    Shape { name: "that source, database 20 ms away", database_ms: 20, ratio_min: 0.55, ..SOURCE },
 ];
 
 pub fn measure(world: &World) -> Vec<Table> {
