@@ -244,9 +244,9 @@ fn kind_of(code: &SqlState) -> Kind {
         // errors and deadlocks.
         "08" | "53" | "55" | "57" | "58" | "40" => UNAVAILABLE,
         _ if *code == SqlState::INSUFFICIENT_PRIVILEGE => Kind::Denied(Server::Database),
-        // outboxd has gone on in a transaction that had failed.
+        // This code means a bug in outboxd, which has sent a statement in a transaction that had already failed.
         _ if *code == SqlState::IN_FAILED_SQL_TRANSACTION => Kind::Internal,
-        // Any other refusal depends on the server, the table or a pooler, and will not end by itself.
+        // Any other error is caused by the server, the table or a pooler, so an operator has to change something.
         _ => Kind::Configuration,
     }
 }

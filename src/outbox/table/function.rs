@@ -40,7 +40,7 @@ pub(super) enum FunctionState {
     Earlier,
     Missing,
     Outdated,
-    /// The function of this name appends to the table that [`namesake`] returns.
+    /// The name is taken by the function of another outbox table, because `outbox` and `event_outbox` share these names.
     OfNamesake,
     /// A function with this name exists, but is not outboxd's function for this table.
     Foreign,

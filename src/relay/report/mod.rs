@@ -70,7 +70,7 @@ pub(super) struct Reporter {
     /// The number of events in the current tick that got no confirm from the broker, and must wait for a back-off
     /// before they are sent again.
     backing_off: u64,
-    /// True once the log has warned of a misspelt header. An application writes the same header again and again.
+    /// True once the log has warned of a misspelt header. It warns only once, because many events have the same header.
     has_named_header: bool,
 }
 

@@ -60,7 +60,7 @@ fn adopt_derives_pending_and_done_from_a_boolean_or_timestamp_column_that_means_
             "sent = true, sent_at = now()",
         ),
     ] {
-        // These tables are empty, so `done` is only offered: their pollers may be deleting the rows.
+        // `adopt` prints `done` as a comment for these empty tables, because their pollers may delete the sent rows.
         assert_eq!(
             [line(table, "pending"), offer(table, "done")],
             [pending, &format!("# {done}")],
