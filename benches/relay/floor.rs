@@ -10,11 +10,11 @@ use crate::table::number;
 static MISSED: AtomicUsize = AtomicUsize::new(0);
 
 pub fn at_least(figure: &str, value: f64, floor: f64) {
-    check(value >= floor, figure, value, &format!("at least {floor}"));
+    check(value >= floor, figure, value, &format!("at least {}", number(floor)));
 }
 
 pub fn at_most(figure: &str, value: f64, floor: f64) {
-    check(value <= floor, figure, value, &format!("at most {floor}"));
+    check(value <= floor, figure, value, &format!("at most {}", number(floor)));
 }
 
 /// Returns how many floors have been missed since the last call.

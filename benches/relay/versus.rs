@@ -46,7 +46,7 @@ struct Shape {
     is_source: bool,
     /// With `0s`, the outbox keeps no second history beside that of the source's table.
     retention: &'static str,
-    /// The floors for the ratio of the rates and for the relay's memory. They hold for RabbitMQ 4.
+    /// The floors for the ratio of the rates and for the relay's memory.
     ratio_min: f64,
     rss_max_mib: f64,
 }
@@ -95,8 +95,13 @@ const SHAPES: [Shape; 10] = [
     Shape { name: "that source, database 20 ms away", database_ms: 20, ratio_min: 0.55, ..SOURCE },
 ];
 
+/// A classic queue of RabbitMQ 3 is itself the bottleneck, and slows the relay more than the loop. With such a queue,
+/// a ratio has to reach only this share of its floor.
+const SHARE_ON_RABBITMQ_3: f64 = 0.8;
+
 pub fn measure(world: &World) -> Vec<Table> {
     let script = install_loop();
+    let (_, rabbitmq) = world.servers.versions();
     world.execute(PLAIN_TABLE);
     let mut table = Table::new(
         &format!("`once` and [the loop](relay/versus/loop.js) drain the same backlog, in {ROUNDS} rounds."),
@@ -124,7 +129,9 @@ pub fn measure(world: &World) -> Vec<Table> {
             number(rss),
         ];
         table.row(shape.name, &cells);
-        floor::at_least("the ratio", ratios.median(), shape.ratio_min);
+        let is_slow_queue = shape.queue == "classic" && rabbitmq.starts_with("3.");
+        let share = if is_slow_queue { SHARE_ON_RABBITMQ_3 } else { 1.0 };
+        floor::at_least("the ratio", ratios.median(), shape.ratio_min * share);
         floor::at_most("peak RSS", rss, shape.rss_max_mib);
     }
     vec![table]
