@@ -31,7 +31,8 @@ struct Stored {
 }
 
 fn stored_rows() -> Vec<Stored> {
-    serde_json::from_str(&frozen("a36dda2/last-errors.json")).unwrap()
+    let read = |file| serde_json::from_str::<Vec<Stored>>(&frozen(file)).unwrap();
+    ["a36dda2/last-errors.json", "b2641053/last-errors.json"].into_iter().flat_map(read).collect()
 }
 
 /// Returns the text in the field `name` of each entry of a JSON array.

@@ -15,7 +15,7 @@ pub struct Release {
     pub table: &'static str,
 }
 
-pub const RELEASES: [Release; 5] = [
+pub const RELEASES: [Release; 6] = [
     Release {
         commit: "b8339dc",
         version: "0.1.0",
@@ -44,6 +44,12 @@ pub const RELEASES: [Release; 5] = [
         commit: "a36dda2",
         version: "0.1.0",
         surface: "a36dda2/surface.json",
+        table: "bc84988/table-v3.sql",
+    },
+    Release {
+        commit: "b2641053",
+        version: "0.1.5",
+        surface: "b2641053/surface.json",
         table: "bc84988/table-v3.sql",
     },
 ];
