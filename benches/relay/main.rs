@@ -85,8 +85,7 @@ fn main() {
     let mut groups = GROUPS.to_vec();
     groups.retain(|(name, ..)| names.is_empty() || names.iter().any(|it| it == name));
 
-    let durable = PostgresOptions { durable: true, ..PostgresOptions::default() };
-    let servers = Servers::start(durable, RabbitOptions::default());
+    let servers = Servers::start(PostgresOptions::default(), RabbitOptions::default());
     let chosen: Vec<_> = groups.iter().map(|(_, heading, _)| *heading).collect();
     let mut page = Page::open(&servers, &GROUPS.map(|(_, heading, _)| heading), &chosen);
     let (mut failed, mut below_floor) = (Vec::new(), Vec::new());

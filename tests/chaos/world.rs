@@ -50,7 +50,7 @@ impl World {
     pub fn start(folder: PathBuf, nodes: usize, table: Table) -> World {
         // Commits must survive a kill of PostgreSQL, though not a crash of the machine. The checker takes the order of
         // commits from their timestamps.
-        let config = vec!["synchronous_commit = on".into(), "track_commit_timestamp = on".into()];
+        let config = vec!["fsync = off".into(), "track_commit_timestamp = on".into()];
         let options = PostgresOptions { config, ..PostgresOptions::default() };
         let (postgres, nodes, inbox) = std::thread::scope(|scope| {
             let postgres = scope.spawn(|| Postgres::start(&options));

@@ -11,7 +11,7 @@ use crate::world::World;
 
 pub fn start_server() -> Postgres {
     let config = vec!["shared_preload_libraries = 'pg_stat_statements'".into()];
-    Postgres::start(&PostgresOptions { durable: true, config, ..PostgresOptions::default() })
+    Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() })
 }
 
 /// Opens a session whose statements are not counted.

@@ -121,8 +121,7 @@ mod slow {
     /// The role `app` cannot see the state of a standby, so for this role `check` compares the standbys' names.
     #[test]
     fn check_reports_disconnected_synchronous_standbys_as_an_error() {
-        let config = vec!["synchronous_commit = on".to_owned()];
-        let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
+        let server = Postgres::start(&PostgresOptions::default());
         let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
         let app = world.create_role("select, update");
         let _standby = server.standby();

@@ -58,9 +58,7 @@ fn a_database_session_lost_during_the_settle_causes_no_duplicate() {
 /// If one backend dies, PostgreSQL ends all sessions, because the shared memory may be corrupt.
 #[test]
 fn a_killed_postgres_backend_causes_no_loss_or_duplicate() {
-    // Without `synchronous_commit`, the crash could lose committed transactions.
-    let config = vec!["synchronous_commit = on".to_owned()];
-    let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
+    let server = Postgres::start(&PostgresOptions::default());
     let world = World::on(server.database_from("outbox", init), amqp_url());
     let mut batch = Batch::unconfirmed(world, &[]);
     signal(batch.backend(), "KILL");

@@ -9,9 +9,7 @@ const TERMINATE_OTHERS: &str = "select count(pg_terminate_backend(pid)) from pg_
     where application_name <> 'outboxd' and backend_type = 'client backend' and pid <> pg_backend_pid()";
 
 fn restarted_by(signal: &str) {
-    let durable = vec!["synchronous_commit = on".to_owned()];
-    let options = PostgresOptions { config: durable, ..PostgresOptions::default() };
-    let mut server = Postgres::start(&options);
+    let mut server = Postgres::start(&PostgresOptions::default());
     let world = World::on(server.database_from("outbox", init), amqp_url());
     let mut batch = Batch::unconfirmed(world, &[]);
     server.stop_by(signal);

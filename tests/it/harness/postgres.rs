@@ -26,8 +26,6 @@ const STOP_DEADLINE: Duration = Duration::from_secs(60);
 /// How a server differs from the default one.
 #[derive(Clone, Default)]
 pub struct PostgresOptions {
-    /// Keeps fsync on, as a benchmark needs it. Tests kill processes, not machines, so they go without.
-    pub durable: bool,
     /// Lines for `postgresql.conf`. In them, `{folder}` stands for the server's private folder.
     pub config: Vec<String>,
     /// Lines for `pg_hba.conf`; they come before the line that trusts everyone.
@@ -209,10 +207,6 @@ fn init(server: &Server, programs: &Programs, options: &PostgresOptions) -> Resu
         // Shared memory is mapped from files in the data folder, so that nothing stays in /dev/shm after a crash.
         "dynamic_shared_memory_type = mmap".to_owned(),
     ];
-    if !options.durable {
-        config
-            .extend(["fsync = off", "synchronous_commit = off", "full_page_writes = off"].map(String::from));
-    }
     config.extend(options.config.iter().cloned());
     let config = config.join("\n").replace("{folder}", &folder.to_string_lossy());
     let written = append(&data.join("postgresql.conf"), &config).and_then(|()| {

@@ -65,9 +65,7 @@ fn a_database_that_is_killed_in_a_drain_loses_nothing() {
 
 fn is_ended_in_a_drain(end: fn(&mut Postgres)) {
     // A crash may lose commits that were not flushed, and their events would be sent again.
-    let config = ["synchronous_commit = on".to_owned(), "full_page_writes = on".to_owned()];
-    let options = PostgresOptions { config: config.into(), ..PostgresOptions::default() };
-    let mut server = Postgres::start(&options);
+    let mut server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);

@@ -84,8 +84,7 @@ fn a_session_at_rest_behind_a_black_hole_is_replaced() {
 
 /// A server of the test's own, because a frozen backend must not outlive it.
 fn own() -> (Postgres, World) {
-    let config = vec!["synchronous_commit = on".to_owned()];
-    let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
+    let server = Postgres::start(&PostgresOptions::default());
     let world = World::on(server.database_from("outbox", init), amqp_url());
     (server, world)
 }

@@ -23,8 +23,7 @@ fn waiting_commits(world: &mut World) -> i64 {
 
 #[test]
 fn relays_claim_nothing_while_a_commit_waits_for_a_synchronous_standby() {
-    let config = vec!["synchronous_commit = on".to_owned()];
-    let server = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
+    let server = Postgres::start(&PostgresOptions::default());
     let mut world = World::on(server.database_from("outbox", init), amqp_url());
     let queue = world.queue();
     world.sql("set synchronous_commit = local");

@@ -130,8 +130,7 @@ mod slow {
     #[test]
     fn publish_now_keeps_its_deadline_when_the_database_is_frozen_or_restarted() {
         // Committed events must survive an immediate shutdown.
-        let config = vec!["synchronous_commit = on".to_owned()];
-        let mut postgres = Postgres::start(&PostgresOptions { config, ..PostgresOptions::default() });
+        let mut postgres = Postgres::start(&PostgresOptions::default());
         let database = postgres.database_from("outbox", init);
         let mut world = World::on(database, Servers::shared().amqp_url());
         let queue = world.queue();
