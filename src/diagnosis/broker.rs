@@ -200,7 +200,12 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
         }
         findings.push(match presence {
             Presence::There => {
-                (Some(exchange.clone()), Finding::ok("exchange", format!("{exchange:?} is there")))
+                let warning = match kind {
+                    Some(kind) => declared_otherwise(session, &exchange, kind)?,
+                    None => None,
+                };
+                let is_there = Finding::ok("exchange", format!("{exchange:?} is there"));
+                (Some(exchange.clone()), warning.unwrap_or(is_there))
             }
             Presence::Hidden => (Some(exchange.clone()), hidden("exchange", "exchange", &exchange)),
             Presence::Unusable(_, why) | Presence::NotDeclared(why) => (None, missing(&why)),
@@ -379,6 +384,28 @@ fn to_be_declared(
         format!("{text}; events sent to the exchange are refused until a queue is bound to it"),
         "bind a queue before the first event, or set unroutable = \"accept\" on the route",
     ))
+}
+
+/// Returns a warning if an exchange exists, and differs from the one that the relay would declare in its place.
+pub(crate) fn declared_otherwise(
+    session: &mut Session,
+    exchange: &str,
+    kind: ExchangeType,
+) -> Result<Option<Finding>> {
+    let Some(difference) = session.exchange_difference(exchange, kind)? else { return Ok(None) };
+    let kind = kind.name();
+    Ok(Some(Finding::warning(
+        "exchange",
+        format!(
+            "exchange {exchange:?} differs from the one that its route declares: {difference}; if it is ever \
+             missing, as a non-durable one is after a restart of the broker, the relay may declare it first; \
+             consumers then cannot declare theirs, and miss events"
+        ),
+        format!(
+            "remove declare from the route, or let all clients declare a durable {kind} exchange without \
+             auto-delete or arguments; a policy can set an alternate exchange"
+        ),
+    )))
 }
 
 fn there(presence: &Presence) -> There {

@@ -1,5 +1,5 @@
-//! Checks the database server: its version, clock and time zone, whether it accepts writes, a pooler, and old
-//! snapshots.
+//! Checks the database server: its version, clock and time zone, whether it accepts writes, a pooler, old snapshots,
+//! and whether commits survive a crash.
 
 use crate::config::Database;
 use crate::error::{Error, Kind, Server};
@@ -7,6 +7,7 @@ use crate::outbox::connect::failure::ask_check_for_grant;
 use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
 use crate::text;
 
+use super::durability;
 use crate::error::finding::{Finding, State};
 
 /// The PostgreSQL versions on which outboxd is tested.
@@ -50,6 +51,10 @@ pub(super) fn look(
         }
         Ok(old) => findings.extend(old.iter().map(SnapshotHolder::finding)),
         Err(error) => findings.push(unchecked("snapshots", &error)),
+    }
+    match inspector.durability() {
+        Ok(facts) => findings.extend(durability::findings(&facts)),
+        Err(error) => findings.push(unchecked("durability", &error)),
     }
     Some(server.role)
 }

@@ -6,6 +6,7 @@
 
 pub(crate) mod broker;
 mod database;
+pub(crate) mod durability;
 pub(crate) mod events;
 mod listen;
 mod routing;

@@ -69,6 +69,7 @@ pub(crate) use claim::batch::{
 };
 pub(crate) use claim::destination::DestinationText;
 pub(crate) use claim::lease::Lease;
+pub(crate) use inspect::Durability;
 pub(crate) use operate::backlog::{BacklogSample, are_many_scheduled, backoff_end, sample_backlog};
 pub(crate) use operate::refusals::{RefusalGroup, Refusals, refusals};
 pub(crate) use operate::{

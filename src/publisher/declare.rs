@@ -1,6 +1,6 @@
 //! Declares the exchanges that routes ask for with `declare`. Queues and bindings are never declared.
 //!
-//! An exchange is declared only after the broker has said that it is missing. So an existing exchange keeps its type
+//! An exchange is created only after the broker has said that it is missing. So an existing exchange keeps its type
 //! and arguments, and using it needs no configure permission. A refused declare is cached like a missing exchange: its
 //! events fail without being sent, other events go on, and the next claim tries again.
 
@@ -19,6 +19,9 @@ const DENIED: u16 = 403;
 
 /// The reply code PRECONDITION_FAILED.
 const INVALID: u16 = 406;
+
+/// The reason why a reply code is only a guess; see `non_latin.rs`.
+const UNREPORTED: &str = "RabbitMQ cannot report errors for names with characters outside Latin-1";
 
 impl Session {
     /// Declares each missing exchange that a route names and asks to have declared, so that consumers can bind their
@@ -65,12 +68,7 @@ impl Session {
     /// Declares an exchange that the broker has reported as missing, and caches the result.
     pub(super) fn declare_exchange(&mut self, exchange: &str, kind: ExchangeType) -> Result<Presence> {
         self.exchanges.known.remove(exchange);
-        let denied = (
-            DENIED,
-            "probably ACCESS_REFUSED, but RabbitMQ cannot report errors for names with characters \
-            outside Latin-1"
-                .into(),
-        );
+        let denied = (DENIED, format!("probably ACCESS_REFUSED, but {UNREPORTED}"));
         let answer = self.request_about(exchange, denied, |client| client.declare_exchange(exchange, kind));
         let presence = match self.refusal_of(answer)? {
             None => {
@@ -102,6 +100,27 @@ impl Session {
             self.request_about(exchange, invalid, |client| client.declare_exchange_invalidly(exchange, kind));
         let refusal = self.refusal_of(answer)?;
         Ok(refusal.filter(|error| error.code == DENIED).map(|error| explain(exchange, &error)))
+    }
+
+    /// Compares an existing exchange with the one that the relay would declare, and returns the broker's description of
+    /// the first difference. AMQP can show a difference only by refusing a declare, which changes nothing.
+    ///
+    /// A user without the configure permission finds no difference, but can never create a different exchange either.
+    ///
+    /// # Errors
+    /// Fails if the connection is lost.
+    pub(crate) fn exchange_difference(
+        &mut self,
+        exchange: &str,
+        kind: ExchangeType,
+    ) -> Result<Option<String>> {
+        if self.find_exchange(exchange)? != Presence::There {
+            return Ok(None);
+        }
+        let unlike = (INVALID, format!("probably PRECONDITION_FAILED, but {UNREPORTED}"));
+        let answer = self.request_about(exchange, unlike, |client| client.declare_exchange(exchange, kind));
+        let refusal = self.refusal_of(answer)?;
+        Ok(refusal.filter(|error| error.code == INVALID).map(|error| error.to_string()))
     }
 
     fn type_to_declare(&self, message: &Message) -> Option<ExchangeType> {

@@ -50,6 +50,7 @@ mod link;
 mod pending;
 mod phase;
 mod report;
+mod setup;
 mod snapshot;
 mod sources;
 mod tick;
@@ -225,6 +226,7 @@ impl Relay {
         let _wake_up = self.wake_up(stop);
         let mut total = Tally::default();
         let mut next_poll = Instant::now();
+        let mut has_checked_setup = false;
         self.engine.report.logs = LogScope::Summaries;
         self.engine.limits = RunLimits::default();
         self.walk.is_thorough = false;
@@ -236,6 +238,10 @@ impl Relay {
             tick.more |= self.first_confirm.after_tick(&mut self.engine, &tick.tally);
             total += tick.tally;
             on_tick(&tick);
+            if !has_checked_setup && tick.trouble.is_none() && !stop.requested() {
+                setup::log_warnings(&mut self.engine, stop);
+                has_checked_setup = true;
+            }
             self.inspect(&tick, stop);
             let next = self.engine.next_tick(&self.walk, &tick, &mut next_poll);
             let put_off = self.walk.put_off_until().filter(|at| *at < next && tick.trouble.is_none());

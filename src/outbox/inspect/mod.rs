@@ -1,8 +1,9 @@
-//! The queries with which `outboxd check` inspects the database. Relays also run the query in `peers.rs`. This module
-//! commits no change, and leaves it to the caller to judge the results.
+//! The queries with which `outboxd check` inspects the database. Relays also run those in `peers.rs` and
+//! `durability.rs`. This module commits no change, and leaves it to the caller to judge the results.
 //!
 //! Unlike an `Outbox`, an `Inspector` also works if the table is missing or incomplete.
 
+mod durability;
 mod peers;
 mod rows;
 mod server;
@@ -18,6 +19,7 @@ use super::connect::session::{DatabaseSession, SessionOpener, within_limits};
 use super::sql::Fit;
 use super::table::Queried;
 
+pub(crate) use durability::Durability;
 pub(super) use peers::Peer;
 pub use server::ServerFacts;
 pub use table::{Grants, Kind, Onlooker, Plan, Sees};

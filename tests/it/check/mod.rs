@@ -8,6 +8,7 @@ pub mod grants;
 mod preview;
 mod routes;
 mod secrets;
+mod setup;
 mod table;
 
 use std::net::TcpListener;
@@ -94,6 +95,7 @@ fn check_reports_every_item_as_ok_and_exits_with_0_on_a_healthy_setup() {
         ("time_zone", "the session's zone is"),
         ("pooler", "none"),
         ("snapshots", "no old snapshot"),
+        ("durability", "no unlogged table"),
         ("grants", "role postgres may select, update the table"),
         ("table", "event_outbox has all required columns; its payload column is text"),
         ("status", "every status"),

@@ -104,6 +104,7 @@ const SAMPLES: Texts = &[
     ("statuses", "'DEAD'"),
     ("table", "event_outbox"),
     ("table_name", "'event_outbox'"),
+    ("tables", "source::tables"),
     ("time_zone", "default"),
     ("type", "text"),
     ("value", "'x'"),

@@ -81,6 +81,10 @@ impl Broker {
     /// Declares a durable exchange.
     pub fn declare_exchange(&self, name: &str, kind: ExchangeType) {
         let options = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };
+        self.declare_exchange_with(name, kind, options);
+    }
+
+    pub fn declare_exchange_with(&self, name: &str, kind: ExchangeType, options: ExchangeDeclareOptions) {
         self.check(name, self.channel.exchange_declare(kind, name, options));
     }
 

@@ -28,7 +28,7 @@ use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{LazyLock, Once, OnceLock};
 use std::{env, thread};
 
-pub use amiquip::{AmqpValue, ExchangeType, FieldTable};
+pub use amiquip::{AmqpValue, ExchangeDeclareOptions, ExchangeType, FieldTable};
 
 pub use self::breakable::{Breakable, breakable};
 pub use self::broker::{Broker, Message, drain_queue};

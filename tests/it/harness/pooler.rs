@@ -21,6 +21,11 @@ impl Pooler {
     /// # Panics
     /// Panics when PgBouncer is not installed or does not start.
     pub fn to(postgres: u16, config: &[&str]) -> Pooler {
+        Pooler::as_role("postgres", postgres, config)
+    }
+
+    /// Works like `to`, for a pooler that logs in to the server as `role`.
+    pub fn as_role(role: &str, postgres: u16, config: &[&str]) -> Pooler {
         let debian = PathBuf::from("/usr/sbin/pgbouncer");
         let program = find_in_path("pgbouncer")
             .or_else(|| debian.is_file().then_some(debian))
@@ -29,7 +34,7 @@ impl Pooler {
             let mut server = Server::new("PgBouncer", if is_root() { AS_POSTGRES } else { "" });
             let port = free_port();
             let text = format!(
-                "[databases]\n* = host=127.0.0.1 port={postgres} user=postgres\n[pgbouncer]\n\
+                "[databases]\n* = host=127.0.0.1 port={postgres} user={role}\n[pgbouncer]\n\
                  listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\n\
                  pool_mode = transaction\ndefault_pool_size = 20\n{}\n",
                 config.join("\n")

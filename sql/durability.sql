@@ -1,0 +1,62 @@
+-- These statements find the tables and settings with which a crash of PostgreSQL loses committed transactions. The
+-- queries read only the catalog, lock no table, and need no privilege on any table or schema.
+
+-- name: unlogged
+-- Returns the quoted names of the unlogged tables among those that `source::tables` finds, including their partitions
+-- and child tables. A partitioned table itself stores no rows, so its own persistence does not matter.
+-- $name text: the table's name without its schema
+with recursive relation (oid) as (
+    select pg_class.oid
+    from ({tables}) as found
+    join pg_namespace on nspname = found.schema
+    join pg_class on relnamespace = pg_namespace.oid and relname = $name::name
+    union
+    select inhrelid from relation join pg_inherits on inhparent = relation.oid
+)
+select format('%s.%I', relnamespace::regnamespace, relname) as name
+from relation
+join pg_class using (oid)
+where relkind = 'r' and relpersistence = 'u'
+order by 1
+
+-- name: set_logged
+-- Makes a table survive a crash. outboxd only prints this statement, as a remedy.
+-- Locks: the table against readers and writers, while it is rewritten.
+alter table {table} set logged
+
+-- name: server
+-- Returns the settings that decide whether a commit is on disk. Only a superuser can read the server's configuration
+-- files, so the server's synchronous_commit is known only if `source` shows that nothing overrides it in this session.
+select
+    current_setting('fsync')::boolean as has_fsync,
+    current_setting('full_page_writes')::boolean as has_full_page_writes,
+    setting <> 'off' as has_synchronous_commit,
+    source
+from pg_settings
+where name = 'synchronous_commit'
+
+-- name: asynchronous_defaults
+-- Returns the targets of the ALTER ROLE and ALTER DATABASE statements that have turned synchronous_commit off for
+-- sessions in this database, such as `role app in database shop`. A setting for this database overrides the same role's
+-- setting for all databases. A role's settings apply only when that role logs in.
+select target
+from (
+    select distinct on (setrole)
+        case
+            when setrole = 0 and setdatabase = 0 then 'role all'
+            when setrole = 0 then format('database %I', datname)
+            when setdatabase = 0 then format('role %I', rolname)
+            else format('role %I in database %I', rolname, datname)
+        end as target,
+        option_value
+    from pg_db_role_setting
+    join pg_database on datname = current_database() and setdatabase in (0, pg_database.oid)
+    left join pg_roles on pg_roles.oid = setrole
+    cross join pg_options_to_table(setconfig)
+    where option_name = 'synchronous_commit'
+        and (setrole = 0 or (rolcanlogin and has_database_privilege(pg_roles.oid, pg_database.oid, 'connect')))
+    order by setrole, setdatabase desc
+) as in_effect
+-- The catalog keeps a value as it was spelt.
+where lower(option_value) in ('off', 'false', 'no', '0')
+order by target
