@@ -62,6 +62,36 @@ execute format({inner}
 end
 {outer};
 
+-- name: unless_taken
+-- Runs {statement}, unless a function with one of the {signatures} serves another table that still exists. Replacing
+-- that function would redirect the other table's writers. The check and {statement} are one statement, because psql goes
+-- on after an error, and because a `begin` and `commit` of ours would end a migration tool's transaction.
+-- {schema} is an empty string if the table's name has no schema. A function of the first release may name its table
+-- without the schema.
+do {outer}
+declare
+    prefix constant text := quote_ident(coalesce(nullif({schema}, ''), current_schema())) || '.';
+    taken record;
+begin
+select proname, served into taken
+from unnest(array[
+    {signatures}
+]) as signature
+join pg_proc on pg_proc.oid = to_regprocedure(prefix || signature)
+cross join regexp_match(prosrc, '(insert into |regclass := [^"]*)(("[^"]*")+[.])?(("[^"]*")+)') as parts
+cross join to_regclass(coalesce(parts[2], prefix) || parts[4]) as served
+where served is not null and served is distinct from to_regclass(prefix || {table_name});
+if found then
+    raise duplicate_function using message = concat(
+        'function ', taken.proname, ' belongs to table ', taken.served, ', so table ', {table_name},
+        ' cannot have it: check --table, or give this table another name or schema'
+    );
+end if;
+
+{statement}
+end
+{outer};
+
 -- name: untuned
 -- Runs a statement on the table, or on each partition that stores rows, unless it has autovacuum parameters already.
 do $do$

@@ -26,12 +26,6 @@ pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
 
 /// Prints the SQL that creates the outbox table, without running it.
 pub(crate) fn print(table: &TableName, notify: bool) -> Exit {
-    if table.name == "outbox" {
-        print::error(
-            "warning: if this schema also has the table event_outbox, this SQL replaces that table's outbox_append, \
-             and its writers then append to outbox; in that case, choose another name or schema",
-        );
-    }
     let mut sql = outbox::schema_sql(table);
     if notify {
         sql = [sql, outbox::notify_sql(table)].join("\n");

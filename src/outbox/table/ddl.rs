@@ -16,8 +16,12 @@ pub(super) const INDEX_SUFFIXES: [&str; 8] =
 
 /// Returns the SQL that creates the table with its indexes.
 pub(super) fn create(table: &TableName) -> String {
-    named(&[COLUMNS, VALIDATION, &INDEXES.replace(" {concurrently}", "")].join("\n"), table)
-        + &autovacuum(table)
+    [named(COLUMNS, table), after_columns(table)].join("\n")
+}
+
+/// Returns the part of [`create`] that follows [`COLUMNS`]. It reads the whole table, but does not block readers.
+pub(super) fn after_columns(table: &TableName) -> String {
+    named(&[VALIDATION, &INDEXES.replace(" {concurrently}", "")].join("\n"), table) + &autovacuum(table)
 }
 
 /// Returns the SQL that sets the autovacuum parameters of the table, or of each of its partitions.
@@ -74,7 +78,7 @@ pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> Str
             ("statement", &statement.replace('%', "%%").replace(&quoted(UNKNOWN), "%1$s")),
             ("outer", &dollar_quote("do", table)),
             ("inner", &dollar_quote("sql", table)),
-            ("table_name", &literal(table)),
+            ("table_name", &literal(&quoted_table(table))),
         ],
     ) + "\n"
 }
@@ -91,7 +95,8 @@ pub(super) fn dollar_quote(word: &str, table: &TableName) -> String {
 
 /// Replaces the placeholders in `text` with the names of the table and its indexes.
 pub(super) fn named(text: &str, table: &TableName) -> String {
-    let (name, literal) = (quoted_table(table), literal(table));
+    let name = quoted_table(table);
+    let literal = literal(&name);
     let indexes = INDEX_SUFFIXES.map(|it| (format!("index_{it}"), quoted(&suffixed(table, it))));
     let mut values =
         vec![("table", name.as_str()), ("table_name", &literal), ("concurrently", "concurrently")];
@@ -99,10 +104,9 @@ pub(super) fn named(text: &str, table: &TableName) -> String {
     filled(&text.replace("$do$", &dollar_quote("do", table)), &values)
 }
 
-/// Returns the table's quoted name as an SQL string constant, which is valid with any value of
-/// `standard_conforming_strings`.
-fn literal(table: &TableName) -> String {
-    format!("E'{}'", quoted_table(table).replace('\\', "\\\\").replace('\'', "''"))
+/// Returns the text as an SQL string constant, which is valid with any value of `standard_conforming_strings`.
+pub(super) fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 #[cfg(test)]

@@ -5,7 +5,7 @@ use postgres::Client;
 
 use crate::config::TableName;
 
-use super::ddl::dollar_quote;
+use super::ddl::{dollar_quote, literal};
 use super::shape::{Home, PayloadType, Shape};
 use super::{Queried, init_command};
 use crate::error::finding::Finding;
@@ -171,6 +171,23 @@ fn namesake(table: &TableName) -> Option<TableName> {
 /// The remedy for [`FunctionState::OfNamesake`]. Renaming the function would break the applications that call it.
 pub(super) const CHOOSE_OTHER_NAME: &str = "tables named outbox and event_outbox get the same function names, and the other table uses this function; \
     check --table, or give this table another name or schema";
+
+/// Wraps `statements` in a DO block that fails, and changes nothing, if another table's functions have the names that
+/// this table's would get. Printed SQL needs this check, because printing cannot call [`Function::state`].
+pub(super) fn unless_taken(table: &TableName, statements: &str) -> String {
+    let bare = TableName { schema: None, ..table.clone() };
+    let signatures = Vec::from_iter(Function::all(PayloadType::TEXT).map(|it| literal(&it.signature(&bare))));
+    filled(
+        sql::init::UNLESS_TAKEN,
+        &[
+            ("statement", statements.trim_end()),
+            ("outer", &dollar_quote("checked", table)),
+            ("schema", &literal(table.schema.as_deref().unwrap_or_default())),
+            ("table_name", &literal(&quoted_table(&bare))),
+            ("signatures", &signatures.join(",\n    ")),
+        ],
+    ) + "\n"
+}
 
 /// Returns true if two function bodies differ only in indentation, line endings, blank lines and comment lines.
 /// Migration tools often change those.

@@ -38,17 +38,22 @@ pub enum Initialised {
 }
 
 /// Returns the SQL that [`init`] would run in a database that does not have the table yet.
+///
+/// The SQL fails, and changes nothing, if it would replace the functions of another table.
 pub fn schema_sql(table: &TableName) -> String {
     let payload = PayloadType::TEXT;
     let functions = ddl::in_schema(table, |table| {
         Function::all(payload).map(|it| it.create(table, payload)).collect::<Vec<_>>().join("\n")
     });
-    [ddl::schema_create(table), ddl::create(table), functions].join("\n")
+    // The columns get a statement of their own, so that their exclusive lock can end before the indexes are built.
+    let columns = function::unless_taken(table, &ddl::named(ddl::COLUMNS, table));
+    let rest = function::unless_taken(table, &[ddl::after_columns(table), functions].join("\n"));
+    [ddl::schema_create(table), columns, rest].join("\n")
 }
 
 /// Returns the SQL that creates the trigger of `init --notify`, and the trigger's function.
 pub fn notify_sql(table: &TableName) -> String {
-    Function::Notify.create(table, PayloadType::TEXT)
+    function::unless_taken(table, &Function::Notify.create(table, PayloadType::TEXT))
 }
 
 /// Creates the outbox table with its indexes and functions, or adds the parts that an existing table lacks.

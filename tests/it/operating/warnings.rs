@@ -241,6 +241,4 @@ fn init_does_not_advise_renaming_the_function_that_outbox_and_event_outbox_would
         let is_advice_safe = output.stderr.contains("another name") && !output.stderr.contains("rename");
         assert!(output.code == Some(78) && is_advice_safe, "{output:?}");
     }
-    let printed = World::new().outboxd(&["init", "--print", "--table", "outbox"]);
-    assert!(printed.stderr.contains("replaces that table's outbox_append"), "{printed:?}");
 }

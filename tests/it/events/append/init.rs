@@ -2,10 +2,11 @@
 
 use outboxd::{NewEvent, append};
 use postgres::Client;
+use postgres::error::SqlState;
 
-use crate::harness::Servers;
+use crate::harness::{Database, Proc, Servers};
 use crate::table::shapes::{complaints, init};
-use crate::world::{World, outboxd_on};
+use crate::world::{DEADLINE, OUTBOXD, World, outboxd_on};
 
 const SIGNATURE: &str = "outbox_append(text, text, text, jsonb, interval, interval, text, text, text)";
 
@@ -61,6 +62,92 @@ fn init_does_not_replace_an_unrelated_function_named_outbox_append() {
     assert!(refused.stderr.contains("does not append to table outbox"), "{refused:?}");
     world.client.execute("select outbox_append('t', '{}')", &[]).unwrap();
     assert_eq!(world.count("WAITING"), 1);
+}
+
+fn printed(table: &str) -> String {
+    Proc::run(OUTBOXD, &["init", "--print", "--notify", "--table", table], &[], DEADLINE).stdout
+}
+
+/// Pipes the SQL for `table` into psql, which goes on after an error. Returns psql's errors and notices.
+fn pipe_into_psql(database: &Database, table: &str) -> String {
+    let script = r#""$0" init --print --notify --table "$1" | psql --no-psqlrc "$2""#;
+    let path = std::env::var("PATH").unwrap();
+    let arguments = ["-c", script, OUTBOXD, table, &database.url];
+    let output = Proc::run("/bin/sh", &arguments, &[("PATH", &path)], DEADLINE);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    output.stderr
+}
+
+/// Lists the tables, indexes and functions, each with the transaction that last changed its definition.
+fn versions(client: &mut Client) -> Vec<String> {
+    let sql = "select relname || ' ' || xmin from pg_class where relnamespace = 'public'::regnamespace
+        union select proname || ' ' || xmin from pg_proc where pronamespace = 'public'::regnamespace
+        order by 1";
+    client.query(sql, &[]).unwrap().iter().map(|row| row.get(0)).collect()
+}
+
+#[test]
+fn printed_sql_in_psql_changes_nothing_if_another_table_has_its_function_names() {
+    // These two tables would share `append_ordered`, but not `append`.
+    let [long, similar] = ["a", "b"].map(|last| "x".repeat(55) + last);
+    for (first, second) in [
+        ("event_outbox", "outbox"),
+        ("outbox", "event_outbox"),
+        ("event_outbox", "public.outbox"),
+        (&long, &similar),
+    ] {
+        let database = Servers::shared().database();
+        let mut client = database.connect();
+        for _ in 0..2 {
+            let said = pipe_into_psql(&database, first);
+            assert!(!said.contains("ERROR"), "{said}");
+        }
+        let existing = format!("create table {second} (like {first}); alter table {second} drop headers");
+        for preparation in ["", &existing] {
+            client.batch_execute(preparation).unwrap();
+            let before = versions(&mut client);
+            let said = pipe_into_psql(&database, second);
+            assert_eq!(versions(&mut client), before, "{second}");
+            assert!(said.contains(&format!("belongs to table {first},")), "{said}");
+        }
+    }
+}
+
+#[test]
+fn printed_sql_does_not_end_the_transaction_of_a_migration_tool() {
+    let database = Servers::shared().database();
+    let mut client = database.connect();
+    let mut migration = client.transaction().unwrap();
+    migration.batch_execute(&printed("event_outbox").repeat(2)).unwrap();
+    let error = migration.savepoint("second").unwrap().batch_execute(&printed("outbox")).unwrap_err();
+    assert_eq!(error.code(), Some(&SqlState::DUPLICATE_FUNCTION), "{error:?}");
+    migration.batch_execute("select outbox_append('t', '{}')").unwrap();
+    migration.query_one("select from event_outbox", &[]).unwrap();
+    migration.rollback().unwrap();
+    assert_eq!(versions(&mut client), [""; 0]);
+}
+
+#[test]
+fn printed_sql_accepts_a_renamed_table_and_a_second_table_in_another_schema() {
+    for preparation in
+        ["alter table event_outbox rename to outbox", "create schema app; set search_path = app, public"]
+    {
+        let mut world = World::new();
+        world.sql(preparation);
+        world.sql(&printed("outbox"));
+        world.sql("select outbox_append_ordered('t', '{}', 'k')");
+        world.client.query_one("select from outbox", &[]).unwrap();
+    }
+}
+
+#[test]
+fn printed_sql_replaces_the_function_of_the_first_release_only_for_its_own_table() {
+    let mut world = first_release();
+    let without_schema = definition(&mut world.client).replace("\"public\".", "");
+    world.sql(&without_schema);
+    let error = world.client.batch_execute(&printed("outbox")).unwrap_err();
+    assert_eq!(error.code(), Some(&SqlState::DUPLICATE_FUNCTION), "{error:?}");
+    world.sql(&printed("event_outbox"));
 }
 
 /// The table and the function of the first release, without rows.
