@@ -109,10 +109,13 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
         "run" => config().map(|(config, ignored_file)| {
             relay::run(config, ignored_file, Manager::of(environment, std::process::id()))
         }),
-        "once" if has("dry-run") => config().map(|(config, ignored_file)| {
-            ignored_file.inspect(|it| it.log());
-            preview::preview(&config, has("payload"), has("json"))
-        }),
+        "once" if has("dry-run") => {
+            let gathered = settings::gather(matches, environment);
+            gathered.read(Input::for_dry_run).map(|config| {
+                gathered.ignored_file.inspect(|it| it.log());
+                preview::preview(&config, has("payload"), has("json"))
+            })
+        }
         "once" => {
             config().map(|(config, ignored_file)| once::once(config, &once::read(matches, ignored_file)))
         }

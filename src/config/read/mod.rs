@@ -90,6 +90,13 @@ impl Input {
         self.read().all()
     }
 
+    /// Works like [`Input::for_relay`], but `amqp_url` may be missing, because a dry run does not contact the broker.
+    pub(crate) fn for_dry_run(&self) -> Result<Settings, Problems> {
+        let mut parsed = self.read();
+        parsed.problems.retain(|(name, problem)| !(*name == "amqp_url" && problem.is_missing()));
+        parsed.all()
+    }
+
     /// Returns the settings for the commands that need no broker, and ignores the problems of other settings. `listen`
     /// is validated too, because the default of `min_age` depends on it.
     pub(crate) fn for_operator(&self) -> Result<Settings, Problems> {
