@@ -140,11 +140,19 @@ mod slow {
         let on_call = world.database.url_as("outbox_oncall");
         let variables = [("DATABASE_URL", on_call.as_str())];
         let (until_retried, replay) = include_str!("../../docs/incident.md").split_once("## 7.").unwrap();
+        let (replay, retry) = replay.split_once("If all bound queues").unwrap();
         let consume = |queue| Vec::from_iter(world.broker.drain_ready(queue).into_iter().map(|it| it.body));
         follow_with(&world, until_retried, &variables);
         assert_eq!(consume("order.shipped").len(), 120);
         assert_eq!(consume("order.paid"), [br#"{"data": {}}"#; 119]);
         follow_with(&world, replay, &variables);
         assert_eq!(consume("order.paid"), [br#"{"data": {}}"#; 40]);
+
+        // The last command names fixed times.
+        let backdate =
+            "update event_outbox set published_at = '2026-01-31T11:00:00Z' where ordering_key is null";
+        world.sql(backdate);
+        follow_with(&world, retry, &variables);
+        assert_eq!(world.broker.drain("order.paid", 40, DEADLINE).len(), 40);
     }
 }
