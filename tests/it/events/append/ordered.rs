@@ -119,3 +119,62 @@ fn outbox_append_ordered_as_printed_by_init_stores_every_argument() {
         [json!(["t", "7", "k", {"a": 1}, "02:00:00", "01:00:00", "x", "r", "i"])]
     );
 }
+
+/// These tests start a server, and append many events.
+mod slow {
+    use postgres::error::SqlState;
+
+    use crate::check::grants::grant_as_documented;
+    use crate::harness::{Postgres, PostgresOptions, Servers};
+    use crate::world::{World, init};
+
+    /// Starts a server with the default number of connections, on which the size of the lock table also depends.
+    fn server_with(max_locks: u32) -> Postgres {
+        let config = vec!["max_connections = 100".into(), format!("max_locks_per_transaction = {max_locks}")];
+        Postgres::start(&PostgresOptions { config, ..Default::default() })
+    }
+
+    fn as_writer(server: &Postgres) -> World {
+        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+        grant_as_documented(&mut world);
+        world.sql("set role outbox_writer");
+        world
+    }
+
+    fn append_keys(first: u32, count: u32) -> String {
+        format!(
+            "select count(outbox_append_ordered('t', '{{}}', 'key-' || {first} + n))
+            from generate_series(1, {count}) as n"
+        )
+    }
+
+    #[test]
+    fn keys_that_overfill_the_lock_table_can_be_appended_in_transactions_of_a_thousand() {
+        let server = server_with(64);
+        let mut world = as_writer(&server);
+        let error = world.client.batch_execute(&append_keys(0, 20_000)).unwrap_err();
+        assert_eq!(error.code(), Some(&SqlState::OUT_OF_MEMORY), "{error:?}");
+        for first in (0..20_000).step_by(1000) {
+            world.sql(&append_keys(first, 1000));
+        }
+        world.sql("reset role");
+        assert_eq!(world.count("WAITING"), 20_000);
+    }
+
+    #[test]
+    fn the_lock_table_that_the_manual_advises_takes_its_keys_and_leaves_room_for_other_writers() {
+        assert!(include_str!("../../../../docs/events.md").contains("1024 is enough for 100,000 keys"));
+        let server = server_with(1024);
+        let mut world = as_writer(&server);
+        world.sql("begin");
+        world.sql(&append_keys(0, 100_000));
+
+        let mut other = world.database.connect();
+        other.batch_execute(&append_keys(100_000, 1)).unwrap();
+        // A writer of one of the job's keys has to wait, which keeps the order of that key.
+        other.batch_execute("set lock_timeout = '10ms'").unwrap();
+        let error = other.batch_execute(&append_keys(0, 1)).unwrap_err();
+        assert_eq!(error.code(), Some(&SqlState::LOCK_NOT_AVAILABLE), "{error:?}");
+        world.sql("commit");
+    }
+}
