@@ -2,6 +2,7 @@
 
 mod advice;
 mod anywhere;
+mod faq;
 mod filters;
 mod groups;
 mod lag;

@@ -1,0 +1,158 @@
+//! Runs the commands and statements of `docs/faq.md`, as they are read from the page.
+
+use std::path::Path;
+
+use serde_json::Value;
+
+use crate::check::grants::grant_as_documented;
+use crate::harness::{Postgres, Proc, Servers};
+use crate::world::{DEADLINE, OUTBOXD, World, init};
+
+const FAQ: &str = include_str!("../../../docs/faq.md");
+
+/// Returns the code in the FAQ's sentences that begins with `start`.
+fn code(start: &str) -> &'static str {
+    FAQ.split('`').find(|it| it.starts_with(start)).expect(start)
+}
+
+/// Returns the page's first code block in this language.
+fn block(page: &'static str, language: &str) -> &'static str {
+    page.split("```").find_map(|it| it.strip_prefix(language)).unwrap()
+}
+
+/// Runs a command line that must succeed, and returns its output. The command gets no broker.
+fn shell(command: &str, variables: &[(&str, &str)]) -> String {
+    let folder = Path::new(OUTBOXD).parent().unwrap().to_str().unwrap();
+    let output = Proc::run("/bin/sh", &["-c", command], &[variables, &[("PATH", folder)]].concat(), DEADLINE);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    output.stdout
+}
+
+fn json_of(world: &World, command: &str) -> Value {
+    serde_json::from_str(&shell(command, &[("DATABASE_URL", &world.database.url)])).unwrap()
+}
+
+fn texts(world: &mut World, query: &str) -> Vec<String> {
+    world.client.query(query, &[]).unwrap().iter().map(|row| row.get(0)).collect()
+}
+
+fn bodies(world: &World, queue: &str) -> Vec<String> {
+    world.broker.drain_ready(queue).iter().map(|it| it.text().to_owned()).collect()
+}
+
+/// Runs `test` on a plain outbox and on the manual's partitioned one. Both have the manual's roles and source, and the
+/// trigger of `--notify`. Each gets its own server, because the roles have fixed names.
+fn with_each_layout(test: impl Fn(&mut World)) {
+    let (_, partitions) =
+        include_str!("../../../docs/database.md").split_once("## Partition the table").unwrap();
+    for layout in ["", block(partitions, "sql")] {
+        let server = Postgres::start(&Default::default());
+        let mut world = World::on(server.database(), Servers::shared().amqp_url());
+        world.sql(layout);
+        assert_eq!(world.outboxd(&["init", "--notify"]).code, Some(0));
+        grant_as_documented(&mut world);
+        world.sql("create table outbox_messages (id int, type text, content text, processed_at timestamptz)");
+        world.configure(block(include_str!("../../../docs/sources.md"), "toml"));
+        test(&mut world);
+    }
+}
+
+/// Writes one event of each status, with `key` as its ordering key and its payload.
+fn insert_each_status(world: &mut World, queue: &str, key: &str) {
+    for status in ["PUBLISHED", "EXPIRED", "SKIPPED", "WAITING", "FAILED", "DEAD"] {
+        let published_at = if status == "PUBLISHED" { "now()" } else { "null" };
+        let values = format!("'{key}', '{status}', {published_at}");
+        world.insert_with(queue, key, "ordering_key, status, published_at", &values);
+    }
+}
+
+#[test]
+fn the_dry_run_shows_the_routes_without_a_broker_url() {
+    let mut world = World::new();
+    world.configure("[[route]]\nevent_type = 'order.*'\nexchange = 'orders'");
+    world.sql("select outbox_append('order.paid', '{}')");
+    let shown = json_of(&world, &code("outboxd once").replace("outboxd.toml", world.config_path()));
+    assert_eq!(shown["events"][0]["exchange"], "orders", "{shown}");
+    // A URL that is given must still be valid.
+    world.once(&["--dry-run", "--amqp-url", "nonsense"], 78);
+}
+
+#[test]
+fn both_ways_to_cancel_an_event_say_whether_they_came_in_time() {
+    let mut world = World::new();
+    let queue = world.queue();
+    for (delay, changed) in [("1 hour", 1), ("0", 0)] {
+        let append = format!(
+            "select outbox_append('{queue}', '{{}}', available_in => '{delay}') from generate_series(1, 2)"
+        );
+        let ids = texts(&mut world, &append);
+        world.once(&["--min-age", "0s"], 0);
+        assert_eq!(json_of(&world, &code("outboxd skip ID").replace("ID", &ids[0]))["changed"], changed);
+        let update = code("update event_outbox").replace("ID", &ids[1]);
+        assert_eq!(world.client.execute(&update, &[]).unwrap(), changed);
+    }
+    assert_eq!((world.count("SKIPPED"), world.published()), (2, 2));
+}
+
+/// These tests start two servers each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_writer_appends_many_events_in_the_order_of_a_query() {
+        with_each_layout(|world| {
+            world.sql("create table orders as select generate_series(1000, 1, -1) as id");
+            world.sql("grant select on orders to outbox_writer");
+            world.sql(&format!("set role outbox_writer; {}; reset role", code("select outbox_append")));
+            let expected = Vec::from_iter((1..=1000).map(|id| format!(r#"{{"id": {id}}}"#)));
+            assert_eq!(texts(world, "select payload from event_outbox order by id"), expected);
+        });
+    }
+
+    #[test]
+    fn the_purger_erases_the_events_of_one_customer_in_every_status() {
+        with_each_layout(|world| {
+            let queue = world.queue();
+            insert_each_status(world, &queue, "customer-3");
+            world.insert_with(&queue, "customer-4", "ordering_key", "'customer-4'");
+            world.sql(&format!("set role outbox_purger; {}; reset role", code("delete from event_outbox")));
+            assert_eq!(texts(world, "select payload from event_outbox"), ["customer-4"]);
+            world.once(&[], 0);
+            assert_eq!(bodies(world, &queue), ["customer-4"]);
+        });
+    }
+
+    #[test]
+    fn staging_publishes_its_own_events_and_none_from_production() {
+        with_each_layout(|world| {
+            let queue = world.queue();
+            insert_each_status(world, &queue, "customer-3");
+            world.insert_with(&queue, "delayed", "available_at", "now() + interval '1 hour'");
+            world.sql(&format!("insert into outbox_messages values (1, '{queue}', 'pending')"));
+
+            shell(code("DATABASE_URL="), &[("STAGING_URL", &world.database.url_as("outbox_oncall"))]);
+            world.sql(code("update outbox_messages"));
+            assert_eq!(["WAITING", "FAILED", "DEAD"].map(|it| world.count(it)), [0; 3]);
+            world.insert_with(&queue, "staging", "ordering_key", "'customer-3'");
+            world.once(&[], 0);
+            assert_eq!(bodies(world, &queue), ["staging"]);
+        });
+    }
+
+    #[test]
+    fn removing_outboxd_leaves_only_the_table_of_the_application() {
+        with_each_layout(|world| {
+            world.sql("alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8')");
+            init(&world.database.url);
+            assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
+
+            world.sql(block(FAQ, "sql"));
+            for role in texts(world, "select rolname::text from pg_roles where rolname like 'outbox\\_%'") {
+                world.sql(&code("drop owned").replace("outbox_relay", &role));
+            }
+            let left = "select relname::text from pg_class where relnamespace = 'public'::regnamespace
+                union select proname::text from pg_proc where pronamespace = 'public'::regnamespace";
+            assert_eq!(texts(world, left), ["outbox_messages"]);
+        });
+    }
+}
