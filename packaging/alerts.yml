@@ -1,18 +1,27 @@
 # Alerts for Prometheus: what is worth waking someone for (severity: page), and what may wait until morning (ticket).
 # See docs/monitoring.md, and docs/incident.md for what to do. Each alert says where to look first. A relay that runs reports its interval,
 # and gets the time of two polls more. Runs of cron do not: where they are more than some minutes apart, raise the limits
-# of OutboxdLagging, OutboxdRefused and OutboxdNoSuccess above that.
+# of OutboxdLagging, OutboxdRefused and OutboxdNoSuccess above that, and also the `for` of OutboxdRunFailed.
 groups:
   - name: outboxd
     rules:
+      # The three parts fire if there is no relay at all, if a target lacks its relay, and if a job has lost its last target.
+      # A target should have a relay if its job's name begins with "outboxd", or if it had a relay within the last day.
+      # A pod that a rollout has replaced is no longer a target, so it pages nobody.
       - alert: OutboxdGone
-        expr: absent(outboxd_build_info)
+        expr: >-
+          absent(outboxd_build_info)
+          or (
+            (up{job=~"outboxd.*"} or (up and on (job, instance) last_over_time(outboxd_build_info[1d])))
+            unless on (job, instance) outboxd_build_info
+          )
+          or (group by (job) (last_over_time(outboxd_build_info[1d])) unless on (job) (up or outboxd_build_info))
         for: 5m
         labels:
           severity: page
         annotations:
           summary: "outboxd is down or not scraped"
-          description: "None runs, or none is scraped: events may be sent by nobody. See: systemctl status outboxd"
+          description: "Its events may be sent by nobody. See: systemctl status 'outboxd*'. If you removed the relay and its target or metrics file on purpose, silence this alert for a day"
 
       - alert: OutboxdLagging
         expr: >-
@@ -74,12 +83,23 @@ groups:
           summary: "A queue confirms nothing: exchange '{{ $labels.exchange }}', routing key '{{ $labels.routing_key }}'"
           description: "Its events wait. The relay's log says whether other events wait too. See: rabbitmq-queues quorum_status QUEUE"
 
+      # The second part is for a new relay, because increase() misses what was counted before the first scrape.
+      # The third is for `outboxd once`. It also watches the table's count, because a run's file may be replaced before a scrape.
       - alert: OutboxdDeadEvents
-        expr: increase(outboxd_events_dead_total[15m]) > 0
+        expr: >-
+          increase(outboxd_events_dead_total[15m]) > 0
+          or (outboxd_events_dead_total > 0 and ignoring (reason) time() - process_start_time_seconds < 900)
+          or max without (outcome, status) (
+            max_over_time(outboxd_last_run_events{outcome="dead"}[15m]) > 0
+            or (
+              outboxd_events{status="dead"} - min_over_time(outboxd_events{status="dead"}[15m]) > 0
+              and ignoring (status) outboxd_last_run_timestamp_seconds
+            )
+          )
         labels:
           severity: page
         annotations:
-          summary: "Events are dead: {{ $labels.reason }}"
+          summary: "Events are dead{{ with $labels.reason }}: {{ . }}{{ end }}"
           description: "They wait for a person. See: outboxd list --status dead"
 
       - alert: OutboxdDeadEventsLeft
@@ -103,7 +123,9 @@ groups:
           description: "They may be sent again. See the log for the reason, and the table's triggers: outboxd check"
 
       - alert: OutboxdEventsGone
-        expr: increase(outboxd_events_gone_total[1h]) > 0
+        expr: >-
+          increase(outboxd_events_gone_total[1h]) > 0
+          or max_over_time(outboxd_last_run_events{outcome="gone"}[1h]) > 0
         labels:
           severity: ticket
         annotations:
@@ -120,7 +142,9 @@ groups:
           description: "See: outboxd status, which names each key's first event"
 
       - alert: OutboxdPossibleDuplicates
-        expr: sum without (reason) (increase(outboxd_possible_duplicates_total[1h])) > 1000
+        expr: >-
+          sum without (reason) (increase(outboxd_possible_duplicates_total[1h])) > 1000
+          or max_over_time(outboxd_last_run_events{outcome="unconfirmed"}[1h]) > 1000
         labels:
           severity: ticket
         annotations:
@@ -136,11 +160,12 @@ groups:
           summary: "outboxd does not know its backlog"
           description: "The table could not be looked at in time, so the alerts about lag and dead events are blind"
 
+      # `outboxd once` does not report on each server, so this alert takes the place of OutboxdServerDown.
       - alert: OutboxdRunFailed
         expr: outboxd_last_run_success == 0
-        for: 15m
+        for: 5m
         labels:
-          severity: ticket
+          severity: page
         annotations:
           summary: "The last run of outboxd once failed"
           description: "See the mail of cron, or: outboxd status"

@@ -6,7 +6,7 @@ use std::fs;
 use super::{get, promtool, shown};
 use crate::world::{World, temp_path};
 
-const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/alerts.yml");
+pub(super) const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/alerts.yml");
 const DASHBOARD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/grafana-dashboard.json");
 
 /// Returns every word of `text` that begins with `outboxd_` or `process_`.
@@ -116,7 +116,7 @@ mod slow {
             - {series: outboxd_blocked_keys, values: '0+0x90'}\n    alert_rule_test:\n";
         // Each alert is listed with a series that makes it fire.
         let firing = [
-            ("OutboxdGone", "up{job=\"outboxd\"}", "0+0x90", ""),
+            ("OutboxdGone", "up{job=\"node\"}", "1+0x90", ""),
             ("OutboxdLagging", "outboxd_oldest_due_age_seconds", "400+0x90", ""),
             ("OutboxdRefused", "outboxd_oldest_refused_age_seconds", "0+60x90", ""),
             ("OutboxdNotWritten", "outboxd_unmarked_events", "2+0x90", ""),

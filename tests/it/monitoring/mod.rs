@@ -8,6 +8,7 @@ mod health;
 mod logs;
 mod metrics;
 mod page;
+mod paging;
 mod rollout;
 mod secrets;
 mod sources;
