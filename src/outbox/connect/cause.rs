@@ -6,7 +6,7 @@
 use std::error::Error as _;
 use std::str::Utf8Error;
 
-use postgres::error::DbError;
+use postgres::error::{DbError, SqlState};
 
 use super::words::{PARTITION_ROUTING, REPLICA_IDENTITY_CHECK, is_inside};
 
@@ -48,7 +48,7 @@ pub(crate) enum Cause {
 impl Cause {
     pub(crate) fn of(error: &postgres::Error) -> Self {
         match error.as_db_error() {
-            Some(db) => Self::classify(db.code().code(), db.routine(), is_inside(db)),
+            Some(db) => Self::classify(sqlstate(db).code(), db.routine(), is_inside(db)),
             // The server checks a text's encoding on output only if it has to convert the text. Otherwise it sends
             // invalid bytes as they are, and the `postgres` crate fails to decode them as UTF-8.
             None if error.source().is_some_and(|it| it.is::<Utf8Error>()) => Self::Encoding,
@@ -72,7 +72,7 @@ impl Cause {
             ("0A000", _) if !in_function => Self::Unsupported,
             ("55P03", _) | (_, "40") => Self::Contention,
             // 53300 means "too many connections". Our session is already connected, so the error must come from a
-            // trigger that connects to another server.
+            // pooler, or from a trigger that connects to another server.
             ("53300", _) | (_, "08" | "57") => Self::Interrupted,
             (_, "53") => Self::Resources,
             ("42501", _) | (_, "25" | "55" | "58") => Self::Environment,
@@ -80,6 +80,16 @@ impl Cause {
             _ => Self::Unknown,
         }
     }
+}
+
+/// Returns the SQLSTATE by which an error is classified. The pooler Supavisor reports a full pool as XX000 (internal
+/// error), so only its message shows that it means 53300 (too many connections).
+pub(super) fn sqlstate(db: &DbError) -> &SqlState {
+    // The first text is for session mode, and the second for transaction mode. The letter case depends on the version.
+    const FULL_POOL: [&str; 2] = ["max clients reached", "max client connections reached"];
+    let is_full_pool = *db.code() == SqlState::INTERNAL_ERROR
+        && FULL_POOL.iter().any(|text| db.message().to_lowercase().contains(text));
+    if is_full_pool { &SqlState::TOO_MANY_CONNECTIONS } else { db.code() }
 }
 
 /// Returns whether a constraint, or an exception that a trigger raised, stopped the statement.

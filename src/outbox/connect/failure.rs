@@ -1,5 +1,6 @@
 //! Converts the PostgreSQL client's errors into our errors, which have a kind, one line without secrets, and a remedy.
-//! No other file may search the client's or the server's error texts. `cause.rs` decides whether a row is at fault.
+//! No other file may search the client's or the server's error texts. `cause.rs` decides whether a row is at fault, and
+//! corrects a pooler's SQLSTATE.
 
 use std::error::Error as _;
 
@@ -7,7 +8,7 @@ use postgres::error::{DbError, SqlState};
 
 use crate::error::{Error, Kind, Server};
 
-use super::cause::lacks_replica_identity;
+use super::cause::{lacks_replica_identity, sqlstate};
 use super::words::{is_inside, words};
 use crate::outbox::sql::quoted;
 use crate::shell;
@@ -85,7 +86,7 @@ pub(super) fn opening_failure(
         };
     };
     let ours = server_failure(what, db, db.message());
-    match *db.code() {
+    match *sqlstate(db) {
         SqlState::INSUFFICIENT_PRIVILEGE => {
             ours.with_remedy(format!("grant connect on database {} to {}", quoted(database), quoted(role)))
         }
@@ -139,7 +140,7 @@ fn client_failure(what: &str, reason: &str) -> Error {
 
 fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
     let text = format!("{what} failed: {message} (SQLSTATE {})", db.code().code());
-    let error = Error::new(kind_of(db.code()), text);
+    let error = Error::new(kind_of(sqlstate(db)), text);
     match *db.code() {
         _ if lacks_replica_identity(db) => {
             error.of_kind(Kind::Configuration).with_remedy(replica_identity(db))
@@ -148,7 +149,7 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         SqlState::OUT_OF_MEMORY => {
             error.with_remedy("the database is out of memory: its log says which limit to raise")
         }
-        _ if db.code().code().starts_with("53") => {
+        _ if sqlstate(db).code().starts_with("53") => {
             error.with_remedy("the database has run out of a resource: see the database's log for details")
         }
         SqlState::INSUFFICIENT_PRIVILEGE => error.with_remedy(ask_check_for_grant()),

@@ -111,14 +111,8 @@ fn init_refuses_to_run_through_a_pooler_and_says_to_connect_directly() {
 #[test]
 fn check_passes_and_init_names_the_way_out_behind_a_pooler_that_refuses_options_as_rds_proxy_does() {
     let mut world = World::new();
-    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let server = super::port(&world.database.url);
-    let url = super::with_port(&world.database.url, listener.local_addr().unwrap().port());
-    world.database.url = format!("{url}{}sslmode=disable", if url.contains('?') { '&' } else { '?' });
-    thread::spawn(move || {
-        for client in listener.incoming().flatten() {
-            thread::spawn(move || refuse_options(client, server));
-        }
+    behind_mock_pooler(&mut world, "0A000", "Feature not supported", |login, _| {
+        login.split(|byte| *byte == 0).any(|word| word == b"options")
     });
     let check = world.outboxd(&["check"]);
     assert_eq!(check.code, Some(0), "{check:?}");
@@ -126,19 +120,73 @@ fn check_passes_and_init_names_the_way_out_behind_a_pooler_that_refuses_options_
     assert!(init.code == Some(78) && init.stderr.contains("init --print"), "{init:?}");
 }
 
-/// Refuses a login that has the startup parameter `options`, and passes any other session on to the server's port.
-fn refuse_options(mut client: TcpStream, port: u16) -> io::Result<()> {
+#[test]
+fn a_full_pool_of_supavisor_is_an_outage_and_its_other_refusals_are_not() {
+    for (message, exit_code) in [
+        ("(EMAXCONNSESSION) max clients reached in session mode", 69),
+        ("(EMAXCONN) max client connections reached, limit: 200", 69),
+        ("Max client connections reached", 69),
+        ("Tenant or user not found", 78),
+    ] {
+        let mut world = World::new();
+        behind_mock_pooler(&mut world, "XX000", message, |_, _| true);
+        let output = world.once(&[], exit_code);
+        assert!(output.stderr.contains(&format!("{message} (SQLSTATE XX000)")), "{output:?}");
+        assert_eq!(output.stderr.contains("raise the connection limit"), exit_code == 69, "{output:?}");
+    }
+}
+
+#[test]
+fn one_free_connection_in_the_pool_of_supavisor_is_enough_for_a_backlog() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 400);
+    behind_mock_pooler(&mut world, "XX000", "max clients reached", |_, sessions| sessions > 0);
+    let output = world.once(&["--batch-rows", "50"], 0);
+    assert!(output.stderr.contains("continuing with one batch of events at a time"), "{output:?}");
+    assert_eq!(world.arrivals(&queue).len(), 400);
+}
+
+/// Puts a mock pooler in front of the world's database. `refuses` gets each startup message and the number of open
+/// sessions, and decides whether the login fails with `sqlstate` and `message`.
+fn behind_mock_pooler(world: &mut World, sqlstate: &str, message: &str, refuses: fn(&[u8], usize) -> bool) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    let server = super::port(&world.database.url);
+    let url = super::with_port(&world.database.url, listener.local_addr().unwrap().port());
+    world.database.url = format!("{url}{}sslmode=disable", if url.contains('?') { '&' } else { '?' });
+    let fields = format!("SFATAL\0C{sqlstate}\0M{message}\0\0");
+    let refusal = [b"E", &with_length(fields.as_bytes())[..]].concat();
+    thread::spawn(move || {
+        let mut sessions: Vec<thread::JoinHandle<_>> = Vec::new();
+        for mut client in listener.incoming().flatten() {
+            let Ok(login) = read_login(&mut client) else { continue };
+            sessions.retain(|session| !session.is_finished());
+            if refuses(&login, sessions.len()) {
+                let _ = client.write_all(&refusal);
+            } else {
+                sessions.push(thread::spawn(move || pass_on(client, &login, server)));
+            }
+        }
+    });
+}
+
+/// Puts a message's length before it. In PostgreSQL's protocol, the length includes its own four bytes.
+fn with_length(message: &[u8]) -> Vec<u8> {
+    [&u32::try_from(4 + message.len()).unwrap().to_be_bytes(), message].concat()
+}
+
+fn read_login(client: &mut TcpStream) -> io::Result<Vec<u8>> {
     let mut length = [0; 4];
     client.read_exact(&mut length)?;
     let mut login = vec![0; u32::from_be_bytes(length) as usize - length.len()];
     client.read_exact(&mut login)?;
-    if login.split(|byte| *byte == 0).any(|word| word == b"options") {
-        let fields = b"SFATAL\0C0A000\0MFeature not supported\0\0";
-        let length = u32::try_from(length.len() + fields.len()).unwrap().to_be_bytes();
-        return client.write_all(&[b"E", &length[..], fields].concat());
-    }
+    Ok(login)
+}
+
+/// Passes a session on to the server's port, until the client closes it.
+fn pass_on(mut client: TcpStream, login: &[u8], port: u16) -> io::Result<()> {
     let mut server = TcpStream::connect(("127.0.0.1", port))?;
-    server.write_all(&[&length[..], &login].concat())?;
+    server.write_all(&with_length(login))?;
     let (mut from_server, mut to_client) = (server.try_clone()?, client.try_clone()?);
     thread::spawn(move || io::copy(&mut from_server, &mut to_client));
     io::copy(&mut client, &mut server)?;
