@@ -92,6 +92,7 @@ spec:
               memory: 256Mi
           securityContext:
             allowPrivilegeEscalation: false
+            # A password command such as `az` writes to its home. For that, mount an emptyDir at /tmp, and set HOME=/tmp.
             readOnlyRootFilesystem: true
             capabilities:
               drop: [ALL]
