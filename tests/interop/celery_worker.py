@@ -1,15 +1,19 @@
-import json
 import os
-import sys
 
 import celery
+import kombu
 
-billing = celery.Celery("billing", broker=os.environ["AMQP_URL"])
+import invoices
+
+app = celery.Celery("billing", broker=os.environ["AMQP_URL"])
+app.conf.task_queues = [kombu.Queue("celery", no_declare=True, queue_arguments={"x-queue-type": "quorum"})]
+app.conf.task_acks_late = True
+app.conf.task_reject_on_worker_lost = True
 
 
-@billing.task(name="order.paid")
+@app.task(name="order.paid")
 def send_invoice(order):
-    print("handler got", json.dumps(order), file=sys.__stdout__, flush=True)
+    invoices.send(order)
 
 
-billing.Worker(pool_cls="solo").start()
+app.worker_main(["worker", "--concurrency=1"])

@@ -1,15 +1,17 @@
 import asyncio
-import json
 import os
 
-from faststream import FastStream, rabbit
+from faststream import FastStream
+from faststream.rabbit import RabbitBroker, RabbitQueue
 
-billing = rabbit.RabbitBroker(os.environ["AMQP_URL"])
+import invoices
+
+broker = RabbitBroker(os.environ["AMQP_URL"])
 
 
-@billing.subscriber(rabbit.RabbitQueue("billing", declare=False))
+@broker.subscriber(RabbitQueue("billing", declare=False))
 def send_invoice(order: int, note: str):
-    print("handler got", json.dumps({"order": order, "note": note}), flush=True)
+    invoices.send({"order": order, "note": note})
 
 
-asyncio.run(FastStream(billing).run())
+asyncio.run(FastStream(broker).run())

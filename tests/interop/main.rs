@@ -1,67 +1,127 @@
 //! `make interop`: each recipe of `docs/consumers.md`, as it is printed there, delivers an event to a handler of the real
-//! framework. The consumers beside this file read the queue that their recipe names, and print what the handler got.
+//! framework, and delivers it again after a crash. The consumers beside this file read the queue that their recipe names.
+//! Each handler prints its process id and what it got, and then sleeps for `WORK_SECONDS`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 #![allow(clippy::print_stderr, dead_code, unreachable_pub, unused_imports)]
 
 #[path = "../it/harness/mod.rs"]
 mod harness;
+mod recipes;
 #[path = "../it/world.rs"]
 mod world;
 
-use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use harness::Proc;
+use harness::{Proc, Servers, rabbit, unique, wait_until};
 use world::{DEADLINE, World};
 
 const PYTHON: &str = "target/interop/bin/python";
+const HANDLER_GOT: &str = " handler got ";
 
-fn delivers(heading: &str, program: &str, consumer: &str) {
-    // Recipes share their queue's name.
-    static TURN: Mutex<()> = Mutex::new(());
-    let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let after = |text: &'static str, mark: &str| text.split_once(mark).unwrap().1;
-    let section = after(include_str!("../../docs/consumers.md"), &format!("### {heading}\n"));
-    let recipe = after(section, "```toml\n").split("```").next().unwrap();
-    let queue = after(recipe, "routing_key = \"").split('"').next().unwrap();
+/// A handler that works this long is still at work when the test kills it.
+const UNTIL_KILLED: Duration = Duration::from_secs(3600);
 
-    let mut world = World::new();
-    let payload = json!({ "order": 7, "note": "\"größer\" {event_id}" });
-    world.broker.delete_queue(queue);
-    world.broker.declare_queue(queue, &[]);
-    world.configure(recipe);
-    world.insert("order.paid", &payload.to_string());
-    world.once(&[], 0);
+fn payload() -> Value {
+    json!({ "order": 7, "note": "\"größer\" {event_id}" })
+}
 
-    let environment = [("AMQP_URL", &*world.amqp_url), ("NODE_PATH", "target/interop/node_modules")];
-    let mut consumer = Proc::spawn(program, &[&format!("tests/interop/{consumer}")], &environment);
-    let line = consumer.wait_for_line("handler got ", DEADLINE);
-    assert_eq!(line.split_once("handler got ").unwrap().1.parse::<Value>().unwrap(), payload);
+/// A recipe under test. Each has its own virtual host, because recipes share their queue's name.
+struct Recipe {
+    world: World,
+    vhost: String,
+    queue: &'static str,
+    consumer: &'static str,
+}
+
+impl Recipe {
+    /// Declares the recommended queue, and publishes one event to it through the recipe's route.
+    fn publish(heading: &str) -> Recipe {
+        let (_, consumer) = recipes::CONSUMERS.into_iter().find(|it| it.0 == heading).unwrap();
+        let route = recipes::code_blocks(heading)[0];
+        let queue = route.split_once("routing_key = \"").unwrap().1.split('"').next().unwrap();
+
+        let vhost = unique("recipe");
+        rabbit().add_vhost(&vhost);
+        rabbit().set_permissions(&vhost, "guest", [".*"; 3]);
+        let url = format!("amqp://guest:guest@127.0.0.1:{}/{vhost}", rabbit().port());
+        let mut world = World::on(Servers::shared().database(), &url);
+        assert_eq!(world.outboxd(&["init"]).code, Some(0));
+        recipes::declare_recommended_queue(&world.broker, queue);
+        world.configure(route);
+        world.insert("order.paid", &payload().to_string());
+        world.once(&[], 0);
+        Recipe { world, vhost, queue, consumer }
+    }
+
+    /// Starts the consumer, and waits until its handler has the event. Returns the handler's process id too.
+    fn consume(&self, program: &str, work: Duration) -> (Proc, String) {
+        let environment = [
+            ("AMQP_URL", &*self.world.amqp_url),
+            ("WORK_SECONDS", &work.as_secs().to_string()),
+            ("NODE_PATH", "target/interop/node_modules"),
+            ("PYTHONDONTWRITEBYTECODE", "1"),
+        ];
+        let mut consumer = Proc::spawn(program, &[self.consumer], &environment);
+        let line = consumer.wait_for_line(HANDLER_GOT, DEADLINE);
+        let (process, got) = line.split_once(HANDLER_GOT).unwrap();
+        assert_eq!(got.parse::<Value>().unwrap(), payload());
+        (consumer, process.to_owned())
+    }
+
+    /// Counts unacknowledged messages. It asks the channels, because a quorum queue reports its count seconds late.
+    fn unacknowledged(&self) -> usize {
+        let channels = rabbit().ctl(&["list_channels", "vhost", "messages_unacknowledged"]);
+        let rows = channels.lines().filter_map(|line| line.split_once('\t'));
+        rows.filter(|(vhost, _)| *vhost == self.vhost).map(|(_, count)| count.parse::<usize>().unwrap()).sum()
+    }
+}
+
+fn survives_a_crash(heading: &str, program: &str) {
+    let recipe = Recipe::publish(heading);
+    let (consumer, _) = recipe.consume(program, UNTIL_KILLED);
+    assert_eq!(recipe.unacknowledged(), 1, "the message was acknowledged before the work was done");
+    consumer.kill();
+
+    let (mut consumer, _) = recipe.consume(program, Duration::ZERO);
+    wait_until("the message is acknowledged", DEADLINE, || (recipe.unacknowledged() == 0).then_some(()));
+    assert!(consumer.is_running(), "{consumer}");
+    assert_eq!(recipe.world.broker.queue_len(recipe.queue), 0);
 }
 
 #[test]
-fn celery_runs_its_task() {
-    delivers("Celery", PYTHON, "celery_worker.py");
+fn celery_gets_the_event_again_after_a_crash() {
+    survives_a_crash("Celery", PYTHON);
 }
 
 #[test]
-fn nestjs_calls_its_event_handler() {
-    delivers("NestJS", "node", "nest_service.js");
+fn nestjs_gets_the_event_again_after_a_crash() {
+    survives_a_crash("NestJS", "node");
 }
 
 #[test]
-fn symfony_calls_its_message_handler() {
-    delivers("Symfony Messenger", "php", "symfony_worker.php");
+fn symfony_gets_the_event_again_after_a_crash() {
+    survives_a_crash("Symfony Messenger", "php");
 }
 
 #[test]
-fn the_cloudevents_sdk_reads_the_event() {
-    delivers("CloudEvents", PYTHON, "cloudevents_reader.py");
+fn the_cloudevents_sdk_gets_the_event_again_after_a_crash() {
+    survives_a_crash("CloudEvents", PYTHON);
 }
 
 #[test]
-fn faststream_calls_its_subscriber() {
-    delivers("FastStream", PYTHON, "faststream_service.py");
+fn faststream_gets_the_event_again_after_a_crash() {
+    survives_a_crash("FastStream", PYTHON);
+}
+
+/// Celery runs a task in a child process. When only that child dies, the worker's connection stays open.
+#[test]
+fn celery_gets_the_event_again_when_only_the_tasks_process_is_killed() {
+    let recipe = Recipe::publish("Celery");
+    let (worker, child) = recipe.consume(PYTHON, UNTIL_KILLED);
+    assert_eq!(Proc::run("kill", &["-s", "KILL", &child], &[], DEADLINE).code, Some(0));
+    let runs = || worker.output().0.matches(HANDLER_GOT).count();
+    wait_until("the task runs again", DEADLINE, || (runs() == 2).then_some(()));
 }

@@ -1,10 +1,14 @@
+const timers = require("node:timers/promises");
+
 const common = require("@nestjs/common");
 const core = require("@nestjs/core");
 const microservices = require("@nestjs/microservices");
 
 class Invoices {
-  send(order) {
-    console.log(`handler got ${JSON.stringify(order)}`);
+  async send(order, context) {
+    console.log(`${process.pid} handler got ${JSON.stringify(order)}`);
+    await timers.setTimeout(process.env.WORK_SECONDS * 1000);
+    context.getChannelRef().ack(context.getMessage());
   }
 }
 
@@ -12,14 +16,17 @@ class Billing {}
 
 // What TypeScript makes of decorators.
 const send = { value: Invoices.prototype.send };
+microservices.Payload()(Invoices.prototype, "send", 0);
+microservices.Ctx()(Invoices.prototype, "send", 1);
 Reflect.decorate([microservices.EventPattern("order.paid")], Invoices.prototype, "send", send);
 Reflect.decorate([common.Controller()], Invoices);
 Reflect.decorate([common.Module({ controllers: [Invoices] })], Billing);
 
 async function main() {
+  const urls = [process.env.AMQP_URL];
   const service = await core.NestFactory.createMicroservice(Billing, {
     transport: microservices.Transport.RMQ,
-    options: { urls: [process.env.AMQP_URL], queue: "billing" },
+    options: { urls, queue: "billing", noAssert: true, noAck: false },
   });
   await service.listen();
 }

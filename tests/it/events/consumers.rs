@@ -1,10 +1,16 @@
-//! A route's `headers` and `body` (`docs/consumers.md`). `make interop` tries them on real frameworks.
+//! A route's `headers` and `body`, and the queue of `docs/consumers.md`. `make interop` tries them on real frameworks.
 
+#[path = "../../interop/recipes.rs"]
+mod recipes;
+
+use std::fs;
+
+use amiquip::Connection;
 use outboxd::config::{Config, Given, Origin, parse_toml};
 use outboxd::relay::Stage1;
 use serde_json::{Value, json};
 
-use crate::harness::AmqpValue;
+use crate::harness::{AmqpValue, unique, wait_until};
 use crate::world::{DEADLINE, World};
 
 const ID: &str = "01ARZ3NDEKTSV4RRFFQ69G5FAV";
@@ -154,5 +160,33 @@ fn every_toml_example_on_the_consumers_page_is_a_valid_configuration() {
     for block in pages.iter().flat_map(|page| page.split("```toml").skip(1)) {
         let builder = Config::new("postgres://h/d", "amqp://h").unwrap().builder();
         builder.toml(block.split("```").next().unwrap()).unwrap().build().unwrap();
+    }
+}
+
+#[test]
+fn the_consumers_of_make_interop_have_the_lines_that_their_recipes_print() {
+    for (heading, path) in recipes::CONSUMERS {
+        let consumer = fs::read_to_string(path).unwrap();
+        let printed = &recipes::code_blocks(heading)[1..];
+        assert!(!printed.is_empty(), "{heading} has no lines for its consumer");
+        for block in printed {
+            assert!(consumer.contains(block), "{path} lacks:\n{block}");
+        }
+    }
+}
+
+/// RabbitMQ 4 drops a message after 20 redeliveries by default. With a limit of -1, RabbitMQ 3.10 redelivers nothing.
+#[test]
+fn the_recommended_queue_keeps_an_event_whose_consumer_keeps_crashing() {
+    let mut world = World::new();
+    let queue = unique("recommended");
+    recipes::declare_recommended_queue(&world.broker, &queue);
+    world.insert(&queue, "{}");
+    world.once(&[], 0);
+    for delivery in 1..=25 {
+        let mut connection = Connection::insecure_open(&world.amqp_url).unwrap();
+        let channel = connection.open_channel(None).unwrap();
+        wait_until(&format!("delivery {delivery}"), DEADLINE, || channel.basic_get(&queue, false).unwrap());
+        connection.close().unwrap();
     }
 }

@@ -1,0 +1,32 @@
+//! Reads the queue and the recipes of `docs/consumers.md`, for `make interop` and for `tests/it`.
+
+use serde_json::{Map, Value};
+
+use crate::harness::{AmqpValue, Broker};
+
+/// Each tested recipe's heading, with the consumer that runs its lines.
+pub const CONSUMERS: [(&str, &str); 5] = [
+    ("Celery", "tests/interop/celery_worker.py"),
+    ("NestJS", "tests/interop/nest_service.js"),
+    ("Symfony Messenger", "tests/interop/symfony_worker.php"),
+    ("CloudEvents", "tests/interop/cloudevents_reader.py"),
+    ("FastStream", "tests/interop/faststream_service.py"),
+];
+
+/// Returns the code blocks under a heading. A recipe's first block is its route, and the others are for its consumer.
+pub fn code_blocks(heading: &str) -> Vec<&'static str> {
+    let page = include_str!("../../docs/consumers.md");
+    let (_, rest) = page.split_once(&format!("## {heading}\n")).unwrap();
+    let section = rest.split("\n##").next().unwrap();
+    section.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap().1).collect()
+}
+
+/// Declares a queue with the arguments that the page recommends.
+pub fn declare_recommended_queue(broker: &Broker, queue: &str) {
+    let printed: Map<String, Value> = serde_json::from_str(code_blocks("Declare the queue")[0]).unwrap();
+    let arguments = printed.iter().map(|(name, value)| match value {
+        Value::String(text) => (name.as_str(), AmqpValue::LongString(text.clone())),
+        number => (name.as_str(), AmqpValue::LongLongInt(number.as_i64().unwrap())),
+    });
+    broker.declare_queue(queue, &Vec::from_iter(arguments));
+}
