@@ -13,7 +13,7 @@ use std::env;
 use std::error::Error;
 use std::time::Duration;
 
-use amiquip::{Connection, ConsumerMessage, ConsumerOptions, Delivery, QueueDeclareOptions};
+use amiquip::{Connection, ConsumerMessage, ConsumerOptions, Delivery};
 use outboxd::inbox;
 use outboxd::postgres::{Client, NoTls};
 
@@ -50,7 +50,8 @@ fn consume(
     let channel = connection.open_channel(None)?;
     // The broker delivers at most 20 messages that this consumer has not acknowledged yet.
     channel.qos(0, 20, false)?;
-    let queue = channel.queue_declare(queue, QueueDeclareOptions { durable: true, ..Default::default() })?;
+    // The declaration is passive, because the broker refuses any other that does not repeat the queue's arguments.
+    let queue = channel.queue_declare_passive(queue)?;
     let consumer = queue.consume(ConsumerOptions { no_ack: false, ..Default::default() })?;
     while let Ok(message) = consumer.receiver().recv_timeout(idle) {
         let ConsumerMessage::Delivery(delivery) = message else {
