@@ -79,6 +79,26 @@ fn init_reports_values_too_long_for_an_index_in_a_partitioned_table() {
     assert_complete(&mut world);
 }
 
+/// The test moves a row itself, because Debian 12 has no pg_partman 5. It inserts through the parent table, whose
+/// identity column applies to the partitions only from PostgreSQL 17 on.
+#[test]
+fn the_pg_partman_script_lets_a_row_be_moved_with_its_id() {
+    let mut world = world_of(layout());
+    init(&world, 0);
+    let script = include_str!("../../../packaging/pg_partman.sql");
+    world.sql(script.split_once("begin;\ncreate schema partman").unwrap().0);
+    assert_complete(&mut world);
+
+    let queue = world.queue();
+    let id = world.insert(&queue, "{}");
+    world.once(&[], 0);
+    world.sql(
+        "with moved as (delete from event_outbox_published_default returning *)
+        insert into event_outbox table moved",
+    );
+    assert_eq!(world.row(id).status, "PUBLISHED");
+}
+
 #[test]
 fn the_commands_and_a_source_work_on_the_manuals_partitioned_table() {
     let mut world = world_of(layout());
