@@ -11,7 +11,7 @@ use outboxd::config::Config;
 use outboxd::outbox;
 use postgres::{Client, NoTls};
 
-use crate::harness::{AmqpValue, Broker, Message, Output, Proc, Servers, wait_until};
+use crate::harness::{AmqpValue, Broker, Message, Output, Proc, Servers, unique, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// Returns the path of a built example. `cargo test` builds the examples; `cargo test --test it` uses those already
@@ -103,6 +103,16 @@ fn the_consumer_example_handles_each_duplicated_event_once() {
     let row = world.client.query_one(sql, &[]).unwrap();
     assert_eq!((row.get::<_, i64>(0), row.get::<_, i64>(1)), (3, 3));
     assert_eq!(arrived(&world, "order.paid", &events).len(), 0);
+}
+
+#[test]
+fn the_consumer_example_reads_a_quorum_queue() {
+    let mut world = World::new();
+    let queue = unique("quorum");
+    world.broker.declare_queue(&queue, &[("x-queue-type", AmqpValue::LongString("quorum".into()))]);
+    world.insert(&queue, "{}");
+    world.once(&[], 0);
+    Proc::spawn(example("consumer"), &[&queue], &world.env()).wait_for_line("handled: {}", DEADLINE);
 }
 
 /// The demo's servers. They stop when their standard input closes, so they also stop if the tests are killed.
