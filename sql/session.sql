@@ -80,7 +80,7 @@ select current_setting('TimeZone') as name, to_char(now(), 'TZH:TZM') as utc_off
 
 -- name: direct
 -- Returns whether the session reaches the server without a pooler. The session was opened with the startup option
--- outboxd.direct, which a pooler does not pass on.
+-- outboxd.direct, which most poolers do not pass on.
 -- Locks: none.
 select current_setting('outboxd.direct', true) is not null
 

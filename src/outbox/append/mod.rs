@@ -243,6 +243,9 @@ pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<Str
 /// The call takes one round trip per 10,000 events or 64 MiB, and none for an empty list. If any event could never be
 /// sent, no event is written.
 ///
+/// Each key of an [ordered](NewEvent::ordered) event takes a place in the server's lock table, which by default holds
+/// about 12,000. Split more keys over several transactions, or raise `max_locks_per_transaction`.
+///
 /// # Errors
 /// Fails in the same cases as [`append`]. If an event could never be sent, the error gives its index in `events`,
 /// counted from 0.
