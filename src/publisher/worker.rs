@@ -324,9 +324,11 @@ impl ChannelWorker {
     /// Processes the confirm `first` and all confirms that are queued behind it, and reports their verdicts to the
     /// session.
     fn confirm(&mut self, first: Confirm) {
-        // A slow nack does not answer a probe, which therefore waits for its timeout; see `is_slow_nack`.
+        // A slow nack does not show that the queue works (see `is_slow_nack`), but no confirm can follow it. So the probe
+        // times out now, and the next probe shows whether the queue is back.
         let is_probe = matches!(self.role, WorkerRole::Probe(_));
         if is_probe && matches!(first, Confirm::Nack(_)) && self.oldest().is_some_and(is_slow_nack) {
+            self.timeout = Duration::ZERO;
             return;
         }
         let (mut answered, mut times) = (Vec::new(), Vec::new());
