@@ -11,7 +11,7 @@
 //!
 //! - The event spends no attempt. Its status and `fail_count` stay as they are, so missing confirms never make it DEAD.
 //! - `last_error` becomes `unconfirmed xN: <reason>; it may have been delivered and is sent again`, where N counts the
-//!   unconfirmed attempts in a row.
+//!   unconfirmed attempts in a row. Earlier timeouts do not count once an attempt ends in another way.
 //! - After the first and the second such attempt, the event is due again at once. From the third on it backs off,
 //!   starting at `backoff_base` and doubling up to `backoff_max`, but for some seconds at least. It does not back off if
 //!   the cause may lie elsewhere: if it shared a lost connection with other messages, or its destination confirms nothing.
@@ -120,11 +120,15 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
         // No confirm came, so the broker may or may not have the message. `fail_count` is not raised, and the text in
         // `last_error` makes the next send carry the header `x-outboxd-possible-duplicate`.
         Outcome::Unknown(why) => {
-            let in_a_row = unconfirmed_in_a_row(before).saturating_add(1);
+            // A timeout points to the destination and not to the event, which may have been its probe for hours. So a
+            // timeout causes no back-off, and the count starts again at the first attempt that ends in another way.
+            let is_timeout = last_error::timed_out(Some(&last_error::unconfirmed(1, &why)));
+            let starts_again = last_error::timed_out(before) && !is_timeout;
+            let in_a_row = if starts_again { 1 } else { unconfirmed_in_a_row(before).saturating_add(1) };
             // If several messages were in flight when the connection was lost, any of them may have caused the loss, so
             // none backs off. They are resent at once in smaller groups, until the one that breaks the connection is in
             // flight alone.
-            let backs_off = in_a_row >= BACKOFF_AFTER && !attempt.is_shared;
+            let backs_off = in_a_row >= BACKOFF_AFTER && !attempt.is_shared && !is_timeout;
             // This event may break the connection each time it is sent. So even if `backoff_base` is tiny, its back-off
             // is at least one second for each unconfirmed attempt, up to ten seconds. Other events can use the new
             // connection meanwhile.

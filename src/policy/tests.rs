@@ -101,6 +101,17 @@ fn an_event_does_not_back_off_after_losing_a_connection_that_other_events_also_u
 }
 
 #[test]
+fn timeouts_cause_no_back_off_and_do_not_count_towards_a_later_one() {
+    let probe = event(0, Some(&last_error::unconfirmed(11, last_error::HAD_TO_GO_ON)));
+    for (why, in_a_row) in [(last_error::HAD_TO_GO_ON, 12), ("connection lost: reset", 1)] {
+        assert_eq!(
+            settlement(&probe, Outcome::Unknown(why.into()), &RETRY),
+            Settlement::Unconfirmed { backoff: None, reason: last_error::unconfirmed(in_a_row, why) }
+        );
+    }
+}
+
+#[test]
 fn an_event_is_suspected_of_breaking_the_connection_after_three_lost_connections() {
     for (last_error, expected) in [
         (None, false),

@@ -165,7 +165,10 @@ impl Destinations {
         // A row does not show that its probe was lost after the claim had stopped waiting.
         let has_lost_probe = self.tracked.get(&destination.key).is_some_and(|it| it.has_lost_probe);
         let tries = last_error::unconfirmed_in_a_row(row.last_error.as_deref());
-        let is_suspect = policy::is_suspect(row) || (has_lost_probe && tries >= policy::SUSPECT_AFTER);
+        // Another probe could be written as a timeout, which would start the count of lost connections again.
+        let has_lost_connection = tries > 0 && !last_error::timed_out(row.last_error.as_deref());
+        let is_suspect = policy::is_suspect(row)
+            || (has_lost_probe && (has_lost_connection || tries >= policy::SUSPECT_AFTER));
         is_suspect && !self.has_member(&destination.group, State::Silent)
     }
 
