@@ -232,6 +232,11 @@ impl Rabbit {
         self.call_on_queue("sys:resume", queue);
     }
 
+    /// Kills the process of a classic queue. The broker starts it again, and nacks the messages that it had not confirmed.
+    pub fn restart_queue(&self, queue: &str) {
+        self.call_on_queue("(fun(Pid) -> exit(Pid, kill), ok end)", queue);
+    }
+
     fn call_on_queue(&self, function: &str, queue: &str) {
         let name = format!("rabbit_misc:r(<<\"/\">>, queue, <<\"{queue}\">>)");
         self.eval(&format!(

@@ -3,11 +3,12 @@
 //! These tests read no clock. A relay that waits for the silent queue resets its connection, so they count connections.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
 
-use crate::harness::{ExchangeType, Proxy, rabbit, unique, wait_until};
+use crate::harness::{Direction, ExchangeType, Proxy, rabbit, unique, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, World, temp_path};
 
@@ -143,6 +144,46 @@ fn a_silent_tenant_does_not_pause_a_tenant_with_a_similar_routing_key() {
 }
 
 #[test]
+fn thousands_of_customers_beside_a_silent_one_are_sent_and_the_log_never_calls_it_well() {
+    let mut scene = Scene::new();
+    let exchange = scene.bind("customer.*", "customer.0.big");
+    // With this delay, a probe for each customer would take longer than the deadline.
+    scene.proxy.delay(Direction::ToClient, Duration::from_millis(20));
+    scene.insert("paid", 1, "routing_key", "'customer.0.big'");
+    let mut relay =
+        scene.world.start(&[&TIMEOUT[..], &["--interval", "100ms", "--exchange", &exchange]].concat());
+    let mut published = 0;
+    wait_until("the queue is blamed", DEADLINE, || {
+        scene.insert("mail", 1, "routing_key", "'customer.mail'");
+        published += 1;
+        scene.world.wait_for_published_by(&relay, published);
+        relay.output().1.contains("other events are still sent").then_some(())
+    });
+    scene.insert("paid", BACKLOG, "routing_key", "'customer.' || n");
+    scene.world.wait_for_published_by(&relay, published + BACKLOG);
+
+    scene.world.sql("delete from event_outbox");
+    relay.wait_for_line("no longer probed", DEADLINE);
+    relay.signal("TERM");
+    let output = relay.wait(DEADLINE);
+    assert!(!output.stderr.contains("are gone"), "{output:?}");
+}
+
+#[test]
+fn a_slow_nack_ends_a_probe_without_waiting_for_its_timeout() {
+    let mut scene = Scene::new();
+    scene.world.insert_many(&scene.silent, 10);
+    scene.world.sql("update event_outbox set last_error = 'unconfirmed x1: no confirm from its destination'");
+    let relay =
+        scene.world.start(&["--publish-timeout", "90s", "--claim-max-idle", "5m", "--interval", "100ms"]);
+    wait_until("a nack of the probe would be slow", DEADLINE, || {
+        (scene.count("last_retried_at < now() - interval '6 seconds'") > 0).then_some(())
+    });
+    rabbit().restart_queue(&scene.silent);
+    scene.world.wait_for_published_by(&relay, 10);
+}
+
+#[test]
 fn events_for_a_silent_queue_arrive_in_order_once_the_queue_confirms_again() {
     let mut scene = Scene::new();
     let (healthy, silent) = (scene.healthy.clone(), scene.silent.clone());
@@ -225,7 +266,7 @@ fn once_waits_for_the_late_confirm_of_its_probe_and_then_sends_the_rest() {
 fn stage_1_leaves_the_events_of_a_silent_queue_to_the_relay() {
     let mut scene = Scene::new();
     let mut config = Config::new(&scene.world.database.url, &scene.world.amqp_url).unwrap();
-    config.broker.publish_timeout = std::time::Duration::from_secs(2);
+    config.broker.publish_timeout = Duration::from_secs(2);
     let stage1 = Stage1::start(config).unwrap();
     let mut publish = |queue: &str| {
         let id = scene.world.insert(queue, "{}");
