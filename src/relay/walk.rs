@@ -12,8 +12,8 @@
 //!   the events that the other searches miss, such as a row with a low id that was committed late, or a row that was
 //!   changed by hand.
 //! - **Keys by name.** When a claim is settled and one of its ordering keys has more events, a claim asks for that key.
-//!   The relay also remembers the keys and rows that another relay is sending, and asks for them at each poll. So it
-//!   takes over when the other relay ends.
+//!   The relay also remembers the keys and rows that another relay is sending, and asks for them as often as for
+//!   due times. So it takes over when the other relay ends.
 //! - **The newest end.** A busy relay claims the newest rows once a second, so that new events need not wait for a
 //!   backlog.
 //!
@@ -66,6 +66,7 @@ const SWEEP_PAUSE_FACTOR: u32 = 50;
 const SWEEP_PAUSE_MAX: Duration = Duration::from_secs(10);
 
 /// The relay searches for events whose back-off or scheduled time has ended at most this often, however often it polls.
+/// The same holds for the rows that other sessions have locked.
 const DUE_TIMES_PAUSE: Duration = Duration::from_millis(500);
 
 /// A claim counts as small if it returns fewer events than this, or names fewer keys.
@@ -227,6 +228,7 @@ impl Walk {
         if batch.more_after.is_none() || (batch.events.is_empty() && had_longest_span) {
             self.due_times = Turn { is_wanted: false, not_before: clock::after(DUE_TIMES_PAUSE) };
             self.due_since = asked_at;
+            self.keys.ask_for_missed();
         }
     }
 
@@ -275,7 +277,10 @@ impl Cursor for Walk {
             return;
         }
         self.pass.get_or_insert_with(|| self.new_ids.begin_pass(self.is_thorough));
-        self.keys.ask_for_missed();
+        // The end of a search by due time asks for the missed heads, but they must not wait for one that takes many drains.
+        if self.due_times.is_wanted && clock::since(self.due_times.not_before) > DUE_TIMES_PAUSE {
+            self.keys.ask_for_missed();
+        }
         self.due_times.is_wanted = true;
         // A thorough walk does not end before its sweep does, so it would never end if each drain asked for another.
         self.sweeps.is_wanted |= was_over || !self.is_thorough;
@@ -307,7 +312,9 @@ impl Cursor for Walk {
             }
             Place::Sweep => {
                 if self.sweep.is_none() {
-                    (self.sweeps.is_wanted, self.sweep_end) = (false, self.new_ids.after);
+                    // A pass through a backlog may take minutes, and does not return to the rows that it has passed.
+                    let passed = self.pass.map_or(START, |pass| pass.position);
+                    (self.sweeps.is_wanted, self.sweep_end) = (false, self.new_ids.after.max(passed));
                 }
                 self.sweep.get_or_insert_with(|| Scan::new(ScanKind::Sweep, START)).scope(SPAN_MAX, rows_max)
             }

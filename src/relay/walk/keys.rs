@@ -27,7 +27,7 @@ pub(super) struct WaitingKeys {
     /// The heads that the current drain asks for. They may be locked or blocked, so the claim leaves the later events of
     /// their keys alone.
     doubtful: BTreeSet<Head>,
-    /// The due heads that a claim could not take. The next poll asks for them again, because the relay that is sending
+    /// The due heads that a claim could not take. A later poll asks for them again, because the relay that is sending
     /// them may end at any time.
     missed: BTreeSet<Head>,
     small_claims: Throttle,
@@ -82,7 +82,7 @@ impl WaitingKeys {
         add(&mut self.doubtful, heads);
     }
 
-    /// Makes the next claims try again for the due events that earlier claims could not lock. Each poll calls this.
+    /// Makes the next claims try again for the due events that earlier claims could not lock.
     pub(super) fn ask_for_missed(&mut self) {
         add(&mut self.doubtful, std::mem::take(&mut self.missed));
     }

@@ -338,3 +338,21 @@ fn a_row_that_a_claim_by_range_has_skipped_is_read_again() {
     model.run(SECOND / 10, SECOND / 10);
     assert!(model.is_sent(100_550));
 }
+
+#[test]
+fn locked_rows_are_asked_for_twice_a_second_however_often_the_relay_wakes_up() {
+    let mut walk = Model::beside(10_000).walk;
+    let locked = || Batch { missed: vec![Head::OfKey("a".into())], ..Batch::default() };
+    walk.keys.met(&locked());
+    let mut claims = 0;
+    for _ in 0..50 {
+        set_clock(Some(clock::after(SECOND / 50)));
+        walk.begin();
+        while let Some(scope) = walk.next(ROWS_MAX, &HashSet::new) {
+            let is_for_heads = matches!(scope, ClaimScope::Heads(_));
+            claims += u32::from(is_for_heads);
+            walk.claimed(&scope, &if is_for_heads { locked() } else { Batch::default() }, Duration::ZERO);
+        }
+    }
+    assert_eq!(claims, 2);
+}
