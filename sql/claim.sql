@@ -96,12 +96,16 @@ with span as materialized (
     select id from span where key is null and is_due
     union all
     select unnest(ids) from keys where has_head
+), heads as materialized (
+    select array_agg(id::bigint) as ids, array_agg(key::text) as keys
+    from (select id, key from span where key is null and is_due union all select head, key from keys) as free
 )
 select
     claimed.*,
     summary.*,
-    case when row_number() over () = 1 then heads.ids end as head_ids,
-    case when row_number() over () = 1 then heads.keys end as head_keys
+    -- The arrays come from subqueries, because a join would copy them for each row.
+    case when row_number() over () = 1 then (select ids from heads) end as head_ids,
+    case when row_number() over () = 1 then (select keys from heads) end as head_keys
 from (
     select
         count(*) as span_rows,
@@ -109,10 +113,6 @@ from (
         min(id) filter (where state in ('young', 'tried'))::bigint as first_early
     from span
 ) as summary
-cross join (
-    select array_agg(id::bigint) as ids, array_agg(key::text) as keys
-    from (select id, key from span where key is null and is_due union all select head, key from keys) as free
-) as heads
 left join (
 {claimed}
 ) as claimed on true
