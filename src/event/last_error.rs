@@ -150,12 +150,16 @@ pub(crate) fn nacked() -> String {
 }
 
 /// Returns the `last_error` for a returned message that a blank column has diverted from its route. The text replaces
-/// the advice at the end of `returned`, because no change of the route helps such an event.
+/// the advice at the end of `returned`, because that advice is to set `accept`.
 pub(crate) fn diverted(returned: &str, column: &str) -> String {
     let cause = returned.rsplit_once("; ").map_or(returned, |(cause, _advice)| cause);
+    let for_fanout = match column {
+        "exchange" => "",
+        _ => "; for a fanout or headers exchange, set routing_key = \"\" in the route",
+    };
     format!(
         "{cause}; the event's {column} is blank, so unroutable = \"accept\" does not apply: \
-         correct that column, or provide a queue"
+         correct that column, or provide a queue{for_fanout}"
     )
 }
 

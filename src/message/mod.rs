@@ -14,7 +14,7 @@ use crate::event::Row;
 use crate::event::last_error::may_be_duplicate;
 use crate::event::{Event, Payload};
 use crate::route;
-use crate::route::{RouteEntry, RouteTable};
+use crate::route::{ExchangeType, RouteEntry, RouteTable};
 
 pub use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
 pub(crate) use headers::{check_frame, headers_size};
@@ -152,6 +152,7 @@ impl RouteEntry {
         let is_routes_key = |key| limits::routing_key(event, &self.routing_key).is_ok_and(|it| it == key);
         match self.overrides(event) {
             (Some(exchange), _) if is_blank(exchange) && exchange != self.exchange => Some("exchange"),
+            (exchange, _) if self.ignores_routing_key(exchange.unwrap_or(&self.exchange)) => None,
             (_, Some(key)) if !is_blank(key) => None,
             (_, Some(key)) if !is_routes_key(key) => Some("routing_key"),
             _ => [
@@ -163,6 +164,13 @@ impl RouteEntry {
             .find(|(column, value)| value.is_some_and(is_blank) && self.routing_key.uses(column))
             .map(|(column, _)| column),
         }
+    }
+
+    /// Returns whether this route declares `exchange` with a type that ignores the routing key. An exchange that only a row
+    /// names may exist with any type.
+    fn ignores_routing_key(&self, exchange: &str) -> bool {
+        let is_own = !exchange.is_empty() && exchange == self.exchange;
+        is_own && matches!(self.declare, Some(ExchangeType::Fanout | ExchangeType::Headers))
     }
 }
 

@@ -74,6 +74,30 @@ fn a_row_with_a_blank_routing_key_is_delivered_by_a_fanout_exchange() {
     assert_eq!(Vec::from_iter(world.broker.drain_ready(&queue).iter().map(|it| &*it.routing_key)), [""]);
 }
 
+#[test]
+fn a_blank_routing_key_is_accepted_without_a_subscriber_if_the_route_shows_that_the_key_does_not_matter() {
+    const REMEDY: &str = "routing_key = \"\"";
+    let mut world = World::new();
+    for (kind, line, status) in [
+        (ExchangeType::Fanout, "declare = 'fanout'", "PUBLISHED"),
+        (ExchangeType::Headers, "declare = 'headers'", "PUBLISHED"),
+        (ExchangeType::Fanout, REMEDY, "PUBLISHED"),
+        (ExchangeType::Fanout, "", "DEAD"),
+        (ExchangeType::Topic, "declare = 'topic'", "DEAD"),
+    ] {
+        let exchange = unique("news");
+        world.broker.declare_exchange(&exchange, kind);
+        world.configure(&format!(
+            "[[route]]\nevent_type = '*'\nexchange = '{exchange}'\nunroutable = 'accept'\n{line}"
+        ));
+        let id = world.insert_with("news", "{}", "created_at, routing_key", "'2020-01-01', ''");
+        world.once(&["--max-failures", "1"], if status == "DEAD" { 75 } else { 0 });
+        let row = world.row(id);
+        assert_eq!(row.status, status, "{line}");
+        assert!(row.last_error.as_ref().is_none_or(|error| error.contains(REMEDY)), "{row:?}");
+    }
+}
+
 /// Returns a world whose route accepts unroutable messages, and a queue that subscribes to the ordering key `7`.
 fn subscribed_to_a_key(further_configuration: &str) -> (World, String) {
     let world = World::new();
