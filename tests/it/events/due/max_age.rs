@@ -105,3 +105,34 @@ fn a_preview_counts_the_age_of_a_source_row_from_its_due_time() {
         "{said}"
     );
 }
+
+#[test]
+fn the_next_event_of_a_key_is_sent_only_after_expired_is_committed() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let ids = ["now() - interval '2 hours', null", "now(), now()", "now(), null"].map(|times| {
+        world.insert_with(&queue, "{}", "ordering_key, created_at, expired_at", &format!("'k', {times}"))
+    });
+    world.sql(
+        "create function refuse() returns trigger language plpgsql as 'begin raise check_violation; end';
+        create trigger refuse before update on event_outbox for each row
+            when (new.status = 'EXPIRED' and new.expired_at is null) execute function refuse()",
+    );
+    world.outboxd(&["once", "--min-age", "0s", "--max-age", "1h"]);
+    assert_eq!(world.row(ids[1]).status, "EXPIRED");
+    world.once(&["--min-age", "0s"], 0);
+    assert_eq!(world.arrivals(&queue), [ids[0], ids[2]].map(|id| world.row(id).event_id));
+}
+
+#[test]
+fn a_backlog_of_one_key_expires_in_few_transactions() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 5000);
+    world.insert_with(&queue, "{}", "created_at", "now()");
+    world.sql("update event_outbox set ordering_key = 'k'");
+    world.once(&["--min-age", "0s", "--max-age", "30m"], 0);
+    assert_eq!((world.count("EXPIRED"), world.published()), (5000, 1));
+    let transactions = world.client.query("select distinct xmin::text from event_outbox", &[]).unwrap().len();
+    assert!(transactions < 50, "{transactions}");
+}
