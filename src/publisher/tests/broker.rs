@@ -129,6 +129,12 @@ impl ModelledBroker {
         }
     }
 
+    /// Ends the silence of a queue, which loses the messages that have waited for it.
+    pub(super) fn restart(&mut self, queue: &str) {
+        self.silent.remove(queue);
+        self.held.retain(|message| queue_of(&message.routing_key) != queue);
+    }
+
     /// Returns the number of messages that the broker has read, but will not enqueue until their queue recovers.
     pub(crate) fn held(&self) -> usize {
         self.held.len()

@@ -9,7 +9,8 @@ use crate::event::last_error::Doubt;
 use crate::event::{Attempt, Reason};
 use crate::message::Message;
 
-use super::broker::{ModelledBroker, Nature};
+use super::broker::{ModelledBroker, Nature, queue_of};
+use crate::publisher::amiquip::client::ANSWER_LIMIT;
 use crate::publisher::amiquip::convert::ChannelError;
 use crate::publisher::dispatcher::Dispatcher;
 use crate::publisher::preflight::{ExchangeCache, Presence};
@@ -30,6 +31,8 @@ pub(crate) struct ModelledWorker {
     /// worker.
     suspect_window: Option<SuspectWindow>,
     waiting_since: u64,
+    /// True once the worker's probe has had a slow nack.
+    has_slow_nack: bool,
 }
 
 struct PendingConfirm {
@@ -56,6 +59,7 @@ impl ModelledWorker {
             returns: Vec::new(),
             suspect_window,
             waiting_since: now,
+            has_slow_nack: false,
         }
     }
 
@@ -404,6 +408,20 @@ impl ModelledConnection {
         self.dispatch(broker, now);
     }
 
+    /// Turns the pending confirms of a queue into nacks. As in `worker.rs`, a slow nack does not answer a probe, but ends
+    /// its wait.
+    pub(super) fn nack_unconfirmed(&mut self, queue: &str, now: u64) {
+        let is_of_queue = |confirm: &PendingConfirm| queue_of(&confirm.routing_key) == queue;
+        for probe in self.probes.iter_mut().filter(|it| it.verdicts.iter().any(is_of_queue)) {
+            if Duration::from_micros(now - probe.waiting_since) > ANSWER_LIMIT {
+                probe.verdicts.clear();
+                probe.has_slow_nack = true;
+            }
+        }
+        let confirms = self.all_workers_mut().flat_map(|worker| &mut worker.verdicts);
+        confirms.filter(|it| is_of_queue(it)).for_each(|confirm| confirm.is_ack = false);
+    }
+
     fn check_for_stalls(&mut self, broker: &mut ModelledBroker, now: u64) {
         if matches!(self.state, State::Blocked { .. }) {
             return self.all_workers_mut().for_each(|worker| worker.waiting_since = now);
@@ -416,7 +434,7 @@ impl ModelledConnection {
                 .outstanding()
                 .next()
                 .map(|job| job.id)
-                .filter(|_| now - worker.waiting_since > timeout)
+                .filter(|_| worker.has_slow_nack || now - worker.waiting_since > timeout)
         };
         for probe in &mut self.probes {
             let wait = probe.ledger.outstanding().find_map(|job| job.probe_wait).unwrap_or_default();

@@ -32,6 +32,12 @@ impl BrokerHub {
         Self { broker: ModelledBroker::new(seed), connections: BTreeMap::new(), opened: 0, now: 0 }
     }
 
+    /// Restarts a silent queue. The broker nacks the messages that the queue has not confirmed.
+    pub(crate) fn restart_queue(&mut self, queue: &str) {
+        self.broker.restart(queue);
+        self.connections.values_mut().for_each(|connection| connection.nack_unconfirmed(queue, self.now));
+    }
+
     /// Returns whether any connection can still make progress without a further call from a relay.
     pub(crate) fn is_busy(&self) -> bool {
         self.connections.values().any(|it| it.is_busy(&self.broker))

@@ -9,6 +9,7 @@
 //!
 //! A run has two halves. Faults strike in the first, and `checks.rs` sees that nothing is lost or reordered. In the
 //! second the faults stay as they are, and `recovery.rs` sees that the sendable events leave in time.
+//! `incidents.rs` plays the shapes that are too large or too long for such a run.
 //!
 //! Each of these defects, if put into the relay, is found within a few hundred simulated runs: settling before the
 //! confirm, ignoring returned messages, applying a multiple ack to all messages, skipping an event of a key, sending a
@@ -21,6 +22,7 @@
 
 mod checks;
 mod faults;
+mod incidents;
 mod recovery;
 mod relays;
 mod search;

@@ -232,7 +232,7 @@ fn fix(world: &mut World) {
 
 /// Makes the broker close one connection, or all of them if `all` is true. In the second case the broker may also stay
 /// down.
-fn lose_connections(world: &mut World, all: bool) {
+pub(super) fn lose_connections(world: &mut World, all: bool) {
     world.duplicates_max += world.at_stake();
     let mut hub = world.servers.hub.borrow_mut();
     let hub = &mut *hub;

@@ -198,6 +198,20 @@ impl Writers {
         self.open.push(Open { rows, ends_at: 0, commits: true });
     }
 
+    /// Writes `count` events for `queue` in one short transaction, after `adjust` has changed each row.
+    pub(super) fn write(
+        &mut self,
+        count: u64,
+        queue: &'static str,
+        now: u64,
+        chance: &mut Chance,
+        adjust: impl Fn(&mut ModelRow),
+    ) {
+        let mut rows = Vec::from_iter((0..count).map(|_| self.row(queue, now, chance)));
+        rows.iter_mut().for_each(adjust);
+        self.open.push(Open { rows, ends_at: now, commits: true });
+    }
+
     /// Returns the next row, with an event for `queue` that is due at once.
     fn row(&mut self, queue: &'static str, now: u64, chance: &mut Chance) -> ModelRow {
         self.last_id += 1;

@@ -1,0 +1,164 @@
+//! Plays the incidents that a random run is too small or too short for. Each has one relay with the default timeout and
+//! back-offs. The seed decides the moment of each fault, the broker's distance, and the order of all steps.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use crate::config::{Config, Settings};
+use crate::outbox::SPAN_MAX;
+use crate::outbox::tests::rows::{ModelRow, micros};
+
+use super::faults::{FaultMix, lose_connections};
+use super::traffic::{FREED_KEY, QUEUES, Routing, Stream, Writers};
+use super::world::{SECOND, World};
+use super::{SEEDS, checks, number, search};
+
+/// The steady writer's events go to this queue.
+const STEADY: &str = QUEUES[0];
+const WELL: &str = "queue-2";
+const SILENT: &str = "queue-3";
+
+/// An incident takes much longer than a random run, so it is played once for this many of those.
+const RUNS_PER_INCIDENT: u64 = 500;
+
+fn seeds() -> Range<u64> {
+    match number("SIM_SEED") {
+        Some(seed) => seed..seed + 1,
+        None => 0..number("SIM_SEEDS").unwrap_or(SEEDS).div_ceil(RUNS_PER_INCIDENT),
+    }
+}
+
+/// Plays an incident for each seed, beginning with an empty table, and checks that nothing is lost or reordered.
+fn play(routing: Routing, incident: impl Fn(&mut World)) {
+    for seed in seeds() {
+        let mut config = Settings::from(Config::new("postgres://u@h/d", "amqp://u@h").unwrap());
+        (config.interval, config.min_age, config.batch_rows) = (Duration::from_secs(1), Duration::ZERO, 500);
+        let mut world = World::new(seed);
+        (world.faults.kind, world.faults.next_at) = (FaultMix::Servers, u64::MAX);
+        (world.writers, world.on_dead) = (Writers::new(0, true, routing), config.on_dead);
+        {
+            let (mut rows, mut hub) = (world.servers.rows.borrow_mut(), world.servers.hub.borrow_mut());
+            (rows.weight, rows.time_for_dead_rows) = (1, 0);
+            rows.claim_max_idle = micros(config.database.claim_max_idle);
+            hub.broker.round_trip = world.chance.between(5_000, 20_000);
+            hub.broker.confirm_time = hub.broker.round_trip;
+        }
+        world.relays.truncate(1);
+        world.relays[0].config = config;
+        incident(&mut world);
+        world.finish();
+        checks::at_the_end(&world);
+    }
+}
+
+fn write(world: &mut World, count: u64, queue: &'static str, adjust: impl Fn(&mut ModelRow)) {
+    world.writers.write(count, queue, world.now, &mut world.chance, adjust);
+}
+
+fn pass_time(world: &mut World, time: u64) {
+    let until = world.now + time;
+    while world.now < until {
+        world.step();
+    }
+}
+
+/// Silences the queue [`SILENT`], and plays for a number of seconds that is drawn from `seconds`.
+fn keep_silent(world: &mut World, seconds: Range<u64>) {
+    world.servers.hub.borrow_mut().broker.silent.insert(SILENT);
+    let time = world.chance.between(seconds.start * SECOND, seconds.end * SECOND);
+    pass_time(world, time);
+}
+
+fn first_waiting(world: &World, is_meant: impl Fn(&ModelRow) -> bool) -> Option<ModelRow> {
+    world.servers.rows.borrow().rows.iter().find(|row| row.is_unfinished() && is_meant(row)).cloned()
+}
+
+#[track_caller]
+fn assert_sent(world: &World, is_meant: impl Fn(&ModelRow) -> bool) {
+    let row = first_waiting(world, is_meant);
+    assert!(
+        row.is_none(),
+        "with SIM_SEED={}, this event still waits at {} µs: {row:?}",
+        world.seed,
+        world.now
+    );
+}
+
+#[test]
+fn one_silent_customer_holds_up_neither_thousands_of_others_nor_another_type() {
+    // On a named exchange the customers form one group. On the default exchange, each is a group of its own.
+    for exchange in [Some("shop"), None] {
+        play(Routing::KeyForEachEvent, |world| {
+            let of_customer = |row: &mut ModelRow| (row.event_type, row.exchange) = ("paid", exchange);
+            world.writers.stream = Some(Stream::of_events(1, SECOND / 2));
+            write(world, 1, SILENT, of_customer);
+            keep_silent(world, 40..100);
+            let began = world.now;
+            write(world, 3000, WELL, of_customer);
+            while world.now < began + 15 * SECOND {
+                pass_time(world, SECOND / 2);
+                assert_sent(world, |row| row.event_type == STEADY && row.created_at + 4 * SECOND < world.now);
+            }
+            assert_sent(world, |row| row.event_type == "paid" && row.created_at == began);
+        });
+    }
+}
+
+#[test]
+fn a_queue_gets_its_events_soon_after_a_nack_has_ended_its_silence() {
+    play(Routing::ByType, |world| {
+        world.writers.stream = Some(Stream::of_events(1, SECOND / 2));
+        write(world, 20, SILENT, |_| ());
+        keep_silent(world, 40..80);
+        world.servers.hub.borrow_mut().restart_queue(SILENT);
+        pass_time(world, 5 * SECOND);
+        assert_sent(world, |row| row.event_type == SILENT);
+    });
+}
+
+#[test]
+fn two_lost_connections_after_a_long_silence_make_no_event_back_off() {
+    play(Routing::ByType, |world| {
+        write(world, 20, SILENT, |row| row.key = Some("a"));
+        keep_silent(world, 100..200);
+        for _ in 0..2 {
+            lose_connections(world, false);
+            keep_silent(world, 2..10);
+        }
+        world.servers.hub.borrow_mut().broker.resume(SILENT);
+        pass_time(world, 10 * SECOND);
+        assert_sent(world, |_| true);
+    });
+}
+
+#[test]
+fn the_event_behind_a_skipped_one_does_not_wait_for_the_first_pass_to_end() {
+    play(Routing::ByType, |world| {
+        world.servers.rows.borrow_mut().weight = SPAN_MAX / 5;
+        world.servers.hub.borrow_mut().broker.confirm_time = SECOND / 2;
+        world.relays[0].config.batch_rows = 5;
+        // The blocked rows fill six spans, for which a sweep needs twelve seconds.
+        world.writers.write_blocked(30, &mut world.chance);
+        write(world, 1000, WELL, |_| ());
+        pass_time(world, 5 * SECOND);
+        search::free_a_key(world);
+        pass_time(world, 30 * SECOND);
+        assert_sent(world, |row| row.key == Some(FREED_KEY));
+        assert!(first_waiting(world, |row| row.event_type == WELL).is_some(), "the backlog is too short");
+    });
+}
+
+#[test]
+fn an_event_that_was_taken_for_too_old_is_not_overtaken_if_the_next_relay_has_no_max_age() {
+    play(Routing::ByType, |world| {
+        world.relays[0].config.max_age = Some(Duration::from_secs(5));
+        pass_time(world, 10 * SECOND);
+        write(world, 3, WELL, |row| (row.key, row.created_at) = (Some("a"), SECOND));
+        write(world, 3, WELL, |row| row.key = Some("a"));
+        while world.servers.hub.borrow().broker.received.is_empty() {
+            world.step();
+        }
+        world.kill(0);
+        world.relays[0].config.max_age = None;
+    });
+}
