@@ -38,6 +38,7 @@ mod faults;
 mod fleet;
 mod inbox;
 mod ledger;
+mod migration;
 mod mutants;
 mod mute;
 mod run;

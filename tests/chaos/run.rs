@@ -13,13 +13,13 @@ use crate::check::{Change, Facts, Logs, Violations};
 use crate::cluster::NODE_FAULTS;
 use crate::consumers::consume;
 use crate::dice::Dice;
-use crate::faults::{Injector, Kind, clean_up, migrate, restore};
+use crate::faults::{Injector, Kind, clean_up, restore};
 use crate::fleet::Fleet;
-use crate::ledger::{Entry, Fault, Ledger, Millis, now};
+use crate::ledger::{Entry, Ledger, Millis, now};
 use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS, Table};
 use crate::world::{self, World, lock};
 use crate::writers::{PLAIN_APPEND, WRITERS, Writer};
-use crate::{mute, silence, takeover};
+use crate::{migration, mute, silence, takeover};
 
 /// The run starts with this much time without faults, to measure the relays' normal use of resources.
 const CALM: Duration = Duration::from_secs(6);
@@ -198,9 +198,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
             takeover::strike_alone(world, &fleet, ledger, transactions.fetch_add(1, Ordering::Relaxed));
         }
         if plan.kinds.contains(&Kind::Migration) {
-            // One migration runs alone, so that each run has writers' waits that no other fault excuses.
-            let (kind, start) = (Kind::Migration.name(), migrate(world, Duration::from_secs(2)));
-            ledger.append(&[Entry::Fault(Fault { kind, relay: None, start, healed: now() })]);
+            migration::strike_alone(world, ledger, transactions.fetch_add(1, Ordering::Relaxed));
         }
         let until = Instant::now() + plan.faults;
         let met = Mutex::default();
