@@ -22,17 +22,36 @@ pub fn judge(facts: &Facts, violations: &mut Violations) {
         let lasted = lasted(facts, fault);
         if lasted > gone_within(&fault.kind) {
             let Fault { kind, healed, .. } = fault;
-            violations
-                .add("I17", format!("{lasted} ms after {kind} ended at {healed}, its backlog was not gone"));
+            let progress = progress(facts, fault);
+            violations.add(
+                "I17",
+                format!("{lasted} ms after {kind} ended at {healed}, its backlog was not gone; {progress}"),
+            );
         }
     }
 }
 
+/// Describes how the key of a backlog's last event was sent. Many events with short pauses point to a slow machine, and a
+/// long pause points to the relays.
+fn progress(facts: &Facts, fault: &Fault) -> String {
+    let last = backlog(facts, fault).max_by_key(|event| published_at(event));
+    let key = last.and_then(|event| event.attempt.key.as_ref());
+    let of_key = backlog(facts, fault).filter(|event| event.attempt.key.as_ref() == key);
+    let mut times = vec![fault.healed];
+    times.extend(of_key.filter_map(published_at).filter(|at| *at > fault.healed));
+    times.sort_unstable();
+    let pause = times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or(0);
+    format!("the last key, {key:?}, had {} events left, and paused for at most {pause} ms", times.len() - 1)
+}
+
+fn backlog<'f>(facts: &'f Facts, fault: &Fault) -> impl Iterator<Item = &'f Event> {
+    facts.events.values().filter(|event| event.attempt.at <= fault.healed && is_free(event))
+}
+
 /// How long the backlog lasted after the end of a fault. Only the time until another fault is under way counts.
 pub fn lasted(facts: &Facts, fault: &Fault) -> Millis {
-    let backlog = facts.events.values().filter(|event| event.attempt.at <= fault.healed && is_free(event));
     // I1 and I4 judge the events that were never published.
-    let gone = backlog.filter_map(published_at).max().unwrap_or(0);
+    let gone = backlog(facts, fault).filter_map(published_at).max().unwrap_or(0);
     let later_faults = facts.faults.iter().filter(|other| other.healed > fault.healed);
     let disturbed = later_faults.map(|other| other.start).min().unwrap_or(Millis::MAX);
     gone.min(disturbed).saturating_sub(fault.healed)
