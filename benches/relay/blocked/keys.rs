@@ -15,7 +15,7 @@ use crate::world::{Events, World};
 /// The queue that refuses every message, and the type of the blocked events.
 const FULL: &str = "full";
 
-/// A new relay reads the blocked rows twice. It gets this long for that, because the figures are about the time after it.
+/// A new relay reads the blocked rows twice. It gets this long for that, and that cost is measured apart.
 const FIRST_PASS: Duration = Duration::from_secs(12);
 
 /// The database's load is watched for this long in each case.
@@ -58,10 +58,19 @@ pub fn idle(world: &World) -> Table {
              has {EVENTS_PER_KEY} events.\n\
              Pages are read from the cache or the disk, and include those of indexes. \"Tables\" are the pages read over \
              the size of the table.\n\
-             Beside blocked keys, a relay's first {FIRST_PASS:?} do not count. One round of {:?}.",
+             A new relay reads the blocked rows twice. \"The start\" is its first {FIRST_PASS:?}, and all other figures \
+             beside blocked keys begin after that. One round of {:?}.",
             watched()
         ),
-        &["backlog", "`interval`", "the table, pages", "tables/s", "PostgreSQL, % of a core"],
+        &[
+            "backlog",
+            "`interval`",
+            "the table, pages",
+            "the start, tables",
+            "the start, PostgreSQL's CPU in s",
+            "tables/s",
+            "PostgreSQL, % of a core",
+        ],
     );
     let (many_keys, one_key) = (keys_backing_off(33_000), one_key_backing_off(1_000_000));
     let cases = [
@@ -71,14 +80,27 @@ pub fn idle(world: &World) -> Table {
     for (name, backlog) in cases {
         let size = fill(world, &backlog);
         for interval in ["1s", "100ms"] {
-            let relay = past_first_pass(world, &["--interval", interval, "--min-age", "0s"]);
+            let (cpu_at_start, mut relay) = (server_cpu_seconds(world.postgres), None);
+            let start = statements::during(world, || {
+                relay = Some(past_first_pass(world, &["--interval", interval, "--min-age", "0s"]));
+            });
             let cpu_before = server_cpu_seconds(world.postgres);
             let counts = statements::during(world, || thread::sleep(watched()));
             let percent = (server_cpu_seconds(world.postgres) - cpu_before) * 100.0 / counts.seconds;
-            stop(relay);
+            stop(relay.unwrap());
 
             let tables = counts.pages / size / counts.seconds;
-            table.row(&name, &[interval.into(), count(size as usize), number(tables), number(percent)]);
+            table.row(
+                &name,
+                &[
+                    interval.into(),
+                    count(size as usize),
+                    number(start.pages / size),
+                    number(cpu_before - cpu_at_start),
+                    number(tables),
+                    number(percent),
+                ],
+            );
             floor::at_most("the percentage of a core", percent, 8.0);
             if interval == "1s" {
                 floor::at_most("the number of tables a second", tables, 1.0);
