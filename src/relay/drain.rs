@@ -344,9 +344,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if let Some(error) = self.phase.error() {
             return Err(error.clone());
         }
-        if self.destinations.drained(is_over) {
-            self.report.forgot_silences(&self.destinations.silences());
-        }
+        self.destinations.drained(is_over);
         match self.broker.state() {
             _ if stop.requested() && !is_over => Ok(DrainEnd::Stopped),
             // The broker has blocked the connection, though not yet for `publish_timeout`. Report the alarm anyway,

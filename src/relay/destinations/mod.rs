@@ -21,12 +21,6 @@
 //! - Having been a probe does not slow an event later.
 //! - While no destination of a group is silent, one confirm clears the whole group.
 //!
-//! Three more hold beside a silent queue:
-//!
-//! - A claim's whole wait for probes is bounded, however many destinations it has.
-//! - Once many destinations have confirmed for each one that has not, the untried ones are sent without a probe.
-//! - Only an answer shows that a queue is well. Forgetting a destination shows nothing.
-//!
 //! `destination.rs` defines destinations and groups, and `state.rs` has the states of a destination.
 
 mod destination;
@@ -34,7 +28,7 @@ mod rejected;
 mod silences;
 mod state;
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::time::{Duration, Instant};
 
@@ -55,8 +49,7 @@ use state::{Probe, Tracked};
 
 /// A claim waits this long for the confirm of a probe, and not at all if the probe is likely to fail. The wait can be
 /// short, because a later confirm still counts. It is divided by the number of running probes, so that a queue that
-/// works gets its turn before the probes of many silent ones have timed out. A claim that is older than this keeps no
-/// further events waiting for their turn.
+/// works gets its turn before the probes of many silent ones have timed out.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 /// A probe of a silent destination waits for this many times `publish_timeout`. The wait is long, because the confirm
@@ -83,15 +76,11 @@ pub(super) enum Admission {
     Send,
     /// The event is sent as a probe. The caller reports that with [`Destinations::begin_probe`].
     Probe,
-    /// The event stays in its claim while a claim waits for a probe; see [`Destinations::keeps_waiting`].
+    /// The event stays in its claim while a claim waits for a probe, which takes at most [`PATIENCE`].
     Wait,
     /// The event is left in the table, unchanged.
     Pause,
 }
-
-/// The decisions that were made for the ready events of one claim, by [`Destinations::decided_as`]. A decision may scan all
-/// tracked destinations, so it is made only once. It holds until a probe begins or the drain goes on.
-pub(super) type Decisions = HashMap<String, Admission>;
 
 /// The reason to look again at the events that claims have left in the table. The later variant is the more urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -152,8 +141,7 @@ impl Destinations {
         });
     }
 
-    /// Decides on an event of a claim that has locked its rows at `locked_at`.
-    pub(super) fn admit(&mut self, row: &Row, locked_at: Instant, decisions: &mut Decisions) -> Admission {
+    pub(super) fn admit(&mut self, row: &Row) -> Admission {
         // An unreadable event becomes DEAD without being sent.
         if row.unreadable.is_some() {
             return Admission::Send;
@@ -165,34 +153,9 @@ impl Destinations {
             return Admission::Send;
         }
         let destination = self.destination_of(row);
-        let decision = decisions.entry(self.decided_as(&destination).into());
-        match *decision.or_insert_with(|| self.admission(&destination)) {
+        match self.admission(&destination) {
             Admission::Probe if self.may_end_connections(row, &destination) => Admission::Send,
-            Admission::Probe => {
-                decisions.clear();
-                Admission::Probe
-            }
-            Admission::Wait if clock::since(locked_at) > PATIENCE => {
-                self.revisit = Some(Revisit::ToSend);
-                Admission::Pause
-            }
             admission => admission,
-        }
-    }
-
-    /// Returns whether the events of a claim that were told to wait would get the same answer now.
-    pub(super) fn keeps_waiting(&self, locked_at: Instant) -> bool {
-        clock::since(locked_at) <= PATIENCE && self.tracked.values().any(Tracked::is_awaited)
-    }
-
-    /// Returns a text that is the same for all destinations of which the relay knows the same.
-    fn decided_as<'d>(&self, Destination { group, key }: &'d Destination) -> &'d str {
-        if self.tracked.contains_key(key) {
-            key
-        } else if self.members(group).next().is_some() {
-            group
-        } else {
-            ""
         }
     }
 
@@ -243,19 +206,9 @@ impl Destinations {
             State::Confirming => false,
             State::Doubted | State::Undecided | State::Silent => true,
             State::Untried if self.has_member(group, State::Confirming) => {
-                // The probes of a group take turns, so a running one may stand for a silent destination that has none.
-                let shows_silence =
-                    |it: &Tracked| it.is_silent_now(self.publish_timeout) || it.probe().is_some();
                 self.has_member(group, State::Silent)
-                    && self.members(group).any(shows_silence)
-                    && !nearly_all_confirm(self.members(group))
             }
-            State::Untried if self.members(group).next().is_some() => {
-                self.tracked.values().any(Tracked::is_alarming)
-            }
-            State::Untried => {
-                self.tracked.values().any(Tracked::is_alarming) && !nearly_all_confirm(self.tracked.values())
-            }
+            State::Untried => self.tracked.values().any(Tracked::is_alarming),
         }
     }
 
@@ -275,20 +228,20 @@ impl Destinations {
     /// Returns whether a probe of the destination has failed before, or its group has had probes and no answer.
     fn is_likely_to_fail(&self, destination: &Destination) -> bool {
         let Destination { group, key } = destination;
+        let is_unanswered =
+            |it: &Tracked| it.has_failed_probe() || (it.probe().is_some() && !it.is_awaited());
         self.tracked.get(key).is_some_and(Tracked::has_failed_probe)
-            || (self.members(group).any(Tracked::is_unanswered) && !self.has_member(group, State::Confirming))
+            || (self.members(group).any(is_unanswered) && !self.has_member(group, State::Confirming))
     }
 
     /// Returns the destinations whose events the next claim leaves out.
     pub(super) fn paused(&self) -> PausedDestinations {
         let mut paused = PausedDestinations::default();
         paused.beginnings.extend(self.rejected.groups.iter().cloned());
-        let mut of_untried = HashMap::new();
         for (key, Tracked { group, .. }) in &self.tracked {
             let own = self.admission(&Destination { group: group.clone(), key: key.clone() });
-            let untried =
-                of_untried.entry(group).or_insert_with(|| self.admission(&Destination::untried(group)));
-            match (own == Admission::Pause, *untried == Admission::Pause) {
+            match (own == Admission::Pause, self.admission(&Destination::untried(group)) == Admission::Pause)
+            {
                 (true, true) => paused.beginnings.push(group.clone()),
                 (true, false) => paused.beginnings.push(key.clone()),
                 (false, true) => {
@@ -340,18 +293,6 @@ impl Destinations {
     }
 }
 
-/// Returns whether [`PROBES_MAX`] of these destinations have confirmed for each one that is unanswered. An untried one is
-/// then very likely well, and thousands of further probes would cost more than the one timeout that a mistake costs.
-/// Keys that are hashed over a few queues never get that far, because too many of them lead to the silent queue.
-fn nearly_all_confirm<'t>(destinations: impl Iterator<Item = &'t Tracked>) -> bool {
-    let (mut confirming, mut unanswered) = (0, 0);
-    for destination in destinations {
-        confirming += usize::from(destination.state() == State::Confirming);
-        unanswered += usize::from(destination.is_unanswered());
-    }
-    confirming >= PROBES_MAX * unanswered.max(1)
-}
-
 // These methods learn about destinations from rows and outcomes.
 impl Destinations {
     /// Doubts the destination of the first claimed event whose last attempt has timed out, in this process or in
@@ -366,8 +307,7 @@ impl Destinations {
 
     /// Learns from the outcome that a claim gets for one of its events.
     pub(super) fn received(&mut self, job: JobId, event: &Event, attempt: &Attempt) {
-        let probed = if self.is_probe(job, event) { self.probed_by(job) } else { None };
-        match (probed, &attempt.doubt) {
+        match (self.probed_by(job), &attempt.doubt) {
             (Some(probed), Some(Doubt::Abandoned(_))) => probed.stop_waiting(),
             (Some(_), _) => drop(self.end_probe(job, attempt)),
             (None, Some(Doubt::Overdue)) => {
@@ -392,12 +332,12 @@ impl Destinations {
     }
 
     /// Returns the entry of the event's destination. If the map is full, the entry that was idle longest makes room.
-    /// Those whose probes have failed go last.
     fn track(&mut self, Destination { group, key }: Destination, event: &Event) -> &mut Tracked {
         if self.tracked.len() >= ENTRIES_MAX && !self.tracked.contains_key(&key) {
             let without_probe = self.tracked.iter().filter(|(_, it)| it.probe().is_none());
-            let idlest = without_probe.max_by_key(|(_, it)| (!it.has_failed_probe(), it.idle_time()));
-            if let Some(idlest) = idlest.map(|(key, _)| key.clone()) {
+            if let Some(idlest) =
+                without_probe.max_by_key(|(_, it)| it.idle_time()).map(|(key, _)| key.clone())
+            {
                 self.tracked.remove(&idlest);
             }
         }
@@ -412,10 +352,9 @@ impl Destinations {
     }
 
     /// Forgets what is no longer needed after a drain. `has_found_all` is true if the drain ended with nothing due.
-    /// Returns whether a destination whose probe had failed was forgotten.
-    pub(super) fn drained(&mut self, has_found_all: bool) -> bool {
+    pub(super) fn drained(&mut self, has_found_all: bool) {
         // A destination that has had no event to probe with for so long may never get another, as with `order.17`.
-        let (unused_after, unanswered) = (2 * self.long_wait(), self.unanswered());
+        let unused_after = 2 * self.long_wait();
         self.tracked.retain(|_, it| it.state() == State::Confirming || it.idle_time() < unused_after);
         if self.tracked.values().all(|it| it.state() == State::Confirming) {
             self.tracked.clear();
@@ -423,7 +362,6 @@ impl Destinations {
         } else if has_found_all && !self.has_tried_others {
             (self.has_tried_others, self.revisit) = (true, Some(Revisit::ToSend));
         }
-        self.unanswered() < unanswered
     }
 }
 
@@ -465,9 +403,6 @@ impl Destinations {
 
     /// Ends a probe with its last outcome, and returns the version of its event.
     pub(super) fn end_probe(&mut self, job: JobId, attempt: &Attempt) -> Option<Version> {
-        let group = self.probed_by(job)?.group.clone();
-        let failed_in_group = self.members(&group).filter(|it| it.has_failed_probe()).count();
-        let was_group_silent = failed_in_group > 1 && self.is_reported_whole(&group);
         let probed = self.probed_by(job)?;
         let version = probed.end_probe(attempt)?.version;
         if probed.state() != State::Confirming {
@@ -475,15 +410,10 @@ impl Destinations {
             self.revisit = self.revisit.max(Some(Revisit::ToProbe));
             return Some(version);
         }
-        // The answer ends the doubts about its own event and about the other destinations of its group. A silent
-        // destination has to answer for itself, unless it was only a sample of a silent group.
-        let (of_event, timeout) = (Destination::of_row(job.row).group, self.publish_timeout);
-        self.tracked.retain(|_, it| match it.state() {
-            _ if it.group != group && it.group != of_event => true,
-            State::Confirming => true,
-            State::Silent => it.is_silent_now(timeout) || (it.group == group && !was_group_silent),
-            State::Untried | State::Doubted | State::Undecided => it.probe().is_some(),
-        });
+        // The answer ends the doubts about its own event and about the other destinations of its group.
+        let (groups, timeout) =
+            ([Destination::of_row(job.row).group, probed.group.clone()], self.publish_timeout);
+        self.tracked.retain(|_, it| !groups.contains(&it.group) || it.outlasts_answer_in_group(timeout));
         (self.has_tried_others, self.revisit) = (true, Some(Revisit::ToSend));
         Some(version)
     }
@@ -502,15 +432,6 @@ impl Destinations {
         // Before an event is sent, the publisher may open a channel to ask whether its exchange exists. So every
         // destination needs a probe again, which keeps its events back until a channel is free.
         self.forget_confirms();
-    }
-
-    /// Returns whether the event's job is a probe. This runs for every outcome, so it does not scan the destinations.
-    fn is_probe(&self, job: JobId, event: &Event) -> bool {
-        let has_job = |destination: Destination| {
-            self.tracked.get(&destination.key).and_then(Tracked::probe).is_some_and(|probe| probe.job == job)
-        };
-        !self.tracked.is_empty()
-            && (has_job(Destination::of(event, &self.routing)) || has_job(Destination::of_row(event.id)))
     }
 
     fn probed_by(&mut self, job: JobId) -> Option<&mut Tracked> {
