@@ -36,7 +36,6 @@ fn secured(identity: &Identity) -> Secured {
             ("s.key".into(), identity.key_text()),
             ("ca.pem".into(), ca),
         ],
-        ..PostgresOptions::default()
     };
     let server = Postgres::start(&options);
     let database = server.database_from("outbox", init);
