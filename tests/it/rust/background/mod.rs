@@ -33,6 +33,16 @@ fn free(world: &mut World) -> i64 {
     world.client.query_one(sql, &[]).unwrap().get(0)
 }
 
+/// Waits until a claim holds an event. This query locks no row, because the claim would skip a locked one, and the relays
+/// of these tests do not poll again.
+fn wait_for_claim(world: &mut World) {
+    let sql = "select from event_outbox \
+        where status = 'WAITING' and xmax in (select backend_xid from pg_stat_activity)";
+    wait_until("an event is claimed", DEADLINE, || {
+        (world.client.execute(sql, &[]).unwrap() > 0).then_some(())
+    });
+}
+
 #[test]
 fn a_nudge_sends_an_event_before_the_next_poll() {
     let mut world = World::new();
@@ -230,7 +240,7 @@ mod slow {
         rabbit.freeze();
         world.insert(&queue, "{}");
         handle.nudge();
-        wait_until("the event is claimed", DEADLINE, || (free(&mut world) == 0).then_some(()));
+        wait_for_claim(&mut world);
         let started = Instant::now();
         // Both results are correct. Only a hang would be wrong.
         let stopped = handle.stop(Duration::from_secs(2));

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use outboxd::config::Config;
 use outboxd::relay::{Happening, Relay, RelayHandle, Stop, Stopped};
 
-use super::{config, free, has_ticked};
+use super::{config, free, has_ticked, wait_for_claim};
 use crate::harness::{Direction, Postgres, PostgresOptions, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, World, init};
 
@@ -206,11 +206,7 @@ mod slow {
                 }
                 world.insert(&queue, "{}");
                 handle.nudge();
-                wait_until("it is claimed", DEADLINE, || {
-                    let total: i64 =
-                        world.client.query_one("select count(*) from event_outbox", &[]).unwrap().get(0);
-                    (free(&mut world) < total).then_some(())
-                });
+                wait_for_claim(&mut world);
                 if dropped {
                     drops(handle);
                 } else {
