@@ -50,6 +50,9 @@ pub(super) fn check(world: &mut World) {
 fn time_of_new_relays(seed: u64, limit: u64) -> u64 {
     let mut world = World::new(seed);
     world.play_first_half();
+    // A relay with a low `max_age` is quick only because it sends nothing, and chance decides which relay gets a key.
+    let highest = world.relays.iter().map(|it| it.config.max_age).max_by_key(|age| (age.is_none(), *age));
+    world.relays.iter_mut().for_each(|it| it.config.max_age = highest.flatten());
     world.restart_relays();
     let mut wait = Wait::begin(&world);
     assert!(

@@ -76,8 +76,6 @@ pub(super) struct World {
     pub(super) relays: Vec<RelayProcess>,
     pub(super) faults: Faults,
     pub(super) on_dead: OnDead,
-    /// The relays of a random run agree on `max_age`. `incidents.rs` has two that differ.
-    max_age: Option<Duration>,
     /// The highest number of duplicates that the faults so far can explain.
     pub(super) duplicates_max: u64,
     /// The events that a relay has published, and the number of times that one of them was published again.
@@ -123,7 +121,6 @@ impl World {
             relays: Vec::new(),
             now: SECOND,
             on_dead,
-            max_age: chance.one_in(10).then(|| Duration::from_secs(20)),
             duplicates_max: 0,
             connections_act_at: 0,
             in_transit_at: 0,
@@ -187,7 +184,7 @@ impl World {
         config.window = scale * count(1, 5);
         config.on_dead = self.on_dead;
         config.min_age = Duration::from_millis(chance.between(0, 1) * 500);
-        config.max_age = self.max_age;
+        config.max_age = chance.one_in(8).then(|| Duration::from_secs(chance.between(2, 20)));
         config.interval = Duration::from_millis(chance.between(2, 40) * 100);
         config.publish_timeout = Duration::from_millis(chance.between(10, 40) * 100);
         config.grace = Duration::from_secs(2);
