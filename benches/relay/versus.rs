@@ -95,8 +95,10 @@ const SHAPES: [Shape; 10] = [
     Shape { name: "that source, database 20 ms away", database_ms: 20, ratio_min: 0.55, ..SOURCE },
 ];
 
-/// A classic queue of RabbitMQ 3 is itself the bottleneck, and slows the relay more than the loop. With such a queue,
-/// a ratio has to reach only this share of its floor.
+/// A classic queue of RabbitMQ 3 is itself the bottleneck, so the broker's CPU time for a message limits the rate. The
+/// relay's messages cost it more, because they carry `timestamp` and `app_id`, and the loop's do not. With both added to
+/// the loop, the broker needs the same CPU time for either. With such a queue, a ratio has to reach only this share of
+/// its floor.
 const SHARE_ON_RABBITMQ_3: f64 = 0.8;
 
 pub fn measure(world: &World) -> Vec<Table> {
