@@ -14,6 +14,11 @@ pub(super) trait Cursor {
     /// Prepares the cursor for a new drain.
     fn begin(&mut self);
 
+    /// Prepares the cursor for a new drain that looks at the whole table, because events that were paused are needed now.
+    fn begin_at_start(&mut self) {
+        self.begin();
+    }
+
     /// Makes the next drain look at the whole table, because earlier drains have left events that may be sent now.
     fn rewind(&mut self) {}
 

@@ -81,7 +81,7 @@ pub(super) fn drain<T: Store, B: Connector>(
 ) -> Result<DrainEnd> {
     // Connect to the broker before claiming anything, so that a broker outage uses up none of an event's attempts.
     let mut drain = Drain::begin(engine, cursor, mode, stop)?;
-    drain.cursor.begin();
+    drain.begin_search();
     while drain.supervise(stop).is_continue() {
         drain.begin_claim();
         drain.publish();
@@ -155,9 +155,6 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if let State::Blocked { reason, .. } = broker.state() {
             return Err(blocked(reason));
         }
-        if destinations.revisit.take().is_some() {
-            cursor.rewind();
-        }
         Ok(Self {
             config,
             table,
@@ -175,6 +172,13 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             began: clock::now(),
             next_claim_at: clock::now(),
         })
+    }
+
+    fn begin_search(&mut self) {
+        match self.destinations.revisit.take() {
+            Some(_) => self.cursor.begin_at_start(),
+            None => self.cursor.begin(),
+        }
     }
 
     /// Checks for a request to stop, for lost claims and for a failed broker connection. Returns `Break` when the drain
@@ -344,7 +348,9 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if let Some(error) = self.phase.error() {
             return Err(error.clone());
         }
-        self.destinations.drained(is_over);
+        if self.destinations.drained(is_over) {
+            self.report.forgot_silences(&self.destinations.silences());
+        }
         match self.broker.state() {
             _ if stop.requested() && !is_over => Ok(DrainEnd::Stopped),
             // The broker has blocked the connection, though not yet for `publish_timeout`. Report the alarm anyway,

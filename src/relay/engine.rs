@@ -109,8 +109,8 @@ impl<T: Store, B: Connector> Engine<T, B> {
         self.destinations.rows_in_probes().count() < before
     }
 
-    /// Waits for the probes of the destinations that are in one of `states`. Returns true as soon as the broker has
-    /// answered a probe, and false once all have timed out.
+    /// Waits for the probes of the destinations that are in one of `states`. Returns true as soon as events that were
+    /// left in the table may be sent, and false once all probes have timed out.
     pub(super) fn wait_for_probes(&mut self, states: &[DestinationState], stop: &Stop) -> bool {
         // The publisher suspends a probe's timeout during an alarm, so this wait needs a deadline of its own.
         let deadline = clock::after(2 * self.config.publish_timeout);

@@ -30,7 +30,7 @@ use crate::policy::{self, Settlement};
 use crate::publisher::{Job, JobId};
 
 use super::claim_size::ClaimTiming;
-use super::destinations::{Admission, Destinations};
+use super::destinations::{Admission, Decisions, Destinations};
 use super::key_queues::{EventQueue, KeyQueues};
 
 /// A claim from the moment that it is requested until the result of its commit is known.
@@ -50,6 +50,9 @@ pub(super) struct OpenClaim<T: Store> {
     pub(super) key_queues: KeyQueues,
     /// These events may be sent now.
     ready: EventQueue,
+    /// These events are ready again when no claim waits for a probe. They are kept apart, so that they are not examined in
+    /// each round of the drain's loop.
+    behind_probe: EventQueue,
     /// The publisher has these events, and has not given their outcomes yet. The key is the row's id.
     sent: HashMap<i64, Box<Row>>,
     /// These events have an outcome that the drain has not yet reported to the cursor and the observers.
@@ -98,6 +101,7 @@ impl<T: Store> OpenClaim<T> {
             rows: ClaimedRows::of(&Batch::default()),
             key_queues: KeyQueues::default(),
             ready: EventQueue::new(),
+            behind_probe: EventQueue::new(),
             sent: HashMap::new(),
             unreported: Vec::new(),
             paused: EventQueue::new(),
@@ -190,7 +194,10 @@ impl<T: Store> OpenClaim<T> {
         if may_send && self.lease() != Some(Lease::Held) {
             return Vec::new();
         }
-        let (mut jobs, mut waiting) = (Vec::with_capacity(self.ready.len()), EventQueue::new());
+        if !may_send || !destinations.keeps_waiting(self.rows.locked_at) {
+            self.ready.append(&mut self.behind_probe);
+        }
+        let (mut jobs, mut decisions) = (Vec::with_capacity(self.ready.len()), Decisions::new());
         destinations.sort(self.ready.make_contiguous());
         while let Some(mut row) = self.ready.pop_front() {
             let (expires_in, waited) = (row.expires_in, clock::since(self.rows.locked_at));
@@ -204,7 +211,7 @@ impl<T: Store> OpenClaim<T> {
                 self.decide(row, Attempt::UNSENT, config);
                 continue;
             }
-            match destinations.admit(&row) {
+            match destinations.admit(&row, self.rows.locked_at, &mut decisions) {
                 Admission::Send => jobs.extend(self.job_of(row, config)),
                 Admission::Probe => {
                     let id = JobId { claim: self.number, row: row.id };
@@ -217,7 +224,7 @@ impl<T: Store> OpenClaim<T> {
                     // Restore the original time to expiry, because the next call subtracts the whole time since the
                     // claim again.
                     row.event.expires_in = expires_in;
-                    waiting.push_back(row);
+                    self.behind_probe.push_back(row);
                 }
                 Admission::Pause => {
                     self.key_queues.next_after(row.id, &Settlement::Released, config.on_dead);
@@ -225,7 +232,6 @@ impl<T: Store> OpenClaim<T> {
                 }
             }
         }
-        self.ready = waiting;
         jobs
     }
 
@@ -307,7 +313,7 @@ impl<T: Store> OpenClaim<T> {
 
     /// Returns the number of events that are sent or ready to be sent, and have no outcome yet.
     pub(super) fn undecided(&self) -> usize {
-        self.ready.len() + self.sent.len()
+        self.ready.len() + self.behind_probe.len() + self.sent.len()
     }
 
     /// Returns whether the claim has finished publishing, so that its settle can begin.

@@ -286,6 +286,16 @@ impl Cursor for Walk {
         self.sweeps.is_wanted |= was_over || !self.is_thorough;
     }
 
+    fn begin_at_start(&mut self) {
+        let is_cut_short = self.pass.is_some();
+        self.rewind();
+        self.begin();
+        // While many destinations are probed, every pass may be cut short before it gets past their events.
+        if is_cut_short {
+            self.newest = NEWEST_THROTTLE;
+        }
+    }
+
     fn rewind(&mut self) {
         (self.pass, self.passes_whole_table, self.is_between_polls) = (None, true, false);
         self.keys = WaitingKeys::new();

@@ -27,7 +27,7 @@ pub(super) struct Destination {
 }
 
 /// A destination and its group, as an operator knows them.
-#[derive(Debug)]
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Addresses {
     pub(super) exchange: String,
     pub(super) routing_key: String,

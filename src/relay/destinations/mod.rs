@@ -21,6 +21,12 @@
 //! - Having been a probe does not slow an event later.
 //! - While no destination of a group is silent, one confirm clears the whole group.
 //!
+//! Three more hold beside a silent queue:
+//!
+//! - A claim's whole wait for probes is bounded, however many destinations it has.
+//! - Once many destinations have confirmed for each one that has not, the untried ones are sent without a probe.
+//! - Only an answer shows that a queue is well. Forgetting a destination shows nothing.
+//!
 //! `destination.rs` defines destinations and groups, and `state.rs` has the states of a destination.
 
 mod destination;
@@ -28,7 +34,7 @@ mod rejected;
 mod silences;
 mod state;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::ops::Bound;
 use std::time::{Duration, Instant};
 
@@ -49,7 +55,8 @@ use state::{Probe, Tracked};
 
 /// A claim waits this long for the confirm of a probe, and not at all if the probe is likely to fail. The wait can be
 /// short, because a later confirm still counts. It is divided by the number of running probes, so that a queue that
-/// works gets its turn before the probes of many silent ones have timed out.
+/// works gets its turn before the probes of many silent ones have timed out. A claim that is older than this keeps no
+/// further events waiting for their turn.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 /// A probe of a silent destination waits for this many times `publish_timeout`. The wait is long, because the confirm
@@ -76,18 +83,22 @@ pub(super) enum Admission {
     Send,
     /// The event is sent as a probe. The caller reports that with [`Destinations::begin_probe`].
     Probe,
-    /// The event stays in its claim while a claim waits for a probe, which takes at most [`PATIENCE`].
+    /// The event stays in its claim while a claim waits for a probe; see [`Destinations::keeps_waiting`].
     Wait,
     /// The event is left in the table, unchanged.
     Pause,
 }
+
+/// The decisions that were made for the ready events of one claim, by [`Destinations::decided_as`]. A decision may scan all
+/// tracked destinations, so it is made only once. It holds until a probe begins or the drain goes on.
+pub(super) type Decisions = HashMap<String, Admission>;
 
 /// The reason to look again at the events that claims have left in the table. The later variant is the more urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Revisit {
     /// A probe has ended without an answer, so another event is needed as a probe.
     ToProbe,
-    /// A pause has ended, so its events can be sent.
+    /// A pause has ended, or a claim has left events that were only waiting for their turn.
     ToSend,
 }
 
@@ -129,19 +140,27 @@ impl Destinations {
     }
 
     /// Sorts the ready events, because the first ones become probes. Doubted destinations come first, because they
-    /// decide whether the others need probes at all. Then the events with the fewest tries come first, so that one odd
-    /// event cannot fail every probe of its destination.
+    /// decide whether the others need probes at all. The untried ones of a group that mostly works come last, because
+    /// there may be thousands. Otherwise the events with the fewest tries come first, so that one odd event cannot fail
+    /// every probe of its destination.
     pub(super) fn sort(&self, ready: &mut [Box<Row>]) {
         if self.tracked.is_empty() {
             return;
         }
+        let mostly_works =
+            |group: &String| self.has_member(group, State::Confirming) && !self.is_reported_whole(group);
+        let mut groups = HashMap::new();
         ready.sort_by_cached_key(|row| {
-            let is_doubted = self.state(&Destination::of(row, &self.routing)) == State::Doubted;
-            (!is_doubted, last_error::unconfirmed_in_a_row(row.last_error.as_deref()))
+            let destination = Destination::of(row, &self.routing);
+            let state = self.state(&destination);
+            let comes_last =
+                state == State::Untried && *groups.entry(destination.group).or_insert_with_key(mostly_works);
+            (state != State::Doubted, comes_last, last_error::unconfirmed_in_a_row(row.last_error.as_deref()))
         });
     }
 
-    pub(super) fn admit(&mut self, row: &Row) -> Admission {
+    /// Decides on an event of a claim that has locked its rows at `locked_at`.
+    pub(super) fn admit(&mut self, row: &Row, locked_at: Instant, decisions: &mut Decisions) -> Admission {
         // An unreadable event becomes DEAD without being sent.
         if row.unreadable.is_some() {
             return Admission::Send;
@@ -153,9 +172,34 @@ impl Destinations {
             return Admission::Send;
         }
         let destination = self.destination_of(row);
-        match self.admission(&destination) {
+        let decision = decisions.entry(self.decided_as(&destination).into());
+        match *decision.or_insert_with(|| self.admission(&destination)) {
             Admission::Probe if self.may_end_connections(row, &destination) => Admission::Send,
+            Admission::Probe => {
+                decisions.clear();
+                Admission::Probe
+            }
+            Admission::Wait if clock::since(locked_at) > PATIENCE => {
+                self.revisit = Some(Revisit::ToSend);
+                Admission::Pause
+            }
             admission => admission,
+        }
+    }
+
+    /// Returns whether the events of a claim that were told to wait would get the same answer now.
+    pub(super) fn keeps_waiting(&self, locked_at: Instant) -> bool {
+        clock::since(locked_at) <= PATIENCE && self.tracked.values().any(Tracked::is_awaited)
+    }
+
+    /// Returns a text that is the same for all destinations of which the relay knows the same.
+    fn decided_as<'d>(&self, Destination { group, key }: &'d Destination) -> &'d str {
+        if self.tracked.contains_key(key) {
+            key
+        } else if self.members(group).next().is_some() {
+            group
+        } else {
+            ""
         }
     }
 
@@ -206,10 +250,25 @@ impl Destinations {
             State::Confirming => false,
             State::Doubted | State::Undecided | State::Silent => true,
             State::Untried if self.has_member(group, State::Confirming) => {
-                self.has_member(group, State::Silent)
+                self.has_recent_silence(group) && !nearly_all_confirm(self.members(group))
             }
-            State::Untried => self.tracked.values().any(Tracked::is_alarming),
+            State::Untried if !self.tracked.values().any(Tracked::is_alarming) => false,
+            State::Untried if self.members(group).next().is_some() => true,
+            // On the default exchange, each of thousands of queues is a group of its own.
+            State::Untried => {
+                let alone = self.tracked.iter().filter(|(key, it)| **key == it.group);
+                !nearly_all_confirm(alone.map(|(_, it)| it))
+            }
         }
+    }
+
+    /// Returns whether a silent destination of the group has had a probe within a timeout before the group's last answer,
+    /// or since. Without one, its queue may be back, and another relay may have sent its events.
+    fn has_recent_silence(&self, group: &str) -> bool {
+        let idle_time_of =
+            |state| self.members(group).filter(|it| it.state() == state).map(Tracked::idle_time).min();
+        let since_answer = idle_time_of(State::Confirming).unwrap_or_default();
+        idle_time_of(State::Silent).is_some_and(|idle| idle < since_answer + self.publish_timeout)
     }
 
     fn has_room_for_probe(&self, destination: &Destination) -> bool {
@@ -228,20 +287,20 @@ impl Destinations {
     /// Returns whether a probe of the destination has failed before, or its group has had probes and no answer.
     fn is_likely_to_fail(&self, destination: &Destination) -> bool {
         let Destination { group, key } = destination;
-        let is_unanswered =
-            |it: &Tracked| it.has_failed_probe() || (it.probe().is_some() && !it.is_awaited());
         self.tracked.get(key).is_some_and(Tracked::has_failed_probe)
-            || (self.members(group).any(is_unanswered) && !self.has_member(group, State::Confirming))
+            || (self.members(group).any(Tracked::is_unanswered) && !self.has_member(group, State::Confirming))
     }
 
     /// Returns the destinations whose events the next claim leaves out.
     pub(super) fn paused(&self) -> PausedDestinations {
         let mut paused = PausedDestinations::default();
         paused.beginnings.extend(self.rejected.groups.iter().cloned());
+        let mut of_untried = HashMap::new();
         for (key, Tracked { group, .. }) in &self.tracked {
             let own = self.admission(&Destination { group: group.clone(), key: key.clone() });
-            match (own == Admission::Pause, self.admission(&Destination::untried(group)) == Admission::Pause)
-            {
+            let untried =
+                of_untried.entry(group).or_insert_with(|| self.admission(&Destination::untried(group)));
+            match (own == Admission::Pause, *untried == Admission::Pause) {
                 (true, true) => paused.beginnings.push(group.clone()),
                 (true, false) => paused.beginnings.push(key.clone()),
                 (false, true) => {
@@ -293,6 +352,18 @@ impl Destinations {
     }
 }
 
+/// Returns whether half of [`PROBES_MAX`] destinations have confirmed for each one that is unanswered. An untried one is
+/// then very likely well, and thousands of further probes would cost more than the one timeout that a mistake costs.
+/// Keys that are hashed over a few queues hardly ever get that far, because too many of them lead to the silent queue.
+fn nearly_all_confirm<'t>(destinations: impl Iterator<Item = &'t Tracked>) -> bool {
+    let (mut confirming, mut unanswered) = (0, 0);
+    for destination in destinations {
+        confirming += usize::from(destination.state() == State::Confirming);
+        unanswered += usize::from(destination.is_unanswered());
+    }
+    confirming >= PROBES_MAX / 2 * unanswered.max(1)
+}
+
 // These methods learn about destinations from rows and outcomes.
 impl Destinations {
     /// Doubts the destination of the first claimed event whose last attempt has timed out, in this process or in
@@ -303,11 +374,31 @@ impl Destinations {
             self.trusts_last_error = false;
             self.doubt(row);
         }
+        self.doubt_other_types(rows);
+    }
+
+    /// Doubts the untried destinations that differ from a silent one only in the type of their events. They lead to the
+    /// same queue, however many other destinations confirm.
+    fn doubt_other_types(&mut self, rows: &[Row]) {
+        let silent = self.tracked.values().filter(|it| it.state() == State::Silent);
+        let silent: HashSet<Addresses> = silent.map(|it| it.addresses.clone()).collect();
+        if silent.is_empty() {
+            return;
+        }
+        for row in rows {
+            let destination = Destination::of(row, &self.routing);
+            if self.state(&destination) == State::Untried
+                && silent.contains(&Addresses::of(row, &self.routing))
+            {
+                self.track(destination, row).doubt();
+            }
+        }
     }
 
     /// Learns from the outcome that a claim gets for one of its events.
     pub(super) fn received(&mut self, job: JobId, event: &Event, attempt: &Attempt) {
-        match (self.probed_by(job), &attempt.doubt) {
+        let probed = if self.is_probe(job, event) { self.probed_by(job) } else { None };
+        match (probed, &attempt.doubt) {
             (Some(probed), Some(Doubt::Abandoned(_))) => probed.stop_waiting(),
             (Some(_), _) => drop(self.end_probe(job, attempt)),
             (None, Some(Doubt::Overdue)) => {
@@ -332,12 +423,12 @@ impl Destinations {
     }
 
     /// Returns the entry of the event's destination. If the map is full, the entry that was idle longest makes room.
+    /// Those whose probes have failed go last.
     fn track(&mut self, Destination { group, key }: Destination, event: &Event) -> &mut Tracked {
         if self.tracked.len() >= ENTRIES_MAX && !self.tracked.contains_key(&key) {
             let without_probe = self.tracked.iter().filter(|(_, it)| it.probe().is_none());
-            if let Some(idlest) =
-                without_probe.max_by_key(|(_, it)| it.idle_time()).map(|(key, _)| key.clone())
-            {
+            let idlest = without_probe.max_by_key(|(_, it)| (!it.has_failed_probe(), it.idle_time()));
+            if let Some(idlest) = idlest.map(|(key, _)| key.clone()) {
                 self.tracked.remove(&idlest);
             }
         }
@@ -352,9 +443,10 @@ impl Destinations {
     }
 
     /// Forgets what is no longer needed after a drain. `has_found_all` is true if the drain ended with nothing due.
-    pub(super) fn drained(&mut self, has_found_all: bool) {
+    /// Returns whether a destination whose probe had failed was forgotten.
+    pub(super) fn drained(&mut self, has_found_all: bool) -> bool {
         // A destination that has had no event to probe with for so long may never get another, as with `order.17`.
-        let unused_after = 2 * self.long_wait();
+        let (unused_after, unanswered) = (2 * self.long_wait(), self.unanswered());
         self.tracked.retain(|_, it| it.state() == State::Confirming || it.idle_time() < unused_after);
         if self.tracked.values().all(|it| it.state() == State::Confirming) {
             self.tracked.clear();
@@ -362,6 +454,7 @@ impl Destinations {
         } else if has_found_all && !self.has_tried_others {
             (self.has_tried_others, self.revisit) = (true, Some(Revisit::ToSend));
         }
+        self.unanswered() < unanswered
     }
 }
 
@@ -403,6 +496,9 @@ impl Destinations {
 
     /// Ends a probe with its last outcome, and returns the version of its event.
     pub(super) fn end_probe(&mut self, job: JobId, attempt: &Attempt) -> Option<Version> {
+        let group = self.probed_by(job)?.group.clone();
+        let failed_in_group = self.members(&group).filter(|it| it.has_failed_probe()).count();
+        let was_group_silent = failed_in_group > 1 && self.is_reported_whole(&group);
         let probed = self.probed_by(job)?;
         let version = probed.end_probe(attempt)?.version;
         if probed.state() != State::Confirming {
@@ -410,10 +506,15 @@ impl Destinations {
             self.revisit = self.revisit.max(Some(Revisit::ToProbe));
             return Some(version);
         }
-        // The answer ends the doubts about its own event and about the other destinations of its group.
-        let (groups, timeout) =
-            ([Destination::of_row(job.row).group, probed.group.clone()], self.publish_timeout);
-        self.tracked.retain(|_, it| !groups.contains(&it.group) || it.outlasts_answer_in_group(timeout));
+        // The answer ends the doubts about its own event and about the other destinations of its group. A silent
+        // destination has to answer for itself, unless it was only a sample of a silent group.
+        let (of_event, timeout) = (Destination::of_row(job.row).group, self.publish_timeout);
+        self.tracked.retain(|_, it| match it.state() {
+            _ if it.group != group && it.group != of_event => true,
+            State::Confirming => true,
+            State::Silent => it.idle_time() < timeout || (it.group == group && !was_group_silent),
+            State::Untried | State::Doubted | State::Undecided => it.probe().is_some(),
+        });
         (self.has_tried_others, self.revisit) = (true, Some(Revisit::ToSend));
         Some(version)
     }
@@ -432,6 +533,15 @@ impl Destinations {
         // Before an event is sent, the publisher may open a channel to ask whether its exchange exists. So every
         // destination needs a probe again, which keeps its events back until a channel is free.
         self.forget_confirms();
+    }
+
+    /// Returns whether the event's job is a probe. This runs for every outcome, so it does not scan the destinations.
+    fn is_probe(&self, job: JobId, event: &Event) -> bool {
+        let has_job = |destination: Destination| {
+            self.tracked.get(&destination.key).and_then(Tracked::probe).is_some_and(|probe| probe.job == job)
+        };
+        !self.tracked.is_empty()
+            && (has_job(Destination::of(event, &self.routing)) || has_job(Destination::of_row(event.id)))
     }
 
     fn probed_by(&mut self, job: JobId) -> Option<&mut Tracked> {

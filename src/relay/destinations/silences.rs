@@ -32,7 +32,7 @@ impl Destinations {
 
     /// Returns whether a group is reported under one pattern, such as `order.*`. That is so if its untried destinations
     /// have to wait too, or if several of its destinations are unconfirmed and none confirms.
-    fn is_reported_whole(&self, group: &str) -> bool {
+    pub(super) fn is_reported_whole(&self, group: &str) -> bool {
         let unconfirmed = self.members(group).filter(|it| it.state() != State::Confirming).count();
         let has_one_destination = self.tracked.contains_key(group);
         let waits = unconfirmed >= PROBES_PER_GROUP

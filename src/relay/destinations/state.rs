@@ -99,7 +99,7 @@ impl Tracked {
         let was_cut_short = self.probe.as_ref().is_some_and(|probe| clock::now() < probe.overdue_at);
         let shown = match (&attempt.outcome, &attempt.doubt) {
             (_, Some(Doubt::Overdue)) => Some(State::Silent),
-            (_, Some(Doubt::NothingConfirmed)) if self.state == State::Silent => Some(State::Silent),
+            (Outcome::Unknown(_), _) if self.state == State::Silent => Some(State::Silent),
             // The timeout of an older probe has reset the connection, which says nothing about this destination. Its
             // idle time keeps growing, and `has_room_for_probe` favours a destination that has been idle for long.
             (_, Some(Doubt::NothingConfirmed)) if self.state == State::Undecided && was_cut_short => None,
@@ -136,14 +136,9 @@ impl Tracked {
         self.has_failed_probe() || (self.state == State::Doubted && self.probe.is_some())
     }
 
-    /// Returns whether the relay keeps tracking the destination when another one of its group has answered. A silent
-    /// destination has to answer for itself, unless it has had no event to probe with for a whole timeout.
-    pub(super) fn outlasts_answer_in_group(&self, publish_timeout: Duration) -> bool {
-        match self.state {
-            State::Confirming => true,
-            State::Silent => self.idle_time() < publish_timeout,
-            State::Untried | State::Doubted | State::Undecided => self.probe.is_some(),
-        }
+    /// Returns whether a probe has failed, or is still running although its claim has stopped waiting.
+    pub(super) fn is_unanswered(&self) -> bool {
+        self.has_failed_probe() || (self.probe.is_some() && !self.is_awaited())
     }
 
     /// Returns for how long nothing has been learned about the destination, or zero while a probe is running.

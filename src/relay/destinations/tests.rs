@@ -52,7 +52,7 @@ impl Scene {
     /// Asks whether `row` may be sent, as a claim does, and begins a probe if that is the answer. Also asserts that the
     /// claim query leaves out no row that may be sent.
     fn offer_row(&mut self, row: &Row) -> Admission {
-        let admission = self.destinations.admit(row);
+        let admission = self.destinations.admit(row, clock::now(), &mut Decisions::new());
         assert!(admission == Pause || !self.is_left_out(row), "{row:?} in {:?}", self.destinations.paused());
         if admission == Probe {
             self.destinations.begin_probe(job(row), row);
@@ -192,7 +192,7 @@ fn a_destination_whose_probes_always_end_with_an_older_probe_gets_the_first_turn
         [older, younger].into_iter().for_each(|probe| scene.time_out(probe, Doubt::NothingConfirmed));
         scene.assert_paused("silent.1");
         let good = scene.row("good.1");
-        if scene.destinations.admit(&good) == Probe {
+        if scene.destinations.admit(&good, clock::now(), &mut Decisions::new()) == Probe {
             return;
         }
         scene.destinations.drained(true);
@@ -210,7 +210,90 @@ fn a_silent_destination_stays_paused_between_two_probes_when_its_neighbour_answe
     // Another relay has sent the last event of the silent destination.
     pass_time(PUBLISH_TIMEOUT);
     scene.confirm_probe("order.2");
-    assert_eq!((scene.offer("order.3"), scene.silent_keys()), (Send, Vec::new()));
+    assert_eq!((scene.offer("order.3"), scene.silent_keys()), (Send, vec!["order.0".to_owned()]));
+}
+
+#[test]
+fn the_answer_of_a_neighbour_does_not_show_that_a_silent_destination_is_well() {
+    let (mut scene, probe) = Scene::beside_silent("customer.0");
+    scene.time_out(probe, Doubt::Overdue);
+    pass_time(PUBLISH_TIMEOUT);
+    scene.confirm_probe("customer.1");
+    assert_eq!(scene.silent_keys(), ["customer.0"]);
+    assert_eq!([scene.offer("customer.2"), scene.offer("customer.0")], [Send, Probe]);
+}
+
+#[test]
+fn untried_destinations_need_no_probe_once_many_have_confirmed_for_each_unanswered_one() {
+    let (mut scene, _) = Scene::beside_silent("customer.0");
+    scene.leave_probe("customer.1");
+    for customer in 0..PROBES_MAX {
+        scene.confirm_probe(&format!("customer.2{customer}"));
+    }
+    assert_eq!(scene.offer("customer.3"), Send);
+    scene.assert_paused("customer.0");
+}
+
+#[test]
+fn a_group_needs_probes_while_the_turn_of_its_silent_destination_has_gone_to_another() {
+    let (mut scene, probe) = Scene::beside_silent("order.0");
+    scene.time_out(probe, Doubt::Overdue);
+    scene.confirm_probe("order.1");
+    scene.leave_probe("order.2");
+    pass_time(PUBLISH_TIMEOUT);
+    assert_eq!(scene.offer("order.3"), Probe);
+}
+
+#[test]
+fn the_running_probes_of_a_slow_broker_do_not_keep_a_group_probing_after_its_silence() {
+    let (mut scene, probe) = Scene::beside_silent("order.0");
+    scene.time_out(probe, Doubt::Overdue);
+    pass_time(PUBLISH_TIMEOUT);
+    let [answered, _] = ["order.1", "order.2"].map(|routing_key| scene.leave_probe(routing_key));
+    scene.destinations.end_probe(answered, &confirmed());
+    assert_eq!(scene.offer("order.3"), Send);
+}
+
+#[test]
+fn the_silent_customer_and_other_groups_get_their_probes_before_the_untried_customers() {
+    let (mut scene, probe) = Scene::beside_silent("customer.0");
+    scene.confirm_probe("customer.1");
+    scene.time_out(probe, Doubt::Overdue);
+    let silent = with_last_error(scene.row("customer.0"), 2, &Doubt::Overdue);
+    let mut ready = [scene.row("customer.2"), silent, scene.row("mail.1")].map(Box::new);
+    scene.destinations.sort(&mut ready);
+    assert_eq!(ready.map(|row| row.routing_key.clone().unwrap()), ["mail.1", "customer.0", "customer.2"]);
+}
+
+#[test]
+fn the_confirms_of_one_group_spare_no_other_group_its_probe() {
+    let (mut scene, _) = Scene::beside_silent("customer.0");
+    (1..=PROBES_MAX / 2).for_each(|customer| scene.confirm_probe(&format!("customer.{customer}")));
+    assert_eq!([scene.offer("customer.999"), scene.offer("mail.1")], [Send, Probe]);
+}
+
+#[test]
+fn another_type_for_a_silent_routing_key_needs_a_probe_although_its_group_confirms() {
+    let (mut scene, _) = Scene::beside_silent("customer.0");
+    let mut shipped = ["customer.1", "customer.2", "customer.0"].map(|routing_key| scene.row(routing_key));
+    shipped.iter_mut().for_each(|row| row.event.event_type = "shipped".into());
+    scene.destinations.claimed(&shipped);
+    assert_eq!(scene.offer_row(&shipped[0]), Probe);
+    scene.receive(&shipped[0], &confirmed());
+    scene.destinations.claimed(&shipped[1..]);
+    assert_eq!([scene.offer_row(&shipped[1]), scene.offer_row(&shipped[2])], [Send, Probe]);
+}
+
+#[test]
+fn an_old_claim_leaves_the_events_that_would_wait_for_a_probe_to_the_next_drain() {
+    let (mut scene, _) = Scene::beside_silent("customer.0");
+    scene.confirm_probe("customer.1");
+    let (locked_at, row) = (clock::now(), scene.row("customer.3"));
+    pass_time(2 * PATIENCE);
+    assert_eq!([scene.offer("customer.2"), scene.offer_row(&row)], [Probe, Wait]);
+    scene.destinations.revisit = None;
+    assert_eq!(scene.destinations.admit(&row, locked_at, &mut Decisions::new()), Pause);
+    assert_eq!(scene.destinations.revisit, Some(Revisit::ToSend));
 }
 
 #[test]
@@ -360,18 +443,20 @@ fn a_silent_destination_is_forgotten_once_it_has_had_no_event_for_long() {
     assert_eq!(scene.silent_keys(), ["billing"]);
     scene.time_out(probe, Doubt::Overdue);
     pass_time(long);
-    scene.destinations.drained(true);
+    assert!(scene.destinations.drained(true), "the log has to say that it was forgotten");
     assert!(scene.destinations.tracked.is_empty());
 }
 
 #[test]
-fn the_number_of_tracked_destinations_is_limited() {
-    let (mut scene, _) = Scene::beside_silent("order.0");
+fn the_number_of_tracked_destinations_is_limited_and_a_silent_one_does_not_make_room() {
+    let (mut scene, probe) = Scene::beside_silent("order.0");
+    scene.time_out(probe, Doubt::Overdue);
+    pass_time(PATIENCE);
     for order in 1..ENTRIES_MAX + 20 {
         let row = scene.row(&format!("order.{order}"));
         scene.destinations.begin_probe(job(&row), &row);
         scene.receive(&row, &confirmed());
     }
     assert_eq!(scene.destinations.tracked.len(), ENTRIES_MAX);
-    scene.assert_paused("order.0");
+    assert_eq!(scene.silent_keys(), ["order.0"]);
 }

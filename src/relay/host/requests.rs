@@ -205,7 +205,7 @@ impl Cursor for Requests {
         self.answer(
             &event.event_id,
             &Answer::Left(
-                "sending is paused, because the broker confirms nothing for the event's exchange and \
+                "sending is paused until the broker confirms a message for the event's exchange and \
                  routing key"
                     .into(),
             ),

@@ -140,6 +140,23 @@ impl Reporter {
         }
     }
 
+    /// Reports that the relay has forgotten the silent destinations other than those that are `left`. They have not
+    /// answered, so the log must not say that their problem is gone.
+    pub(super) fn forgot_silences(&mut self, left: &[Silence]) {
+        for silence in self.silences.iter().filter(|it| !left.contains(it)) {
+            LogLine::new(
+                Level::Info,
+                "a destination is no longer probed; its next event will show whether it confirms",
+            )
+            .with("exchange", silence.exchange.as_str())
+            .with("routing_key", silence.routing_key.as_str())
+            .log();
+        }
+        if left.is_empty() {
+            self.findings.remove("destinations");
+        }
+    }
+
     /// Calls every observer with `happening`.
     pub(super) fn emit(&mut self, happening: Happening<'_>) {
         self.observers.iter_mut().for_each(|observer| observer(happening));

@@ -9,10 +9,12 @@ use crate::outbox::SPAN_MAX;
 use crate::outbox::tests::rows::{ModelRow, micros};
 
 use super::faults::{FaultMix, lose_connections};
-use super::traffic::{FREED_KEY, Routing, Stream, Writers};
+use super::traffic::{FREED_KEY, QUEUES, Routing, Stream, Writers};
 use super::world::{SECOND, World};
 use super::{SEEDS, checks, number, search};
 
+/// The steady writer's events go to this queue.
+const STEADY: &str = QUEUES[0];
 const WELL: &str = "queue-2";
 const SILENT: &str = "queue-3";
 
@@ -80,6 +82,43 @@ fn assert_sent(world: &World, is_meant: impl Fn(&ModelRow) -> bool) {
         world.seed,
         world.now
     );
+}
+
+#[test]
+fn one_silent_customer_holds_up_neither_thousands_of_others_nor_another_type() {
+    // On a named exchange the customers form one group. On the default exchange, each is a group of its own.
+    for exchange in [Some("shop"), None] {
+        play(Routing::KeyForEachEvent, |world| {
+            let of_customer = |row: &mut ModelRow| (row.event_type, row.exchange) = ("paid", exchange);
+            world.writers.stream = Some(Stream::of_events(1, SECOND / 2));
+            write(world, 1, SILENT, of_customer);
+            keep_silent(world, 40..100);
+            let began = world.now;
+            write(world, 3000, WELL, of_customer);
+            while world.now < began + 15 * SECOND {
+                pass_time(world, SECOND / 2);
+                assert_sent(world, |row| row.event_type == STEADY && row.created_at + 4 * SECOND < world.now);
+            }
+            assert_sent(world, |row| row.event_type == "paid" && row.created_at == began);
+        });
+    }
+}
+
+#[test]
+fn another_type_is_sent_while_a_distant_broker_answers_the_probes_of_many_customers() {
+    play(Routing::KeyForEachEvent, |world| {
+        let of_customer = |row: &mut ModelRow| (row.event_type, row.exchange) = ("paid", Some("shop"));
+        world.servers.hub.borrow_mut().broker.round_trip = 300_000;
+        world.servers.hub.borrow_mut().broker.confirm_time = 300_000;
+        world.writers.stream = Some(Stream::of_events(1, SECOND / 2));
+        write(world, 1, SILENT, of_customer);
+        keep_silent(world, 50..100);
+        write(world, 3000, WELL, of_customer);
+        for _ in 0..30 {
+            pass_time(world, SECOND);
+            assert_sent(world, |row| row.event_type == STEADY && row.created_at + 6 * SECOND < world.now);
+        }
+    });
 }
 
 #[test]

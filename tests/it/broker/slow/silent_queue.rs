@@ -8,7 +8,7 @@ use std::time::Duration;
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
 
-use crate::harness::{ExchangeType, Proxy, rabbit, unique, wait_until};
+use crate::harness::{Direction, ExchangeType, Proxy, rabbit, unique, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, World, temp_path};
 
@@ -141,6 +141,32 @@ fn a_silent_tenant_does_not_pause_a_tenant_with_a_similar_routing_key() {
         scene.insert("paid", silent, "routing_key", "'tenant-1'");
         scene.insert("paid", healthy, "routing_key", "'tenant-10'");
     });
+}
+
+#[test]
+fn thousands_of_customers_beside_a_silent_one_are_sent_and_the_log_never_calls_it_well() {
+    let mut scene = Scene::new();
+    let exchange = scene.bind("customer.*", "customer.0.big");
+    // With this delay, a probe for each customer would take longer than the deadline.
+    scene.proxy.delay(Direction::ToClient, Duration::from_millis(20));
+    scene.insert("paid", 1, "routing_key", "'customer.0.big'");
+    let mut relay =
+        scene.world.start(&[&TIMEOUT[..], &["--interval", "100ms", "--exchange", &exchange]].concat());
+    let mut published = 0;
+    wait_until("the queue is blamed", DEADLINE, || {
+        scene.insert("mail", 1, "routing_key", "'customer.mail'");
+        published += 1;
+        scene.world.wait_for_published_by(&relay, published);
+        relay.output().1.contains("other events are still sent").then_some(())
+    });
+    scene.insert("paid", BACKLOG, "routing_key", "'customer.' || n");
+    scene.world.wait_for_published_by(&relay, published + BACKLOG);
+
+    scene.world.sql("delete from event_outbox");
+    relay.wait_for_line("no longer probed", DEADLINE);
+    relay.signal("TERM");
+    let output = relay.wait(DEADLINE);
+    assert!(!output.stderr.contains("are gone"), "{output:?}");
 }
 
 #[test]
