@@ -36,8 +36,8 @@ fn free(world: &mut World) -> i64 {
 /// Waits until a claim holds an event. This query locks no row, because the claim would skip a locked one, and the relays
 /// of these tests do not poll again.
 fn wait_for_claim(world: &mut World) {
-    let sql = "select from event_outbox \
-        where status = 'WAITING' and xmax in (select backend_xid from pg_stat_activity)";
+    let sql = "select from pg_stat_activity \
+        where datname = current_database() and state = 'idle in transaction' and backend_xid is not null";
     wait_until("an event is claimed", DEADLINE, || {
         (world.client.execute(sql, &[]).unwrap() > 0).then_some(())
     });
