@@ -349,7 +349,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             return Err(error.clone());
         }
         if self.destinations.drained(is_over) {
-            self.report.forgot_silences(&self.destinations.silences());
+            self.report.forgot_silences(&self.destinations.silences(&self.report.silences));
         }
         match self.broker.state() {
             _ if stop.requested() && !is_over => Ok(DrainEnd::Stopped),

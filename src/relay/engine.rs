@@ -124,7 +124,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
                 break;
             }
         }
-        self.report.silent(self.destinations.silences());
+        self.report.silent(self.destinations.silences(&self.report.silences));
         false
     }
 
