@@ -30,7 +30,7 @@ use crate::policy::{self, Settlement};
 use crate::publisher::{Job, JobId};
 
 use super::claim_size::ClaimTiming;
-use super::destinations::{Admission, Decisions, Destinations};
+use super::destinations::{Admission, Destinations};
 use super::key_queues::{EventQueue, KeyQueues};
 
 /// A claim from the moment that it is requested until the result of its commit is known.
@@ -57,8 +57,8 @@ pub(super) struct OpenClaim<T: Store> {
     sent: HashMap<i64, Box<Row>>,
     /// These events have an outcome that the drain has not yet reported to the cursor and the observers.
     pub(super) unreported: Vec<(Box<Row>, Settlement, Option<Reason>)>,
-    /// These events were dropped because their destination is paused. The drain has not yet reported them to the
-    /// cursor.
+    /// These events were dropped because their destination is paused, or has missed its turn for a probe. The drain has not
+    /// yet reported them to the cursor.
     pub(super) paused: EventQueue,
     /// The decision on each event, such as "published" or "failed", with the id of its row. The decisions are written
     /// to the table together, just before the commit.
@@ -197,7 +197,8 @@ impl<T: Store> OpenClaim<T> {
         if !may_send || !destinations.keeps_waiting(self.rows.locked_at) {
             self.ready.append(&mut self.behind_probe);
         }
-        let (mut jobs, mut decisions) = (Vec::with_capacity(self.ready.len()), Decisions::new());
+        let mut jobs = Vec::with_capacity(self.ready.len());
+        let mut decisions = destinations.decisions(self.ready.make_contiguous(), self.rows.locked_at);
         destinations.sort(self.ready.make_contiguous());
         while let Some(mut row) = self.ready.pop_front() {
             let (expires_in, waited) = (row.expires_in, clock::since(self.rows.locked_at));
@@ -211,7 +212,7 @@ impl<T: Store> OpenClaim<T> {
                 self.decide(row, Attempt::UNSENT, config);
                 continue;
             }
-            match destinations.admit(&row, self.rows.locked_at, &mut decisions) {
+            match destinations.admit(&row, &mut decisions) {
                 Admission::Send => jobs.extend(self.job_of(row, config)),
                 Admission::Probe => {
                     let id = JobId { claim: self.number, row: row.id };

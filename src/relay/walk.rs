@@ -290,7 +290,8 @@ impl Cursor for Walk {
         let is_cut_short = self.pass.is_some();
         self.rewind();
         self.begin();
-        // While many destinations are probed, every pass may be cut short before it gets past their events.
+        // While many destinations are probed, every pass may be cut short before it gets past their events. So a claim of
+        // the newest rows is due at once.
         if is_cut_short {
             self.newest = NEWEST_THROTTLE;
         }

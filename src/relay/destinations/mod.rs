@@ -21,14 +21,14 @@
 //! - Having been a probe does not slow an event later.
 //! - While no destination of a group is silent, one confirm clears the whole group.
 //!
-//! Three more hold beside a silent queue:
+//! Two more hold beside a silent queue:
 //!
-//! - A claim's whole wait for probes is bounded, however many destinations it has.
-//! - Once many destinations have confirmed for each one that has not, the untried ones are sent without a probe.
+//! - A claim's whole wait for probes is bounded, however many destinations it has (`decisions.rs`).
 //! - Only an answer shows that a queue is well. Forgetting a destination shows nothing.
 //!
 //! `destination.rs` defines destinations and groups, and `state.rs` has the states of a destination.
 
+mod decisions;
 mod destination;
 mod rejected;
 mod silences;
@@ -48,6 +48,7 @@ use crate::policy;
 use crate::publisher::JobId;
 use crate::route::RouteTable;
 
+use decisions::Decisions;
 use destination::{Addresses, Destination};
 use rejected::Rejected;
 pub(super) use state::State;
@@ -55,8 +56,7 @@ use state::{Probe, Tracked};
 
 /// A claim waits this long for the confirm of a probe, and not at all if the probe is likely to fail. The wait can be
 /// short, because a later confirm still counts. It is divided by the number of running probes, so that a queue that
-/// works gets its turn before the probes of many silent ones have timed out. A claim that is older than this keeps no
-/// further events waiting for their turn.
+/// works gets its turn before the probes of many silent ones have timed out.
 const PATIENCE: Duration = Duration::from_millis(250);
 
 /// A probe of a silent destination waits for this many times `publish_timeout`. The wait is long, because the confirm
@@ -88,10 +88,6 @@ pub(super) enum Admission {
     /// The event is left in the table, unchanged.
     Pause,
 }
-
-/// The decisions that were made for the ready events of one claim, by [`Destinations::decided_as`]. A decision may scan all
-/// tracked destinations, so it is made only once. It holds until a probe begins or the drain goes on.
-pub(super) type Decisions = HashMap<String, Admission>;
 
 /// The reason to look again at the events that claims have left in the table. The later variant is the more urgent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -159,8 +155,7 @@ impl Destinations {
         });
     }
 
-    /// Decides on an event of a claim that has locked its rows at `locked_at`.
-    pub(super) fn admit(&mut self, row: &Row, locked_at: Instant, decisions: &mut Decisions) -> Admission {
+    pub(super) fn admit(&mut self, row: &Row, decisions: &mut Decisions) -> Admission {
         // An unreadable event becomes DEAD without being sent.
         if row.unreadable.is_some() {
             return Admission::Send;
@@ -172,34 +167,9 @@ impl Destinations {
             return Admission::Send;
         }
         let destination = self.destination_of(row);
-        let decision = decisions.entry(self.decided_as(&destination).into());
-        match *decision.or_insert_with(|| self.admission(&destination)) {
+        match self.decide(&destination, decisions) {
             Admission::Probe if self.may_end_connections(row, &destination) => Admission::Send,
-            Admission::Probe => {
-                decisions.clear();
-                Admission::Probe
-            }
-            Admission::Wait if clock::since(locked_at) > PATIENCE => {
-                self.revisit = Some(Revisit::ToSend);
-                Admission::Pause
-            }
             admission => admission,
-        }
-    }
-
-    /// Returns whether the events of a claim that were told to wait would get the same answer now.
-    pub(super) fn keeps_waiting(&self, locked_at: Instant) -> bool {
-        clock::since(locked_at) <= PATIENCE && self.tracked.values().any(Tracked::is_awaited)
-    }
-
-    /// Returns a text that is the same for all destinations of which the relay knows the same.
-    fn decided_as<'d>(&self, Destination { group, key }: &'d Destination) -> &'d str {
-        if self.tracked.contains_key(key) {
-            key
-        } else if self.members(group).next().is_some() {
-            group
-        } else {
-            ""
         }
     }
 
@@ -249,21 +219,13 @@ impl Destinations {
         match self.state(destination) {
             State::Confirming => false,
             State::Doubted | State::Undecided | State::Silent => true,
-            State::Untried if self.has_member(group, State::Confirming) => {
-                self.has_recent_silence(group) && !nearly_all_confirm(self.members(group))
-            }
-            State::Untried if !self.tracked.values().any(Tracked::is_alarming) => false,
-            State::Untried if self.members(group).next().is_some() => true,
-            // On the default exchange, each of thousands of queues is a group of its own.
-            State::Untried => {
-                let alone = self.tracked.iter().filter(|(key, it)| **key == it.group);
-                !nearly_all_confirm(alone.map(|(_, it)| it))
-            }
+            State::Untried if self.has_member(group, State::Confirming) => self.has_recent_silence(group),
+            State::Untried => self.tracked.values().any(Tracked::is_alarming),
         }
     }
 
-    /// Returns whether a silent destination of the group has had a probe within a timeout before the group's last answer,
-    /// or since. Without one, its queue may be back, and another relay may have sent its events.
+    /// Returns whether the group has a silent destination that still counts. One that had been without a probe for a whole
+    /// timeout at the group's last answer does not: its queue may be back, and another relay may have sent its events.
     fn has_recent_silence(&self, group: &str) -> bool {
         let idle_time_of =
             |state| self.members(group).filter(|it| it.state() == state).map(Tracked::idle_time).min();
@@ -350,18 +312,6 @@ impl Destinations {
     fn long_wait(&self) -> Duration {
         SILENT_PROBE_TIMEOUTS * self.publish_timeout
     }
-}
-
-/// Returns whether half of [`PROBES_MAX`] destinations have confirmed for each one that is unanswered. An untried one is
-/// then very likely well, and thousands of further probes would cost more than the one timeout that a mistake costs.
-/// Keys that are hashed over a few queues hardly ever get that far, because too many of them lead to the silent queue.
-fn nearly_all_confirm<'t>(destinations: impl Iterator<Item = &'t Tracked>) -> bool {
-    let (mut confirming, mut unanswered) = (0, 0);
-    for destination in destinations {
-        confirming += usize::from(destination.state() == State::Confirming);
-        unanswered += usize::from(destination.is_unanswered());
-    }
-    confirming >= PROBES_MAX / 2 * unanswered.max(1)
 }
 
 // These methods learn about destinations from rows and outcomes.

@@ -30,6 +30,14 @@ impl Destinations {
         silences.into_iter().collect()
     }
 
+    /// Returns whether the relay still tracks a destination that `silence` names.
+    pub(in crate::relay) fn remembers(&self, silence: &Silence) -> bool {
+        let mut failed = self.tracked.values().filter(|it| it.has_failed_probe()).map(|it| &it.addresses);
+        failed.any(|it| {
+            it.exchange == silence.exchange && [&it.routing_key, &it.pattern].contains(&&silence.routing_key)
+        })
+    }
+
     /// Returns whether a group that was reported under one pattern has just begun to answer. Its silent destinations may
     /// only be waiting for their next probes, so a new warning for each of them would be a false alarm.
     fn may_be_recovering(&self, group: &str, reported: &[Silence]) -> bool {

@@ -49,10 +49,22 @@ impl Scene {
         Event { routing_key: Some(routing_key.into()), ..Event::new(self.last_row, "01", "paid") }.into()
     }
 
+    /// Returns events for `count` untried customers.
+    fn customers(&mut self, count: usize) -> Vec<Row> {
+        (0..count).map(|customer| self.row(&format!("customer.999{customer}"))).collect()
+    }
+
+    /// Decides on `row` as a claim does that has the events `ready`.
+    fn admit(&mut self, row: &Row, ready: &[Row], locked_at: Instant) -> Admission {
+        let ready = Vec::from_iter(ready.iter().cloned().map(Box::new));
+        let mut decisions = self.destinations.decisions(&ready, locked_at);
+        self.destinations.admit(row, &mut decisions)
+    }
+
     /// Asks whether `row` may be sent, as a claim does, and begins a probe if that is the answer. Also asserts that the
     /// claim query leaves out no row that may be sent.
     fn offer_row(&mut self, row: &Row) -> Admission {
-        let admission = self.destinations.admit(row, clock::now(), &mut Decisions::new());
+        let admission = self.admit(row, &[], clock::now());
         assert!(admission == Pause || !self.is_left_out(row), "{row:?} in {:?}", self.destinations.paused());
         if admission == Probe {
             self.destinations.begin_probe(job(row), row);
@@ -192,7 +204,7 @@ fn a_destination_whose_probes_always_end_with_an_older_probe_gets_the_first_turn
         [older, younger].into_iter().for_each(|probe| scene.time_out(probe, Doubt::NothingConfirmed));
         scene.assert_paused("silent.1");
         let good = scene.row("good.1");
-        if scene.destinations.admit(&good, clock::now(), &mut Decisions::new()) == Probe {
+        if scene.admit(&good, &[], clock::now()) == Probe {
             return;
         }
         scene.destinations.drained(true);
@@ -224,13 +236,16 @@ fn the_answer_of_a_neighbour_does_not_show_that_a_silent_destination_is_well() {
 }
 
 #[test]
-fn untried_destinations_need_no_probe_once_many_have_confirmed_for_each_unanswered_one() {
+fn many_untried_destinations_need_no_probes_once_many_have_confirmed_for_each_unanswered_one() {
     let (mut scene, _) = Scene::beside_silent("customer.0");
     scene.leave_probe("customer.1");
+    let many = scene.customers(PROBES_PER_GROUP + 1);
     for customer in 0..PROBES_MAX {
+        assert_eq!(scene.admit(&many[0], &many, clock::now()), Probe);
         scene.confirm_probe(&format!("customer.2{customer}"));
     }
-    assert_eq!(scene.offer("customer.3"), Send);
+    assert_eq!(scene.admit(&many[0], &many, clock::now()), Send);
+    assert_eq!(scene.offer("customer.0.other"), Probe, "a single probe is cheaper than the risk");
     scene.assert_paused("customer.0");
 }
 
@@ -269,7 +284,8 @@ fn the_silent_customer_and_other_groups_get_their_probes_before_the_untried_cust
 fn the_confirms_of_one_group_spare_no_other_group_its_probe() {
     let (mut scene, _) = Scene::beside_silent("customer.0");
     (1..=PROBES_MAX / 2).for_each(|customer| scene.confirm_probe(&format!("customer.{customer}")));
-    assert_eq!([scene.offer("customer.999"), scene.offer("mail.1")], [Send, Probe]);
+    let (many, mail) = (scene.customers(PROBES_MAX), scene.row("mail.1"));
+    assert_eq!([&many[0], &mail].map(|row| scene.admit(row, &many, clock::now())), [Send, Probe]);
 }
 
 #[test]
@@ -285,14 +301,15 @@ fn another_type_for_a_silent_routing_key_needs_a_probe_although_its_group_confir
 }
 
 #[test]
-fn an_old_claim_leaves_the_events_that_would_wait_for_a_probe_to_the_next_drain() {
+fn an_old_claim_waits_for_the_probes_of_a_few_destinations_and_leaves_many_to_the_next_drain() {
     let (mut scene, _) = Scene::beside_silent("customer.0");
     scene.confirm_probe("customer.1");
-    let (locked_at, row) = (clock::now(), scene.row("customer.3"));
+    let (locked_at, many) = (clock::now(), scene.customers(PROBES_MAX));
     pass_time(2 * PATIENCE);
-    assert_eq!([scene.offer("customer.2"), scene.offer_row(&row)], [Probe, Wait]);
+    assert_eq!([scene.offer("customer.2"), scene.admit(&many[0], &many, clock::now())], [Probe, Wait]);
     scene.destinations.revisit = None;
-    assert_eq!(scene.destinations.admit(&row, locked_at, &mut Decisions::new()), Pause);
+    assert_eq!(scene.admit(&many[0], &many[..PROBES_MAX / 2], locked_at), Wait);
+    assert_eq!(scene.admit(&many[0], &many, locked_at), Pause);
     assert_eq!(scene.destinations.revisit, Some(Revisit::ToSend));
 }
 

@@ -140,10 +140,10 @@ impl Reporter {
         }
     }
 
-    /// Reports that the relay has forgotten the silent destinations other than those that are `left`. They have not
-    /// answered, so the log must not say that their problem is gone.
-    pub(super) fn forgot_silences(&mut self, left: &[Silence]) {
-        for silence in self.silences.iter().filter(|it| !left.contains(it)) {
+    /// Reports that the relay has forgotten silent destinations. They have not answered, so the log must not say that
+    /// their problem is gone.
+    pub(super) fn forgot_silences(&mut self, is_forgotten: impl Fn(&Silence) -> bool) {
+        for silence in self.silences.iter().filter(|it| is_forgotten(it)) {
             LogLine::new(
                 Level::Info,
                 "a destination is no longer probed; its next event will show whether it confirms",
@@ -152,7 +152,7 @@ impl Reporter {
             .with("routing_key", silence.routing_key.as_str())
             .log();
         }
-        if left.is_empty() {
+        if self.silences.iter().all(is_forgotten) {
             self.findings.remove("destinations");
         }
     }

@@ -122,6 +122,29 @@ fn another_type_is_sent_while_a_distant_broker_answers_the_probes_of_many_custom
 }
 
 #[test]
+fn customers_that_have_missed_their_turn_for_a_probe_do_not_wait_for_the_backlog_behind_them() {
+    play(Routing::KeyForEachEvent, |world| {
+        let of_customer = |row: &mut ModelRow| (row.event_type, row.exchange) = ("paid", Some("shop"));
+        (world.relays[0].config.interval, world.relays[0].config.batch_rows) = (Duration::from_secs(60), 100);
+        write(world, 1, SILENT, of_customer);
+        write(world, 1, STEADY, |_| ());
+        world.writers.stream = Some(Stream::of_events(1, 10 * SECOND));
+        keep_silent(world, 130..170);
+        world.servers.hub.borrow_mut().broker.confirm_time = SECOND / 20;
+        let began = world.now;
+        write(world, 50, WELL, of_customer);
+        write(world, 1000, STEADY, |row| row.key = Some("a"));
+        let received = world.servers.hub.borrow().broker.received.len();
+        while world.servers.hub.borrow().broker.received.len() < received + 10 {
+            world.step();
+        }
+        pass_time(world, 30 * SECOND);
+        assert_sent(world, |row| row.event_type == "paid" && row.created_at == began);
+        assert!(first_waiting(world, |row| row.key == Some("a")).is_some(), "the backlog is too short");
+    });
+}
+
+#[test]
 fn a_queue_gets_its_events_soon_after_a_nack_has_ended_its_silence() {
     play(Routing::ByType, |world| {
         world.writers.stream = Some(Stream::of_events(1, SECOND / 2));

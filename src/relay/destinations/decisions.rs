@@ -1,0 +1,114 @@
+//! Decides on the ready events of one claim together, so that thousands of destinations cost no more time than a few
+//! dozen. This file does no I/O; it only reads the clock.
+//!
+//! Beside a silent queue, each untried destination needs a probe, and the probes take turns. A claim with a few such
+//! destinations waits for them all. A claim with many sends them without probes if nearly all others have confirmed.
+//! Until then, it leaves to the next drain those whose turn has not come within [`PATIENCE`].
+
+use std::collections::{HashMap, HashSet};
+use std::time::Instant;
+
+use crate::clock;
+use crate::event::Row;
+
+use super::destination::Destination;
+use super::state::{State, Tracked};
+use super::{Admission, Destinations, PATIENCE, PROBES_MAX, PROBES_PER_GROUP, Revisit};
+
+/// The decisions for one look at a claim's ready events.
+#[derive(Debug)]
+pub(in crate::relay) struct Decisions {
+    locked_at: Instant,
+    /// The number of untried destinations among the events that need a probe.
+    untried: usize,
+    /// A decision may scan all tracked destinations, so it is kept until a probe begins. The key is
+    /// [`Destinations::decided_as`].
+    made: HashMap<String, Admission>,
+}
+
+impl Destinations {
+    /// Prepares to decide on the `ready` events of a claim that has locked its rows at `locked_at`.
+    pub(in crate::relay) fn decisions(&self, ready: &[Box<Row>], locked_at: Instant) -> Decisions {
+        let untried = if self.tracked.is_empty() { 0 } else { self.count_untried(ready) };
+        Decisions { locked_at, untried, made: HashMap::new() }
+    }
+
+    /// Returns whether a claim need not look at its waiting events yet, because no probe can begin and its patience lasts.
+    pub(in crate::relay) fn keeps_waiting(&self, locked_at: Instant) -> bool {
+        clock::since(locked_at) <= PATIENCE && self.tracked.values().any(Tracked::is_awaited)
+    }
+
+    pub(super) fn decide(&mut self, destination: &Destination, decisions: &mut Decisions) -> Admission {
+        let Decisions { locked_at, untried, made } = decisions;
+        let key = self.decided_as(destination);
+        if let Some(admission) = made.get(key) {
+            return *admission;
+        }
+        let admission = match self.admission(destination) {
+            // A mistake here costs every destination a timeout, so a few probes are not worth saving.
+            Admission::Probe | Admission::Wait
+                if *untried > PROBES_PER_GROUP && self.is_likely_well(destination) =>
+            {
+                Admission::Send
+            }
+            Admission::Wait if *untried > PROBES_MAX / 2 && clock::since(*locked_at) > PATIENCE => {
+                self.revisit = Some(Revisit::ToSend);
+                Admission::Pause
+            }
+            admission => admission,
+        };
+        if admission == Admission::Probe {
+            made.clear();
+        } else {
+            made.insert(key.into(), admission);
+        }
+        admission
+    }
+
+    fn count_untried(&self, ready: &[Box<Row>]) -> usize {
+        let (mut untried, mut needs_probe) = (HashSet::new(), HashMap::new());
+        let destinations = ready.iter().map(|row| Destination::of(row, &self.routing));
+        for destination in destinations.filter(|it| !self.tracked.contains_key(&it.key)) {
+            let known = needs_probe.entry(self.decided_as(&destination).to_owned());
+            if *known.or_insert_with(|| self.needs_probe(&destination)) {
+                untried.insert(destination.key);
+            }
+        }
+        untried.len()
+    }
+
+    /// Returns a text that is the same for all destinations of which the relay knows the same.
+    fn decided_as<'d>(&self, Destination { group, key }: &'d Destination) -> &'d str {
+        if self.tracked.contains_key(key) {
+            key
+        } else if self.members(group).next().is_some() {
+            group
+        } else {
+            ""
+        }
+    }
+
+    /// Returns whether the destination is untried, and nearly all that are like it have confirmed.
+    fn is_likely_well(&self, Destination { group, key }: &Destination) -> bool {
+        if self.tracked.contains_key(key) {
+            false
+        } else if self.members(group).next().is_some() {
+            nearly_all_confirm(self.members(group))
+        } else {
+            // Thousands of destinations may each be a group of their own, as the queues of the default exchange are.
+            let alone = self.tracked.iter().filter(|(key, it)| **key == it.group);
+            nearly_all_confirm(alone.map(|(_, it)| it))
+        }
+    }
+}
+
+/// Returns whether half of [`PROBES_MAX`] destinations have confirmed for each one that is unanswered. Keys that are
+/// hashed over a few queues hardly ever get that far, because too many of them lead to the silent queue.
+fn nearly_all_confirm<'t>(destinations: impl Iterator<Item = &'t Tracked>) -> bool {
+    let (mut confirming, mut unanswered) = (0, 0);
+    for destination in destinations {
+        confirming += usize::from(destination.state() == State::Confirming);
+        unanswered += usize::from(destination.is_unanswered());
+    }
+    confirming >= PROBES_MAX / 2 * unanswered.max(1)
+}
