@@ -2,8 +2,8 @@
 //! dozen. This file does no I/O; it only reads the clock.
 //!
 //! Beside a silent queue, each untried destination needs a probe, and the probes take turns. A claim with a few such
-//! destinations waits for them all. A claim with many sends them without probes if nearly all others have confirmed.
-//! Until then, it leaves to the next drain those whose turn has not come within [`PATIENCE`].
+//! destinations waits for them all. A claim with many waits only for [`PATIENCE`]. It then sends the rest without probes
+//! if nearly all others have confirmed, and otherwise leaves them to the next drain.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Instant;
@@ -45,13 +45,14 @@ impl Destinations {
             return *admission;
         }
         let admission = match self.admission(destination) {
+            admission if clock::since(*locked_at) <= PATIENCE => admission,
             // A mistake here costs every destination a timeout, so a few probes are not worth saving.
             Admission::Probe | Admission::Wait
                 if *untried > PROBES_PER_GROUP && self.is_likely_well(destination) =>
             {
                 Admission::Send
             }
-            Admission::Wait if *untried > PROBES_MAX / 2 && clock::since(*locked_at) > PATIENCE => {
+            Admission::Wait if *untried > PROBES_MAX / 2 => {
                 self.revisit = Some(Revisit::ToSend);
                 Admission::Pause
             }

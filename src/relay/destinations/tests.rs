@@ -239,13 +239,15 @@ fn the_answer_of_a_neighbour_does_not_show_that_a_silent_destination_is_well() {
 fn many_untried_destinations_need_no_probes_once_many_have_confirmed_for_each_unanswered_one() {
     let (mut scene, _) = Scene::beside_silent("customer.0");
     scene.leave_probe("customer.1");
-    let many = scene.customers(PROBES_PER_GROUP + 1);
+    let (locked_at, many) = (clock::now(), scene.customers(PROBES_PER_GROUP + 1));
+    pass_time(2 * PATIENCE);
     for customer in 0..PROBES_MAX {
-        assert_eq!(scene.admit(&many[0], &many, clock::now()), Probe);
+        assert_eq!(scene.admit(&many[0], &many, locked_at), Probe);
         scene.confirm_probe(&format!("customer.2{customer}"));
     }
-    assert_eq!(scene.admit(&many[0], &many, clock::now()), Send);
-    assert_eq!(scene.offer("customer.0.other"), Probe, "a single probe is cheaper than the risk");
+    assert_eq!(scene.admit(&many[0], &many, locked_at), Send);
+    assert_eq!(scene.admit(&many[0], &many[..1], locked_at), Probe, "one probe is cheaper than the risk");
+    assert_eq!(scene.admit(&many[0], &many, clock::now()), Probe, "each claim learns while it has time");
     scene.assert_paused("customer.0");
 }
 
@@ -284,8 +286,9 @@ fn the_silent_customer_and_other_groups_get_their_probes_before_the_untried_cust
 fn the_confirms_of_one_group_spare_no_other_group_its_probe() {
     let (mut scene, _) = Scene::beside_silent("customer.0");
     (1..=PROBES_MAX / 2).for_each(|customer| scene.confirm_probe(&format!("customer.{customer}")));
-    let (many, mail) = (scene.customers(PROBES_MAX), scene.row("mail.1"));
-    assert_eq!([&many[0], &mail].map(|row| scene.admit(row, &many, clock::now())), [Send, Probe]);
+    let (locked_at, many, mail) = (clock::now(), scene.customers(PROBES_MAX), scene.row("mail.1"));
+    pass_time(2 * PATIENCE);
+    assert_eq!([&many[0], &mail].map(|row| scene.admit(row, &many, locked_at)), [Send, Probe]);
 }
 
 #[test]
