@@ -89,7 +89,10 @@ impl Tracked {
     /// Lets the probe's claim go on. The state stays as it is, because a short wait is no evidence of silence.
     pub(super) fn stop_waiting(&mut self) {
         debug_assert!(self.probe.is_some(), "a claim waits only for a running probe");
-        self.probe.iter_mut().for_each(|probe| probe.awaited_until = None);
+        self.probe.iter_mut().for_each(|probe| {
+            // A claim waits beyond its patience while the probe's channel is opened, and the timeout begins only then.
+            probe.overdue_at += probe.awaited_until.take().map_or(Duration::ZERO, clock::since);
+        });
     }
 
     /// Ends the probe, and moves to the state that its outcome shows.

@@ -213,6 +213,19 @@ fn a_destination_whose_probes_always_end_with_an_older_probe_gets_the_first_turn
 }
 
 #[test]
+fn the_time_for_opening_its_channel_does_not_count_towards_the_timeout_of_a_probe() {
+    let mut scene = Scene::after_a_timeout_of("good.1");
+    for _ in 0..=SILENT_PROBE_TIMEOUTS {
+        scene.destinations.drained(true);
+        // From the second probe on, the claim has no patience, so the time in `leave_probe` is that of the opening.
+        let probe = scene.leave_probe("good.1");
+        pass_time(PUBLISH_TIMEOUT - PATIENCE);
+        scene.time_out(probe, Doubt::NothingConfirmed);
+    }
+    assert_eq!(scene.offer("good.1"), Probe, "its probes were cut short, so it gets the first turn");
+}
+
+#[test]
 fn a_silent_destination_stays_paused_between_two_probes_when_its_neighbour_answers() {
     let (mut scene, probe) = Scene::beside_silent("order.0");
     scene.time_out(probe, Doubt::Overdue);
