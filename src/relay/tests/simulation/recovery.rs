@@ -11,6 +11,7 @@
 
 use std::collections::HashSet;
 
+use crate::event::last_error;
 use crate::outbox::tests::rows::{ModelRow, micros};
 use crate::publisher::tests::broker::{self, Nature};
 
@@ -191,6 +192,8 @@ struct Costs {
     repeats: u64,
     unfinished: u64,
     time_in_vain: u64,
+    /// True if an event has timed out in the first half, so that its destination may still get a probe.
+    has_timeout: bool,
 }
 
 impl Costs {
@@ -203,6 +206,7 @@ impl Costs {
             repeats: world.repeats,
             unfinished: count(rows.rows.iter().filter(was_sent)),
             time_in_vain: rows.time_in_vain,
+            has_timeout: rows.rows.iter().any(|it| last_error::timed_out(it.last_error.as_deref())),
         }
     }
 }
@@ -243,8 +247,10 @@ fn check_search_costs(world: &mut World, before: &Costs) {
     let (hub, rows) = (world.servers.hub.borrow(), world.servers.rows.borrow());
     let old_rows = rows.weight * rows.rows.iter().filter(|it| it.created_at == 0).count();
     let whole_table = rows.time_for_dead_rows + u64::try_from(old_rows).unwrap();
-    // A new relay reads the whole table twice, and its sweep may have just begun. A lost connection costs further passes.
-    let passes = 3 * count(world.relays.iter()) + 2 * (hub.opened - before.connections);
+    // A new relay reads the whole table twice, and its sweep may have just begun. A lost connection costs further passes,
+    // and so does the probe after a timeout.
+    let passes = (3 + u64::from(before.has_timeout)) * count(world.relays.iter())
+        + 2 * (hub.opened - before.connections);
     // Each relay's sweep may use 2 % of the time.
     let time_max = passes * whole_table + count(world.relays.iter()) * (world.now - before.at) / 45;
     let time = rows.time_in_vain - before.time_in_vain;
