@@ -237,10 +237,13 @@ impl Destinations {
         // A destination that has found no room for a long time gets its turn, or its recovery would go unnoticed.
         let has_waited =
             self.tracked.get(&destination.key).is_some_and(|it| it.idle_time() >= self.long_wait());
-        let gives_way = self.is_likely_to_fail(destination) && !has_waited;
-        if gives_way && !self.has_tried_others {
+        let is_likely_to_fail = self.is_likely_to_fail(destination);
+        // Only one of those goes before the untried destinations, because many could use up `publish_timeout`.
+        let goes_first = has_waited && self.probes().next().is_none();
+        if is_likely_to_fail && !goes_first && !self.has_tried_others {
             return false;
         }
+        let gives_way = is_likely_to_fail && !has_waited;
         let probes_max = if gives_way { self.probes_max / 2 } else { self.probes_max };
         let probes_of_group = self.members(&destination.group).filter_map(Tracked::probe).count();
         probes_of_group < PROBES_PER_GROUP && self.probes().count() < probes_max
