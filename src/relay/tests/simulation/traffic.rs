@@ -271,8 +271,9 @@ pub(super) fn keep(chance: &mut Chance, rows: &mut ModelDatabase, relays: u64) -
     let Some(place) = chance.pick(&places) else { return 0 };
     unfinished[place].is_kept = !unfinished[place].is_kept;
     // No relay can mark the row as PUBLISHED, so each may send the event once and then remember its confirm. All of
-    // those messages but the first are duplicates.
-    relays - 1
+    // those messages but the first are duplicates. Once the trigger is off, a relay may still be stopped before its
+    // next poll writes the confirm.
+    relays - 1 + u64::from(!unfinished[place].is_kept)
 }
 
 /// Models the operator after the faults have ended: DEAD events are retried, or skipped if they can never be sent. The
