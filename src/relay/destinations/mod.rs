@@ -238,15 +238,22 @@ impl Destinations {
         let has_waited =
             self.tracked.get(&destination.key).is_some_and(|it| it.idle_time() >= self.long_wait());
         let is_likely_to_fail = self.is_likely_to_fail(destination);
-        // Only one of those goes before the untried destinations, because many could use up `publish_timeout`.
-        let goes_first = has_waited && self.probes().next().is_none();
-        if is_likely_to_fail && !goes_first && !self.has_tried_others {
+        // Few of those go before the untried destinations, because many could use up `publish_timeout`. The one that has
+        // waited longest always does, or those with earlier rows would take every turn.
+        let goes_first =
+            || has_waited && (self.probes().next().is_none() || self.has_waited_longest(destination));
+        if is_likely_to_fail && !self.has_tried_others && !goes_first() {
             return false;
         }
         let gives_way = is_likely_to_fail && !has_waited;
         let probes_max = if gives_way { self.probes_max / 2 } else { self.probes_max };
         let probes_of_group = self.members(&destination.group).filter_map(Tracked::probe).count();
         probes_of_group < PROBES_PER_GROUP && self.probes().count() < probes_max
+    }
+
+    fn has_waited_longest(&self, destination: &Destination) -> bool {
+        let failed = self.tracked.iter().filter(|(_, it)| it.has_failed_probe());
+        failed.min_by_key(|(_, it)| it.since).is_some_and(|(key, _)| *key == destination.key)
     }
 
     /// Returns whether a probe of the destination has failed before, or its group has had probes and no answer.

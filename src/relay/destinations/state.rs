@@ -43,7 +43,7 @@ pub(super) struct Tracked {
     pub(super) addresses: Addresses,
     state: State,
     /// The time of the last evidence for `state`.
-    since: Instant,
+    pub(super) since: Instant,
     probe: Option<Probe>,
     /// True if the last probe was lost with its connection.
     pub(super) has_lost_probe: bool,

@@ -213,13 +213,15 @@ fn a_destination_whose_probes_always_end_with_an_older_probe_gets_the_first_turn
 }
 
 #[test]
-fn only_one_of_the_destinations_that_have_waited_long_goes_before_the_untried_ones() {
+fn only_the_first_and_the_longest_waiting_destination_go_before_the_untried_ones() {
     let mut scene = Scene::after_a_timeout_of("a.1");
-    for probe in ["a.1", "b.1"].map(|routing_key| scene.leave_probe(routing_key)) {
+    for probe in ["a.1", "b.1", "c.1"].map(|routing_key| scene.leave_probe(routing_key)) {
         scene.time_out(probe, Doubt::NothingConfirmed);
+        pass_time(PATIENCE);
     }
     pass_time(SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT);
-    assert_eq!(["a.1", "b.1", "untried.1"].map(|routing_key| scene.offer(routing_key)), [Probe, Pause, Wait]);
+    let admissions = ["c.1", "b.1", "a.1", "untried.1"].map(|routing_key| scene.offer(routing_key));
+    assert_eq!(admissions, [Probe, Pause, Wait, Wait]);
 }
 
 #[test]
