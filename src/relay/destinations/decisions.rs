@@ -33,7 +33,8 @@ impl Destinations {
         Decisions { locked_at, untried, made: HashMap::new() }
     }
 
-    /// Returns whether a claim need not look at its waiting events yet, because no probe can begin and its patience lasts.
+    /// Returns whether a claim's events go on waiting without a new decision. They do while any claim waits for a probe,
+    /// until their own claim is older than [`PATIENCE`].
     pub(in crate::relay) fn keeps_waiting(&self, locked_at: Instant) -> bool {
         clock::since(locked_at) <= PATIENCE && self.tracked.values().any(Tracked::is_awaited)
     }
@@ -89,7 +90,8 @@ impl Destinations {
         }
     }
 
-    /// Returns whether the destination is untried, and nearly all that are like it have confirmed.
+    /// Returns whether the destination is untried, and nearly all tracked destinations of its group have confirmed. If
+    /// its group has none, the destinations that are a group of their own count instead.
     fn is_likely_well(&self, Destination { group, key }: &Destination) -> bool {
         if self.tracked.contains_key(key) {
             false

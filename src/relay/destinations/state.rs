@@ -90,7 +90,8 @@ impl Tracked {
     pub(super) fn stop_waiting(&mut self) {
         debug_assert!(self.probe.is_some(), "a claim waits only for a running probe");
         self.probe.iter_mut().for_each(|probe| {
-            // A claim waits beyond its patience while the probe's channel is opened, and the timeout begins only then.
+            // Opening the probe's channel may have kept the claim waiting for longer than planned. The probe's timeout
+            // begins once the channel is open, so its end moves by that extra time.
             probe.overdue_at += probe.awaited_until.take().map_or(Duration::ZERO, clock::since);
         });
     }
