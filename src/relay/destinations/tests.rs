@@ -329,6 +329,27 @@ fn another_type_for_a_silent_routing_key_needs_a_probe_although_its_group_confir
 }
 
 #[test]
+fn the_events_of_an_old_claim_get_a_new_decision_although_a_probe_is_awaited() {
+    let (mut scene, _) = Scene::beside_silent("customer.0");
+    let locked_at = clock::now();
+    pass_time(2 * PATIENCE);
+    assert_eq!(scene.offer("mail.1"), Probe);
+    assert!(scene.destinations.keeps_waiting(clock::now()));
+    assert!(!scene.destinations.keeps_waiting(locked_at));
+}
+
+#[test]
+fn a_decision_is_not_reused_once_a_probe_has_begun() {
+    let mut scene = Scene::after_a_timeout_of("billing.1");
+    let (mail, billing) = (scene.row("mail.1"), scene.row("billing.1"));
+    let mut decisions = scene.destinations.decisions(&[], clock::now());
+    assert_eq!(scene.destinations.admit(&mail, &mut decisions), Send);
+    assert_eq!(scene.destinations.admit(&billing, &mut decisions), Probe);
+    scene.destinations.begin_probe(job(&billing), &billing);
+    assert_eq!(scene.destinations.admit(&mail, &mut decisions), Wait);
+}
+
+#[test]
 fn an_old_claim_waits_for_the_probes_of_a_few_destinations_and_leaves_many_to_the_next_drain() {
     let (mut scene, _) = Scene::beside_silent("customer.0");
     scene.confirm_probe("customer.1");
