@@ -85,17 +85,19 @@ impl Destinations {
             key
         } else if self.members(group).next().is_some() {
             group
+        } else if key == group {
+            "a new group of one"
         } else {
-            ""
+            "a new group of many"
         }
     }
 
     /// Returns whether the destination is untried, and nearly all tracked destinations of its group have confirmed. If
-    /// its group has none, the destinations that are a group of their own count instead.
+    /// the destination is a group of its own, the others of that kind count instead.
     fn is_likely_well(&self, Destination { group, key }: &Destination) -> bool {
         if self.tracked.contains_key(key) {
             false
-        } else if self.members(group).next().is_some() {
+        } else if key != group {
             nearly_all_confirm(self.members(group))
         } else {
             // Thousands of destinations may each be a group of their own, as the queues of the default exchange are.

@@ -317,6 +317,22 @@ fn the_confirms_of_one_group_spare_no_other_group_its_probe() {
 }
 
 #[test]
+fn the_confirms_of_many_types_spare_a_new_type_its_probe_but_not_a_new_group() {
+    let (mut scene, _) = Scene::beside_silent("billing");
+    let of_type =
+        |number: usize| Row::from(Event::new(1000 + number as i64, "01", &format!("type-{number}")));
+    for row in (0..PROBES_MAX).map(of_type) {
+        assert_eq!(scene.offer_row(&row), Probe);
+        scene.receive(&row, &confirmed());
+    }
+    let customers = Vec::from_iter(scene.customers(PROBES_MAX).into_iter().map(Box::new));
+    let mut decisions = scene.destinations.decisions(&customers, clock::now());
+    pass_time(2 * PATIENCE);
+    assert_eq!(scene.destinations.admit(&of_type(PROBES_MAX), &mut decisions), Send);
+    assert_eq!(scene.destinations.admit(&customers[0], &mut decisions), Probe);
+}
+
+#[test]
 fn another_type_for_a_silent_routing_key_needs_a_probe_although_its_group_confirms() {
     let (mut scene, _) = Scene::beside_silent("customer.0");
     let mut shipped = ["customer.1", "customer.2", "customer.0"].map(|routing_key| scene.row(routing_key));
