@@ -50,8 +50,8 @@ pub(super) struct OpenClaim<T: Store> {
     pub(super) key_queues: KeyQueues,
     /// These events may be sent now.
     ready: EventQueue,
-    /// These events are ready again when no claim waits for a probe. They are kept apart, so that they are not examined in
-    /// each round of the drain's loop.
+    /// These events wait for their turn behind a probe. They are kept apart, so that they are not examined again while
+    /// `Destinations::keeps_waiting` holds.
     behind_probe: EventQueue,
     /// The publisher has these events, and has not given their outcomes yet. The key is the row's id.
     sent: HashMap<i64, Box<Row>>,

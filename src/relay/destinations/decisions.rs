@@ -1,9 +1,12 @@
 //! Decides on the ready events of one claim together, so that thousands of destinations cost no more time than a few
 //! dozen. This file does no I/O; it only reads the clock.
 //!
-//! Beside a silent queue, each untried destination needs a probe, and the probes take turns. A claim with a few such
-//! destinations waits for them all. A claim with many waits only for [`PATIENCE`]. It then sends the rest without probes
-//! if nearly all others have confirmed, and otherwise leaves them to the next drain.
+//! Beside a silent queue, each untried destination needs a probe, and the probes take turns. Once a claim is older than
+//! [`PATIENCE`], the number of its untried destinations decides what becomes of them:
+//!
+//! - More than [`PROBES_PER_GROUP`] are sent without probes, if nearly all others have confirmed.
+//! - Otherwise, more than half of [`PROBES_MAX`] are left to the next drain.
+//! - The claim waits for the probes of fewer ones. On a distant broker, that holds up later events for seconds.
 
 use std::collections::{HashMap, HashSet};
 use std::time::Instant;

@@ -105,9 +105,9 @@ pub(super) struct Destinations {
     /// The destinations that are doubted or were probed, by [`Destination::key`]. The map is empty while all is well.
     tracked: BTreeMap<String, Tracked>,
     probes_max: usize,
-    /// False after a timeout, until a probe is answered or a drain has seen all due events. No probe that is likely to
-    /// fail begins before that. On a distant broker such probes could use up `publish_timeout`, and the connection
-    /// would be reset before a queue that works has had its turn.
+    /// False after a timeout, until a probe is answered or a drain has seen all due events. Probes that are likely to
+    /// fail wait for that, with the exceptions in `has_room_for_probe`. On a distant broker such probes could use up
+    /// `publish_timeout`, and the connection would be reset before a queue that works has had its turn.
     has_tried_others: bool,
     /// True if the next claimed event whose `last_error` names a timeout casts doubt on its destination. That is how a
     /// relay learns from another relay, or from the previous run of `once`. One such event is enough for a backlog, so
@@ -238,8 +238,8 @@ impl Destinations {
         let has_waited =
             self.tracked.get(&destination.key).is_some_and(|it| it.idle_time() >= self.long_wait());
         let is_likely_to_fail = self.is_likely_to_fail(destination);
-        // Few of those go before the untried destinations, because many could use up `publish_timeout`. The one that has
-        // waited longest always does, or those with earlier rows would take every turn.
+        // Such a destination goes before the untried ones if no probe is running; many probes could use up
+        // `publish_timeout`. It also does if it has waited longest, or those with earlier rows would take every turn.
         let goes_first =
             || has_waited && (self.probes().next().is_none() || self.has_waited_longest(destination));
         if is_likely_to_fail && !self.has_tried_others && !goes_first() {

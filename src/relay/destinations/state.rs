@@ -9,7 +9,7 @@
 //! ```
 //!
 //! A timeout on an ordinary channel leads to `Doubted`. A destination is `Untried` again once the relay forgets it: after
-//! an answer in its group, after a long time without events, or to make room. A new timeout also makes the relay forget
+//! an answer in its group, after a long time without a probe, or to make room. A new timeout also makes the relay forget
 //! the destinations that were `Confirming`.
 
 use std::time::{Duration, Instant};
@@ -57,6 +57,7 @@ pub(super) struct Probe {
     /// The probe's claim waits for the outcome until this moment. The value is `None` once the claim has stopped
     /// waiting.
     pub(super) awaited_until: Option<Instant>,
+    /// An estimate of the moment at which the probe times out. It only serves to recognise a probe that was cut short.
     pub(super) overdue_at: Instant,
 }
 
