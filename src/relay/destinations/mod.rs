@@ -406,6 +406,7 @@ impl Destinations {
     /// Returns whether a destination whose probe had failed was forgotten.
     pub(super) fn drained(&mut self, has_found_all: bool) -> bool {
         // A destination that has had no event to probe with for so long may never get another, as with `order.17`.
+        // One whose probes were all cut short is forgotten too, so that it gets an early turn as an untried destination.
         let (unused_after, unanswered) = (2 * self.long_wait(), self.unanswered());
         self.tracked.retain(|_, it| it.state() == State::Confirming || it.idle_time() < unused_after);
         if self.tracked.values().all(|it| it.state() == State::Confirming) {

@@ -319,8 +319,7 @@ fn the_confirms_of_one_group_spare_no_other_group_its_probe() {
 #[test]
 fn the_confirms_of_many_types_spare_a_new_type_its_probe_but_not_a_new_group() {
     let (mut scene, _) = Scene::beside_silent("billing");
-    let of_type =
-        |number: usize| Row::from(Event::new(1000 + number as i64, "01", &format!("type-{number}")));
+    let of_type = |number: usize| Row::from(Event::new(1000 + number as i64, "01", format!("type-{number}")));
     for row in (0..PROBES_MAX).map(of_type) {
         assert_eq!(scene.offer_row(&row), Probe);
         scene.receive(&row, &confirmed());
@@ -542,6 +541,19 @@ fn a_silent_destination_is_forgotten_once_it_has_had_no_event_for_long() {
     pass_time(long);
     assert!(scene.destinations.drained(true), "the log has to say that it was forgotten");
     assert!(scene.destinations.tracked.is_empty());
+}
+
+#[test]
+fn a_destination_that_has_had_no_turn_for_long_counts_as_untried_again() {
+    let mut scene = Scene::after_a_timeout_of("a.1");
+    for probe in ["a.1", "b.1", "c.1"].map(|routing_key| scene.leave_probe(routing_key)) {
+        scene.time_out(probe, Doubt::NothingConfirmed);
+        pass_time(PATIENCE);
+    }
+    pass_time(2 * SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT);
+    assert_eq!([scene.offer("a.1"), scene.offer("c.1")], [Probe, Pause]);
+    scene.destinations.drained(false);
+    assert_eq!(scene.offer("c.1"), Wait, "it no longer has to let the untried destinations go first");
 }
 
 #[test]

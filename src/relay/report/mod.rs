@@ -146,7 +146,7 @@ impl Reporter {
         for silence in self.silences.iter().filter(|it| is_forgotten(it)) {
             LogLine::new(
                 Level::Info,
-                "a destination is no longer probed; its next event will show whether it confirms",
+                "a destination was forgotten without an answer; its next event will show whether it confirms",
             )
             .with("exchange", silence.exchange.as_str())
             .with("routing_key", silence.routing_key.as_str())

@@ -163,7 +163,7 @@ fn thousands_of_customers_beside_a_silent_one_are_sent_and_the_log_never_calls_i
     scene.world.wait_for_published_by(&relay, published + BACKLOG);
 
     scene.world.sql("delete from event_outbox");
-    relay.wait_for_line("no longer probed", DEADLINE);
+    relay.wait_for_line("forgotten without an answer", DEADLINE);
     relay.signal("TERM");
     let output = relay.wait(DEADLINE);
     assert!(!output.stderr.contains("are gone"), "{output:?}");
