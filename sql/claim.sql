@@ -57,16 +57,14 @@ select exists (
 -- name: search
 -- Finds and locks events that may be sent, in four steps:
 -- 1. The query {span} reads a limited number of unfinished rows. These rows are called the span.
--- 2. `keys` looks up the head of each ordering key in the span, which is the key's first unfinished or DEAD event. It
---    keeps the keys whose head is due.
+-- 2. The query {head} finds the head of each ordering key in the span, which is the key's first unfinished or DEAD
+--    event. `keys` keeps the keys whose head is due.
 -- 3. `wanted` picks the span's due rows. It picks a row with an ordering key only if the key's head is also in the span,
 --    because otherwise the row has to wait for that event.
 -- 4. The query {claimed} locks the rows that were picked.
 -- The first result row also has a summary of the span. If no row was locked, the result is one row with only the summary.
 -- The summary lists the rows that wait for no other. If the claim has not locked one of them, another relay may have it.
--- Index: as in {span}, and the partial index on key and id, once for each key. The head's row is read too, which is a
--- fourth page for each key. Locks: as in `lock_wanted`.
--- $confirmed int8[]: rows that the broker has confirmed but that are not PUBLISHED yet. They do not block their key
+-- Index: as in {span} and {head}. Locks: as in `lock_wanted`.
 --
 -- The plan is the same whatever the statistics say (see `begin`).
 with span as materialized (
@@ -85,11 +83,7 @@ with span as materialized (
         having min(id) = min(id) filter (where is_due)
     ) as keys
     cross join lateral (
-        select id, id = keys.first or (status <> 'DEAD' and {due}) as is_due
-        from {table}
-        where {of_key keys.key} and status in ({holding}) and id not in (select unnest($confirmed))
-        {key_order}
-        limit 1
+{head}
     ) as head
     where head.is_due
 ), wanted as (
@@ -116,6 +110,21 @@ from (
 left join (
 {claimed}
 ) as claimed on true
+
+-- name: head_in_table
+-- Looks up the head of one key for the statement `search`.
+-- Index: the partial index on key and id. The head's row is read too, which is a fourth page for each key. Locks: none.
+-- $confirmed int8[]: rows that the broker has confirmed but that are not PUBLISHED yet. They do not block their key
+select id, id = keys.first or (status <> 'DEAD' and {due}) as is_due
+from {table}
+where {of_key keys.key} and status in ({holding}) and id not in (select unnest($confirmed))
+{key_order}
+limit 1
+
+-- name: head_in_span
+-- Takes the place of `head_in_table` after `span_of_heads`, which has looked up each head already.
+-- Index: none. Locks: none.
+select keys.first as id, true as is_due
 
 -- name: span_by_id
 -- Reads the next unfinished rows in id order, from which the statement `search` then picks the rows to lock. The

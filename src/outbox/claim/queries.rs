@@ -254,7 +254,12 @@ impl<'a> PostgresQueries<'a> {
         mut read: impl FnMut(&postgres::Row) -> Queried<T>,
     ) -> Result<(Vec<T>, SpanSummary)> {
         let claimed = outer.replace("{lock}", sql::claim::LOCK_WANTED).replace("{is_wanted}", "{found}");
-        let search = sql::claim::SEARCH.replace("{span}", span).replace("{claimed}", &claimed);
+        let head = match span {
+            sql::claim::SPAN_OF_HEADS => sql::claim::HEAD_IN_SPAN,
+            _ => sql::claim::HEAD_IN_TABLE,
+        };
+        let search =
+            sql::claim::SEARCH.replace("{span}", span).replace("{head}", head).replace("{claimed}", &claimed);
         // `LOCK_IDS` is used to search for unreadable rows, and a damaged key would make the whole span fail. So the
         // keys are not read then. Every due row is locked, and the order of the keys is checked afterwards.
         let key = if outer == sql::claim::LOCK_IDS { "null::text" } else { "ordering_key collate \"C\"" };

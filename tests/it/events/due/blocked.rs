@@ -97,6 +97,28 @@ fn a_relay_takes_over_the_keys_and_rows_that_another_session_has_held_for_a_whil
     }
 }
 
+/// Each attempt to lock a row reads one entry of an index on id, so those entries are an upper limit for the attempts.
+#[test]
+fn a_relay_looks_up_a_key_once_for_each_attempt_to_lock_its_head() {
+    const KEYS: i64 = 4000;
+    let mut world = World::new();
+    world.sql(&format!(
+        "insert into event_outbox (event_id, event_type, payload, ordering_key)
+        select 'e' || n, 't', '{{}}', n from generate_series(1, {KEYS}) as n"
+    ));
+    let mut other = world.database.connect();
+    other.batch_execute("begin; select from event_outbox for update").unwrap();
+    let _relay = world.start(&["--interval", "500ms", "--min-age", "0s"]);
+    let counts = "select sum(idx_scan) filter (where is_by_key)::int8, sum(idx_tup_read) filter (where not is_by_key)::int8
+        from pg_stat_user_indexes, lateral (select pg_get_indexdef(indexrelid) like '%ordering_key%' as is_by_key) as kind
+        where relname = 'event_outbox'";
+    let (lookups, attempts_max) = wait_until("the relay has asked for the keys many times", DEADLINE, || {
+        let row = world.client.query_one(counts, &[]).unwrap();
+        Some((row.get::<_, i64>(0), row.get::<_, i64>(1))).filter(|(lookups, _)| *lookups >= 12 * KEYS)
+    });
+    assert!(lookups <= attempts_max, "{lookups} lookups for at most {attempts_max} attempts");
+}
+
 #[test]
 fn an_idle_once_counts_only_a_part_of_very_many_blocked_events() {
     let mut world = World::new();
