@@ -35,6 +35,7 @@ const SAMPLES: Texts = &[
     ("ends", "{recent}"),
     ("first", "1 as n"),
     ("function", "outbox_lock_keys"),
+    ("head", "claim::head_in_table"),
     ("holding", "'WAITING'"),
     ("id_bytes", "8"),
     ("index", "event_outbox_keys"),
@@ -118,7 +119,13 @@ fn the_server_prepares_every_statement_with_its_declared_parameters() {
         world.sql(&schema);
     }
     let mut refused = Vec::new();
+    let (_, search) = STATEMENTS.iter().find(|(name, _)| *name == "claim::search").unwrap();
     for (name, text) in STATEMENTS {
+        let text = match *name {
+            // These lateral subqueries refer to a row of `search`, so they are prepared in their place there.
+            "claim::head_in_table" | "claim::head_in_span" => &search.replace("{head}", text),
+            _ => *text,
+        };
         // The statements of survey.sql have the placeholders of source.sql.
         let text = filled(text, &name.split_once("::").unwrap().0.replace("survey", "source"));
         // The server prepares one command at a time.
