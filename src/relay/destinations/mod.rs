@@ -203,7 +203,7 @@ impl Destinations {
         }
         if !self.needs_probe(destination) {
             Admission::Send
-        } else if !self.has_room_for_probe(destination) {
+        } else if !self.has_room_for_probe(destination, self.probes().count()) {
             Admission::Pause
         } else if self.tracked.values().any(Tracked::is_awaited) {
             // Probes begin one at a time, because a confirm may make the next one needless, and because the drain is
@@ -211,6 +211,15 @@ impl Destinations {
             Admission::Wait
         } else {
             Admission::Probe
+        }
+    }
+
+    /// Returns whether `admission` would pause the destination. Counting the running probes takes a scan of all
+    /// destinations, so a caller that asks about each destination counts them once.
+    fn is_paused(&self, destination: &Destination, running_probes: usize) -> bool {
+        match self.tracked.get(&destination.key).filter(|it| it.probe().is_some()) {
+            Some(probed) => !probed.is_awaited(),
+            None => self.needs_probe(destination) && !self.has_room_for_probe(destination, running_probes),
         }
     }
 
@@ -233,22 +242,21 @@ impl Destinations {
         idle_time_of(State::Silent).is_some_and(|idle| idle < since_answer + self.publish_timeout)
     }
 
-    fn has_room_for_probe(&self, destination: &Destination) -> bool {
+    fn has_room_for_probe(&self, destination: &Destination, running_probes: usize) -> bool {
         // A destination that has found no room for a long time gets its turn, or its recovery would go unnoticed.
         let has_waited =
             self.tracked.get(&destination.key).is_some_and(|it| it.idle_time() >= self.long_wait());
         let is_likely_to_fail = self.is_likely_to_fail(destination);
         // Such a destination goes before the untried ones if no probe is running; many probes could use up
         // `publish_timeout`. It also does if it has waited longest, or those with earlier rows would take every turn.
-        let goes_first =
-            || has_waited && (self.probes().next().is_none() || self.has_waited_longest(destination));
+        let goes_first = || has_waited && (running_probes == 0 || self.has_waited_longest(destination));
         if is_likely_to_fail && !self.has_tried_others && !goes_first() {
             return false;
         }
         let gives_way = is_likely_to_fail && !has_waited;
         let probes_max = if gives_way { self.probes_max / 2 } else { self.probes_max };
         let probes_of_group = self.members(&destination.group).filter_map(Tracked::probe).count();
-        probes_of_group < PROBES_PER_GROUP && self.probes().count() < probes_max
+        probes_of_group < PROBES_PER_GROUP && running_probes < probes_max
     }
 
     fn has_waited_longest(&self, destination: &Destination) -> bool {
@@ -267,12 +275,13 @@ impl Destinations {
     pub(super) fn paused(&self) -> PausedDestinations {
         let mut paused = PausedDestinations::default();
         paused.beginnings.extend(self.rejected.groups.iter().cloned());
+        let running_probes = self.probes().count();
+        let is_paused = |destination| self.is_paused(&destination, running_probes);
         let mut of_untried = HashMap::new();
         for (key, Tracked { group, .. }) in &self.tracked {
-            let own = self.admission(&Destination { group: group.clone(), key: key.clone() });
-            let untried =
-                of_untried.entry(group).or_insert_with(|| self.admission(&Destination::untried(group)));
-            match (own == Admission::Pause, *untried == Admission::Pause) {
+            let own = is_paused(Destination { group: group.clone(), key: key.clone() });
+            let untried = *of_untried.entry(group).or_insert_with(|| is_paused(Destination::untried(group)));
+            match (own, untried) {
                 (true, true) => paused.beginnings.push(group.clone()),
                 (true, false) => paused.beginnings.push(key.clone()),
                 (false, true) => {

@@ -51,10 +51,13 @@ impl Destinations {
     /// Returns whether a group is reported under one pattern, such as `order.*`. That is so if its untried destinations
     /// have to wait too, or if several of its destinations are unconfirmed and none confirms.
     pub(super) fn is_reported_whole(&self, group: &str) -> bool {
-        let unconfirmed = self.members(group).filter(|it| it.state() != State::Confirming).count();
         let has_one_destination = self.tracked.contains_key(group);
+        if has_one_destination {
+            return false;
+        }
+        let unconfirmed = self.members(group).filter(|it| it.state() != State::Confirming).count();
         let waits = unconfirmed >= PROBES_PER_GROUP
             || self.admission(&Destination::untried(group)) == Admission::Pause;
-        !has_one_destination && (waits || (unconfirmed > 1 && !self.has_member(group, State::Confirming)))
+        waits || (unconfirmed > 1 && !self.has_member(group, State::Confirming))
     }
 }

@@ -64,12 +64,26 @@ impl Scene {
     /// Asks whether `row` may be sent, as a claim does, and begins a probe if that is the answer. Also asserts that the
     /// claim query leaves out no row that may be sent.
     fn offer_row(&mut self, row: &Row) -> Admission {
+        self.assert_both_decisions_agree();
         let admission = self.admit(row, &[], clock::now());
         assert!(admission == Pause || !self.is_left_out(row), "{row:?} in {:?}", self.destinations.paused());
         if admission == Probe {
             self.destinations.begin_probe(job(row), row);
         }
         admission
+    }
+
+    /// Asserts that `is_paused` and `admission` agree on every tracked destination, and on the untried ones of its group.
+    fn assert_both_decisions_agree(&self) {
+        let destinations = &self.destinations;
+        let running_probes = destinations.probes().count();
+        for (key, Tracked { group, .. }) in &destinations.tracked {
+            let tracked = Destination { group: group.clone(), key: key.clone() };
+            for destination in [tracked, Destination::untried(group)] {
+                let is_paused = destinations.is_paused(&destination, running_probes);
+                assert_eq!(is_paused, destinations.admission(&destination) == Pause, "{destination:?}");
+            }
+        }
     }
 
     fn offer(&mut self, routing_key: &str) -> Admission {
