@@ -351,8 +351,9 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if let Some(error) = self.phase.error() {
             return Err(error.clone());
         }
-        if self.destinations.drained(is_over) {
-            self.report.forgot_silences(|silence| !self.destinations.remembers(silence));
+        let forgotten = self.destinations.drained(is_over);
+        if !forgotten.is_empty() {
+            self.report.forgot_silences(|silence| self.destinations.has_forgotten(silence, &forgotten));
         }
         match self.broker.state() {
             _ if stop.requested() && !is_over => Ok(DrainEnd::Stopped),

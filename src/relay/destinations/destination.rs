@@ -28,7 +28,7 @@ pub(super) struct Destination {
 
 /// A destination and its group, as an operator knows them.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
-pub(super) struct Addresses {
+pub(in crate::relay) struct Addresses {
     pub(super) exchange: String,
     pub(super) routing_key: String,
     /// The routing key of the whole group, in which `*` stands for the part that differs from event to event.

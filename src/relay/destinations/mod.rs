@@ -412,19 +412,27 @@ impl Destinations {
     }
 
     /// Forgets what is no longer needed after a drain. `has_found_all` is true if the drain ended with nothing due.
-    /// Returns whether a destination whose probe had failed was forgotten.
-    pub(super) fn drained(&mut self, has_found_all: bool) -> bool {
+    /// Returns the addresses of the forgotten destinations whose probes had failed.
+    pub(super) fn drained(&mut self, has_found_all: bool) -> Vec<Addresses> {
         // A destination that has had no event to probe with for so long may never get another, as with `order.17`.
-        // One whose probes were all cut short is forgotten too, so that it gets an early turn as an untried destination.
-        let (unused_after, unanswered) = (2 * self.long_wait(), self.unanswered());
-        self.tracked.retain(|_, it| it.state() == State::Confirming || it.idle_time() < unused_after);
+        // One that got no probe, or only probes that were cut short, is forgotten too, so that it gets an early turn as
+        // an untried destination.
+        let unused_after = 2 * self.long_wait();
+        let mut forgotten = Vec::new();
+        self.tracked.retain(|_, tracked| {
+            let is_kept = tracked.state() == State::Confirming || tracked.idle_time() < unused_after;
+            if !is_kept && tracked.has_failed_probe() {
+                forgotten.push(tracked.addresses.clone());
+            }
+            is_kept
+        });
         if self.tracked.values().all(|it| it.state() == State::Confirming) {
             self.tracked.clear();
             self.trusts_last_error |= has_found_all;
         } else if has_found_all && !self.has_tried_others {
             (self.has_tried_others, self.revisit) = (true, Some(Revisit::ToSend));
         }
-        self.unanswered() < unanswered
+        forgotten
     }
 }
 

@@ -30,12 +30,14 @@ impl Destinations {
         silences.into_iter().collect()
     }
 
-    /// Returns whether the relay still tracks a destination that `silence` names.
-    pub(in crate::relay) fn remembers(&self, silence: &Silence) -> bool {
+    /// Returns whether the last destination that `silence` names is among the `forgotten` ones. A destination that has
+    /// answered since the last report is not among them.
+    pub(in crate::relay) fn has_forgotten(&self, silence: &Silence, forgotten: &[Addresses]) -> bool {
+        let is_named = |Addresses { exchange, routing_key, pattern }: &Addresses| {
+            *exchange == silence.exchange && [routing_key, pattern].contains(&&silence.routing_key)
+        };
         let mut failed = self.tracked.values().filter(|it| it.has_failed_probe()).map(|it| &it.addresses);
-        failed.any(|it| {
-            it.exchange == silence.exchange && [&it.routing_key, &it.pattern].contains(&&silence.routing_key)
-        })
+        forgotten.iter().any(is_named) && !failed.any(is_named)
     }
 
     /// Returns whether a group that was reported under one pattern has just begun to answer. Its silent destinations may

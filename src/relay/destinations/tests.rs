@@ -553,8 +553,24 @@ fn a_silent_destination_is_forgotten_once_it_has_had_no_event_for_long() {
     assert_eq!(scene.silent_keys(), ["billing"]);
     scene.time_out(probe, Doubt::Overdue);
     pass_time(long);
-    assert!(scene.destinations.drained(true), "the log has to say that it was forgotten");
+    assert_eq!(scene.destinations.drained(true).len(), 1, "the log has to say that it was forgotten");
     assert!(scene.destinations.tracked.is_empty());
+}
+
+#[test]
+fn a_destination_that_answers_while_another_is_forgotten_is_not_reported_as_forgotten() {
+    let mut scene = Scene::after_a_timeout_of("gone.1");
+    for probe in ["gone.1", "back.1"].map(|routing_key| scene.leave_probe(routing_key)) {
+        scene.time_out(probe, Doubt::Overdue);
+    }
+    let mut reported = scene.destinations.silences(&[]);
+    assert_eq!(reported.len(), 2);
+    pass_time(2 * SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT);
+    scene.confirm_probe("back.1");
+
+    let forgotten = scene.destinations.drained(true);
+    reported.retain(|silence| scene.destinations.has_forgotten(silence, &forgotten));
+    assert_eq!(Vec::from_iter(reported.iter().map(|it| &it.routing_key)), ["gone.1"]);
 }
 
 #[test]
