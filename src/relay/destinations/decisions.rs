@@ -4,7 +4,8 @@
 //! Beside a silent queue, each untried destination needs a probe, and the probes take turns. Once a claim is older than
 //! [`PATIENCE`], the number of its untried destinations decides what becomes of them:
 //!
-//! - More than [`PROBES_PER_GROUP`] are sent without probes, if nearly all others have confirmed.
+//! - More than [`PROBES_PER_GROUP`] are sent without probes, if nearly all others have confirmed. For destinations
+//!   that are each a group of their own, that takes more than [`PROBES_MAX`].
 //! - Otherwise, more than half of [`PROBES_MAX`] are left to the next drain.
 //! - The claim waits for the probes of fewer ones. On a distant broker, that holds up later events for seconds.
 
@@ -50,10 +51,7 @@ impl Destinations {
         }
         let admission = match self.admission(destination) {
             admission if clock::since(*locked_at) <= PATIENCE => admission,
-            // A mistake here costs every destination a timeout, so a few probes are not worth saving.
-            Admission::Probe | Admission::Wait
-                if *untried > PROBES_PER_GROUP && self.is_likely_well(destination) =>
-            {
+            Admission::Probe | Admission::Wait if self.may_skip_probe(destination, *untried) => {
                 Admission::Send
             }
             Admission::Wait if *untried > PROBES_MAX / 2 => {
@@ -95,17 +93,20 @@ impl Destinations {
         }
     }
 
-    /// Returns whether the destination is untried, and nearly all tracked destinations of its group have confirmed. If
-    /// the destination is a group of its own, the others of that kind count instead.
-    fn is_likely_well(&self, Destination { group, key }: &Destination) -> bool {
+    /// Returns whether the destination is one of many `untried` ones, and nearly all tracked destinations of its group
+    /// have confirmed. If the destination is a group of its own, the others of that kind count instead.
+    ///
+    /// A mistake here costs every destination a timeout, so a few probes are not worth saving.
+    fn may_skip_probe(&self, Destination { group, key }: &Destination, untried: usize) -> bool {
         if self.tracked.contains_key(key) {
             false
         } else if key != group {
-            nearly_all_confirm(self.members(group))
+            untried > PROBES_PER_GROUP && nearly_all_confirm(self.members(group))
         } else {
             // Thousands of destinations may each be a group of their own, as the queues of the default exchange are.
+            // A few dozen are still probed, because they may be event types that are all bound to the silent queue.
             let alone = self.tracked.iter().filter(|(key, it)| **key == it.group);
-            nearly_all_confirm(alone.map(|(_, it)| it))
+            untried > PROBES_MAX && nearly_all_confirm(alone.map(|(_, it)| it))
         }
     }
 }

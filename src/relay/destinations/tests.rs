@@ -331,18 +331,22 @@ fn the_confirms_of_one_group_spare_no_other_group_its_probe() {
 }
 
 #[test]
-fn the_confirms_of_many_types_spare_a_new_type_its_probe_but_not_a_new_group() {
+fn the_confirms_of_many_types_spare_very_many_new_types_their_probes_but_not_a_new_group() {
     let (mut scene, _) = Scene::beside_silent("billing");
     let of_type = |number: usize| Row::from(Event::new(1000 + number as i64, "01", format!("type-{number}")));
     for row in (0..PROBES_MAX).map(of_type) {
         assert_eq!(scene.offer_row(&row), Probe);
         scene.receive(&row, &confirmed());
     }
-    let customers = Vec::from_iter(scene.customers(PROBES_MAX).into_iter().map(Box::new));
-    let mut decisions = scene.destinations.decisions(&customers, clock::now());
+    let (locked_at, customer) = (clock::now(), scene.row("customer.1"));
+    let new_types = Vec::from_iter((PROBES_MAX..=2 * PROBES_MAX).map(of_type));
     pass_time(2 * PATIENCE);
-    assert_eq!(scene.destinations.admit(&of_type(PROBES_MAX), &mut decisions), Send);
-    assert_eq!(scene.destinations.admit(&customers[0], &mut decisions), Probe);
+    assert_eq!(scene.admit(&new_types[0], &new_types[..PROBES_MAX], locked_at), Probe);
+
+    let ready = Vec::from_iter(new_types.into_iter().map(Box::new));
+    let mut decisions = scene.destinations.decisions(&ready, locked_at);
+    assert_eq!(scene.destinations.admit(&ready[0], &mut decisions), Send);
+    assert_eq!(scene.destinations.admit(&customer, &mut decisions), Probe);
 }
 
 #[test]

@@ -105,6 +105,31 @@ fn one_silent_customer_holds_up_neither_thousands_of_others_nor_another_type() {
 }
 
 #[test]
+fn many_new_types_for_a_silent_queue_do_not_hold_up_another_type() {
+    let types_for = |queue: &str, count: usize| {
+        Vec::from_iter((0..count).map(|number| &*format!("{queue}.{number}").leak()))
+    };
+    let (healthy_types, new_types) = (types_for(WELL, 150), types_for(SILENT, 16));
+    play(Routing::ByType, |world| {
+        let to_shop = |row: &mut ModelRow| row.exchange = Some("shop");
+        world.writers.stream = Some(Stream::of_events(1, SECOND / 2));
+        write(world, 1, SILENT, to_shop);
+        keep_silent(world, 40..60);
+        for event_type in &healthy_types {
+            write(world, 1, event_type, to_shop);
+            pass_time(world, SECOND / 5);
+        }
+        for event_type in &new_types {
+            write(world, 20, event_type, to_shop);
+        }
+        for _ in 0..20 {
+            pass_time(world, SECOND);
+            assert_sent(world, |row| row.event_type == STEADY && row.created_at + 4 * SECOND < world.now);
+        }
+    });
+}
+
+#[test]
 fn another_type_is_sent_while_a_distant_broker_answers_the_probes_of_many_customers() {
     play(Routing::KeyForEachEvent, |world| {
         let of_customer = |row: &mut ModelRow| (row.event_type, row.exchange) = ("paid", Some("shop"));
