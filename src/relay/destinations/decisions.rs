@@ -5,7 +5,7 @@
 //! [`PATIENCE`], the number of its untried destinations decides what becomes of them:
 //!
 //! - More than [`PROBES_PER_GROUP`] are sent without probes, if nearly all others have confirmed. For destinations
-//!   that are each a group of their own, that takes more than [`PROBES_MAX`].
+//!   that are each a group of their own, the threshold is [`PROBES_MAX`].
 //! - Otherwise, more than half of [`PROBES_MAX`] are left to the next drain.
 //! - The claim waits for the probes of fewer ones. On a distant broker, that holds up later events for seconds.
 
@@ -96,7 +96,8 @@ impl Destinations {
     /// Returns whether the destination is one of many `untried` ones, and nearly all tracked destinations of its group
     /// have confirmed. If the destination is a group of its own, the others of that kind count instead.
     ///
-    /// A mistake here costs every destination a timeout, so a few probes are not worth saving.
+    /// An event that reaches a silent queue without a probe holds up all others for `publish_timeout`. Saving only a few
+    /// probes is not worth that risk.
     fn may_skip_probe(&self, Destination { group, key }: &Destination, untried: usize) -> bool {
         if self.tracked.contains_key(key) {
             false
@@ -104,7 +105,7 @@ impl Destinations {
             untried > PROBES_PER_GROUP && nearly_all_confirm(self.members(group))
         } else {
             // Thousands of destinations may each be a group of their own, as the queues of the default exchange are.
-            // A few dozen are still probed, because they may be event types that are all bound to the silent queue.
+            // Their threshold is higher, because dozens of new event types may all be bound to the silent queue.
             let alone = self.tracked.iter().filter(|(key, it)| **key == it.group);
             untried > PROBES_MAX && nearly_all_confirm(alone.map(|(_, it)| it))
         }

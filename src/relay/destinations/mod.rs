@@ -215,7 +215,7 @@ impl Destinations {
     }
 
     /// Returns whether `admission` would pause the destination. Counting the running probes takes a scan of all
-    /// destinations, so a caller that asks about each destination counts them once.
+    /// destinations, so a caller that asks about each destination counts the probes once.
     fn is_paused(&self, destination: &Destination, running_probes: usize) -> bool {
         match self.tracked.get(&destination.key).filter(|it| it.probe().is_some()) {
             Some(probed) => !probed.is_awaited(),

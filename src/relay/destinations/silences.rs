@@ -30,8 +30,8 @@ impl Destinations {
         silences.into_iter().collect()
     }
 
-    /// Returns whether the last destination that `silence` names is among the `forgotten` ones. A destination that has
-    /// answered since the last report is not among them.
+    /// Returns whether `silence` has ended without an answer: it names a `forgotten` destination, and no tracked
+    /// destination whose probe has failed.
     pub(in crate::relay) fn has_forgotten(&self, silence: &Silence, forgotten: &[Addresses]) -> bool {
         let is_named = |Addresses { exchange, routing_key, pattern }: &Addresses| {
             *exchange == silence.exchange && [routing_key, pattern].contains(&&silence.routing_key)
