@@ -52,7 +52,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: outboxd
-          image: registry.example.com/outboxd:0.1.6
+          image: registry.example.com/outboxd:0.1.7
           # A `command` would replace the image's init process.
           args: ["run"]
           env:

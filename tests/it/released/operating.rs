@@ -32,7 +32,8 @@ struct Stored {
 
 fn stored_rows() -> Vec<Stored> {
     let read = |file| serde_json::from_str::<Vec<Stored>>(&frozen(file)).unwrap();
-    ["a36dda2/last-errors.json", "b2641053/last-errors.json"].into_iter().flat_map(read).collect()
+    let files = ["a36dda2/last-errors.json", "b2641053/last-errors.json", "3017d9f1/last-errors.json"];
+    files.into_iter().flat_map(read).collect()
 }
 
 /// Returns the text in the field `name` of each entry of a JSON array.
