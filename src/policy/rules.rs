@@ -40,7 +40,6 @@ pub(crate) fn end_unsent(event: &Row, config: &Settings) -> Option<Settlement> {
 }
 
 /// Returns whether the next event with this ordering key may be sent at once, before this settlement is committed.
-/// After an event that `max_age` has ended, a claim keeps only further expired events (`relay/key_queues.rs`).
 pub fn frees_key(settlement: &Settlement) -> bool {
     matches!(settlement, Settlement::Published(_) | Settlement::Expired { .. })
 }

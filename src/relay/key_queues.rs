@@ -2,7 +2,6 @@
 //! confirm. This file does no I/O.
 
 use std::collections::{HashMap, VecDeque};
-use std::time::Duration;
 
 use crate::config::OnDead;
 use crate::event::Row;
@@ -67,7 +66,6 @@ impl KeyQueues {
             let key = places.get(&event.id).and_then(|place| keys.get_mut(*place));
             key.map_or(&mut ready, |key| &mut key.waiting).push_back(Box::new(event));
         }
-        keys.iter_mut().for_each(KeyQueue::release_behind_max_age);
         ready.extend(keys.iter_mut().filter_map(|key| key.waiting.pop_front()));
         (ready, Self { keys, places, withheld, is_released: false })
     }
@@ -115,18 +113,6 @@ impl KeyQueues {
 }
 
 impl KeyQueue {
-    /// Leaves to a later claim the events that would be sent after one that is older than `max_age`. If the commit of
-    /// EXPIRED is lost, a relay with a higher `max_age` sends that event, and no later one may have overtaken it. Further
-    /// expired events stay, so that a backlog of them does not need a claim each.
-    fn release_behind_max_age(&mut self) {
-        let mut from_too_old = self.waiting.iter().enumerate().skip_while(|(_, event)| !event.over_max_age);
-        let has_expired = |event: &Row| event.over_max_age || event.expires_in == Some(Duration::ZERO);
-        if let Some((place, _)) = from_too_old.find(|(_, event)| !has_expired(event)) {
-            self.waiting.truncate(place);
-            self.state = KeyState::HasMore;
-        }
-    }
-
     fn release(&mut self) {
         if !self.waiting.is_empty() {
             self.waiting.clear();

@@ -106,22 +106,19 @@ fn a_preview_counts_the_age_of_a_source_row_from_its_due_time() {
     );
 }
 
+/// If a claim stopped at each too old event, the next event of a busy key would be too old by the next claim, for ever.
 #[test]
-fn the_next_event_of_a_key_is_sent_only_after_expired_is_committed() {
+fn one_claim_goes_past_the_too_old_events_of_a_key_and_sends_the_others() {
     let mut world = World::new();
     let queue = world.queue();
-    let ids = ["now() - interval '2 hours', null", "now(), now()", "now(), null"].map(|times| {
-        world.insert_with(&queue, "{}", "ordering_key, created_at, expired_at", &format!("'k', {times}"))
-    });
-    world.sql(
-        "create function refuse() returns trigger language plpgsql as 'begin raise check_violation; end';
-        create trigger refuse before update on event_outbox for each row
-            when (new.status = 'EXPIRED' and new.expired_at is null) execute function refuse()",
-    );
-    world.outboxd(&["once", "--min-age", "0s", "--max-age", "1h"]);
-    assert_eq!(world.row(ids[1]).status, "EXPIRED");
-    world.once(&["--min-age", "0s"], 0);
-    assert_eq!(world.arrivals(&queue), [ids[0], ids[2]].map(|id| world.row(id).event_id));
+    let times = ["now() - interval '2 hours'", "now()"].repeat(5);
+    let ids = Vec::from_iter(times.into_iter().map(|created_at| {
+        world.insert_with(&queue, "{}", "ordering_key, created_at", &format!("'k', {created_at}"))
+    }));
+    world.once(&["--min-age", "0s", "--max-age", "1h"], 0);
+    let young = Vec::from_iter(ids.iter().skip(1).step_by(2).map(|id| world.row(*id).event_id));
+    assert_eq!((world.arrivals(&queue), world.count("EXPIRED")), (young, 5));
+    assert_eq!(world.client.query("select distinct xmin::text from event_outbox", &[]).unwrap().len(), 1);
 }
 
 #[test]
