@@ -14,12 +14,10 @@ pub(super) trait Cursor {
     /// Prepares the cursor for a new drain.
     fn begin(&mut self);
 
-    /// Prepares the cursor for a new drain that looks at the whole table, because events that were paused are needed now.
-    fn begin_at_start(&mut self) {
-        self.begin();
-    }
+    /// Asks for a search of the whole table after the running one, because events that were paused are needed now.
+    fn revisit(&mut self) {}
 
-    /// Makes the next drain look at the whole table, because earlier drains have left events that may be sent now.
+    /// Makes the next drain begin at the table's first row, because this drain has ended early and left events behind.
     fn rewind(&mut self) {}
 
     /// Returns the scope for a claim of up to `rows_max` events, or `None` if there is nowhere to look now. `busy_keys`

@@ -34,7 +34,7 @@ use super::broker::{Connection, Connector};
 use super::claim_size::{ClaimSize, FIRST_ROWS};
 use super::concurrency::{CLAIMS_MAX, DrainMode, are_workers_busy, should_wait_for_session};
 use super::cursor::Cursor;
-use super::destinations::{Destinations, Revisit};
+use super::destinations::Destinations;
 use super::engine::{Engine, end_probe, receive_late_confirms};
 use super::limits::RunLimits;
 use super::open_claim::{ClaimedRows, OpenClaim};
@@ -115,8 +115,6 @@ pub(super) struct Drain<'a, T: Store, C> {
     claims: Vec<OpenClaim<T>>,
     phase: DrainPhase,
     began: Instant,
-    /// True once a claim has left an event in the table because of its destination.
-    has_paused_events: bool,
     /// The earliest time at which the drain tries to start another claim. Waits for confirms and commits also end then.
     /// After each try, this is set a short time ahead, so that the loop does not spin. It is reset to now when a claim
     /// gets rows, finishes publishing or commits, because another claim may then be possible.
@@ -172,16 +170,15 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             claims: Vec::new(),
             phase: DrainPhase::Running { claims_max: CLAIMS_MAX },
             began: clock::now(),
-            has_paused_events: false,
             next_claim_at: clock::now(),
         })
     }
 
     fn begin_search(&mut self) {
-        match self.destinations.revisit.take() {
-            Some(_) => self.cursor.begin_at_start(),
-            None => self.cursor.begin(),
+        if self.destinations.revisit.take().is_some() {
+            self.cursor.revisit();
         }
+        self.cursor.begin();
     }
 
     /// Checks for a request to stop, for lost claims and for a failed broker connection. Returns `Break` when the drain
@@ -435,7 +432,6 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         }
         for row in self.claims.iter_mut().flat_map(|claim| claim.paused.drain(..)) {
             self.cursor.paused(&row);
-            self.has_paused_events = true;
         }
     }
 
@@ -475,7 +471,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         let waits_for_new_connection = self.broker.needs_renewal();
         let configured_windows = self.config.window.saturating_mul(self.config.workers);
         let workers_are_busy = are_workers_busy(&self.claims, self.broker.windows() > configured_windows);
-        let time_is_up = clock::since(self.began) > self.time_for_claims();
+        let time_is_up = clock::since(self.began) > self.config.interval.clamp(DRAIN_MIN, DRAIN_MAX);
         if has_enough_claims
             || waits_for_session
             || waits_for_new_connection
@@ -490,16 +486,6 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
             DrainMode::Poll | DrainMode::PollWhileMoving => self.claim_size.next(rows_open),
         };
         Some(size.min(self.limits.claimable())).filter(|rows| *rows > 0)
-    }
-
-    /// Returns for how long the drain takes new claims. Only the next drain returns to the events that this one has left,
-    /// so a backlog must not keep it going once they may be sent.
-    fn time_for_claims(&self) -> Duration {
-        if self.has_paused_events && self.destinations.revisit == Some(Revisit::ToSend) {
-            DRAIN_MIN
-        } else {
-            self.config.interval.clamp(DRAIN_MIN, DRAIN_MAX)
-        }
     }
 
     /// Returns the moment until which the drain may block on a server.

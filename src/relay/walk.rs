@@ -5,7 +5,7 @@
 //!
 //! - **The pass** goes to the table's end in id order, at full speed. Each drain has one. Normally the pass begins at
 //!   the first row, and no other search is needed. If it reads many rows that cannot be sent, later passes begin at the
-//!   recently inserted rows.
+//!   recently inserted rows. Every pass reaches the end, unless its drain ends early.
 //! - **Due times.** When the pass skips the older rows, one claim takes the events whose back-off or scheduled time has
 //!   ended since the previous such claim.
 //! - **The sweep** goes over the older rows in id order, and pauses after each span in which it finds little. It finds
@@ -94,6 +94,9 @@ pub(super) struct Walk {
     pass: Option<Scan>,
     /// True while a search of the whole table is cheap, or is needed. A pass then begins at the first row.
     passes_whole_table: bool,
+    /// True if a pass from the first row has to follow at once. The running pass is finished first, because a pass that
+    /// kept starting over would never reach the events behind the paused ones.
+    wants_revisit: bool,
     new_ids: NewIds,
     due_times: Turn,
     /// The next search by due time covers the events that have become due since this moment.
@@ -145,6 +148,7 @@ impl Walk {
             was_slow: false,
             pass: None,
             passes_whole_table: true,
+            wants_revisit: false,
             new_ids: NewIds::after(START),
             due_times: turn(),
             due_since: clock::now(),
@@ -177,7 +181,11 @@ impl Walk {
         let may_go_on =
             |not_before: Instant| !self.has_lost_writes && (self.is_thorough || clock::now() >= not_before);
         match place {
-            Place::Pass => self.pass.is_some() || self.new_ids.skipped_until().is_some_and(may_go_on),
+            Place::Pass => {
+                self.pass.is_some()
+                    || self.wants_revisit
+                    || self.new_ids.skipped_until().is_some_and(may_go_on)
+            }
             Place::Keys => !self.keys.is_empty(),
             Place::DueTimes => self.due_times.is_wanted && may_go_on(self.due_times.not_before),
             Place::Sweep => {
@@ -201,6 +209,13 @@ impl Walk {
         in_turn
             .find(|place| self.has_work(*place) && !self.must_wait(*place))
             .or(self.has_work(Place::Keys).then_some(Place::Keys))
+    }
+
+    /// Begins a pass at the first row. That pass finds all that the other searches would.
+    fn begin_whole_pass(&mut self) {
+        (self.pass, self.wants_revisit) = (Some(Scan::new(ScanKind::Pass, START)), false);
+        self.keys.forget_missed();
+        (self.sweep, self.sweeps.is_wanted, self.due_times.is_wanted) = (None, false, false);
     }
 
     /// Lets the next claim of the pass, or of the search by due time, read more rows if this one has found few events.
@@ -270,11 +285,8 @@ impl Cursor for Walk {
             return;
         }
         self.last_turn = Place::Sweep;
-        if self.pass.is_none() && self.passes_whole_table {
-            self.pass = Some(Scan::new(ScanKind::Pass, START));
-            self.keys.forget_missed();
-            (self.sweep, self.sweeps.is_wanted, self.due_times.is_wanted) = (None, false, false);
-            return;
+        if self.pass.is_none() && (self.passes_whole_table || self.wants_revisit) {
+            return self.begin_whole_pass();
         }
         self.pass.get_or_insert_with(|| self.new_ids.begin_pass(self.is_thorough));
         // The end of a search by due time asks for the missed heads, but they must not wait for one that takes many drains.
@@ -286,15 +298,8 @@ impl Cursor for Walk {
         self.sweeps.is_wanted |= was_over || !self.is_thorough;
     }
 
-    fn begin_at_start(&mut self) {
-        let is_cut_short = self.pass.is_some();
-        self.rewind();
-        self.begin();
-        // While many destinations are probed, every pass may be cut short before it gets past their events. So a claim of
-        // the newest rows is due at once.
-        if is_cut_short {
-            self.newest = NEWEST_THROTTLE;
-        }
+    fn revisit(&mut self) {
+        self.wants_revisit = true;
     }
 
     fn rewind(&mut self) {
@@ -303,6 +308,9 @@ impl Cursor for Walk {
     }
 
     fn next(&mut self, rows_max: usize, busy_keys: &dyn Fn() -> HashSet<String>) -> Option<ClaimScope> {
+        if self.pass.is_none() && self.wants_revisit {
+            self.begin_whole_pass();
+        }
         let place = self.next_place()?;
         let is_newest_due = self.claims_since_newest >= BACKLOG_CLAIMS_MIN && self.newest.is_due();
         if is_newest_due && !self.keys.is_full() && !self.has_lost_writes {

@@ -228,6 +228,15 @@ impl World {
         proxy
     }
 
+    /// Routes this world's relays to the database through a proxy. The test's own session bypasses it.
+    pub fn proxy_database(&mut self) -> Proxy {
+        let mut url = url::Url::parse(&self.database.url).unwrap();
+        let proxy = Proxy::to(url.port().unwrap_or(5432));
+        url.set_port(Some(proxy.port())).unwrap();
+        self.database.url = url.into();
+        proxy
+    }
+
     /// Makes every statement that sets a row to PUBLISHED wait until `release_settles`. A drain then stops after its
     /// first claims, however fast the machine is.
     pub fn hold_settles(&mut self) {

@@ -239,6 +239,25 @@ fn a_thorough_drain_finds_every_due_row() {
 }
 
 #[test]
+fn a_revisit_lets_the_running_pass_reach_the_end_and_then_begins_at_the_first_row() {
+    let mut model = Model::beside(60_000);
+    model.rows.insert(60_001, State::Due);
+    // Each of these drains ends after one claim.
+    for _ in 0..100 {
+        model.walk.revisit();
+        model.walk.begin();
+        let scope = model.walk.next(ROWS_MAX, &HashSet::new).unwrap();
+        let batch = model.claim(&scope);
+        model.walk.claimed(&scope, &batch, Duration::ZERO);
+    }
+    assert!(model.is_sent(60_001));
+
+    model.rows.insert(7, State::Due);
+    model.drain();
+    assert!(model.is_sent(7));
+}
+
+#[test]
 fn a_poll_needs_only_one_claim_again_once_the_blocked_rows_are_gone() {
     let mut model = Model::beside(20_000);
     model.rows.values_mut().for_each(|state| *state = State::Due);

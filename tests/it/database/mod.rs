@@ -140,8 +140,7 @@ fn with_port(url: &str, port: u16) -> String {
 /// Returns a world whose relays reach the shared database through a proxy. The test's own session bypasses it.
 fn behind_a_proxy() -> (World, Proxy) {
     let mut world = World::new();
-    let proxy = Proxy::to(port(&world.database.url));
-    world.database.url = with_port(&world.database.url, proxy.port());
+    let proxy = world.proxy_database();
     (world, proxy)
 }
 

@@ -3,7 +3,7 @@
 //! These tests read no clock. A relay that waits for the silent queue resets its connection, so they count connections.
 
 use std::collections::HashSet;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
@@ -167,6 +167,42 @@ fn thousands_of_customers_beside_a_silent_one_are_sent_and_the_log_never_calls_i
     relay.signal("TERM");
     let output = relay.wait(DEADLINE);
     assert!(!output.stderr.contains("are gone"), "{output:?}");
+}
+
+#[test]
+fn a_burst_behind_many_paused_rows_is_sent_while_the_probes_of_new_customers_keep_being_answered() {
+    /// A claim of the newest rows cannot reach the first events of these keys, so only a whole pass finds them.
+    const BURST: i64 = 6000;
+    let mut scene = Scene::new();
+    let exchange = scene.bind("customer.*", "customer.0.big");
+    let database = scene.world.proxy_database();
+    scene.insert("paid", 1, "routing_key", "'customer.0.big'");
+    let relay =
+        scene.world.start(&[&TIMEOUT[..], &["--interval", "100ms", "--exchange", &exchange]].concat());
+    let write_to_new_customer =
+        |scene: &mut Scene| scene.insert("paid", 1, "routing_key", "'customer.' || n");
+    wait_until("the queue is blamed", DEADLINE, || {
+        write_to_new_customer(&mut scene);
+        relay.output().1.contains("other events are still sent").then_some(())
+    });
+
+    // With this delay, a pass over the paused rows takes longer than a drain.
+    database.delay(Direction::ToClient, Duration::from_millis(30));
+    scene.insert("paid", 100_000, "routing_key", "'customer.0.big'");
+    scene.world.sql(&format!(
+        "insert into event_outbox (event_id, event_type, payload, created_at, routing_key, ordering_key)
+         select 'burst-' || n, 'audit', '', '2020-01-01', 'customer.audit', 'account-' || n % 300
+         from generate_series(1, {BURST}) as n"
+    ));
+    let mut last_write = Instant::now();
+    wait_until("the burst is sent", DEADLINE, || {
+        if last_write.elapsed() > Duration::from_millis(300) {
+            write_to_new_customer(&mut scene);
+            last_write = Instant::now();
+        }
+        let waiting = scene.count("ordering_key is not null and status = 'WAITING'");
+        (waiting == 0).then_some(())
+    });
 }
 
 #[test]
