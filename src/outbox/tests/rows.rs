@@ -158,6 +158,8 @@ pub(crate) struct ModelDatabase {
     pub(crate) time_for_dead_rows: u64,
     /// The time that searches have spent on dead rows, and on the rows that were blocked when the run began.
     pub(crate) time_in_vain: u64,
+    /// A statement and its answer each take this much longer than on a local network.
+    pub(crate) distance: u64,
     pub(crate) backends: BTreeMap<u64, Backend>,
     pub(crate) is_up: bool,
     /// A session is lost with a chance of one in this number, both before and after each statement. Zero means never.
@@ -184,6 +186,7 @@ impl ModelDatabase {
             weight: 1,
             time_for_dead_rows: 0,
             time_in_vain: 0,
+            distance: 0,
             backends: BTreeMap::new(),
             is_up: true,
             loses_one_in: 0,

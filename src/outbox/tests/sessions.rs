@@ -51,7 +51,8 @@ fn gone(what: &str) -> Error {
 
 impl Wire<'_> {
     fn delay(&self) -> Duration {
-        Duration::from_micros(self.rows.borrow_mut().chance.between(200, 4_000))
+        let mut rows = self.rows.borrow_mut();
+        Duration::from_micros(rows.distance + rows.chance.between(200, 4_000))
     }
 
     fn lose_by_chance(&self, session: u64) {

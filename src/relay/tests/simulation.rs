@@ -9,7 +9,8 @@
 //!
 //! A run has two halves. Faults strike in the first, and `checks.rs` sees that nothing is lost or reordered. In the
 //! second the faults stay as they are, and `recovery.rs` sees that the sendable events leave in time.
-//! `incidents.rs` plays the shapes that are too large or too long for such a run.
+//! `incidents.rs` plays the shapes that are too large or too long for such a run. `steady.rs` checks the events that
+//! busy writers go on committing after the faults.
 //!
 //! Each of these defects, if put into the relay, is found within a few hundred simulated runs: settling before the
 //! confirm, ignoring returned messages, applying a multiple ack to all messages, skipping an event of a key, sending a
@@ -26,6 +27,7 @@ mod incidents;
 mod recovery;
 mod relays;
 mod search;
+mod steady;
 mod traffic;
 mod world;
 

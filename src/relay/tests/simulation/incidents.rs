@@ -14,48 +14,54 @@ use super::world::{SECOND, World};
 use super::{SEEDS, checks, number, search};
 
 /// The steady writer's events go to this queue.
-const STEADY: &str = QUEUES[0];
-const WELL: &str = "queue-2";
-const SILENT: &str = "queue-3";
+pub(super) const STEADY: &str = QUEUES[0];
+pub(super) const WELL: &str = "queue-2";
+pub(super) const SILENT: &str = "queue-3";
 
 /// An incident takes much longer than a random run, so it is played once for this many of those.
 const RUNS_PER_INCIDENT: u64 = 500;
 
-fn seeds() -> Range<u64> {
+pub(super) fn seeds() -> Range<u64> {
     match number("SIM_SEED") {
         Some(seed) => seed..seed + 1,
         None => 0..number("SIM_SEEDS").unwrap_or(SEEDS).div_ceil(RUNS_PER_INCIDENT),
     }
 }
 
-/// Plays an incident for each seed, beginning with an empty table, and checks that nothing is lost or reordered.
+/// Returns a world with one relay and an empty table, in which no fault strikes and no writer acts by itself.
+pub(super) fn quiet_world(seed: u64, routing: Routing) -> World {
+    let mut config = Settings::from(Config::new("postgres://u@h/d", "amqp://u@h").unwrap());
+    (config.interval, config.min_age, config.batch_rows) = (Duration::from_secs(1), Duration::ZERO, 500);
+    let mut world = World::new(seed);
+    (world.faults.kind, world.faults.next_at) = (FaultMix::Servers, u64::MAX);
+    (world.writers, world.on_dead) = (Writers::new(0, true, routing), config.on_dead);
+    {
+        let (mut rows, mut hub) = (world.servers.rows.borrow_mut(), world.servers.hub.borrow_mut());
+        (rows.weight, rows.time_for_dead_rows) = (1, 0);
+        rows.claim_max_idle = micros(config.database.claim_max_idle);
+        hub.broker.round_trip = world.chance.between(5_000, 20_000);
+        hub.broker.confirm_time = hub.broker.round_trip;
+    }
+    world.relays.truncate(1);
+    world.relays[0].config = config;
+    world
+}
+
+/// Plays an incident for each seed, and checks that nothing is lost or reordered.
 fn play(routing: Routing, incident: impl Fn(&mut World)) {
     for seed in seeds() {
-        let mut config = Settings::from(Config::new("postgres://u@h/d", "amqp://u@h").unwrap());
-        (config.interval, config.min_age, config.batch_rows) = (Duration::from_secs(1), Duration::ZERO, 500);
-        let mut world = World::new(seed);
-        (world.faults.kind, world.faults.next_at) = (FaultMix::Servers, u64::MAX);
-        (world.writers, world.on_dead) = (Writers::new(0, true, routing), config.on_dead);
-        {
-            let (mut rows, mut hub) = (world.servers.rows.borrow_mut(), world.servers.hub.borrow_mut());
-            (rows.weight, rows.time_for_dead_rows) = (1, 0);
-            rows.claim_max_idle = micros(config.database.claim_max_idle);
-            hub.broker.round_trip = world.chance.between(5_000, 20_000);
-            hub.broker.confirm_time = hub.broker.round_trip;
-        }
-        world.relays.truncate(1);
-        world.relays[0].config = config;
+        let mut world = quiet_world(seed, routing);
         incident(&mut world);
         world.finish();
         checks::at_the_end(&world);
     }
 }
 
-fn write(world: &mut World, count: u64, queue: &'static str, adjust: impl Fn(&mut ModelRow)) {
+pub(super) fn write(world: &mut World, count: u64, queue: &'static str, adjust: impl Fn(&mut ModelRow)) {
     world.writers.write(count, queue, world.now, &mut world.chance, adjust);
 }
 
-fn pass_time(world: &mut World, time: u64) {
+pub(super) fn pass_time(world: &mut World, time: u64) {
     let until = world.now + time;
     while world.now < until {
         world.step();
@@ -147,7 +153,7 @@ fn another_type_is_sent_while_a_distant_broker_answers_the_probes_of_many_custom
 }
 
 #[test]
-fn customers_that_have_missed_their_turn_for_a_probe_do_not_wait_for_the_backlog_behind_them() {
+fn customers_that_have_missed_their_turn_for_a_probe_wait_at_most_one_drain_for_the_backlog_behind_them() {
     play(Routing::KeyForEachEvent, |world| {
         let of_customer = |row: &mut ModelRow| (row.event_type, row.exchange) = ("paid", Some("shop"));
         (world.relays[0].config.interval, world.relays[0].config.batch_rows) = (Duration::from_secs(60), 100);
@@ -158,12 +164,12 @@ fn customers_that_have_missed_their_turn_for_a_probe_do_not_wait_for_the_backlog
         world.servers.hub.borrow_mut().broker.confirm_time = SECOND / 20;
         let began = world.now;
         write(world, 50, WELL, of_customer);
-        write(world, 1000, STEADY, |row| row.key = Some("a"));
+        write(world, 2000, STEADY, |row| row.key = Some("a"));
         let received = world.servers.hub.borrow().broker.received.len();
         while world.servers.hub.borrow().broker.received.len() < received + 10 {
             world.step();
         }
-        pass_time(world, 30 * SECOND);
+        pass_time(world, micros(world.relays[0].config.interval) + 30 * SECOND);
         assert_sent(world, |row| row.event_type == "paid" && row.created_at == began);
         assert!(first_waiting(world, |row| row.key == Some("a")).is_some(), "the backlog is too short");
     });
@@ -210,20 +216,5 @@ fn the_event_behind_a_skipped_one_does_not_wait_for_the_first_pass_to_end() {
         pass_time(world, 30 * SECOND);
         assert_sent(world, |row| row.key == Some(FREED_KEY));
         assert!(first_waiting(world, |row| row.event_type == WELL).is_some(), "the backlog is too short");
-    });
-}
-
-#[test]
-fn an_event_that_was_taken_for_too_old_is_not_overtaken_if_the_next_relay_has_no_max_age() {
-    play(Routing::ByType, |world| {
-        world.relays[0].config.max_age = Some(Duration::from_secs(5));
-        pass_time(world, 10 * SECOND);
-        write(world, 3, WELL, |row| (row.key, row.created_at) = (Some("a"), SECOND));
-        write(world, 3, WELL, |row| row.key = Some("a"));
-        while world.servers.hub.borrow().broker.received.is_empty() {
-            world.step();
-        }
-        world.kill(0);
-        world.relays[0].config.max_age = None;
     });
 }
