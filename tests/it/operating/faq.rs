@@ -10,9 +10,13 @@ use crate::world::{DEADLINE, OUTBOXD, World, init};
 
 const FAQ: &str = include_str!("../../../docs/faq.md");
 
-/// Returns the code in the FAQ's sentences that begins with `start`.
-fn code(start: &str) -> &'static str {
-    FAQ.split('`').find(|it| it.starts_with(start)).expect(start)
+/// Returns the first code in the FAQ's sentences that contains `part`.
+fn code(part: &str) -> &'static str {
+    FAQ.split("```")
+        .step_by(2)
+        .flat_map(|text| text.split('`').skip(1).step_by(2))
+        .find(|it| it.contains(part))
+        .expect(part)
 }
 
 /// Returns the page's first code block in this language.
@@ -98,12 +102,19 @@ fn both_ways_to_cancel_an_event_say_whether_they_came_in_time() {
 mod slow {
     use super::*;
 
+    /// PostgreSQL computes only the rows that the client fetches, and some clients fetch only the first.
     #[test]
-    fn the_writer_appends_many_events_in_the_order_of_a_query() {
+    fn the_writer_appends_many_events_in_the_order_of_a_query_even_if_it_fetches_one_row() {
         with_each_layout(|world| {
             world.sql("create table orders as select generate_series(1000, 1, -1) as id");
             world.sql("grant select on orders to outbox_writer");
-            world.sql(&format!("set role outbox_writer; {}; reset role", code("select outbox_append")));
+            let mut transaction = world.client.transaction().unwrap();
+            transaction.batch_execute("set local role outbox_writer").unwrap();
+            let portal = transaction.bind(code("order.exported"), &[]).unwrap();
+            transaction.query_portal(&portal, 1).unwrap();
+            drop(portal);
+            transaction.commit().unwrap();
+            assert_eq!(world.count("WAITING"), 1000);
             let expected = Vec::from_iter((1..=1000).map(|id| format!(r#"{{"id": {id}}}"#)));
             assert_eq!(texts(world, "select payload from event_outbox order by id"), expected);
         });
