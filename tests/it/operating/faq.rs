@@ -1,12 +1,13 @@
 //! Runs the commands and statements of `docs/faq.md`, as they are read from the page.
 
+use std::fs;
 use std::path::Path;
 
 use serde_json::Value;
 
 use crate::check::grants::grant_as_documented;
-use crate::harness::{Postgres, Proc, Servers};
-use crate::world::{DEADLINE, OUTBOXD, World, init};
+use crate::harness::{Output, Postgres, Proc, Servers};
+use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
 
 const FAQ: &str = include_str!("../../../docs/faq.md");
 
@@ -24,10 +25,15 @@ fn block(page: &'static str, language: &str) -> &'static str {
     page.split("```").find_map(|it| it.strip_prefix(language)).unwrap()
 }
 
+/// Runs a command line with only these variables.
+fn try_shell(command: &str, variables: &[(&str, &str)]) -> Output {
+    let folder = Path::new(OUTBOXD).parent().unwrap().to_str().unwrap();
+    Proc::run("/bin/sh", &["-c", command], &[variables, &[("PATH", folder)]].concat(), DEADLINE)
+}
+
 /// Runs a command line that must succeed, and returns its output. The command gets no broker.
 fn shell(command: &str, variables: &[(&str, &str)]) -> String {
-    let folder = Path::new(OUTBOXD).parent().unwrap().to_str().unwrap();
-    let output = Proc::run("/bin/sh", &["-c", command], &[variables, &[("PATH", folder)]].concat(), DEADLINE);
+    let output = try_shell(command, variables);
     assert_eq!(output.code, Some(0), "{output:?}");
     output.stdout
 }
@@ -98,6 +104,27 @@ fn both_ways_to_cancel_an_event_say_whether_they_came_in_time() {
     assert_eq!((world.count("SKIPPED"), world.published()), (2, 2));
 }
 
+/// An empty variable counts as unset, so a command that passed the URL in `DATABASE_URL` fell back on production's.
+#[test]
+fn the_staging_command_leaves_production_alone_if_its_variable_is_empty() {
+    let mut production = World::new();
+    production.insert("order.paid", "{}");
+    let url = production.database.url.clone();
+    let file = temp_path();
+    fs::write(&file, &url).unwrap();
+    production.configure(&format!("database_url = '{url}'"));
+    let config = production.config_path().to_owned();
+    for variable in [
+        ("DATABASE_URL", url.as_str()),
+        ("DATABASE_URL_FILE", file.to_str().unwrap()),
+        ("OUTBOXD_CONFIG", &config),
+    ] {
+        let output = try_shell(code("skip --all"), &[variable]);
+        assert_eq!(production.count("WAITING"), 1, "{variable:?}: {output:?}");
+        assert_ne!(output.code, Some(0), "{output:?}");
+    }
+}
+
 /// These tests start two servers each.
 mod slow {
     use super::*;
@@ -141,7 +168,7 @@ mod slow {
             world.insert_with(&queue, "delayed", "available_at", "now() + interval '1 hour'");
             world.sql(&format!("insert into outbox_messages values (1, '{queue}', 'pending')"));
 
-            shell(code("DATABASE_URL="), &[("STAGING_URL", &world.database.url_as("outbox_oncall"))]);
+            shell(code("skip --all"), &[("STAGING_URL", &world.database.url_as("outbox_oncall"))]);
             world.sql(code("update outbox_messages"));
             assert_eq!(["WAITING", "FAILED", "DEAD"].map(|it| world.count(it)), [0; 3]);
             world.insert_with(&queue, "staging", "ordering_key", "'customer-3'");
