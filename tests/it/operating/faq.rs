@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::check::grants::grant_as_documented;
-use crate::harness::{Output, Postgres, Proc, Servers};
+use crate::harness::{Output, Postgres, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
 
 const FAQ: &str = include_str!("../../../docs/faq.md");
@@ -123,6 +123,55 @@ fn the_staging_command_leaves_production_alone_if_its_variable_is_empty() {
         assert_eq!(production.count("WAITING"), 1, "{variable:?}: {output:?}");
         assert_ne!(output.code, Some(0), "{output:?}");
     }
+}
+
+/// A relay that still runs after the last look at `status` marks further rows as done, and their events are dropped
+/// with the table. The test takes the steps in the order in which the page names them.
+#[test]
+fn removing_outboxd_beside_a_writer_leaves_each_row_of_a_source_pending_or_published() {
+    let (_, answer) = FAQ.split_once("How do I remove outboxd?").unwrap();
+    let mut steps = Vec::from_iter(
+        ["Stop the relays", "`[[source]]`", "`outboxd status`", "```sql"]
+            .into_iter()
+            .filter(|it| answer.contains(it)),
+    );
+    steps.sort_by_key(|step| answer.find(step));
+
+    let mut world = World::new();
+    let queue = world.queue();
+    world.sql("create table outbox_messages (id serial, type text, content text, processed_at timestamptz)");
+    // An event waits in the outbox for a second, so that the next step finds it there.
+    let settings = "min_age = '1s'\n";
+    world.configure(&format!("{settings}{}", block(include_str!("../../../docs/sources.md"), "toml")));
+    let mut relay = Some(world.start(&["--interval", "50ms"]));
+    for (number, step) in steps.into_iter().enumerate() {
+        world.sql(&format!("insert into outbox_messages (type, content) values ('{queue}', '{number}')"));
+        if relay.is_some() {
+            let pending = "select content from outbox_messages where processed_at is null";
+            wait_until("the row is moved", DEADLINE, || texts(&mut world, pending).is_empty().then_some(()));
+        }
+        match step {
+            "Stop the relays" => {
+                let mut relay = relay.take().unwrap();
+                relay.signal("TERM");
+                relay.wait(DEADLINE);
+            }
+            "`[[source]]`" => world.configure(settings),
+            "`outboxd status`" => wait_until("status shows no unsent event", DEADLINE, || {
+                if answer.contains("`outboxd once`") {
+                    world.outboxd(&["once", "--config", world.config_path()]);
+                }
+                let status: Value =
+                    serde_json::from_str(&world.outboxd(&["status", "--json"]).stdout).unwrap();
+                ["WAITING", "FAILED", "DEAD"].iter().all(|it| status["counts"][it] == 0).then_some(())
+            }),
+            _ => world.sql(block(answer, "sql")),
+        }
+    }
+    let done =
+        texts(&mut world, "select content from outbox_messages where processed_at is not null order by id");
+    assert!(!done.is_empty());
+    assert_eq!(bodies(&world, &queue), done);
 }
 
 /// These tests start two servers each.
