@@ -226,14 +226,19 @@ mod slow {
         });
     }
 
+    /// `drop owned` alone also drops the tables of a role, and an application may own its tables under any of them.
     #[test]
     fn removing_outboxd_leaves_only_the_table_of_the_application() {
         with_each_layout(|world| {
             world.sql("alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8')");
             init(&world.database.url);
             assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
+            world.sql("alter table outbox_messages owner to outbox_writer");
 
             world.sql(block(FAQ, "sql"));
+            // A consumer may share the database, and still need its inbox.
+            world.sql("select from event_inbox, event_inbox_purged");
+            world.sql(code("event_inbox"));
             for role in texts(world, "select rolname::text from pg_roles where rolname like 'outbox\\_%'") {
                 world.sql(&code("drop owned").replace("outbox_relay", &role));
             }
