@@ -66,7 +66,7 @@ impl Target {
     }
 }
 
-/// Asserts that exactly the `expected` alerts of this severity fire at some time.
+/// Asserts that exactly the `expected` alerts of this severity fire at some time, each with one set of labels.
 fn assert_alerts(severity: &str, targets: &[&Target], expected: &[&str]) {
     let firing = format!("ALERTS{{severity={severity:?},alertstate=\"firing\"}}");
     let sample = |alert| json!({"labels": format!("{{alertname={alert:?}}}"), "value": 1});
@@ -74,7 +74,7 @@ fn assert_alerts(severity: &str, targets: &[&Target], expected: &[&str]) {
         "interval": "1m",
         "input_series": targets.iter().flat_map(|it| it.input_series()).collect::<Value>(),
         "promql_expr_test": [{
-            "expr": format!("group by (alertname) (count_over_time({firing}[{END}m]))"),
+            "expr": format!("count by (alertname) (count_over_time({firing}[{END}m]))"),
             "eval_time": format!("{}m", END - 1),
             "exp_samples": expected.iter().map(sample).collect::<Value>(),
         }],
@@ -123,6 +123,32 @@ fn an_outbox_whose_relay_never_started_or_whose_last_pod_is_gone_pages() {
     let billing = || Target::new("outboxd-billing", "b");
     assert_pages(&[&shop, &billing().down(0..END)], &["OutboxdGone"]);
     assert_pages(&[&shop, &billing().serves(0..5, &healthy)], &["OutboxdGone"]);
+}
+
+#[test]
+fn the_outage_of_the_only_relay_pages_once() {
+    let relay = || Target::new("outboxd", "a");
+    let stopped = relay().serves(0..5, &healthy_relay());
+    assert_pages(&[&stopped], &["OutboxdGone"]);
+    assert_pages(&[&stopped.down(5..END)], &["OutboxdGone"]);
+    assert_pages(&[&relay().down(0..END)], &["OutboxdGone"]);
+}
+
+/// No target lasts for the five minutes that its own alert needs.
+#[test]
+fn a_relay_that_keeps_crashing_under_new_addresses_pages() {
+    let pods =
+        Vec::from_iter((0..END / 3).map(|n| Target::new("outboxd", &n.to_string()).down(3 * n..3 * n + 3)));
+    assert_pages(&Vec::from_iter(&pods), &["OutboxdGone"]);
+}
+
+#[test]
+fn a_healthy_exporter_without_a_relay_pages_nobody_whatever_its_job_is_named() {
+    let relay = Target::new("outboxd-shop", "vm:9790").serves(0..END, &healthy_relay());
+    for (job, metric) in [("outboxd-shop", "outboxd_audit_success"), ("outboxd-postgres", "pg_up")] {
+        let exporter = Target::new(job, "vm:9791").serves(0..END, &Samples::from([(metric.into(), 1.0)]));
+        assert_pages(&[&relay, &exporter], &[]);
+    }
 }
 
 #[test]
