@@ -39,6 +39,9 @@ where name = 'synchronous_commit'
 -- Returns the targets of the ALTER ROLE and ALTER DATABASE statements that have turned synchronous_commit off for
 -- sessions in this database, such as `role app in database shop`. A setting for this database overrides the same role's
 -- setting for all databases. A role's settings apply only when that role logs in.
+-- A role counts only if it may insert into one of the tables that `source::tables` finds, by itself or after SET ROLE.
+-- A role that writes only through a view or a SECURITY DEFINER function is not found.
+-- $name text: the table's name without its schema
 select target
 from (
     select distinct on (setrole)
@@ -54,9 +57,19 @@ from (
     left join pg_roles on pg_roles.oid = setrole
     cross join pg_options_to_table(setconfig)
     where option_name = 'synchronous_commit'
-        and (setrole = 0 or (rolcanlogin and has_database_privilege(pg_roles.oid, pg_database.oid, 'connect')))
+        and (setrole = 0 or (
+            rolcanlogin
+            and has_database_privilege(pg_roles.oid, pg_database.oid, 'connect')
+            and exists (
+                select
+                from ({tables}) as found
+                join pg_namespace on nspname = found.schema
+                join pg_class on relnamespace = pg_namespace.oid and relname = $name::name
+                join pg_roles as writer on pg_has_role(pg_roles.oid, writer.oid, 'member')
+                where has_any_column_privilege(writer.oid, pg_class.oid, 'insert')
+            )
+        ))
     order by setrole, setdatabase desc
 ) as in_effect
 -- The catalog keeps a value as it was spelt.
 where lower(option_value) in ('off', 'false', 'no', '0')
-order by target

@@ -1,6 +1,8 @@
 //! Reads the facts that decide whether committed events survive a crash of PostgreSQL.
 
-use postgres::{Client, Row};
+use std::collections::BTreeSet;
+
+use postgres::Client;
 
 use super::Inspector;
 use crate::config::{Settings, Source};
@@ -15,7 +17,7 @@ const WHAT: &str = "looking for unlogged tables and asynchronous commits";
 pub(crate) struct Durability {
     /// The quoted names of the unlogged tables among the outbox, the sources, and the partitions of both.
     pub(crate) unlogged: Vec<String>,
-    /// The roles and the database for which `synchronous_commit` is off, each as it is written after `alter`.
+    /// The writers' roles and the database for which `synchronous_commit` is off, each as it is written after `alter`.
     pub(crate) asynchronous_defaults: Vec<String>,
     /// This is false if `synchronous_commit` is off in our own session.
     pub(crate) has_synchronous_commit: bool,
@@ -45,24 +47,21 @@ impl Outbox {
 fn read(client: &mut Client, settings: &Settings) -> Queried<Durability> {
     let mut tables = vec![settings.database.table.clone()];
     tables.extend(settings.sources.iter().filter_map(Source::table));
-    let statement = filled(sql::durability::UNLOGGED, &[("tables", sql::source::TABLES)]);
-    let mut unlogged = Vec::new();
-    for table in tables {
-        let rows = client.rows(&statement, values![schema = &table.schema, name = &table.name])?;
-        unlogged.extend(texts(&rows, "name")?);
-    }
-    // Two sources may read the same table.
-    unlogged.sort();
-    unlogged.dedup();
-
-    let defaults = client.rows(sql::durability::ASYNCHRONOUS_DEFAULTS, values![])?;
-    let asynchronous_defaults = texts(&defaults, "target")?;
+    let mut for_all_tables = |statement, column| -> Queried<Vec<String>> {
+        let statement = filled(statement, &[("tables", sql::source::TABLES)]);
+        // Two sources may read the same table, and one role may write to several tables.
+        let mut found = BTreeSet::new();
+        for table in &tables {
+            for row in client.rows(&statement, values![schema = &table.schema, name = &table.name])? {
+                found.insert(row.try_get(column)?);
+            }
+        }
+        Ok(Vec::from_iter(found))
+    };
+    let unlogged = for_all_tables(sql::durability::UNLOGGED, "name")?;
+    let asynchronous_defaults = for_all_tables(sql::durability::ASYNCHRONOUS_DEFAULTS, "target")?;
     let row = client.row(sql::durability::SERVER, values![])?;
     Ok(from_row!(row => Durability {
         has_synchronous_commit, source, has_fsync, has_full_page_writes; unlogged, asynchronous_defaults
     }))
-}
-
-fn texts(rows: &[Row], column: &str) -> Queried<Vec<String>> {
-    rows.iter().map(|row| row.try_get(column)).collect()
 }

@@ -107,6 +107,41 @@ fn check_warns_if_synchronous_commit_is_off_for_the_database_or_a_role() {
     Told::of(&world, &[]).is("durability", "ok", &["found no"]);
 }
 
+/// Every role may connect to every database by default, so the warning once named the roles of other applications.
+#[test]
+fn check_warns_of_an_asynchronous_role_only_if_it_may_write_events() {
+    let (_server, _pooler, mut world) = behind_a_pooler(&[]);
+    world.sql(
+        "create table outbox_messages (id int primary key, type text, content text, processed_at timestamptz);
+        grant select, update on outbox_messages to outbox_relay;
+        grant insert on event_outbox to outbox_relay;
+        create role other login; alter role other set synchronous_commit = off",
+    );
+    world.configure(
+        include_str!("../../../docs/sources.md")
+            .split("```toml")
+            .nth(1)
+            .unwrap()
+            .split("```")
+            .next()
+            .unwrap(),
+    );
+    Told::of(&world, &[]).is("durability", "ok", &["found no"]);
+
+    for (role, grant) in [
+        ("of_columns", "insert (event_id, event_type, payload) on event_outbox"),
+        ("of_source", "insert on outbox_messages"),
+        // A session keeps the settings of its login role after SET ROLE.
+        ("of_set_role", "outbox_writer"),
+    ] {
+        world.sql(&format!(
+            "create role {role} login noinherit; grant {grant} to {role};
+            alter role {role} set synchronous_commit = off"
+        ));
+        warns_until_fixed(&mut world, &format!("synchronous_commit is off for role {role},"));
+    }
+}
+
 #[test]
 fn check_warns_of_each_setting_of_the_server_that_loses_commits() {
     for setting in ["synchronous_commit", "fsync", "full_page_writes"] {
