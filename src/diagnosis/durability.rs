@@ -17,10 +17,21 @@ pub(crate) fn findings(durability: &Durability) -> Vec<Finding> {
     findings.extend(asynchronous_defaults(&durability.asynchronous_defaults));
     findings.extend(own_session(durability));
     if !durability.has_fsync {
-        findings.push(unsafe_writes("fsync", "lose transactions whose events are already published"));
+        findings.push(Finding::warning(
+            ITEM,
+            "fsync is off, so a crash of the database's machine can lose transactions whose events are already \
+             published",
+            "turn fsync on in the server's configuration; ignore this warning if the storage does not need fsync, \
+             as Neon documents for its own",
+        ));
     }
     if !durability.has_full_page_writes {
-        findings.push(unsafe_writes("full_page_writes", "corrupt the pages that hold committed events"));
+        findings.push(Finding::warning(
+            ITEM,
+            "full_page_writes is off, so a crash of the database's machine can corrupt the pages that hold \
+             committed events",
+            "turn full_page_writes on in the server's configuration, unless its storage is known not to need it",
+        ));
     }
     if findings.is_empty() {
         findings
@@ -80,16 +91,6 @@ fn asynchronous(scope: &str, fix: &str) -> Finding {
              disk, and after a crash consumers know of a change that the database has lost"
         ),
         format!("let each transaction that writes an event run set local synchronous_commit = on, or {fix}"),
-    )
-}
-
-fn unsafe_writes(setting: &str, effect: &str) -> Finding {
-    Finding::warning(
-        ITEM,
-        format!("{setting} is off, so a crash of the database's machine can {effect}"),
-        format!(
-            "turn {setting} on in the server's configuration, unless its storage is known not to need it"
-        ),
     )
 }
 

@@ -147,7 +147,10 @@ fn check_warns_of_each_setting_of_the_server_that_loses_commits() {
     for setting in ["synchronous_commit", "fsync", "full_page_writes"] {
         let (_server, _pooler, world) = behind_a_pooler(&[&format!("{setting} = off")]);
         let words = [&format!("{setting} is off"), "the server's configuration"];
-        Told::of(&world, &[]).ends(0).is("durability", "warning", &words);
+        let told = Told::of(&world, &[]);
+        told.ends(0).is("durability", "warning", &words);
+        // Neon runs with fsync off, and its users cannot change that.
+        assert_eq!(told.about("durability")[0].2.contains("Neon"), setting == "fsync");
     }
 }
 
