@@ -49,9 +49,7 @@ create schema if not exists {schema};
 
 -- name: in_schema
 -- Looks up the table's schema and fills it into {statement}, so that the function which {statement} creates works under
--- any search path.
-do {outer}
-begin
+-- any search path. This statement is PL/pgSQL, and runs inside `unless_taken`.
 execute format({inner}
 {statement}{inner}, (
     select '"' || replace(nspname, '"', '""') || '"'
@@ -59,8 +57,6 @@ execute format({inner}
     join pg_namespace on pg_namespace.oid = relnamespace
     where pg_class.oid = to_regclass({table_name})
 ));
-end
-{outer};
 
 -- name: unless_taken
 -- Runs {statement}, unless a function with one of the {signatures} serves another table that still exists. Replacing
@@ -105,7 +101,7 @@ for leaf in
         and relkind = 'r'
         and coalesce(reloptions::text, '') not like '%autovacuum%'
 loop
-execute format($sql$
+    execute format($sql$
 {statement}$sql$, leaf);
 end loop;
 end

@@ -1,7 +1,5 @@
--- Opt-in (`init --notify`): notifies listening relays when an insert commits. The channel is named after the table's
--- oid. NOTIFY holds a server-wide lock during the commit; docs/performance.md says what that costs. A transaction that has
--- notified cannot be prepared for a two-phase commit. Idempotent.
-
+-- This trigger notifies listening relays when an insert commits. NOTIFY holds a server-wide lock during the commit, and a
+-- transaction that has notified cannot be prepared for a two-phase commit.
 create or replace function {notify}() returns trigger
 language plpgsql
 as $body$

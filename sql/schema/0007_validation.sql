@@ -1,6 +1,4 @@
--- Validates the CHECK on ordering_key that 0001 adds. Run it in a transaction of its own: then it blocks only DDL and
--- vacuum. Idempotent.
-
+-- Validating the CHECK on ordering_key blocks neither readers nor writers.
 do $do$
 begin
     if exists (

@@ -1,7 +1,5 @@
--- Locks ordering keys until the transaction ends. Events that are written afterwards get their ids in the order of commits.
--- The keys are locked in byte order, so two transactions that make one call each cannot deadlock. Nulls are ignored.
--- Each lock is an advisory one, on a hash of the table and the key. Applied again, it replaces itself.
-
+-- This function takes an advisory lock on each ordering key until the transaction ends, so that the events of a key get
+-- their ids in the order of their commits. It sorts the keys, so that two calls cannot deadlock, and ignores nulls.
 create or replace function {function}(ordering_keys text[]) returns void
 language plpgsql volatile security invoker
 as $body$

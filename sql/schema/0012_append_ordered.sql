@@ -1,6 +1,4 @@
--- Appends an event after taking its key's lock, the same one that the lock_keys function takes.
--- Without a key it locks nothing. Applied again, it replaces itself.
-
+-- This function locks the ordering key, if there is one, and then appends the event.
 create or replace function {function}(
     event_type   text,
     payload      text,

@@ -1,9 +1,4 @@
--- The outbox table. Idempotent: applying it again, or to a table that has only its first nine columns, adds what
--- is missing and changes nothing that is there. It supersedes 0001, whose event_id is too short for a UUID.
---
--- On a large table in use run all that follows statement by statement, as psql does unless it is told -1: in a single
--- transaction it keeps readers and writers out until its end, and so for much longer than `outboxd init` does.
-
+-- The outbox has one row for each event.
 create table if not exists {table} (
     id              bigint generated always as identity primary key,
     event_id        text        not null unique,
@@ -24,7 +19,7 @@ create table if not exists {table} (
         check (published_at is null or status = 'PUBLISHED')
 );
 
--- Added apart, so that a table of the original nine columns gets them too. All may be ignored by the application.
+-- These columns are added separately, so that an existing table gets them too.
 alter table {table}
     add column if not exists headers       jsonb,
     add column if not exists exchange      text,
@@ -33,8 +28,7 @@ alter table {table}
     add column if not exists published_at  timestamptz,
     add column if not exists last_error    text;
 
--- A new CHECK scans the table under an exclusive lock, unless it is NOT VALID. 0007 validates it later. An existing
--- column of that name stays as it is.
+-- The CHECK is added as NOT VALID, because it would otherwise scan an existing table under an exclusive lock.
 do $do$
 begin
     if not exists (

@@ -1,7 +1,5 @@
--- Writes an event in the caller's transaction, and returns its id. Refuses what the relay could never send (SQLSTATE
--- 22023). The caller needs `insert` on the table. Applied again, it replaces itself.
--- It supersedes 0013, which is slow to refuse headers of many values, and does not explain an event_id that is too long.
-
+-- This function writes an event in the transaction of its caller, who needs INSERT on the table, and returns the event id.
+-- It raises SQLSTATE 22023 for an event that the relay could never send.
 create or replace function {function}(
     event_type   text,
     payload      {payload_type},

@@ -4,11 +4,17 @@ use crate::config::TableName;
 
 use crate::outbox::sql::{self, filled, quoted, quoted_table, schema, suffixed, without_comments};
 
-/// This SQL creates the table, or adds the columns that an existing table lacks.
+/// This SQL creates the table, or adds the columns that an existing table lacks. The earlier file `0001` is no longer
+/// applied, because its `event_id` is too short for a UUID.
 pub(super) const COLUMNS: &str = schema!("0014_event_outbox");
 pub(super) const VALIDATION: &str = schema!("0007_validation");
 const AUTOVACUUM: &str = schema!("0003_autovacuum");
 const INDEXES: &str = concat!(schema!("0002_indexes"), "\n", schema!("0016_due"));
+
+const ABOUT_AUTOVACUUM: &str = "\
+-- Each event leaves a dead row, over which the relay has to step, so autovacuum must run earlier than by default.
+-- A table or partition that already has autovacuum parameters keeps them.
+";
 
 /// The suffixes of the names of outboxd's indexes, in the same order as their statements in the schema files.
 pub(super) const INDEX_SUFFIXES: [&str; 8] =
@@ -16,20 +22,14 @@ pub(super) const INDEX_SUFFIXES: [&str; 8] =
 
 /// Returns the SQL that creates the table with its indexes.
 pub(super) fn create(table: &TableName) -> String {
-    [named(COLUMNS, table), after_columns(table)].join("\n")
-}
-
-/// Returns the part of [`create`] that follows [`COLUMNS`]. It reads the whole table, but does not block readers.
-pub(super) fn after_columns(table: &TableName) -> String {
-    named(&[VALIDATION, &INDEXES.replace(" {concurrently}", "")].join("\n"), table) + &autovacuum(table)
+    named(&[COLUMNS, VALIDATION, &INDEXES.replace(" {concurrently}", "")].join("\n"), table)
+        + &autovacuum(table)
 }
 
 /// Returns the SQL that sets the autovacuum parameters of the table, or of each of its partitions.
 pub(super) fn autovacuum(table: &TableName) -> String {
-    named(
-        &format!("\n{}\n", sql::init::UNTUNED.replace("{statement}", &AUTOVACUUM.replace("{table}", "%s"))),
-        table,
-    )
+    let statement = sql::init::UNTUNED.replace("{statement}", &AUTOVACUUM.replace("{table}", "%s"));
+    named(&format!("\n{ABOUT_AUTOVACUUM}{statement}\n"), table)
 }
 
 /// Returns the statement that builds one index without blocking writers. It cannot run inside a transaction.
@@ -63,8 +63,8 @@ pub(super) fn schema_create(table: &TableName) -> String {
     table.schema.as_ref().map(create).unwrap_or_default()
 }
 
-/// Returns the SQL that `statement` builds for the schema-qualified table name. If `table` has no schema, the SQL is
-/// wrapped in a DO block, in which the server fills in the schema.
+/// Returns the SQL that `statement` builds for the schema-qualified table name. If `table` has no schema, the result
+/// is an EXECUTE for a DO block, in which the server fills in the schema.
 pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> String) -> String {
     // A NUL is a safe placeholder for the schema, because no identifier can contain one.
     const UNKNOWN: &str = "\0";
@@ -76,7 +76,6 @@ pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> Str
         sql::init::IN_SCHEMA,
         &[
             ("statement", &statement.replace('%', "%%").replace(&quoted(UNKNOWN), "%1$s")),
-            ("outer", &dollar_quote("do", table)),
             ("inner", &dollar_quote("sql", table)),
             ("table_name", &literal(&quoted_table(table))),
         ],

@@ -17,6 +17,7 @@ const BODY: &str = "$body$";
 /// The append functions of earlier releases, which count as current and are never replaced. Otherwise the `init` of
 /// such a release would try to restore its own version, and fail if the application's role does not own the function.
 /// These functions check their arguments less strictly, so the relay marks an event with a bad message property DEAD.
+/// They are also slow to refuse headers of many values, and do not explain an `event_id` that is too long.
 const EARLIER_APPENDS: [&str; 2] = [schema!("0004_append"), schema!("0013_append")];
 
 /// An SQL function that `init` creates in the table's schema.

@@ -25,6 +25,20 @@ use crate::shell;
 /// The time limit for a whole `init`. It is long because building indexes on a large, busy table is slow.
 const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 
+/// The printed SQL begins with this comment.
+const ABOUT_FILE: &str = "\
+-- This file makes the outbox of outboxd: a table, six partial indexes, and three functions with which applications
+-- append events. It can be applied again: it then adds what the table lacks, and replaces the functions.
+--
+-- Writers wait while an index is built. If the table is large and in use, apply the file outside a transaction, as psql
+-- does by default. You can then also build each index concurrently, unless the table is partitioned.
+";
+
+const ABOUT_FUNCTIONS: &str = "\
+-- This block creates the functions, unless those of another table have the same names. The functions name the table
+-- with its schema, so that they work under any search path.
+";
+
 /// The result of [`init`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Initialised {
@@ -39,21 +53,20 @@ pub enum Initialised {
 
 /// Returns the SQL that [`init`] would run in a database that does not have the table yet.
 ///
-/// The SQL fails, and changes nothing, if it would replace the functions of another table.
+/// Its last statement creates the functions. That statement fails if it would replace the functions of another table.
 pub fn schema_sql(table: &TableName) -> String {
     let payload = PayloadType::TEXT;
     let functions = ddl::in_schema(table, |table| {
         Function::all(payload).map(|it| it.create(table, payload)).collect::<Vec<_>>().join("\n")
     });
-    // The columns get a statement of their own, so that their exclusive lock can end before the indexes are built.
-    let columns = function::unless_taken(table, &ddl::named(ddl::COLUMNS, table));
-    let rest = function::unless_taken(table, &[ddl::after_columns(table), functions].join("\n"));
-    [ddl::schema_create(table), columns, rest].join("\n")
+    let (schema, table_and_indexes) = (ddl::schema_create(table), ddl::create(table));
+    let functions = function::unless_taken(table, &functions);
+    format!("{ABOUT_FILE}\n{schema}{table_and_indexes}\n{ABOUT_FUNCTIONS}{functions}")
 }
 
 /// Returns the SQL that creates the trigger of `init --notify`, and the trigger's function.
 pub fn notify_sql(table: &TableName) -> String {
-    function::unless_taken(table, &Function::Notify.create(table, PayloadType::TEXT))
+    Function::Notify.create(table, PayloadType::TEXT)
 }
 
 /// Creates the outbox table with its indexes and functions, or adds the parts that an existing table lacks.

@@ -64,6 +64,17 @@ mod slow {
     }
 
     #[test]
+    fn the_printed_sql_completes_the_table_of_each_release() {
+        for release in &table_formats() {
+            let mut scene = Scene::restored(release);
+            let printed = scene.run(&["init", "--print"], 0);
+            scene.world.sql(&printed);
+            assert_eq!(scene.run(&["init"], 0), "table event_outbox is complete already\n");
+            scene.opens_whole();
+        }
+    }
+
+    #[test]
     fn the_table_of_each_release_works_after_init() {
         for release in &table_formats() {
             Scene::restored(release).after_init().opens_whole();

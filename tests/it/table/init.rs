@@ -7,7 +7,7 @@ use std::time::Duration;
 use postgres::Client;
 
 use crate::harness::{Database, Output, Proc, Servers, unique, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World, database_env, outboxd_on};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env, outboxd_on, temp_path};
 
 /// The nine columns of the pattern's original table, as an application without outboxd creates them.
 const ORIGINAL: &str = "
@@ -116,9 +116,6 @@ fn the_sql_from_init_print_creates_the_same_table_as_init() {
         // database.
         let printed = Proc::run(OUTBOXD, &["init", "--print", "--table", table], &[], DEADLINE);
         assert_eq!((printed.code, printed.stderr.as_str()), (Some(0), ""), "{printed:?}");
-        // The note comes before the first statement that would keep its locks inside a transaction.
-        let (head, _) = printed.stdout.split_once("create table").unwrap();
-        assert!(head.contains("run all that follows statement by statement"), "{head}");
         theirs.connect().batch_execute(&printed.stdout).unwrap();
         let regclass = format!("\"{schema}\".\"{name}\"");
         let made = catalogue(&mut ours.connect(), &regclass);
@@ -129,6 +126,32 @@ fn the_sql_from_init_print_creates_the_same_table_as_init() {
         let again = init(&theirs, &["--table", table], 0);
         assert!(again.stdout.contains("is complete already"), "{again:?}");
     }
+}
+
+#[test]
+fn the_printed_sql_builds_each_index_in_a_transaction_of_its_own_and_accepts_concurrently() {
+    let printed = Proc::run(OUTBOXD, &["init", "--print"], &[], DEADLINE).stdout;
+    for sql in [printed.clone(), printed.replace("\ncreate index ", "\ncreate index concurrently ")] {
+        let (database, file) = (Servers::shared().database(), temp_path());
+        std::fs::write(&file, sql).unwrap();
+        let arguments =
+            ["--no-psqlrc", "--set=ON_ERROR_STOP=1", "--file", file.to_str().unwrap(), &database.url];
+        let output = Proc::run("psql", &arguments, &[("PATH", &std::env::var("PATH").unwrap())], DEADLINE);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        let transactions = "select count(distinct pg_class.xmin::text)
+            from pg_class join pg_index on indexrelid = pg_class.oid
+            where indrelid = 'event_outbox'::regclass and indpred is not null";
+        assert_eq!(number(&mut database.connect(), transactions), 6);
+    }
+}
+
+#[test]
+fn the_printed_sql_has_its_guard_once_and_names_no_file_of_ours() {
+    let printed = Proc::run(OUTBOXD, &["init", "--print", "--notify"], &[], DEADLINE).stdout;
+    assert_eq!(printed.matches("raise duplicate_function").count(), 1);
+    let (before_table, _) = printed.split_once("\ncreate table").unwrap();
+    assert!(before_table.lines().all(|line| line.is_empty() || line.starts_with("--")), "{before_table}");
+    assert!(!printed.contains(" 00") && !printed.contains("docs/"), "{printed}");
 }
 
 #[test]

@@ -87,7 +87,7 @@ fn versions(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
-fn printed_sql_in_psql_changes_nothing_if_another_table_has_its_function_names() {
+fn printed_sql_in_psql_replaces_no_function_of_another_table() {
     // These two tables would share `append_ordered`, but not `append`.
     let [long, similar] = ["a", "b"].map(|last| "x".repeat(55) + last);
     for (first, second) in [
@@ -102,13 +102,15 @@ fn printed_sql_in_psql_changes_nothing_if_another_table_has_its_function_names()
             let said = pipe_into_psql(&database, first);
             assert!(!said.contains("ERROR"), "{said}");
         }
-        let existing = format!("create table {second} (like {first}); alter table {second} drop headers");
-        for preparation in ["", &existing] {
-            client.batch_execute(preparation).unwrap();
-            let before = versions(&mut client);
+        let before = versions(&mut client);
+        // The first run creates the second table, and the next run finds that table.
+        for _ in 0..2 {
             let said = pipe_into_psql(&database, second);
-            assert_eq!(versions(&mut client), before, "{second}");
             assert!(said.contains(&format!("belongs to table {first},")), "{said}");
+            let after = versions(&mut client);
+            let mut changed = before.iter().filter(|it| !after.contains(it));
+            // The function of the trigger is the same for every table, so two tables may share it.
+            assert!(changed.all(|it| it.contains("_notify ")), "{before:?} {after:?}");
         }
     }
 }
