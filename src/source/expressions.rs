@@ -13,6 +13,7 @@ use super::table::SourceTable;
 use super::tokens::{Token, tokens};
 use super::transaction::Access;
 use crate::error::{Error, Kind};
+use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::words;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, quoted_table, source, survey, values};
@@ -88,6 +89,10 @@ fn first_rejected(client: &mut Client, table: &SourceTable) -> Tried<Option<Erro
             Form::Value(cast) => value_plan(table, &sql, cast),
         };
         let Err(error) = client.rows(&statement, values![]) else { continue };
+        // The server rejects every update of such a table, whatever `done` says.
+        if Cause::of(&error) == Cause::ReplicaIdentity {
+            return Err(error.into());
+        }
         let place = error.as_db_error().and_then(|db| Place::of(db, &statement));
         let hint =
             place.and_then(|it| it.double_quotes(&names).or_else(|| it.single_quotes(key, sql.trim())));

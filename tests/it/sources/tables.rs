@@ -190,3 +190,22 @@ fn a_row_that_the_outbox_rejects_is_reported_without_advice_to_mark_it_done() {
     assert!(!log.contains("mark the row as done"), "{log}");
     assert_eq!(app.bodies(), ["b"]);
 }
+
+#[test]
+fn a_published_source_without_a_replica_identity_gets_that_remedy_however_its_rows_are_marked() {
+    for done in ["sent = true", "delete"] {
+        let mut app = App::new(&[("done", done)]);
+        app.sql(
+            "alter table app drop constraint app_pkey; insert into app (body) values ('a');
+             create publication p for table app",
+        );
+        let check = app.outboxd(&["check", "--config", app.config_path()]).stdout;
+        for said in [check, app.once(&[], 78).stderr] {
+            says(&said, &["needs a replica identity"]);
+            assert!(!said.contains("correct the SQL"), "{said}");
+        }
+        app.sql("alter table app replica identity full");
+        app.once(&[], 0);
+        assert_eq!(app.bodies(), ["a"]);
+    }
+}
