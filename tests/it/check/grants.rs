@@ -44,12 +44,13 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     let amqp_url = world.amqp_url.clone();
     let run_as = |role: &str, arguments: &[&str]| run(arguments, &servers_env(&url_of(role), &amqp_url));
 
-    // The writer can append, by the function or a plain insert. It cannot read or change rows.
+    // The writer can append, by the function or a plain insert. It can read their ids, but no payload, and changes no row.
     assert_eq!(run_as("outbox_writer", &["enqueue", &queue]).code, Some(0));
     let mut writer = session("outbox_writer");
     let insert =
         format!("insert into event_outbox (event_id, event_type, payload) values ('1', '{queue}', '{{}}')");
-    writer.batch_execute(&insert).unwrap();
+    writer.batch_execute(&format!("{insert} returning id")).unwrap();
+    writer.batch_execute(&format!("{insert} on conflict (event_id) do nothing")).unwrap();
     for sql in [
         "select payload from event_outbox",
         "update event_outbox set status = 'PUBLISHED'",
