@@ -62,13 +62,15 @@ chaos-cluster: prepare ## the chaos run on a broker of three nodes; it also time
 chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=kill-switch-off for one of them
 	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --test chaos -- mutants
 
-# This installs packages of Python, Node.js and PHP. CI does not run it.
-interop: prepare ## run the recipes of docs/consumers.md against the real frameworks, which it installs
+# This installs packages of Python, Node.js, PHP and Ruby. CI does not run it.
+interop: prepare ## run the recipes of docs/stacks.md and docs/consumers.md with the real tools, which it installs
 	@sh tests/prerequisites.sh interop
 	python3 -m venv target/interop
-	target/interop/bin/pip install --quiet celery cloudevents 'faststream[rabbit]' pika
-	npm install --silent --prefix target/interop @nestjs/common @nestjs/core @nestjs/microservices \
-		amqp-connection-manager amqplib reflect-metadata rxjs
+	target/interop/bin/pip install --quiet celery cloudevents 'faststream[rabbit]' pika \
+		alembic asyncpg django 'psycopg[binary]' 'sqlalchemy[asyncio]>=2.1'
+	CHECKPOINT_DISABLE=1 npm install --silent --prefix target/interop @nestjs/common @nestjs/core @nestjs/microservices \
+		amqp-connection-manager amqplib reflect-metadata rxjs \
+		@prisma/adapter-pg @prisma/client drizzle-kit drizzle-orm knex pg prisma
 	$(CARGO) test --locked --test interop -- --skip harness::
 
 # This runs cargo-fuzz on a stable toolchain, for the configuration, URLs, routes, headers and confirms. `make test`

@@ -70,6 +70,10 @@ if [ "${1:-}" = interop ]; then
     for package in cli xml amqp symfony-amqp-messenger symfony-serializer symfony-property-access symfony-yaml; do
         dpkg -s "php-$package" >/dev/null 2>&1 || need "a part of PHP or Symfony" "php-$package"
     done
+    for package in activerecord railties pg; do
+        dpkg -s "ruby-$package" >/dev/null 2>&1 || need "a part of Rails" "ruby-$package"
+    done
+    has sql-migrate || need "sql-migrate" sql-migrate
 fi
 
 # A folder's name is in PATH only after the next login, so rustup's own folder is looked at too.

@@ -1,6 +1,8 @@
 //! `make interop`: each recipe of `docs/consumers.md`, as it is printed there, delivers an event to a handler of the real
 //! framework, and delivers it again after a crash. The consumers beside this file read the queue that their recipe names.
 //! Each handler prints its process id and what it got, and then sleeps for `WORK_SECONDS`.
+//!
+//! The module `stacks` runs the recipes of `docs/stacks.md`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 #![allow(clippy::print_stderr, dead_code, unreachable_pub, unused_imports)]
@@ -8,6 +10,7 @@
 #[path = "../it/harness/mod.rs"]
 mod harness;
 mod recipes;
+mod stacks;
 #[path = "../it/world.rs"]
 mod world;
 

@@ -1,0 +1,4 @@
+const fs = require("node:fs");
+
+// block 1
+exports.down = async () => {};

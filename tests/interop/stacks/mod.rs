@@ -1,0 +1,110 @@
+//! Each recipe of `docs/stacks.md`, as it is printed there, takes an application from its first migration to a published
+//! event. The step `write` of each application pays order 7 twice with equal calls, which a query cache would merge. It
+//! then pays order 8, and rolls that back.
+
+mod order;
+mod project;
+
+use crate::harness::{Database, Servers};
+use crate::world::World;
+use project::{PAYLOAD, Project};
+
+/// The trigger rejects an update by a transaction that has not locked its key yet.
+const REQUIRE_KEY_LOCK: &str = "
+    create function require_key_lock() returns trigger language plpgsql as $$ begin
+        assert exists (select from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()),
+            'the order is updated before its key is locked';
+        return new;
+    end $$;
+    create trigger require_key_lock before update on orders for each row execute function require_key_lock()";
+
+fn empty_world() -> World {
+    World::on(Servers::shared().database(), Servers::shared().amqp_url())
+}
+
+/// Lets a relay publish the table's events, and returns their payloads in the order of arrival.
+fn publish(world: &World, table: &str) -> Vec<String> {
+    let queue = world.queue();
+    world.configure(&format!("[[route]]\nevent_type = 'order.paid'\nexchange = ''\nrouting_key = '{queue}'"));
+    world.once(&["--table", table, "--min-age", "0s"], 0);
+    world.broker.drain_ready(&queue).iter().map(|message| message.text().to_owned()).collect()
+}
+
+/// Runs the step `write`, and expects only the committed changes and their events.
+fn write(project: &Project, database: &Database, table: &str) {
+    let mut client = database.connect();
+    client.batch_execute("insert into orders (id, status) values (7, 'new'), (8, 'new')").unwrap();
+    client.batch_execute(REQUIRE_KEY_LOCK).unwrap();
+    project.run("write", database);
+    client.batch_execute("drop function require_key_lock cascade").unwrap();
+
+    let mut column =
+        |sql: &str| Vec::from_iter(client.query(sql, &[]).unwrap().iter().map(|row| row.get::<_, String>(0)));
+    assert_eq!(column("select status from orders order by id"), ["paid", "new"]);
+    assert_eq!(column(&format!("select ordering_key from {table}")), ["7", "7"], "the keys of the events");
+}
+
+fn takes_an_event_to_the_broker(project: &Project, table: &str) {
+    let mut world = empty_world();
+    let has_outbox = |world: &mut World| -> bool {
+        world.client.query_one("select to_regclass($1) is not null", &[&table]).unwrap().get(0)
+    };
+    project.run("create", &world.database);
+    assert!(has_outbox(&mut world), "the first migrations left no outbox");
+    write(project, &world.database, table);
+
+    project.run("migrate_again", &world.database);
+    world.sql("select note from orders");
+    assert!(has_outbox(&mut world), "the next migration dropped the outbox");
+
+    project.run("build_test_database", &world.database);
+    write(project, &project.test_database, table);
+
+    assert_eq!(publish(&world, table), [PAYLOAD; 2]);
+}
+
+fn sqlalchemy(driver: &'static str) -> Project {
+    Project::new("SQLAlchemy and Alembic", "sqlalchemy").with("DRIVER", driver)
+}
+
+#[test]
+fn the_django_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&Project::new("Django", "django"), "event_outbox");
+}
+
+#[test]
+fn the_sqlalchemy_recipe_takes_an_event_to_the_broker_on_psycopg() {
+    takes_an_event_to_the_broker(&sqlalchemy("psycopg"), "event_outbox");
+}
+
+#[test]
+fn the_sqlalchemy_recipe_takes_an_event_to_the_broker_on_asyncpg() {
+    takes_an_event_to_the_broker(&sqlalchemy("asyncpg"), "event_outbox");
+}
+
+#[test]
+fn the_rails_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&Project::new("Rails", "rails"), "event_outbox");
+}
+
+#[test]
+fn the_prisma_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&Project::new("Prisma", "prisma"), "event_outbox");
+}
+
+#[test]
+fn the_drizzle_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&Project::new("Drizzle", "drizzle"), "outbox.event_outbox");
+}
+
+#[test]
+fn the_knex_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&Project::new("Knex", "knex"), "event_outbox");
+}
+
+#[test]
+fn the_sql_migrate_recipe_takes_an_event_to_the_broker() {
+    // The driver in sql-migrate demands TLS by default, and the tests' server has none.
+    let project = Project::new("Plain SQL migrations", "sql-migrate").with("PGSSLMODE", "disable");
+    takes_an_event_to_the_broker(&project, "event_outbox");
+}

@@ -1,0 +1,4 @@
+export default {
+  datasource: { url: process.env.DATABASE_URL },
+  // block 1
+};

@@ -1,0 +1,5 @@
+class CreateOrders < ActiveRecord::Migration[6.1]
+  def change
+    create_table(:orders) { |table| table.text :status }
+  end
+end

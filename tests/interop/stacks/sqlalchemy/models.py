@@ -1,0 +1,12 @@
+from sqlalchemy import Integer, Text
+from sqlalchemy.orm import DeclarativeBase, mapped_column
+
+
+class Base(DeclarativeBase):
+    pass
+
+
+class Order(Base):
+    __tablename__ = "orders"
+    id = mapped_column(Integer, primary_key=True)
+    status = mapped_column(Text)

@@ -1,0 +1,26 @@
+create() {
+    alembic init generated
+    cp generated/script.py.mako migrations
+    outboxd init --print > migrations/versions/outbox.sql
+    alembic upgrade head
+    alembic revision --autogenerate --message orders
+    alembic upgrade head
+}
+
+write() {
+    python pay.py
+}
+
+write_concurrently() {
+    python writers.py
+}
+
+migrate_again() {
+    echo '    note = mapped_column(Text)' >> models.py
+    alembic revision --autogenerate --message note
+    alembic upgrade head
+}
+
+build_test_database() {
+    DATABASE_URL=$TEST_DATABASE_URL alembic upgrade head
+}
