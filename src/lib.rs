@@ -34,9 +34,10 @@
 //!
 //! let mut client = Client::connect(database, NoTls)?;
 //! let mut tx = client.transaction()?;
+//! tx.execute("select outbox_lock_keys(array['order-7'])", &[])?; // first, to keep the key's events in order
 //! tx.execute("update orders set status = 'paid' where id = 7", &[])?;
 //! let event = NewEvent::new("order.paid").payload(json!({ "order": 7 })).ordering_key("order-7");
-//! let event_id = outboxd::append(&mut tx, &event)?;
+//! let event_id = outboxd::append(&mut tx, &event.ordered())?;
 //! tx.commit()?;
 //!
 //! // Stage 1 publishes right after the commit. The relay sends any event that stage 1 could not.

@@ -118,8 +118,9 @@ impl NewEvent {
     /// commit order. Every writer of the key must take this lock; in SQL, `outbox_append_ordered` takes it. The lock
     /// costs one more round trip. An event without a key locks nothing. Default: no lock.
     ///
-    /// The session's `lock_timeout` bounds the wait. Transactions that lock several keys in different orders can
-    /// deadlock. To avoid that, append all events with one [`append_all`](crate::append_all), as the last step.
+    /// The session's `lock_timeout` bounds the wait. Transactions that lock keys and rows in different orders can
+    /// deadlock. To avoid that, lock all keys first, with one call of the SQL function `outbox_lock_keys`, before the
+    /// transaction changes or locks a row.
     pub fn ordered(self) -> Self {
         Self { is_ordered: true, ..self }
     }
