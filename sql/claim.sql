@@ -1,6 +1,15 @@
 -- The statements of a claim, which lock due rows and fetch the rows that may be sent.
 
 -- name: begin
+-- Opens a claim's transaction, and locks the table. A claim itself sends cheaper forms of the last two statements
+-- (`beginning` in claim/queries.rs).
+{claim_settings};
+explain (costs off) {empty_update};
+-- Only PostgreSQL 17 and later have transaction_timeout. Disable it, or it would end a claim that is waiting for its
+-- confirms.
+select set_config('transaction_timeout', '0', true) where current_setting('transaction_timeout', true) is not null
+
+-- part: claim_settings
 -- Opens a claim's transaction. Its row locks keep other relays from taking the claimed events. The timeouts below make
 -- the server end the transaction, and so release those locks, if the relay freezes or its host or network vanishes.
 --
@@ -25,15 +34,24 @@ set local enable_mergejoin = off;
 set local enable_seqscan = off;
 set local jit = off;
 -- Without a generic plan, a prepared statement would be planned again for the values of each claim.
-set local plan_cache_mode = force_generic_plan;
--- Planning an UPDATE takes the table lock that the claim will later need to write its outcomes. Otherwise a migration's
--- CREATE INDEX could lock the table first, and the claim would wait for the migration. If that migration then ran ALTER
--- TABLE, it would wait for the claim in turn, which is a deadlock.
+set local plan_cache_mode = force_generic_plan
+
+-- part: empty_update
+-- Explaining this UPDATE takes the table lock that the claim will later need to write its outcomes. Otherwise a
+-- migration's CREATE INDEX could lock the table first, and the claim would wait for the migration. If that migration then
+-- ran ALTER TABLE, it would wait for the claim in turn, which is a deadlock.
 -- LOCK TABLE would fail for a role that has privileges only on columns, and a real UPDATE would fire triggers.
-explain (costs off) update {table} set status = status where false;
--- Only PostgreSQL 17 and later have transaction_timeout. Disable it, or it would end a claim that is waiting for its
--- confirms.
-select set_config('transaction_timeout', '0', true) where current_setting('transaction_timeout', true) is not null
+update {table} set status = status where false
+
+-- name: first_ids
+-- Lists the first unfinished ids. A claim that expects few events sends this statement together with `begin`. If the list
+-- is short, the claim needs no `search`, which takes many times as long to plan.
+-- Index: the partial index on the ids of unfinished rows. Locks: none.
+select id::bigint as first_id
+from {table}
+where status in ('WAITING', 'FAILED') and id is not null
+order by id
+limit {few_events}
 
 -- name: touch
 -- Keeps an open claim's transaction from reaching its idle timeout. Also returns whether the role has the privileges
@@ -204,7 +222,8 @@ for no key update skip locked
 
 -- part: in_range
 -- True if a row is in the given range of ids and is not excluded. While the relay works through a backlog and has met
--- no event that must wait, a claim locks such a range directly, without the statement `search`.
+-- no event that must wait, a claim locks such a range directly, without the statement `search`. So does a claim after a
+-- short list of `first_ids`.
 -- $first_id int8
 -- $last_id int8
 (id between $first_id and $last_id and {not_skipped})

@@ -88,3 +88,8 @@ select current_setting('outboxd.direct', true) is not null
 -- Returns the database's time, in seconds since 1970.
 -- Locks: none.
 select extract(epoch from clock_timestamp())::float8 as now
+
+-- name: prepare
+-- Prepares {statement} for the rest of the session. Unlike the protocol's prepared statements, this one can share a round
+-- trip with other statements.
+prepare {name} as {statement}

@@ -121,7 +121,7 @@ impl Outbox {
         let scope = match scope.clone() {
             Scope::Walk { after, fresh, barred: keys } => {
                 barred = keys;
-                ClaimScope::Span { scan: ScanKind::Pass, after, rows, is_first: fresh }
+                ClaimScope::Span { scan: ScanKind::Pass, after, rows, is_first: fresh, expects_few: false }
             }
             Scope::Keys(keys) => ClaimScope::Keys(keys),
             Scope::Events(event_ids) => ClaimScope::Events(event_ids),

@@ -297,10 +297,11 @@ impl PooledSession {
             .call("looking at the table", move |client| table::check::complete(client, &begin, &table))?;
         let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
         let deletes = claim.is_some_and(Settings::deletes_confirmed);
-        let statements = Arc::new(Statements::new(database, on_dead, shape.fit()).deleting(deletes));
+        let mut statements = Statements::new(database, on_dead, shape.fit()).deleting(deletes);
+        statements.has_transaction_timeout = session.has_transaction_timeout;
         Ok(Self {
             session,
-            statements,
+            statements: Arc::new(statements),
             opened: Instant::now(),
             has_met_peers: false,
             peers: None,

@@ -41,7 +41,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock::{self, Throttle};
 use crate::event::Tally;
-use crate::outbox::{Batch, ClaimScope, SPAN_MAX, ScanKind};
+use crate::outbox::{Batch, ClaimScope, FEW_EVENTS, SPAN_MAX, ScanKind};
 use crate::source::Unsettled;
 
 use super::cursor::Cursor;
@@ -69,9 +69,6 @@ const SWEEP_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The same holds for the rows that other sessions have locked.
 const DUE_TIMES_PAUSE: Duration = Duration::from_millis(500);
 
-/// A claim counts as small if it returns fewer events than this, or names fewer keys.
-const FEW_EVENTS: usize = 64;
-
 /// Claims of the table's newest rows are at least a second apart. After a slow one, the pause is twenty times its
 /// duration.
 const NEWEST_THROTTLE: Throttle = Throttle::new(20, Duration::from_secs(1));
@@ -97,6 +94,9 @@ pub(super) struct Walk {
     /// True if a pass from the first row has to follow at once. The running pass is finished first, because a pass that
     /// kept starting over would never reach the events behind the paused ones.
     wants_revisit: bool,
+    /// True if the last pass has read the whole table, and could send each of the few rows that it found. So it is on an
+    /// ordinary day.
+    expects_few: bool,
     new_ids: NewIds,
     due_times: Turn,
     /// The next search by due time covers the events that have become due since this moment.
@@ -149,6 +149,7 @@ impl Walk {
             pass: None,
             passes_whole_table: true,
             wants_revisit: false,
+            expects_few: false,
             new_ids: NewIds::after(START),
             due_times: turn(),
             due_since: clock::now(),
@@ -213,7 +214,9 @@ impl Walk {
 
     /// Begins a pass at the first row. That pass finds all that the other searches would.
     fn begin_whole_pass(&mut self) {
-        (self.pass, self.wants_revisit) = (Some(Scan::new(ScanKind::Pass, START)), false);
+        let mut pass = Scan::new(ScanKind::Pass, START);
+        pass.expects_few = self.expects_few;
+        (self.pass, self.wants_revisit) = (Some(pass), false);
         self.keys.forget_missed();
         (self.sweep, self.sweeps.is_wanted, self.due_times.is_wanted) = (None, false, false);
     }
@@ -228,7 +231,11 @@ impl Walk {
     fn pass_claimed(&mut self, batch: &Batch) {
         self.adapt_span(batch);
         let Some(pass) = &mut self.pass else { return };
+        let is_whole_table = pass.position == START && batch.more_after.is_none();
+        self.expects_few =
+            is_whole_table && batch.span.rows < FEW_EVENTS && batch.span.rows == batch.events.len();
         pass.record(batch);
+        self.expects_few &= pass.was_cheap();
         let Some(pass) = self.pass.take_if(|_| batch.more_after.is_none()) else { return };
         self.new_ids.advance(&pass, batch.span.last_id);
         if pass.start == START {

@@ -57,6 +57,9 @@ pub(crate) enum ClaimScope {
         rows: usize,
         /// False if the claim continues an earlier one that did not reach the table's end.
         is_first: bool,
+        /// True if the table is probably empty, or holds only a few events that can all be sent. The claim then tries to
+        /// do without a search (`steps.rs`). This is set only for a span that starts at the first row.
+        expects_few: bool,
     },
     /// The claim locks the due rows with ids above `after` and up to `last`, without first checking which keys are
     /// blocked.
@@ -92,6 +95,13 @@ pub(crate) enum ScanKind {
 
 /// A claim reads at most this many rows to find its events, unless its own limit on events is higher.
 pub(crate) const SPAN_MAX: usize = 5000;
+
+/// A claim counts as small if it returns fewer events than this, or names fewer keys.
+pub(crate) const FEW_EVENTS: usize = 64;
+
+/// A search of the whole table that takes less than this is cheap enough for every poll. The time matters while an old
+/// snapshot keeps vacuum from removing finished rows from the index.
+pub(crate) const CHEAP_TIME: Duration = Duration::from_millis(20);
 
 impl Head {
     pub(in crate::outbox) fn of(id: i64, key: Option<String>) -> Self {

@@ -5,21 +5,21 @@ use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
 use postgres::fallible_iterator::FallibleIterator;
-use postgres::{Client, SimpleQueryMessage as Answer};
+use postgres::{Client, SimpleQueryRow};
 
 use crate::clock;
 use crate::config::Settings;
-use crate::error::{Error, Kind, Result, Server};
+use crate::error::{Error, Kind, Result};
 use crate::event::Row;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{
-    self, Statements, Values, bigint, claim_values, columns, from_row, integer, seconds, values,
+    self, Statements, Step, Values, bigint, claim_values, columns, from_row, integer, seconds, values,
 };
 use crate::outbox::table::Queried;
 use crate::outbox::table::ids::renumber;
 
 use super::batch::{
-    ClaimRequest, ClaimScope, ExcludedRows, Head, Left, PausedDestinations, SPAN_MAX, SpanSummary,
+    ClaimRequest, ClaimScope, ExcludedRows, FEW_EVENTS, Head, Left, PausedDestinations, SPAN_MAX, SpanSummary,
 };
 use super::fetch;
 use super::order::Locked;
@@ -34,14 +34,27 @@ const FEW_SCHEDULED_TTL: Duration = Duration::from_secs(1);
 /// Opens a claim's transaction. If `asks_scheduled` is true, it also returns whether many events are scheduled or in
 /// back-off. The claim should then look up the due rows by their due time.
 pub(super) fn begin(client: &mut Client, sql: &Statements, asks_scheduled: bool) -> Result<bool> {
-    // Neither statement has parameters, so they can share one round trip.
-    let mut text = sql::claim::BEGIN.to_owned();
-    if asks_scheduled && sql.fit.has_due_indexes {
-        text = format!("{text};\n{}", sql::scheduled::ARE_MANY);
-    }
-    let answers = client.simple_query(&sql.of(&text)).map_err(|error| failure(WHAT, &error))?;
-    let says_many = |answer: &Answer| matches!(answer, Answer::Row(row) if matches!(row.try_get("are_many"), Ok(Some("t"))));
-    Ok(answers.iter().any(says_many))
+    let question =
+        (asks_scheduled && sql.fit.has_due_indexes).then(|| Step::Text(sql.of(sql::scheduled::ARE_MANY)));
+    let rows = run_together(client, sql, beginning(sql).chain(question))?;
+    Ok(rows.iter().any(|row| matches!(row.try_get("are_many"), Ok(Some("t")))))
+}
+
+/// Returns statements that do what `sql::claim::BEGIN` does, and need less planning.
+fn beginning(sql: &Statements) -> impl Iterator<Item = Step> {
+    let no_timeout =
+        sql.has_transaction_timeout.then(|| Step::Text(sql::session::NO_TRANSACTION_TIMEOUT.into()));
+    let (settings, table_lock) =
+        (Step::Text(sql.of("{claim_settings}")), Step::Explain(sql.of("{empty_update}")));
+    [Some(settings), no_timeout, Some(table_lock)].into_iter().flatten()
+}
+
+fn run_together(
+    client: &mut Client,
+    sql: &Statements,
+    steps: impl Iterator<Item = Step>,
+) -> Result<Vec<SimpleQueryRow>> {
+    sql.prepared.run_together(client, steps).map_err(|error| sql.prepared.failure(WHAT, &error))
 }
 
 /// Implements [`ClaimQueries`] on the client of one PostgreSQL session, for the duration of one claim.
@@ -94,6 +107,16 @@ impl ClaimQueries for PostgresQueries<'_> {
             self.few_scheduled_until = Instant::now() + FEW_SCHEDULED_TTL;
         }
         Ok(())
+    }
+
+    fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)> {
+        let sql = self.statements;
+        let beginning = self.begun.take().is_none().then(|| beginning(sql)).into_iter().flatten();
+        let question = sql.with(sql::claim::FIRST_IDS, &[("few_events", &FEW_EVENTS.to_string())]);
+        let began = Instant::now();
+        let rows = run_together(self.client, sql, beginning.chain([Step::Frequent(question)]))?;
+        let ids = rows.iter().filter_map(|row| row.try_get("first_id").ok()??.parse().ok());
+        Ok((ids.collect(), began.elapsed().saturating_sub(self.round_trip)))
     }
 
     fn rollback(&mut self) -> Result<()> {
@@ -306,9 +329,8 @@ impl<'a> PostgresQueries<'a> {
             .query(self.client, &sql, parameters)
             .and_then(|rows| rows.map(|row| read(&row)).collect());
         self.server_time += began.elapsed().saturating_sub(self.round_trip);
-        rows.map_err(|error| match prepared.is_outdated(&error) {
-            true => Error::new(Kind::Unavailable(Server::Database), failure(WHAT, &error).what()),
-            false => failure(WHAT, self.failed.insert(error)),
+        rows.map_err(|error| {
+            prepared.outdated(WHAT, &error).unwrap_or_else(|| failure(WHAT, self.failed.insert(error)))
         })
     }
 

@@ -1,14 +1,19 @@
 //! The steps of a claim: lock rows, check the order of their keys, and fetch the sendable rows.
 //!
+//! A claim finds its rows with a search, whose planning costs the server more than all else that an ordinary poll does.
+//! So a claim that expects few events lists the first unfinished ids as it begins. An empty list ends the claim, and the
+//! rows of a short list are locked directly. The later steps are the same, so the list has no say in what may be sent.
+//!
 //! This file reaches the database only through [`ClaimQueries`], so the simulation runs the same steps on its model.
 
 use std::collections::HashSet;
+use std::time::Duration;
 
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Row;
 
-use super::batch::{Batch, ClaimRequest, ClaimScope, Left, SpanSummary};
+use super::batch::{Batch, CHEAP_TIME, ClaimRequest, ClaimScope, FEW_EVENTS, Left, ScanKind, SpanSummary};
 use super::order::{self, Locked, Sendable};
 
 /// A claim grows beyond this number of rows only as far as its rows are expected to fit into a third of `batch_bytes`.
@@ -20,6 +25,9 @@ const MANY_ROWS: usize = 256;
 pub(crate) trait ClaimQueries {
     /// Opens the claim's transaction.
     fn begin(&mut self) -> Result<()>;
+    /// Opens the claim's transaction, and in the same round trip lists the first [`FEW_EVENTS`] unfinished ids in their
+    /// order. Also returns the server's time for both.
+    fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)>;
     fn rollback(&mut self) -> Result<()>;
     /// Locks up to `rows_max` of the next due rows in `scope`. Rows that other transactions have locked are skipped.
     /// The summary is empty unless the scope is a span of rows.
@@ -36,9 +44,11 @@ pub(crate) trait ClaimQueries {
 
 /// Runs the steps of a claim. The transaction stays open if the batch has events, and is rolled back if it has none.
 pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
-    queries.begin()?;
     // Lock due rows with `for no key update skip locked`, within the row and byte limits. See `sql::claim::SEARCH`.
-    let locked = search.lock(queries)?;
+    let locked = match search.begin(queries)? {
+        Some(few) => search.lock_few(queries, &few)?,
+        None => search.lock(queries)?,
+    };
     // Keep an event only if all earlier unfinished events of its key are locked too. This needs a second statement,
     // whose snapshot shows what other relays committed while the rows were being locked. See `sql::order::UNFINISHED`.
     let (keys, counts) = order::keys(&locked);
@@ -69,6 +79,38 @@ impl Search {
             bytes_max: config.batch_bytes,
             batch: Batch { rows_fitting, ..Batch::default() },
         }
+    }
+
+    /// Opens the claim's transaction. Returns the ids of all unfinished rows, if the claim expects few and finds few.
+    fn begin(&self, queries: &mut impl ClaimQueries) -> Result<Option<Vec<i64>>> {
+        if !matches!(self.scope, ClaimScope::Span { expects_few: true, .. }) {
+            return queries.begin().map(|()| None);
+        }
+        let (ids, took) = queries.begin_and_list()?;
+        // A slow answer may have waited for a lock or a pooler, or have stepped over many dead rows. The search shows which.
+        Ok((ids.len() < FEW_EVENTS && took < CHEAP_TIME).then_some(ids))
+    }
+
+    /// Locks the due rows among the `unfinished` ones without a search, and reports on them as a search would.
+    fn lock_few(&mut self, queries: &mut impl ClaimQueries, unfinished: &[i64]) -> Result<Vec<Locked>> {
+        let (Some(first), Some(last)) = (unfinished.first(), unfinished.last()) else {
+            return Ok(Vec::new());
+        };
+        // The range goes beyond the list, so that an event which was committed meanwhile need not wait for the next poll.
+        let (after, last) = (first.saturating_sub(1), last.saturating_add_unsigned(FEW_EVENTS as u64));
+        self.scope = ClaimScope::Range { scan: ScanKind::Pass, after, last };
+        let locked = self.lock(queries)?;
+        let left = Vec::from_iter(unfinished.iter().filter(|id| locked.iter().all(|row| row.id != **id)));
+        self.batch.span = SpanSummary {
+            rows: locked.len() + left.len(),
+            last_id: unfinished.last().copied(),
+            // The claim does not know why it has left a row, so the next pass must not skip that row.
+            first_early: left.first().map(|id| **id),
+            ..SpanSummary::default()
+        };
+        // Unless the claim is full, it has seen the whole table.
+        self.batch.more_after.take_if(|more_after| *more_after == after);
+        Ok(locked)
     }
 
     /// Locks as many of the next due rows as fit into `batch_bytes`, and returns them in id order.

@@ -6,6 +6,7 @@
 //! here.
 
 use std::collections::HashMap;
+use std::time::Duration;
 
 use postgres::error::SqlState;
 
@@ -103,6 +104,10 @@ impl BisectingQueries<'_> {
 impl ClaimQueries for BisectingQueries<'_> {
     fn begin(&mut self) -> Result<()> {
         self.queries.begin()
+    }
+
+    fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)> {
+        self.queries.begin_and_list()
     }
 
     fn rollback(&mut self) -> Result<()> {

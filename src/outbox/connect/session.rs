@@ -223,6 +223,8 @@ pub(crate) struct DatabaseSession {
     pub(crate) round_trip: Duration,
     /// Says whether commits waited for a synchronous standby when the session was opened.
     pub(crate) commits: Commits,
+    /// True on PostgreSQL 17 and later.
+    pub(crate) has_transaction_timeout: bool,
 }
 
 impl DatabaseSession {
@@ -238,6 +240,7 @@ impl DatabaseSession {
             application_name,
             round_trip: facts.round_trip,
             commits: facts.commits,
+            has_transaction_timeout: facts.has_transaction_timeout,
         }
     }
 

@@ -26,7 +26,7 @@ use crate::message::HEADERS_TEXT_MAX;
 pub(super) use crate::text::quoted;
 
 pub(crate) use named::{Run, Values, columns, from_row, numbered, values};
-use prepared::Prepared;
+pub(crate) use prepared::{Prepared, Step};
 
 include!(concat!(env!("OUT_DIR"), "/topics.rs"));
 
@@ -84,7 +84,9 @@ pub(crate) struct Statements {
     pub(super) fit: Fit,
     /// True if a settle deletes confirmed events instead of marking them as PUBLISHED.
     pub(super) deletes: bool,
-    pub(super) prepared: Arc<Prepared>,
+    /// True if the server has the setting `transaction_timeout`, which a claim must disable.
+    pub(super) has_transaction_timeout: bool,
+    pub(crate) prepared: Arc<Prepared>,
     values: Vec<(&'static str, String)>,
 }
 
@@ -102,7 +104,7 @@ impl Statements {
             ("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string()),
             ("time_zone", time_zone(database)),
         ];
-        Self { fit, deletes: false, prepared: Arc::default(), values }
+        Self { fit, deletes: false, has_transaction_timeout: false, prepared: Arc::default(), values }
     }
 
     pub(super) fn deleting(self, deletes: bool) -> Self {

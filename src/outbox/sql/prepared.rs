@@ -1,14 +1,24 @@
 //! Prepares the statements that a session runs often. Planning a small claim takes longer than running it.
 //!
+//! The server plans a prepared statement again after a migration of its tables, and looks their names up again. So the
+//! statement does what its text would do.
+//!
 //! A prepared statement belongs to one session of the server, so nothing is prepared behind a pooler.
 
 use std::collections::HashMap;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use postgres::error::SqlState;
+use postgres::fallible_iterator::FallibleIterator;
 use postgres::types::{ToSql, Type};
-use postgres::{Client, RowIter, Statement};
+use postgres::{Client, Row, RowIter, SimpleQueryMessage, SimpleQueryRow, Statement};
+use ulid::Ulid;
+
+use super::{Values, filled, session};
+use crate::error::{Error, Kind, Server};
+use crate::outbox::connect::failure::failure;
 
 /// A statement is prepared when its session has run it this many times. Preparing costs a round trip, which is not
 /// worthwhile for a session that takes only a few large claims.
@@ -18,15 +28,28 @@ const RUNS_BEFORE_PREPARING: u32 = 24;
 /// there is an undetected pooler. New sessions would fail in the same way, so the process prepares nothing after that.
 static HAS_MET_POOLER: AtomicBool = AtomicBool::new(false);
 
-/// The statements that one session has run, by their text. The map stays small, because these statements take their
-/// values as parameters. It is `None` until [`Prepared::allow`] is called.
+/// The statements that one session has run, by a hash of their text, because each of a thousand tenants may have long
+/// statements of its own. No value is part of a text. The map is `None` until [`Prepared::allow`] is called.
 #[derive(Debug, Default)]
-pub(crate) struct Prepared(Mutex<Option<HashMap<String, Use>>>);
+pub(crate) struct Prepared(Mutex<Option<HashMap<u64, Use>>>);
 
 #[derive(Debug, Default)]
 struct Use {
     runs: u32,
+    /// The statement as the protocol has prepared it, for [`Prepared::query`].
     statement: Option<Statement>,
+    /// The name under which PREPARE has prepared the statement, for [`Prepared::run_together`].
+    name: Option<String>,
+}
+
+/// A statement without parameters, which can share a round trip with others.
+pub(crate) enum Step {
+    /// The text is sent as it is, and may consist of several statements.
+    Text(String),
+    /// The statement is prepared once it has run often.
+    Frequent(String),
+    /// The statement is prepared in the same way, but is only explained.
+    Explain(String),
 }
 
 impl Prepared {
@@ -50,6 +73,17 @@ impl Prepared {
         }
     }
 
+    /// Runs a statement with named parameters, and collects its rows.
+    pub(crate) fn rows(
+        &self,
+        client: &mut Client,
+        statement: &str,
+        values: Values<'_>,
+    ) -> Result<Vec<Row>, postgres::Error> {
+        let (text, parameters) = values.bind(statement);
+        self.query(client, &text, parameters)?.collect()
+    }
+
     fn statement(
         &self,
         client: &mut Client,
@@ -58,7 +92,7 @@ impl Prepared {
     ) -> Result<Option<Statement>, postgres::Error> {
         let mut uses = self.uses();
         let Some(uses) = uses.as_mut() else { return Ok(None) };
-        let known = uses.entry(text.into()).or_default();
+        let known = uses.entry(hash(text)).or_default();
         known.runs = known.runs.saturating_add(1);
         if known.runs > RUNS_BEFORE_PREPARING && known.statement.is_none() {
             let types: Vec<Type> = parameters.iter().map(|(_, kind)| kind.clone()).collect();
@@ -67,21 +101,80 @@ impl Prepared {
         Ok(known.statement.clone())
     }
 
-    /// Returns whether `error` may come from a prepared statement that no longer works. A migration may have changed
-    /// the type of a column that it returns, or a pooler was not recognised. The work then succeeds on a new session.
-    pub(crate) fn is_outdated(&self, error: &postgres::Error) -> bool {
+    /// Runs all `steps` in one round trip, and returns the rows of all of them.
+    pub(crate) fn run_together(
+        &self,
+        client: &mut Client,
+        steps: impl IntoIterator<Item = Step>,
+    ) -> Result<Vec<SimpleQueryRow>, postgres::Error> {
+        let (mut statements, mut new_names) = (Vec::new(), Vec::new());
+        for step in steps {
+            let (explain, text) = match step {
+                Step::Text(text) => {
+                    statements.push(text);
+                    continue;
+                }
+                Step::Frequent(text) => ("", text),
+                Step::Explain(text) => ("explain (costs off) ", text),
+            };
+            let (mut name, is_due) = self.count_run(&text);
+            if is_due {
+                // A random name cannot be that of another relay's statement, even behind an undetected pooler.
+                let name = name.insert(format!("outboxd_{}", Ulid::generate()));
+                statements.push(filled(session::PREPARE, &[("name", name), ("statement", &text)]));
+                new_names.push((hash(&text), name.clone()));
+            }
+            statements.push(explain.to_owned() + &name.map_or(text, |name| format!("execute {name}")));
+        }
+        let messages = client.simple_query(&statements.join(";\n"))?;
+        // After an error it is unknown whether PREPARE has run, so a name counts only now.
+        if let Some(uses) = self.uses().as_mut() {
+            new_names.into_iter().for_each(|(hash, name)| uses.entry(hash).or_default().name = Some(name));
+        }
+        let row = |message| match message {
+            SimpleQueryMessage::Row(row) => Some(row),
+            _ => None,
+        };
+        Ok(messages.into_iter().filter_map(row).collect())
+    }
+
+    /// Counts a run of a [`Step`]. Returns the step's name if it is prepared, and whether to prepare it now.
+    fn count_run(&self, text: &str) -> (Option<String>, bool) {
+        let mut uses = self.uses();
+        let Some(uses) = uses.as_mut() else { return (None, false) };
+        let known = uses.entry(hash(text)).or_default();
+        known.runs = known.runs.saturating_add(1);
+        // A try that fails may leave a prepared statement behind, so tries are as far apart as the first one is late.
+        let is_due = known.name.is_none() && known.runs % (RUNS_BEFORE_PREPARING + 1) == 0;
+        (known.name.clone(), is_due)
+    }
+
+    /// Returns a transient error if `error` may come from a prepared statement that no longer works. A migration may have
+    /// changed the type of a column that it returns, or a pooler was not recognised. The work then succeeds on a new
+    /// session.
+    pub(crate) fn outdated(&self, what: &str, error: &postgres::Error) -> Option<Error> {
         let has_prepared = self.uses().iter().flatten().any(|(_, known)| known.runs > RUNS_BEFORE_PREPARING);
-        let Some(code) = error.code().filter(|_| has_prepared) else { return false };
+        let code = error.code().filter(|_| has_prepared)?;
         let of_pooler = [
             SqlState::INVALID_SQL_STATEMENT_NAME,
             SqlState::DUPLICATE_PSTATEMENT,
             SqlState::PROTOCOL_VIOLATION,
         ];
         HAS_MET_POOLER.fetch_or(of_pooler.contains(code), Ordering::Relaxed);
-        of_pooler.contains(code) || *code == SqlState::FEATURE_NOT_SUPPORTED
+        let is_outdated = of_pooler.contains(code) || *code == SqlState::FEATURE_NOT_SUPPORTED;
+        is_outdated.then(|| Error::new(Kind::Unavailable(Server::Database), failure(what, error).what()))
     }
 
-    fn uses(&self) -> MutexGuard<'_, Option<HashMap<String, Use>>> {
+    /// Converts the error of a statement that may have been prepared.
+    pub(crate) fn failure(&self, what: &str, error: &postgres::Error) -> Error {
+        self.outdated(what, error).unwrap_or_else(|| failure(what, error))
+    }
+
+    fn uses(&self) -> MutexGuard<'_, Option<HashMap<u64, Use>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+fn hash(text: &str) -> u64 {
+    BuildHasherDefault::<DefaultHasher>::default().hash_one(text)
 }

@@ -15,7 +15,9 @@ use crate::event::Row as Fetched;
 use crate::outbox::claim::batch::SpanSummary;
 use crate::outbox::claim::order::Locked;
 use crate::outbox::claim::steps::ClaimQueries;
-use crate::outbox::{ClaimRequest, ClaimScope, DestinationText, ExcludedRows, Head, Left, SPAN_MAX};
+use crate::outbox::{
+    ClaimRequest, ClaimScope, DestinationText, ExcludedRows, FEW_EVENTS, Head, Left, SPAN_MAX,
+};
 
 pub(super) struct ModelQueries<'a, 'y> {
     pub(super) wire: &'a Wire<'y>,
@@ -107,6 +109,14 @@ impl ModelQueries<'_, '_> {
 impl ClaimQueries for ModelQueries<'_, '_> {
     fn begin(&mut self) -> Result<()> {
         self.round_trip(|_| ())
+    }
+
+    fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)> {
+        let ids = self.round_trip(|rows| {
+            let unfinished = rows.rows.iter().filter(|row| row.is_unfinished());
+            unfinished.map(|row| row.id).take(FEW_EVENTS).collect()
+        })?;
+        Ok((ids, self.time_of_search(&self.request.scope, &SpanSummary::default())))
     }
 
     fn rollback(&mut self) -> Result<()> {

@@ -147,8 +147,13 @@ pub(crate) fn preview_each(
         events.push(event);
     };
     for look in 0..LOOKS_MAX {
-        let scope =
-            ClaimScope::Span { scan: ScanKind::Pass, after, rows: SPAN_MAX.max(limit), is_first: look == 0 };
+        let scope = ClaimScope::Span {
+            scan: ScanKind::Pass,
+            after,
+            rows: SPAN_MAX.max(limit),
+            is_first: look == 0,
+            expects_few: false,
+        };
         let (claim, batch) =
             outbox.claim_batch(ClaimRequest::new(scope, limit, std::time::Instant::now()))?;
         claim.map_or(Ok(()), Claim::give_back)?;

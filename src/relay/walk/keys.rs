@@ -5,10 +5,8 @@ use std::iter::from_fn;
 use std::time::Duration;
 
 use crate::clock::Throttle;
-use crate::outbox::{Batch, ClaimScope, Head};
+use crate::outbox::{Batch, ClaimScope, FEW_EVENTS, Head};
 use crate::relay::key_queues::{KeyState, KeysLeft};
-
-use super::FEW_EVENTS;
 
 /// While this many keys wait to be resumed, the pass and the sweep wait.
 pub(super) const KEYS_MANY: usize = 5000;

@@ -3,15 +3,13 @@
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::outbox::{Batch, ClaimScope, ScanKind};
+use crate::outbox::{Batch, CHEAP_TIME, ClaimScope, FEW_EVENTS, ScanKind};
 
-use super::{COMMIT_DELAY, FEW_EVENTS};
+use super::COMMIT_DELAY;
 
 /// A search of the whole table is repeated at every poll if it read fewer than this many rows that could not be sent,
-/// and took less than [`CHEAP_TIME`]. The time matters while an old snapshot keeps vacuum from removing finished rows
-/// from the index.
+/// and took less than [`CHEAP_TIME`].
 const CHEAP_ROWS: usize = 200;
-const CHEAP_TIME: Duration = Duration::from_millis(20);
 
 /// A query needs at most about this long for each row that it returns.
 const TIME_PER_ROW: Duration = Duration::from_micros(25);
@@ -42,6 +40,8 @@ pub(super) struct Scan {
     /// True if the last claim was filled with events that had nearly consecutive ids and could all be sent. The next
     /// claim then simply takes the next range of ids, which saves the database a search.
     is_amid_backlog: bool,
+    /// True if the next claim may try to do without a search. Only the first claim of a pass over the whole table does.
+    pub(super) expects_few: bool,
 }
 
 impl Scan {
@@ -55,6 +55,7 @@ impl Scan {
             time_in_vain: Duration::ZERO,
             first_left: None,
             is_amid_backlog: false,
+            expects_few: false,
         }
     }
 
@@ -64,7 +65,13 @@ impl Scan {
             true => {
                 ClaimScope::Range { scan, after, last: after.saturating_add_unsigned(2 * rows_max as u64) }
             }
-            false => ClaimScope::Span { scan, after, rows, is_first: after == self.start },
+            false => ClaimScope::Span {
+                scan,
+                after,
+                rows,
+                is_first: after == self.start,
+                expects_few: self.expects_few,
+            },
         }
     }
 
@@ -81,7 +88,7 @@ impl Scan {
         self.is_amid_backlog = (1..batch.events.len() as u64 * 5 / 4).contains(&ids_passed)
             && batch.rows_in_vain == 0
             && open_keys <= batch.events.len() / FEW_EVENTS;
-        self.position = position;
+        (self.position, self.expects_few) = (position, false);
         self.rows_in_vain += batch.rows_in_vain;
         self.time_in_vain += batch.span.took.saturating_sub(time_for(batch.events.len()));
     }

@@ -25,7 +25,7 @@ fn batch_of_span(span: &[i64], rows: usize, locked: &[i64], rows_max: usize) -> 
         rows_in_vain: if is_full { 0 } else { span.len() - locked.len() },
         ..Batch::default()
     };
-    batch.span.last_id = span.last().copied();
+    (batch.span.rows, batch.span.last_id) = (span.len(), span.last().copied());
     batch
 }
 
@@ -266,6 +266,21 @@ fn a_poll_needs_only_one_claim_again_once_the_blocked_rows_are_gone() {
     model.claims = 0;
     model.run(5 * SECOND, SECOND);
     assert_eq!(model.claims, 5);
+}
+
+#[test]
+fn a_poll_expects_few_events_only_after_a_pass_that_could_send_each_of_its_few_rows() {
+    for (due, blocked, expected) in
+        [(0, 0, true), (5, 0, true), (5, 1, false), (80, 0, false), (500, 0, false)]
+    {
+        let mut model = Model::beside(0);
+        model.rows.extend((1..=due).map(|id| (id, State::Due)));
+        model.rows.extend((1..=blocked).map(|number| (due + number, State::Blocked)));
+        model.drain();
+        model.walk.begin();
+        let scope = model.walk.next(ROWS_MAX, &HashSet::new).unwrap();
+        assert_eq!(matches!(scope, ClaimScope::Span { expects_few: true, .. }), expected, "{due}, {blocked}");
+    }
 }
 
 #[test]

@@ -7,6 +7,7 @@ mod environment;
 mod full_disk;
 mod hosts;
 mod migrations;
+mod ordinary_day;
 mod phases;
 mod pooler;
 mod prepared;

@@ -1,0 +1,146 @@
+//! A relay that polls an empty table, or finds a few events, makes the server plan little. These tests count the statements
+//! in the server's log.
+
+use crate::harness::{Pooler, Postgres, PostgresOptions, Proc, Servers, wait_until};
+use crate::world::{DEADLINE, World};
+
+/// Each of these texts is in one kind of statement.
+const BEGIN: &str = "set local plan_cache_mode";
+const SEARCH: &str = "with span as materialized";
+const LOCK: &str = "for no key update skip locked";
+
+/// A session has prepared its statements after this many polls.
+const POLLS: usize = 40;
+
+struct Day {
+    world: World,
+    queue: String,
+    server: Postgres,
+    /// The length of the server's log when the count began.
+    counted_from: usize,
+}
+
+impl Day {
+    fn new() -> Self {
+        let config = vec!["log_statement = 'all'".into()];
+        let server = Postgres::start(&PostgresOptions { config, ..Default::default() });
+        let world = World::on(server.database(), Servers::shared().amqp_url());
+        assert_eq!(world.outboxd(&["init"]).code, Some(0));
+        Self { queue: world.queue(), world, server, counted_from: 0 }
+    }
+
+    fn start(&self) -> Proc {
+        self.world.start(&["--interval", "10ms", "--min-age", "0s"])
+    }
+
+    fn log(&self) -> String {
+        std::fs::read_to_string(self.server.log_path()).unwrap()
+    }
+
+    fn begin_count(&mut self) {
+        self.counted_from = self.log().len();
+    }
+
+    fn count(&self, text: &str) -> usize {
+        self.log()[self.counted_from..].matches(text).count()
+    }
+
+    /// Begins a new count, and waits for [`POLLS`] further polls.
+    fn idle(&mut self) {
+        self.begin_count();
+        wait_until("the relay polls", DEADLINE, || (self.count(BEGIN) >= POLLS).then_some(()));
+    }
+
+    /// Begins a new count, and lets the relay publish [`POLLS`] events one by one. Every second one has an ordering key.
+    fn trickle(&mut self, relay: &Proc) {
+        self.begin_count();
+        for key in ["null", "'k'"].repeat(POLLS / 2) {
+            let published = self.world.published();
+            self.world.insert_with(&self.queue, "{}", "ordering_key", key);
+            self.world.wait_for_published_by(relay, published + 1);
+        }
+    }
+}
+
+/// The bounds are not zero, because a relay rightly searches after a slow answer, which a busy machine may give.
+fn needs_hardly_any_search(day: &mut Day, relay: &Proc) {
+    day.idle();
+    assert!(day.count(LOCK) < day.count(BEGIN) / 2, "{} of {}", day.count(LOCK), day.count(BEGIN));
+    day.trickle(relay);
+    assert!(day.count(SEARCH) < day.count(BEGIN) / 2, "{} of {}", day.count(SEARCH), day.count(BEGIN));
+}
+
+#[test]
+fn a_relay_with_a_direct_connection_needs_no_search_and_prepares_its_beginning_and_its_settle() {
+    let mut day = Day::new();
+    let relay = day.start();
+    needs_hardly_any_search(&mut day, &relay);
+    day.trickle(&relay);
+    assert!(day.count("explain (costs off) execute") > 0);
+    assert!(day.count("execute <unnamed>: update") < POLLS, "no settle was prepared");
+}
+
+#[test]
+fn a_relay_behind_a_pooler_needs_no_search_and_prepares_nothing() {
+    let mut day = Day::new();
+    let pooler = Pooler::to(day.server.port(), &["default_pool_size = 1"]);
+    day.world.database.url = pooler.url(&day.world.database.name);
+    let relay = day.start();
+    needs_hardly_any_search(&mut day, &relay);
+    let mut server_session = day.world.database.connect();
+    let prepared = server_session.query_typed("select name from pg_prepared_statements", &[]).unwrap();
+    assert!(prepared.is_empty(), "{prepared:?}");
+}
+
+#[test]
+fn polls_do_not_keep_locking_the_events_behind_a_dead_one() {
+    let mut day = Day::new();
+    let _relay = day.start();
+    day.idle();
+    day.world.insert_with(&day.queue, "{}", "ordering_key, status", "'k', 'DEAD'");
+    day.world.insert_with(&day.queue, "{}", "ordering_key", "'k'");
+    let last_locker = |day: &mut Day| -> String {
+        day.idle();
+        let sql = "select xmax::text from event_outbox where status = 'WAITING'";
+        day.world.client.query_one(sql, &[]).unwrap().get(0)
+    };
+    assert_eq!(last_locker(&mut day), last_locker(&mut day));
+}
+
+#[test]
+fn an_idle_relay_expires_an_event_and_notices_a_missing_privilege_and_a_missing_table() {
+    let mut day = Day::new();
+    let (role, owner_url) = (day.world.create_role("select, update"), day.world.database.url.clone());
+    day.world.database.url = role.url;
+    let mut relay = day.start();
+    let grant = format!("grant select, update on event_outbox to {}", role.name);
+
+    day.idle();
+    let times = "now() + interval '1 hour', now() + interval '200 milliseconds'";
+    day.world.insert_with(&day.queue, "{}", "available_at, expired_at", times);
+    wait_until("the event expires", DEADLINE, || (day.world.count("EXPIRED") == 1).then_some(()));
+
+    day.idle();
+    day.world.sql(&format!("revoke update on event_outbox from {}", role.name));
+    relay.wait_for_line("permission denied", DEADLINE);
+    day.world.sql(&grant);
+
+    day.idle();
+    day.world.sql("drop table event_outbox");
+    relay.wait_for_line("does not exist", DEADLINE);
+    assert_eq!(day.world.outboxd(&["init", "--database-url", &owner_url]).code, Some(0));
+    day.world.sql(&grant);
+    day.trickle(&relay);
+}
+
+#[test]
+fn prepared_statements_follow_a_table_that_is_replaced_in_one_transaction() {
+    let mut day = Day::new();
+    let relay = day.start();
+    day.trickle(&relay);
+    let create = day.world.outboxd(&["init", "--print"]).stdout;
+    day.world.sql(&format!("create schema old; alter table event_outbox set schema old; {create}"));
+    day.trickle(&relay);
+    assert_eq!(day.world.arrivals(&day.queue).len(), 2 * POLLS);
+    assert!(!relay.output().1.contains("level=error "), "{relay}");
+}
