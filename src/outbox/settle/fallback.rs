@@ -10,7 +10,7 @@ use crate::event::{Identity, Tally};
 use crate::outbox::connect::cause::{Cause, lacks_partition};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::words::is_inside;
-use crate::outbox::sql::{self, filled, integer, values};
+use crate::outbox::sql::{self, Prepared, filled, integer, values};
 use crate::policy::{self, Settlement};
 
 use super::{OutcomeArrays, Settle, Settled, Unsettled, WHAT, confirms, settle_error};
@@ -199,7 +199,8 @@ impl Settle<'_> {
                     continue;
                 }
                 let (began, limit) = (Instant::now(), limit(part.len(), has_timed_out));
-                match self.attempt(limit, |settle| settle.write(part))? {
+                // Nothing is prepared here, so that no row is blamed for a prepared statement that fails.
+                match self.attempt(limit, |settle| settle.write(part, &Prepared::default()))? {
                     Ok(written) => tally += written,
                     Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
                     Err(error) => suspects.push((part, last_error.insert(rejection(&error)).clone())),

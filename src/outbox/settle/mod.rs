@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use postgres::Client;
+use postgres::{Client, Row};
 
 use crate::confirm::Receipt;
 use crate::error::Error;
@@ -20,7 +20,7 @@ use crate::policy::Settlement;
 
 use super::connect::failure::failure;
 use super::connect::session::PendingCall;
-use super::sql::{self, Run, Statements, Values, integer, values};
+use super::sql::{self, Prepared, Run, Statements, Values, integer, values};
 use super::{Claim, PooledSession};
 use early::Attempts;
 
@@ -101,21 +101,32 @@ struct Settle<'a> {
 impl Settle<'_> {
     /// Writes all settlements and commits. Fails as a whole if the table rejects one row with an error.
     fn write_in_bulk(&mut self, settlements: &[(i64, Settlement)]) -> Result<Settled, Error> {
-        let tally = self.write(settlements).map_err(settle_error)?;
+        let tally = self.write(settlements, &self.statements.prepared).map_err(settle_error)?;
         let settled = self.account_for_unwritten(settlements, tally, Vec::new())?;
         self.commit().map(|()| settled)
     }
 
     /// Writes the settlements with one statement for each kind of outcome, and counts the results. A row that did not
     /// get its intended state, for example because a trigger undid the update, is counted in `Tally::gone`.
-    fn write(&mut self, settlements: &[(i64, Settlement)]) -> Result<Tally, postgres::Error> {
+    ///
+    /// The statement for confirms runs through `prepared`. Behind an undetected pooler it cannot reach another relay's
+    /// statement of the same name, because the claim would have failed at its own prepared beginning.
+    fn write(
+        &mut self,
+        settlements: &[(i64, Settlement)],
+        prepared: &Prepared,
+    ) -> Result<Tally, postgres::Error> {
         let mut tally = Tally::default();
         // A row is marked as PUBLISHED, or deleted, only if its settlement has a `Receipt`. A `Receipt` is created only
         // from the broker's ack, so an unconfirmed event cannot be marked by mistake.
         let ids: Vec<i64> =
             settlements.iter().filter(|(_, it)| it.receipt().is_some()).map(|it| it.0).collect();
         if !ids.is_empty() {
-            tally.published = self.update(self.confirming(), values![ids = &ids])?;
+            tally.published = count_written(&prepared.rows(
+                self.client,
+                &self.statements.of(self.confirming()),
+                values![ids = &ids],
+            )?)?;
             tally.gone = (ids.len() as u64).saturating_sub(tally.published);
         }
         tally += self.write_others(settlements)?;
@@ -181,11 +192,9 @@ impl Settle<'_> {
         if self.statements.deletes { sql::settle::DELETED } else { sql::settle::PUBLISHED }
     }
 
-    /// Runs a statement that writes outcomes, and returns how many rows really got the intended state. That can be
-    /// fewer than were updated, because a trigger may alter or undo the update.
+    /// Runs a statement that writes outcomes, without preparing it. Returns [`count_written`].
     fn update(&mut self, sql: &str, parameters: Values<'_>) -> Result<u64, postgres::Error> {
-        let rows = self.client.rows(&self.statements.of(sql), parameters)?;
-        rows.iter().map(|row| row.try_get::<_, bool>(0).map(u64::from)).sum()
+        count_written(&self.client.rows(&self.statements.of(sql), parameters)?)
     }
 
     fn commit(&mut self) -> Result<(), Error> {
@@ -202,6 +211,12 @@ impl Settle<'_> {
     fn execute(&mut self, sql: &str) -> Result<(), Error> {
         self.client.batch_execute(&self.statements.of(sql)).map_err(settle_error)
     }
+}
+
+/// Reads the result of a statement that writes outcomes, and returns how many rows really got the intended state. That
+/// can be fewer than were updated, because a trigger may alter or undo the update.
+fn count_written(rows: &[Row]) -> Result<u64, postgres::Error> {
+    rows.iter().map(|row| row.try_get::<_, bool>(0).map(u64::from)).sum()
 }
 
 /// The parameters for writing one kind of outcome, with one array element for each row. Each statement uses the arrays
