@@ -9,10 +9,10 @@
 --     {expired_at}. Our names that share a scope with that SQL begin with outboxd_, so that they hide none of its
 --     columns.
 --   Values from the catalog, which `describe` reads: {source_oid}, {id_seed}, {payload_type}, {event_type_type},
---     {event_id_max}, {row_name}, {written_at}, {may_have_triggers} and {outbox_takes_bytes}. {payload_text} and
+--     {event_id_max}, {may_have_triggers} and {outbox_takes_bytes}. {payload_text} and
 --     {last_error_max} depend only on the outbox, and are the same as in a claim.
 --   Values from the settings and the caller: the source's table {source}, the outbox {table}, {has_event_ids} and
---     {batch_bytes}; and for one batch {batch}, {batch_rows}, {row_lock} and {mark}.
+--     {batch_bytes}; and for one batch {batch}, {row_lock} and {mark}.
 --   Parts. Every other placeholder is a section of this file that begins with "part:". In a part, {column} is the
 --     argument that follows the part's name where it is used.
 
@@ -129,7 +129,7 @@ outboxd_read as (
     from (
         select number + 1 as outboxd_number, {batch}::jsonb ->> number as outboxd_row, bytes as outboxd_bytes
         from outboxd_read
-        where number < {batch_rows} and bytes < {batch_bytes} and {column}
+        where number < jsonb_array_length({batch}::jsonb) and bytes < {batch_bytes} and {column}
         offset 0
     ) as outboxd_given
     left join lateral (
@@ -223,7 +223,6 @@ release savepoint outboxd_has_pending
 -- `TableFacts`. Each other column is the value of the placeholder with its name.
 -- $source text: the source's quoted name
 -- $outbox text: the outbox's quoted name
--- $order_by text: the source's setting order_by
 -- $pending text: the source's setting pending
 -- $has_ids bool: whether the source gives event ids
 select
@@ -248,35 +247,7 @@ select
     least(nullif(event_id.atttypmod, -1) - 4, 255)::text as event_id_max,
     source.relhastriggers or source.relhassubclass as may_have_triggers,
     source.relkind = 'p' as is_partitioned,
-    has_any_column_privilege(source.oid, 'update') as may_update,
-    -- row_name is an expression that describes a row to the operator as a condition, such as id = '7'.
-    coalesce(
-        (
-            select string_agg(
-                format('%L || quote_nullable(left(%I::text, 200))', quote_ident(attname) || ' = ', attname),
-                ' || '' and '' || ' order by attnum
-            )
-            from pg_attribute
-            left join pg_index on indrelid = attrelid and indisprimary
-            where attrelid = source.oid and coalesce(attnum = any (indkey), lower(attname) = 'id')
-        ),
-        'format(''ctid = %L'', ctid)'
-    ) as row_name,
-    -- written_at is the column that gives a row's age if the source has no setting created_at. Columns that look like
-    -- deadlines are avoided, because a time in the future would make every backlog look new.
-    coalesce(
-        (
-            select quote_ident(attname)
-            from pg_attribute
-            cross join lateral (select lower(attname) = any (regexp_split_to_array(lower($order_by), '[",[:space:]]'))) as it (orders)
-            where attrelid = source.oid
-                and atttypid in ('timestamptz'::regtype, 'timestamp'::regtype)
-                and (orders or attnotnull and attname !~* 'expir|until|deadline' or attname ~* 'creat|occur|insert')
-            order by orders desc, attname ~* 'creat|occur|insert' desc, attnum
-            limit 1
-        ),
-        'null'
-    ) as written_at
+    has_any_column_privilege(source.oid, 'update') as may_update
 from pg_class as source
 join pg_class as outbox on outbox.oid = $outbox::regclass
 join pg_attribute as payload on (payload.attrelid, payload.attname) = ($outbox::regclass, 'payload')
@@ -362,8 +333,19 @@ cross join (select count(*) as appended from outboxd_appended) as appended
 cross join (
     select count(*) filter (where not is_pending) as done, coalesce(array_remove(array_agg(marked), null), '{}') as marked
     from outboxd_marked
-) as marked;
-set constraints all immediate;
+) as marked
+
+-- name: set_batch
+-- Stores a batch in a setting of the transaction. `move_rows` then has the same text for each batch, and can be prepared.
+set local outboxd.batch = {batch}
+
+-- part: batch_in_setting
+-- Reads the batch that `set_batch` has stored. The subquery keeps the server from parsing the JSON again for each row.
+(select current_setting('outboxd.batch')::jsonb)
+
+-- name: assert_not_undone
+-- Follows `move_rows` and `deferred_triggers` if the source may have triggers. It fails if a trigger has made a row
+-- pending again.
 select {assert not is_undone} from (select {is_undone current_setting('outboxd.marked')::text[]} as is_undone) as checked
 
 -- part: assert
@@ -597,6 +579,21 @@ fetch all from outboxd_stuck
 -- Lets the outbox store any bytes as a payload. The relay never runs this statement, but suggests it to the operator.
 alter table {table} alter payload type bytea using convert_to(payload::text, 'UTF8')
 
+-- name: row_name
+-- Returns an expression that describes a row to the operator as a condition, such as id = '7'.
+-- $source text: the source's quoted name
+select coalesce(
+    string_agg(
+        format('%L || quote_nullable(left(%I::text, 200))', quote_ident(attname) || ' = ', attname),
+        ' || '' and '' || ' order by attnum
+    ),
+    'format(''ctid = %L'', ctid)'
+)
+from pg_attribute
+left join pg_index on indrelid = attrelid and indisprimary
+where attrelid = $source::regclass and coalesce(attnum = any (indkey), lower(attname) = 'id')
+
 -- name: row_names
--- Returns for each given row a condition with which the operator can find it, or null if the row has changed.
+-- Returns for each given row a condition with which the operator can find it, or null if the row has changed. {row_name}
+-- is the result of the statement `row_name`.
 select (select {row_name} from {source} where {is_given}) as name from {given_rows} order by outboxd_number

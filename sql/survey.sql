@@ -1,8 +1,28 @@
 -- These statements examine a source without moving any row. They serve `status`, the metrics, `check` and a dry run.
 -- The placeholders and parts are those of source.sql.
 
+-- name: written_at
+-- Returns the column that gives a row's age if the source has no setting created_at, or the word null. Columns that look
+-- like deadlines are avoided, because a time in the future would make every backlog look new.
+-- $source text: the source's quoted name
+-- $order_by text: the source's setting order_by
+select coalesce(
+    (
+        select quote_ident(attname)
+        from pg_attribute
+        cross join lateral (select lower(attname) = any (regexp_split_to_array(lower($order_by), '[",[:space:]]'))) as it (orders)
+        where attrelid = $source::regclass
+            and atttypid in ('timestamptz'::regtype, 'timestamp'::regtype)
+            and (orders or attnotnull and attname !~* 'expir|until|deadline' or attname ~* 'creat|occur|insert')
+        order by orders desc, attname ~* 'creat|occur|insert' desc, attnum
+        limit 1
+    ),
+    'null'
+)
+
 -- name: count
--- Returns the number of pending rows, and the age of the oldest one in seconds.
+-- Returns the number of pending rows, and the age of the oldest one in seconds. {written_at} is the result of the
+-- statement `written_at`.
 -- $unlistable text[]: the row versions that `is_pending` skips. They count as pending
 select pending + cardinality($unlistable) as pending, {age oldest} as oldest
 from (

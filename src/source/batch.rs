@@ -18,7 +18,7 @@ use super::transaction::{self, Access};
 use crate::error::Error;
 use crate::event::last_error::RESENT;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, columns, source, values};
+use crate::outbox::sql::{Run, Step, columns, source, values};
 use crate::outbox::table::{init_command, widen_event_id};
 
 /// What a batch does with a row.
@@ -66,15 +66,20 @@ impl SourceBatch {
     pub(super) fn move_in_one_statement(
         &self,
         pooled: &mut PooledSession,
-        table: &SourceTable,
+        table: &DescribedTable,
     ) -> Tried<Vec<RowOutcome>> {
         let mark = table.sql(if table.source.deletes() { "{delete_valid}" } else { "{update_valid}" });
-        let further = [("row_lock", row_lock(table)), ("mark", &mark)];
-        let result = transaction::run_at_once(
-            pooled,
-            Access::Write,
-            &self.sql(table, source::MOVE_ROWS, self.rows_max, &further),
-        )?;
+        let batch = table.sql("{batch_in_setting}");
+        let further = [("row_lock", row_lock(table)), ("mark", &mark), ("batch", &batch)];
+        let mut steps = vec![
+            Step::Text(table.sql_with(source::SET_BATCH, &[("batch", &self.literal(self.rows_max))])),
+            Step::Frequent(table.sql_with(source::MOVE_ROWS, &further)),
+        ];
+        if table.facts.may_have_triggers {
+            steps.push(Step::Text(source::DEFERRED_TRIGGERS.into()));
+            steps.push(Step::Frequent(table.sql(source::ASSERT_NOT_UNDONE)));
+        }
+        let result = transaction::run_at_once(pooled, Access::Write, steps)?;
         match result.first().and_then(|row| row.try_get("taken").ok()??.parse().ok()) {
             None | Some(0) => {
                 Err(Fault::SomeRow(problem("the first pending row cannot be moved to the outbox", FIX_ROW)))
@@ -128,7 +133,8 @@ impl SourceBatch {
         table: &SourceTable,
         lock: &str,
     ) -> Tried<Vec<RowOutcome>> {
-        let statement = self.sql(table, source::EXAMINE, self.rows.len(), &[("row_lock", lock)]);
+        let statement =
+            table.sql_with(source::EXAMINE, &[("row_lock", lock), ("batch", &self.literal(self.rows.len()))]);
         let examined = client.rows(&statement, values![])?;
         let Some(at) = examined.first().map(Examined::of) else { return Ok(Vec::new()) };
         let (mut outcomes, mut held_keys, mut event_ids) = (Vec::new(), HashSet::new(), HashSet::new());
@@ -151,15 +157,13 @@ impl SourceBatch {
         Ok(outcomes)
     }
 
-    /// Returns `statement` with the batch's first `count` rows filled in. The rows are written as an SQL literal
-    /// instead of a parameter, because a statement with parameters cannot share a round trip with BEGIN and COMMIT.
-    fn sql(&self, table: &SourceTable, statement: &str, count: usize, further: &[(&str, &str)]) -> String {
+    /// Returns the versions of the batch's first `count` rows as an SQL literal. They are no parameter, because a statement
+    /// with parameters cannot share a round trip with BEGIN and COMMIT.
+    fn literal(&self, count: usize) -> String {
         let rows = self.rows.iter().take(count);
         let versions =
             Vec::from_iter(rows.map(|(row, beforehand)| beforehand.is_none().then_some(&row.version)));
-        let literal = format!("'{}'", json!(versions).to_string().replace('\'', "''"));
-        let count = versions.len().to_string();
-        table.sql_with(statement, &[further, &[("batch", &literal), ("batch_rows", &count)]].concat())
+        format!("'{}'", json!(versions).to_string().replace('\'', "''"))
     }
 }
 

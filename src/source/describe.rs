@@ -11,12 +11,11 @@ use super::table::{SourceTable, tables};
 use super::transaction::Access;
 use crate::config::{Source, TableName};
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, from_row, source, values};
+use crate::outbox::sql::{from_row, source, values};
 
 /// The catalog query `describe` returns a piece of SQL in each of these columns. Each piece replaces the placeholder of
 /// the same name in the statements of `sql/source.sql`.
-const PLACEHOLDERS: [&str; 7] =
-    ["source_oid", "id_seed", "payload_type", "event_type_type", "event_id_max", "row_name", "written_at"];
+const PLACEHOLDERS: [&str; 5] = ["source_oid", "id_seed", "payload_type", "event_type_type", "event_id_max"];
 
 /// A source's table together with the facts that [`describe`] has read from the catalog, such as the type of the
 /// outbox's payload column. Those facts fill placeholders in the statements of `sql/source.sql`, so a table must be
@@ -54,12 +53,9 @@ pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Tried
         return Err(unusable("the table does not exist"));
     }
     table.transact(pooled, Access::Scan, move |client, table| {
-        let values = values![
-            order_by = table.expression("order_by"),
-            pending = table.expression("pending"),
-            has_ids = table.source.get("event_id").is_some()
-        ];
-        let row = client.rows(source::DESCRIBE, values.or(&table.names()))?.pop();
+        let values =
+            values![pending = table.expression("pending"), has_ids = table.source.get("event_id").is_some()];
+        let row = table.look_up(client, source::DESCRIBE, values.or(&table.names()))?.pop();
         let row = row.ok_or_else(|| {
             unusable("a source cannot be a view, a foreign table or the relay's own outbox")
         })?;
@@ -81,7 +77,7 @@ pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Tried
 
 /// Fails if deleting a row of this table can delete rows of any source, which would then never be sent.
 fn refuse_cascade(client: &mut Client, table: &SourceTable) -> Tried<()> {
-    let reached = client.rows(source::CASCADE, table.names())?;
+    let reached = table.look_up(client, source::CASCADE, table.names())?;
     if reached.is_empty() {
         return Ok(());
     }

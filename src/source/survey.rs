@@ -225,9 +225,14 @@ impl Survey {
         let limits = TurnLimits { rows: TRIED_ROWS, without_keys: &[] };
         let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
         // The pending rows are counted even if an expression has failed, because that is when they pile up.
-        let mut count = |further: &[(&str, &str)]| {
-            let (sql, unlistable) = (table.sql_with(survey::COUNT, further), held.unlistable.clone());
-            table.transact(pooled, Access::Scan, move |client, _| Ok(client.row(&sql, values![unlistable])?))
+        let mut count = |further: &'static [(&str, &str)]| {
+            let unlistable = held.unlistable.clone();
+            table.transact(pooled, Access::Scan, move |client, table| {
+                let values = values![order_by = table.expression("order_by")].or(&table.names());
+                let written_at: String = client.value(survey::WRITTEN_AT, values)?;
+                let sql = table.sql_with(survey::COUNT, &[further, &[("written_at", &written_at)]].concat());
+                Ok(client.row(&sql, values![unlistable])?)
+            })
         };
         let counted = count(&[]).or_else(|_| count(&[("created_at", "null")]))?;
         let oldest = counted.try_get::<_, Option<f64>>("oldest")?;

@@ -4,17 +4,20 @@ use std::sync::Arc;
 
 use postgres::Client;
 
-use super::fault::Tried;
+use super::fault::{Fault, Tried};
 use super::transaction::{self, Access};
 use crate::config::{Settings, Source, TableName};
 use crate::error::finding::{Finding, State};
 use crate::error::{Error, Result};
+use crate::outbox::connect::failure::failure;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, Statements, Values, quoted_table, source, values};
+use crate::outbox::sql::{Prepared, Statements, Step, Values, quoted_table, source, values};
 use crate::outbox::table::Queried;
 
 /// One query checks this many tables for pending rows. If that query fails, each of its tables is examined separately.
 const ASKED_MAX: usize = 50;
+
+const LOOKING: &str = "looking for a source";
 
 /// One table of a source.
 #[derive(Clone)]
@@ -39,6 +42,10 @@ pub(crate) struct FoundTable {
 
 /// Returns the tables that match a name, which may have `*` in its schema.
 pub(crate) fn tables(client: &mut Client, name: &TableName) -> Queried<Vec<FoundTable>> {
+    tables_with(client, &Prepared::default(), name)
+}
+
+fn tables_with(client: &mut Client, prepared: &Prepared, name: &TableName) -> Queried<Vec<FoundTable>> {
     let found = |row: &postgres::Row| {
         Ok(FoundTable {
             name: TableName { schema: row.try_get("schema")?, name: name.name.clone() },
@@ -47,7 +54,7 @@ pub(crate) fn tables(client: &mut Client, name: &TableName) -> Queried<Vec<Found
             schema_literal: row.try_get("literal")?,
         })
     };
-    let rows = client.rows(source::TABLES, values![schema = &name.schema, name = &name.name])?;
+    let rows = prepared.rows(client, source::TABLES, values![schema = &name.schema, name = &name.name])?;
     rows.iter().map(found).collect()
 }
 
@@ -55,8 +62,8 @@ pub(crate) fn tables(client: &mut Client, name: &TableName) -> Queried<Vec<Found
 pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
     for tables in tables.chunks(ASKED_MAX) {
-        let questions = tables.iter().map(|it| it.sql(source::HAS_PENDING)).collect::<Vec<_>>().join(";\n");
-        match transaction::run_at_once(pooled, Access::Scan, &questions) {
+        let questions = tables.iter().map(|it| Step::Text(it.sql(source::HAS_PENDING))).collect();
+        match transaction::run_at_once(pooled, Access::Scan, questions) {
             Ok(answers) => idle.extend(answers.iter().map(|row| matches!(row.try_get(0), Ok(Some("f"))))),
             Err(fault) => fault.outage().map(|_| idle.extend(tables.iter().map(|_| false)))?,
         }
@@ -76,8 +83,13 @@ impl SourceTable {
     ) -> Result<Vec<Self>> {
         let Some(name) = source.table() else { return Ok(Vec::new()) };
         let (wanted, source) = (name.clone(), Arc::new(source.clone()));
-        let mut all =
-            pooled.session.within_limits("looking for a source", move |client| tables(client, &wanted))?;
+        let (begin, prepared) = (pooled.session.begin(), Arc::clone(&pooled.statements.prepared));
+        let mut all = pooled.session.call(LOOKING, move |client| {
+            client.batch_execute(&begin).map_err(|error| failure(LOOKING, &error))?;
+            tables_with(client, &prepared, &wanted)
+                .and_then(|found| client.batch_execute("commit").map(|()| found))
+                .map_err(|error| prepared.failure(LOOKING, &error))
+        })?;
         all.retain(|it| it.exists || had(&it.name));
         if all.is_empty() {
             all.push(FoundTable {
@@ -139,6 +151,20 @@ impl SourceTable {
     pub(super) fn sql_with(&self, text: &str, further: &[(&str, &str)]) -> String {
         let own = self.placeholders.iter().map(|(name, value)| (*name, value.as_str()));
         self.statements.with(text, &further.iter().copied().chain(own).collect::<Vec<_>>())
+    }
+
+    /// Runs a query on the catalog that each turn repeats, and that is therefore prepared.
+    pub(super) fn look_up(
+        &self,
+        client: &mut Client,
+        query: &str,
+        values: Values<'_>,
+    ) -> Tried<Vec<postgres::Row>> {
+        let prepared = &self.statements.prepared;
+        let fault = |error| {
+            prepared.outdated("describing a source", &error).map_or_else(|| error.into(), Fault::Session)
+        };
+        prepared.rows(client, query, values).map_err(fault)
     }
 
     /// Returns the statement that applies `done` to given rows.

@@ -1,12 +1,15 @@
 //! Runs the transactions on a source's table. Each has short timeouts, and is rolled back on any fault, so that the
 //! session stays usable for the next table.
 
-use postgres::{Client, SimpleQueryMessage, SimpleQueryRow};
+use std::iter::once;
+use std::sync::Arc;
+
+use postgres::{Client, SimpleQueryRow};
 
 use super::fault::{Fault, Tried};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{session, source};
+use crate::outbox::sql::{Step, session, source};
 
 const WHAT: &str = "reading a source";
 
@@ -40,15 +43,13 @@ pub(super) fn run<T: Send + 'static>(
 pub(super) fn run_at_once(
     pooled: &mut PooledSession,
     access: Access,
-    statements: &str,
+    steps: Vec<Step>,
 ) -> Tried<Vec<SimpleQueryRow>> {
-    let query = [&begin(pooled, access), statements, commit(access)].join(";\n");
-    let messages = roll_back_on_fault(pooled, move |client| Ok(client.simple_query(&query)?))?;
-    let row = |message| match message {
-        SimpleQueryMessage::Row(row) => Some(row),
-        _ => None,
-    };
-    Ok(messages.into_iter().filter_map(row).collect())
+    let (first, last) = (Step::Text(begin(pooled, access)), Step::Text(commit(access).into()));
+    let prepared = Arc::clone(&pooled.statements.prepared);
+    roll_back_on_fault(pooled, move |client| {
+        Ok(prepared.run_together(client, once(first).chain(steps).chain(once(last)))?)
+    })
 }
 
 fn begin(pooled: &PooledSession, access: Access) -> String {

@@ -248,7 +248,9 @@ impl Turn<'_> {
             let mut findings =
                 Vec::from_iter(row_security::hidden_from(client, &table.found.name, &commands)?);
             let rows = Vec::from_iter(logged.iter().map(|(version, _)| version));
-            let names = client.rows(&table.sql(source::ROW_NAMES), values![rows])?;
+            let row_name: String = client.value(source::ROW_NAME, table.names())?;
+            let names =
+                client.rows(&table.sql_with(source::ROW_NAMES, &[("row_name", &row_name)]), values![rows])?;
             for (row, (_, why)) in names.iter().zip(logged) {
                 let Some(name): Option<&str> = row.try_get("name")? else { continue };
                 findings.push(table.warning(why.after(&format!("the row with {name} stays pending"))));

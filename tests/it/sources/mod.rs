@@ -5,6 +5,7 @@ mod backlog;
 mod concurrency;
 mod events;
 mod migrating;
+mod prepared;
 mod reports;
 mod stuck;
 mod tables;
