@@ -101,9 +101,9 @@ const NUDGE_PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
 const IDLE_WAKE_UP: Duration = Duration::from_secs(1);
 
 /// The relay checks the table for problems, such as a missing index, once in this many poll intervals, but within the
-/// two limits below. The check is rare because it takes a dozen round trips.
+/// two limits below. The check is rare because it takes a dozen round trips, and as much CPU time as thirty idle polls.
 const INSPECT_POLLS: u32 = 25;
-const INSPECT_MIN: Duration = Duration::from_secs(5);
+const INSPECT_MIN: Duration = Duration::from_secs(15);
 const INSPECT_MAX: Duration = Duration::from_secs(50);
 
 /// A tick waits for the first probe after a timeout, so that a broker which is slow but well gets its events in the same
