@@ -93,7 +93,7 @@ fn delays(world: &World, after_commit: impl Fn(&str)) -> Rounds {
 }
 
 /// When each event arrived.
-fn consume(url: &str, count: usize) -> HashMap<String, Instant> {
+pub fn consume(url: &str, count: usize) -> HashMap<String, Instant> {
     let mut connection = Connection::insecure_open(url).unwrap();
     let channel = connection.open_channel(None).unwrap();
     let consumer = channel.basic_consume(QUEUE, ConsumerOptions::default()).unwrap();

@@ -26,7 +26,7 @@ mod audit;
 mod backlog;
 mod blocked;
 mod database;
-mod idle;
+mod day;
 mod latency;
 mod order;
 mod recovery;
@@ -56,7 +56,7 @@ const GROUPS: [(&str, &str, Measure); 17] = [
     ("size", "Memory and size", size::measure),
     ("latency", "Latency", latency::measure),
     ("database", "Load on the database", database::measure),
-    ("idle", "An idle relay", idle::measure),
+    ("day", "An ordinary day", day::measure),
     ("scheduled", "Events that are not due", scheduled::measure),
     ("writers", "Cost to writers", writers::measure),
     ("audit", "Audit and replay", audit::measure),

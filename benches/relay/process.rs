@@ -49,9 +49,11 @@ pub fn cpu_seconds(program: &Proc) -> f64 {
     stat(program.id()).unwrap().own
 }
 
-/// Returns the CPU time of the server process of one session.
+/// Returns the CPU time of the server process of one session, or zero if that has just ended. The scheduler counts
+/// nanoseconds, whereas an idle session would hardly reach one tick.
 pub fn backend_cpu_seconds(backend: u32) -> f64 {
-    stat(backend).unwrap().own
+    let Ok(schedstat) = fs::read_to_string(format!("/proc/{backend}/schedstat")) else { return 0.0 };
+    schedstat.split_whitespace().next().unwrap().parse::<f64>().unwrap() / 1e9
 }
 
 /// Of all the server's processes, also those that have ended.

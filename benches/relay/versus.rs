@@ -14,7 +14,7 @@ const ROUNDS: usize = 5;
 const PACKAGES: [&str; 2] = ["pg@8", "amqplib@2"];
 
 /// The loop's table has only what the loop needs.
-const PLAIN_TABLE: &str = "
+pub const PLAIN_TABLE: &str = "
     create table plain_outbox (
         id bigint generated always as identity primary key, event_id text not null unique, event_type text not null,
         payload text not null, ordering_key text, status text not null default 'WAITING',
@@ -22,7 +22,7 @@ const PLAIN_TABLE: &str = "
     );
     create index on plain_outbox (id) where status = 'WAITING'";
 
-const PLAIN_SOURCE: &str = r#"
+pub const PLAIN_SOURCE: &str = r#"
     [[source]]
     table = "plain_outbox"
     pending = "status = 'WAITING'"
@@ -102,7 +102,7 @@ const SHAPES: [Shape; 10] = [
 const SHARE_ON_RABBITMQ_3: f64 = 0.8;
 
 pub fn measure(world: &World) -> Vec<Table> {
-    let script = install_loop();
+    let script = install_loop("loop.js", include_str!("versus/loop.js"));
     let (_, rabbitmq) = world.servers.versions();
     world.execute(PLAIN_TABLE);
     let mut table = Table::new(
@@ -162,9 +162,9 @@ fn drains(world: &World, shape: &Shape, events: &Events, script: &Path) -> [Vec<
     })
 }
 
-/// The loop's script, with its packages beside it.
-fn install_loop() -> PathBuf {
-    let script = write_file("loop.js", include_str!("versus/loop.js"));
+/// Writes a loop's script, with its packages beside it.
+pub fn install_loop(name: &str, text: &str) -> PathBuf {
+    let script = write_file(name, text);
     let mut npm = Command::new("npm");
     npm.args(["install", "--prefer-offline", "--no-audit", "--no-fund", "--prefix"]);
     let output =
