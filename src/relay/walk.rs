@@ -91,7 +91,7 @@ pub(super) struct Walk {
     pass: Option<Scan>,
     /// True while a search of the whole table is cheap, or is needed. A pass then begins at the first row.
     passes_whole_table: bool,
-    /// True if a pass from the first row has to follow at once. The running pass is finished first, because a pass that
+    /// True if a pass from the first row has to follow the running one. That one is not dropped, because a pass that
     /// kept starting over would never reach the events behind the paused ones.
     wants_revisit: bool,
     /// True if the last pass has read the whole table, and could send each of the few rows that it found. So it is on an
@@ -302,7 +302,8 @@ impl Cursor for Walk {
         }
         self.due_times.is_wanted = true;
         // A thorough walk does not end before its sweep does, so it would never end if each drain asked for another.
-        self.sweeps.is_wanted |= was_over || !self.is_thorough;
+        // While a revisit waits for the running pass, only the sweep finds the events whose pause has ended.
+        self.sweeps.is_wanted |= was_over || !self.is_thorough || self.wants_revisit;
     }
 
     fn revisit(&mut self) {

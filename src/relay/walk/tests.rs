@@ -73,12 +73,18 @@ impl Model {
     }
 
     fn drain(&mut self) {
+        self.drain_for(usize::MAX);
+        assert!(self.walk.is_over());
+    }
+
+    /// Runs a drain whose time is up after this many claims.
+    fn drain_for(&mut self, claims: usize) {
         self.walk.begin();
-        while let Some(scope) = self.walk.next(ROWS_MAX, &HashSet::new) {
+        for _ in 0..claims {
+            let Some(scope) = self.walk.next(ROWS_MAX, &HashSet::new) else { return };
             let batch = self.claim(&scope);
             self.walk.claimed(&scope, &batch, Duration::ZERO);
         }
-        assert!(self.walk.is_over());
     }
 
     fn claim(&mut self, scope: &ClaimScope) -> Batch {
@@ -242,19 +248,30 @@ fn a_thorough_drain_finds_every_due_row() {
 fn a_revisit_lets_the_running_pass_reach_the_end_and_then_begins_at_the_first_row() {
     let mut model = Model::beside(60_000);
     model.rows.insert(60_001, State::Due);
-    // Each of these drains ends after one claim.
     for _ in 0..100 {
         model.walk.revisit();
-        model.walk.begin();
-        let scope = model.walk.next(ROWS_MAX, &HashSet::new).unwrap();
-        let batch = model.claim(&scope);
-        model.walk.claimed(&scope, &batch, Duration::ZERO);
+        model.drain_for(1);
     }
     assert!(model.is_sent(60_001));
 
     model.rows.insert(7, State::Due);
     model.drain();
     assert!(model.is_sent(7));
+}
+
+#[test]
+fn even_a_thorough_walk_finds_the_events_of_a_revisit_before_its_backlog_ends() {
+    set_clock(Some(Instant::now()));
+    let rows = (1..=5000).map(|id| (id, if id == 7 { State::Blocked } else { State::Due })).collect();
+    let mut model = Model { walk: Walk::new(), rows, rows_read: 0, claims: 0 };
+    model.walk.is_thorough = true;
+    model.drain_for(5);
+    model.rows.insert(7, State::Due);
+    model.walk.revisit();
+    model.drain_for(5);
+    assert!(model.is_sent(7) && !model.is_sent(5000));
+    model.drain();
+    assert!(model.rows.is_empty());
 }
 
 #[test]
