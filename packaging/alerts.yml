@@ -7,17 +7,21 @@ groups:
     rules:
       # The three parts fire if there is no relay at all, if a target lacks its relay, and if a job has lost its last target.
       # A target lacks its relay if it had one within the last day, or if it is down and its job's name begins with "outboxd".
-      # The first part gives way to another part that is about to fire, so that one outage pages once. It does not give way
-      # sooner, because a relay that keeps crashing under new addresses never lets the other parts fire.
+      # The last two parts count only while some relay is left, so that the outage of the only relay pages once.
       # A pod that a rollout has replaced is no longer a target, so it pages nobody.
       - alert: OutboxdGone
         expr: >-
-          (absent(outboxd_build_info) unless on () (time() - ALERTS_FOR_STATE{alertname="OutboxdGone", job!=""} >= 240))
+          absent(outboxd_build_info)
           or (
-            (up{job=~"outboxd.*"} == 0 or (up and on (job, instance) last_over_time(outboxd_build_info[1d])))
-            unless on (job, instance) outboxd_build_info
+            (
+              (
+                (up{job=~"outboxd.*"} == 0 or (up and on (job, instance) last_over_time(outboxd_build_info[1d])))
+                unless on (job, instance) outboxd_build_info
+              )
+              or (group by (job) (last_over_time(outboxd_build_info[1d])) unless on (job) (up or outboxd_build_info))
+            )
+            and on () outboxd_build_info
           )
-          or (group by (job) (last_over_time(outboxd_build_info[1d])) unless on (job) (up or outboxd_build_info))
         for: 5m
         labels:
           severity: page

@@ -134,12 +134,14 @@ fn the_outage_of_the_only_relay_pages_once() {
     assert_pages(&[&relay().down(0..END)], &["OutboxdGone"]);
 }
 
-/// No target lasts for the five minutes that its own alert needs.
+/// The targets last for about the five minutes that their own alerts would need.
 #[test]
-fn a_relay_that_keeps_crashing_under_new_addresses_pages() {
-    let pods =
-        Vec::from_iter((0..END / 3).map(|n| Target::new("outboxd", &n.to_string()).down(3 * n..3 * n + 3)));
-    assert_pages(&Vec::from_iter(&pods), &["OutboxdGone"]);
+fn a_relay_that_keeps_crashing_under_new_addresses_pages_once() {
+    for minutes in 3..=6 {
+        let pod = |n: usize| Target::new("outboxd", &n.to_string()).down(minutes * n..minutes * (n + 1));
+        let pods = Vec::from_iter((0..END / minutes).map(pod));
+        assert_pages(&Vec::from_iter(&pods), &["OutboxdGone"]);
+    }
 }
 
 #[test]
