@@ -21,8 +21,8 @@ pub(crate) fn findings(durability: &Durability) -> Vec<Finding> {
             ITEM,
             "fsync is off, so a crash of the database's machine can lose transactions whose events are already \
              published",
-            "turn fsync on in the server's configuration; ignore this warning if the storage does not need fsync, \
-             as Neon documents for its own",
+            "turn fsync on in the server's configuration; ignore this warning on storage that does not need \
+             fsync, such as Neon's",
         ));
     }
     if !durability.has_full_page_writes {
