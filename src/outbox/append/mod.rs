@@ -221,7 +221,7 @@ fn at_once(events: &[NewEvent]) -> usize {
 /// let mut client = Client::connect("postgres://app@localhost/app", NoTls)?;
 /// let mut tx = client.transaction()?;
 /// tx.execute("update orders set status = 'paid' where id = $1", &[&7])?;
-/// let event = NewEvent::new("order.paid").payload(r#"{"order": 7}"#).ordering_key("order-7");
+/// let event = NewEvent::new("order.paid").payload(r#"{"order": 7}"#);
 /// let id = outboxd::append(&mut tx, &event)?;
 /// tx.commit()?;
 /// # Ok(())
