@@ -1,4 +1,4 @@
--- The relay claims the unfinished events in id order. Like all the indexes, this one leaves out finished events.
+-- The relay claims the unfinished events in id order. Like the next five indexes, this one leaves out finished events.
 create index {concurrently} if not exists {index_unfinished} on {table} (id) where status in ('WAITING', 'FAILED');
 
 -- This index orders the events of each ordering key. It compares bytes, so that no change of a collation can break it.

@@ -1,4 +1,4 @@
--- Validating the CHECK on ordering_key blocks neither readers nor writers.
+-- Outside a transaction, validating the CHECK on ordering_key blocks neither readers nor writers.
 do $do$
 begin
     if exists (

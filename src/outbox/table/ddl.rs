@@ -59,7 +59,7 @@ pub(super) fn quoted_index(table: &TableName, suffix: &str) -> String {
 
 /// Returns the statement that creates the table's schema, or an empty string if the table's name has no schema.
 pub(super) fn schema_create(table: &TableName) -> String {
-    let create = |schema: &String| filled(sql::init::SCHEMA_CREATE, &[("schema", &quoted(schema))]) + "\n";
+    let create = |schema: &String| filled(sql::init::SCHEMA_CREATE, &[("schema", &quoted(schema))]) + "\n\n";
     table.schema.as_ref().map(create).unwrap_or_default()
 }
 

@@ -30,8 +30,9 @@ const ABOUT_FILE: &str = "\
 -- This file makes the outbox of outboxd: a table, six partial indexes, and three functions with which applications
 -- append events. It can be applied again: it then adds what the table lacks, and replaces the functions.
 --
--- Writers wait while an index is built. If the table is large and in use, apply the file outside a transaction, as psql
--- does by default. You can then also build each index concurrently, unless the table is partitioned.
+-- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the file
+-- outside a transaction, as psql does by default. Writers then wait only while an index is built, or not at all if you add
+-- the word concurrently, which a partitioned table does not allow.
 ";
 
 const ABOUT_FUNCTIONS: &str = "\
