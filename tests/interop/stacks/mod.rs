@@ -53,8 +53,9 @@ fn takes_an_event_to_the_broker(project: &Project, table: &str) {
     assert!(has_outbox(&mut world), "the first migrations left no outbox");
     write(project, &world.database, table);
 
+    assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
     project.run("migrate_again", &world.database);
-    world.sql("select note from orders");
+    world.sql("select note from orders; select from event_inbox, event_inbox_purged");
     assert!(has_outbox(&mut world), "the next migration dropped the outbox");
 
     project.run("build_test_database", &world.database);
