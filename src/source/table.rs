@@ -9,7 +9,7 @@ use super::transaction::{self, Access};
 use crate::config::{Settings, Source, TableName};
 use crate::error::finding::{Finding, State};
 use crate::error::{Error, Result};
-use crate::outbox::connect::failure::failure;
+use crate::outbox::connect::failure::{failure, outdated};
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Prepared, Statements, Step, Values, quoted_table, source, values};
 use crate::outbox::table::Queried;
@@ -88,7 +88,9 @@ impl SourceTable {
             client.batch_execute(&begin).map_err(|error| failure(LOOKING, &error))?;
             tables_with(client, &prepared, &wanted)
                 .and_then(|found| client.batch_execute("commit").map(|()| found))
-                .map_err(|error| prepared.failure(LOOKING, &error))
+                .map_err(|error| {
+                    outdated(LOOKING, &error, &prepared).unwrap_or_else(|| failure(LOOKING, &error))
+                })
         })?;
         all.retain(|it| it.exists || had(&it.name));
         if all.is_empty() {
@@ -162,7 +164,7 @@ impl SourceTable {
     ) -> Tried<Vec<postgres::Row>> {
         let prepared = &self.statements.prepared;
         let fault = |error| {
-            prepared.outdated("describing a source", &error).map_or_else(|| error.into(), Fault::Session)
+            outdated("describing a source", &error, prepared).map_or_else(|| error.into(), Fault::Session)
         };
         prepared.rows(client, query, values).map_err(fault)
     }

@@ -11,7 +11,7 @@ use crate::clock;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Row;
-use crate::outbox::connect::failure::failure;
+use crate::outbox::connect::failure::{failure, outdated};
 use crate::outbox::sql::{
     self, Statements, Step, Values, bigint, claim_values, columns, from_row, integer, seconds, values,
 };
@@ -54,7 +54,9 @@ fn run_together(
     sql: &Statements,
     steps: impl Iterator<Item = Step>,
 ) -> Result<Vec<SimpleQueryRow>> {
-    sql.prepared.run_together(client, steps).map_err(|error| sql.prepared.failure(WHAT, &error))
+    sql.prepared
+        .run_together(client, steps)
+        .map_err(|error| outdated(WHAT, &error, &sql.prepared).unwrap_or_else(|| failure(WHAT, &error)))
 }
 
 /// Implements [`ClaimQueries`] on the client of one PostgreSQL session, for the duration of one claim.
@@ -330,7 +332,7 @@ impl<'a> PostgresQueries<'a> {
             .and_then(|rows| rows.map(|row| read(&row)).collect());
         self.server_time += began.elapsed().saturating_sub(self.round_trip);
         rows.map_err(|error| {
-            prepared.outdated(WHAT, &error).unwrap_or_else(|| failure(WHAT, self.failed.insert(error)))
+            outdated(WHAT, &error, prepared).unwrap_or_else(|| failure(WHAT, self.failed.insert(error)))
         })
     }
 

@@ -10,7 +10,7 @@ use crate::error::{Error, Kind, Server};
 
 use super::cause::{lacks_replica_identity, sqlstate};
 use super::words::{is_inside, words};
-use crate::outbox::sql::quoted;
+use crate::outbox::sql::{Prepared, quoted};
 use crate::shell;
 
 /// Returns the `init` command to suggest in a remedy. When the library runs inside an application, the table's name is
@@ -40,6 +40,13 @@ const STANDBY: &str =
 pub(crate) fn standby_missing(why: &str) -> Error {
     Error::new(UNAVAILABLE, format!("commits wait for a synchronous standby: {why}"))
         .with_remedy("bring the standby back, or change synchronous_standby_names")
+}
+
+/// Returns a transient error if `error` may come from one of the `prepared` statements that no longer works, so that the
+/// work is repeated on a new session.
+pub(crate) fn outdated(what: &str, error: &postgres::Error, prepared: &Prepared) -> Option<Error> {
+    let transient = || Error::new(Kind::Unavailable(Server::Database), failure(what, error).what());
+    prepared.is_outdated(error).then(transient)
 }
 
 /// Converts an error of the client into our error. `what` names the operation and its object.

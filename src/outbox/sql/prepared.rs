@@ -17,8 +17,6 @@ use postgres::{Client, Row, RowIter, SimpleQueryMessage, SimpleQueryRow, Stateme
 use ulid::Ulid;
 
 use super::{Values, filled, session};
-use crate::error::{Error, Kind, Server};
-use crate::outbox::connect::failure::failure;
 
 /// A statement is prepared when its session has run it this many times. Preparing costs a round trip, which is not
 /// worthwhile for a session that takes only a few large claims.
@@ -149,25 +147,18 @@ impl Prepared {
         (known.name.clone(), is_due)
     }
 
-    /// Returns a transient error if `error` may come from a prepared statement that no longer works. A migration may have
-    /// changed the type of a column that it returns, or a pooler was not recognised. The work then succeeds on a new
-    /// session.
-    pub(crate) fn outdated(&self, what: &str, error: &postgres::Error) -> Option<Error> {
+    /// Returns whether `error` may come from a prepared statement that no longer works. A migration may have changed
+    /// the type of a column that it returns, or a pooler was not recognised. The work then succeeds on a new session.
+    pub(crate) fn is_outdated(&self, error: &postgres::Error) -> bool {
         let has_prepared = self.uses().iter().flatten().any(|(_, known)| known.runs > RUNS_BEFORE_PREPARING);
-        let code = error.code().filter(|_| has_prepared)?;
+        let Some(code) = error.code().filter(|_| has_prepared) else { return false };
         let of_pooler = [
             SqlState::INVALID_SQL_STATEMENT_NAME,
             SqlState::DUPLICATE_PSTATEMENT,
             SqlState::PROTOCOL_VIOLATION,
         ];
         HAS_MET_POOLER.fetch_or(of_pooler.contains(code), Ordering::Relaxed);
-        let is_outdated = of_pooler.contains(code) || *code == SqlState::FEATURE_NOT_SUPPORTED;
-        is_outdated.then(|| Error::new(Kind::Unavailable(Server::Database), failure(what, error).what()))
-    }
-
-    /// Converts the error of a statement that may have been prepared.
-    pub(crate) fn failure(&self, what: &str, error: &postgres::Error) -> Error {
-        self.outdated(what, error).unwrap_or_else(|| failure(what, error))
+        of_pooler.contains(code) || *code == SqlState::FEATURE_NOT_SUPPORTED
     }
 
     fn uses(&self) -> MutexGuard<'_, Option<HashMap<u64, Use>>> {
