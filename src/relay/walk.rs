@@ -94,8 +94,8 @@ pub(super) struct Walk {
     /// True if a pass from the first row has to follow the running one. That one is not dropped, because a pass that
     /// kept starting over would never reach the events behind the paused ones.
     wants_revisit: bool,
-    /// True if the last pass has read the whole table, and could send each of the few rows that it found. So it is on an
-    /// ordinary day.
+    /// True if the last pass has read the whole table, and could send each of the few rows that it found. This is the
+    /// usual case.
     expects_few: bool,
     new_ids: NewIds,
     due_times: Turn,
@@ -231,11 +231,11 @@ impl Walk {
     fn pass_claimed(&mut self, batch: &Batch) {
         self.adapt_span(batch);
         let Some(pass) = &mut self.pass else { return };
-        let is_whole_table = pass.position == START && batch.more_after.is_none();
-        self.expects_few =
-            is_whole_table && batch.span.rows < FEW_EVENTS && batch.span.rows == batch.events.len();
+        let has_read_all =
+            pass.position == START && batch.more_after.is_none() && !batch.span.skips_scheduled;
+        let has_taken_all = batch.span.rows < FEW_EVENTS && batch.span.rows == batch.events.len();
         pass.record(batch);
-        self.expects_few &= pass.was_cheap();
+        self.expects_few = has_read_all && has_taken_all && pass.was_cheap();
         let Some(pass) = self.pass.take_if(|_| batch.more_after.is_none()) else { return };
         self.new_ids.advance(&pass, batch.span.last_id);
         if pass.start == START {

@@ -113,6 +113,8 @@ impl Head {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct SpanSummary {
     pub(crate) rows: usize,
+    /// True if the claim has looked up the due rows first, and has left the many scheduled ones out of its span.
+    pub(crate) skips_scheduled: bool,
     pub(crate) last_id: Option<i64>,
     /// The first row that is younger than `min_age`, or was tried during this drain. Such a row will become due later,
     /// but a search by due time will not find it.

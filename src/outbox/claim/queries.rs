@@ -229,9 +229,12 @@ impl<'a> PostgresQueries<'a> {
             ClaimScope::Span { after, rows, .. } => {
                 let (first_due, due_ids) = self.due_rows.clone().unwrap_or((i64::MIN, None));
                 let among = if due_ids.is_some() { "{among_due}" } else { "true" };
+                let skips_scheduled = due_ids.is_some() || first_due > first_id(*after);
                 let values = values![first_id = first_id(*after).max(first_due), span = integer(*rows)];
                 let values = values.or(&values![due_ids]).or(&rows_max_of(1));
-                return self.search(outer, &sql::claim::SPAN_BY_ID.replace("{among}", among), values, read);
+                let (locked, summary) =
+                    self.search(outer, &sql::claim::SPAN_BY_ID.replace("{among}", among), values, read)?;
+                return Ok((locked, SpanSummary { skips_scheduled, ..summary }));
             }
             ClaimScope::Range { after, last, .. } => {
                 let lock = sql::claim::LOCK_WANTED.replace("{is_wanted}", "{in_range}");
@@ -363,7 +366,9 @@ fn read_summary(row: &postgres::Row) -> Queried<SpanSummary> {
     let keys: Option<Vec<Option<String>>> = row.try_get("head_keys")?;
     let heads = ids.into_iter().flatten().zip(keys.into_iter().flatten());
     let heads = heads.map(|(id, key)| (id, Head::of(id, key))).collect();
-    Ok(from_row!(row => SpanSummary { last_id, first_early; rows, heads, took: Duration::ZERO }))
+    Ok(
+        from_row!(row => SpanSummary { last_id, first_early; rows, heads, skips_scheduled: false, took: Duration::ZERO }),
+    )
 }
 
 /// Returns a function that reads the result rows of one locking statement. It looks up the column positions only once.

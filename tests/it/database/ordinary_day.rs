@@ -6,6 +6,7 @@ use crate::world::{DEADLINE, World};
 
 /// Each of these texts is in one kind of statement.
 const BEGIN: &str = "set local plan_cache_mode";
+const LIST: &str = "select id::bigint as first_id";
 const SEARCH: &str = "with span as materialized";
 const LOCK: &str = "for no key update skip locked";
 
@@ -105,6 +106,16 @@ fn polls_do_not_keep_locking_the_events_behind_a_dead_one() {
         day.world.client.query_one(sql, &[]).unwrap().get(0)
     };
     assert_eq!(last_locker(&mut day), last_locker(&mut day));
+}
+
+#[test]
+fn beside_many_scheduled_events_a_poll_does_not_expect_few() {
+    let mut day = Day::new();
+    day.world.insert_many(&day.queue, 2000);
+    day.world.sql("update event_outbox set available_at = now() + interval '1 day'");
+    let _relay = day.start();
+    day.idle();
+    assert_eq!(day.count(LIST), 0);
 }
 
 #[test]
