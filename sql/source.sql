@@ -337,7 +337,8 @@ cross join (
 
 -- name: set_batch
 -- Stores a batch in a setting of the transaction. `move_rows` then has the same text for each batch, and can be prepared.
-set local outboxd.batch = {batch}
+-- The statement returns no row. It is no SET, because pg_stat_statements would keep an entry for each batch.
+select where set_config('outboxd.batch', {batch}, true) is null
 
 -- part: batch_in_setting
 -- Reads the batch that `set_batch` has stored. The subquery keeps the server from parsing the JSON again for each row.

@@ -108,9 +108,7 @@ impl Settle<'_> {
 
     /// Writes the settlements with one statement for each kind of outcome, and counts the results. A row that did not
     /// get its intended state, for example because a trigger undid the update, is counted in `Tally::gone`.
-    ///
-    /// The statement for confirms runs through `prepared`. Behind an undetected pooler it cannot reach another relay's
-    /// statement of the same name, because the claim would have failed at its own prepared beginning.
+    /// Only the statement for confirms is frequent enough to run through `prepared`.
     fn write(
         &mut self,
         settlements: &[(i64, Settlement)],

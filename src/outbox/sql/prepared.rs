@@ -107,22 +107,26 @@ impl Prepared {
     ) -> Result<Vec<SimpleQueryRow>, postgres::Error> {
         let (mut statements, mut new_names) = (Vec::new(), Vec::new());
         for step in steps {
-            let (explain, text) = match step {
+            let (is_explained, text) = match step {
                 Step::Text(text) => {
                     statements.push(text);
                     continue;
                 }
-                Step::Frequent(text) => ("", text),
-                Step::Explain(text) => ("explain (costs off) ", text),
+                Step::Frequent(text) => (false, text),
+                Step::Explain(text) => (true, text),
             };
             let (mut name, is_due) = self.count_run(&text);
             if is_due {
-                // A random name cannot be that of another relay's statement, even behind an undetected pooler.
-                let name = name.insert(format!("outboxd_{}", Ulid::generate()));
+                let name = name.insert(new_name(&text, is_explained));
                 statements.push(filled(session::PREPARE, &[("name", name), ("statement", &text)]));
                 new_names.push((hash(&text), name.clone()));
             }
-            statements.push(explain.to_owned() + &name.map_or(text, |name| format!("execute {name}")));
+            let statement = name.map_or(text, |name| format!("execute {name}"));
+            statements.push(if is_explained {
+                format!("explain (costs off) {statement}")
+            } else {
+                statement
+            });
         }
         let messages = client.simple_query(&statements.join(";\n"))?;
         // After an error it is unknown whether PREPARE has run, so a name counts only now.
@@ -164,6 +168,12 @@ impl Prepared {
     fn uses(&self) -> MutexGuard<'_, Option<HashMap<u64, Use>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns a name for PREPARE. A random name is free even if an earlier try has left its statement behind. An explained
+/// statement needs the same name in each session, because pg_stat_statements keeps an entry for each text of EXPLAIN.
+fn new_name(text: &str, is_explained: bool) -> String {
+    if is_explained { format!("outboxd_{:x}", hash(text)) } else { format!("outboxd_{}", Ulid::generate()) }
 }
 
 fn hash(text: &str) -> u64 {

@@ -23,7 +23,8 @@ struct Day {
 
 impl Day {
     fn new() -> Self {
-        let config = vec!["log_statement = 'all'".into()];
+        let config =
+            vec!["log_statement = 'all'".into(), "shared_preload_libraries = 'pg_stat_statements'".into()];
         let server = Postgres::start(&PostgresOptions { config, ..Default::default() });
         let world = World::on(server.database(), Servers::shared().amqp_url());
         assert_eq!(world.outboxd(&["init"]).code, Some(0));
@@ -154,4 +155,29 @@ fn prepared_statements_follow_a_table_that_is_replaced_in_one_transaction() {
     day.trickle(&relay);
     assert_eq!(day.world.arrivals(&day.queue).len(), 2 * POLLS);
     assert!(!relay.output().1.contains("level=error "), "{relay}");
+}
+
+/// The view holds a limited number of entries, and would evict those of the application.
+#[test]
+fn further_batches_and_sessions_add_no_entries_to_pg_stat_statements() {
+    let mut day = Day::new();
+    day.world
+        .sql("create extension pg_stat_statements; create table app (id serial, sent bool default false)");
+    day.world.configure(&format!(
+        "[[source]]\ntable = 'app'\npending = 'not sent'\ndone = 'sent = true'\nevent_type = \"'{}'\"\npayload = 'id'",
+        day.queue
+    ));
+    for _ in 0..2 {
+        let relay = day.start();
+        for _ in 0..POLLS {
+            let published = day.world.published();
+            day.world.sql("insert into app default values");
+            day.world.wait_for_published_by(&relay, published + 1);
+        }
+    }
+    for text in ["set local outboxd%", "explain (costs off) execute%"] {
+        let sql = "select count(*) from pg_stat_statements where query like $1";
+        let entries: i64 = day.world.client.query_one(sql, &[&text]).unwrap().get(0);
+        assert!(entries <= 1, "{entries} entries are like {text}");
+    }
 }
