@@ -143,7 +143,7 @@ impl Prepared {
     /// Counts a run of a [`Step`]. Returns the step's name if it is prepared, and whether to prepare it now.
     fn count_run(&self, text: &str) -> (Option<String>, bool) {
         let mut uses = self.uses();
-        let Some(uses) = uses.as_mut() else { return (None, false) };
+        let Some(uses) = uses.as_mut().filter(|_| !has_moving_constant(text)) else { return (None, false) };
         let known = uses.entry(hash(text)).or_default();
         known.runs = known.runs.saturating_add(1);
         // A try that fails may leave a prepared statement behind, so tries are as far apart as the first one is late.
@@ -168,6 +168,13 @@ impl Prepared {
     fn uses(&self) -> MutexGuard<'_, Option<HashMap<u64, Use>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Returns whether the text may have a constant such as `'now'`, which the operator's SQL for a source can contain. The
+/// server reads such a constant when it parses the statement, so a prepared statement would keep an old time.
+fn has_moving_constant(text: &str) -> bool {
+    let text = text.to_lowercase();
+    ["'now", "'today", "'tomorrow", "'yesterday"].iter().any(|it| text.contains(it))
 }
 
 /// Returns a name for PREPARE. A random name is free even if an earlier try has left its statement behind. An explained

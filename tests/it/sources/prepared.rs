@@ -52,3 +52,11 @@ fn rows_are_moved_from_a_table_that_was_created_again_with_other_columns() {
     app.await_published(TURNS + 1, &relay);
     assert_eq!((app.bodies(), app.pending()), (vec!["after".into()], 0));
 }
+
+#[test]
+fn the_constant_now_is_the_time_of_each_move() {
+    let mut app = App::new(&[("done", "sent = true, sent_at = 'now'")]);
+    app.sql("alter table app add sent_at timestamptz");
+    let _relay = start_and_prepare(&mut app);
+    assert_eq!(app.number("select count(distinct sent_at) from app"), TURNS);
+}
