@@ -44,7 +44,7 @@ set local plan_cache_mode = force_generic_plan
 update {table} set status = status where false
 
 -- name: first_ids
--- Lists the first unfinished ids. A claim that expects few events sends this statement together with `begin`. If the list
+-- Lists the first unfinished ids. A claim that expects few events sends this statement as it begins. If the list
 -- is short, the claim needs no `search`, which takes many times as long to plan.
 -- Index: the partial index on the ids of unfinished rows. Locks: none.
 select id::bigint as first_id

@@ -163,7 +163,7 @@ pub(super) fn without_comments(text: &str) -> String {
     text.lines().filter(|line| !line.trim_start().starts_with("--")).collect::<Vec<_>>().join("\n")
 }
 
-/// Returns the SQL that opens a transaction and sets its timeouts. Claims use `claim::BEGIN` instead.
+/// Returns the SQL that opens a transaction and sets its timeouts. Claims have other settings; see `claim::BEGIN`.
 pub(super) fn limits_begin(database: &Database) -> String {
     session::BEGIN.replace("{time_zone}", &time_zone(database))
 }
