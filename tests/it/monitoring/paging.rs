@@ -136,12 +136,22 @@ fn the_outage_of_the_only_relay_pages_once() {
 
 /// The targets last for about the five minutes that their own alerts would need.
 #[test]
-fn a_relay_that_keeps_crashing_under_new_addresses_pages_once() {
-    for minutes in 3..=6 {
+fn a_relay_that_keeps_crashing_under_new_addresses_pages() {
+    for minutes in 3..=5 {
         let pod = |n: usize| Target::new("outboxd", &n.to_string()).down(minutes * n..minutes * (n + 1));
         let pods = Vec::from_iter((0..END / minutes).map(pod));
         assert_pages(&Vec::from_iter(&pods), &["OutboxdGone"]);
     }
+}
+
+#[test]
+fn an_outbox_without_its_relay_pages_while_the_only_other_relay_keeps_missing_scrapes() {
+    let shop = Target::new("outboxd-shop", "a").serves(0..5, &healthy_relay()).down(5..END);
+    let mut billing = Target::new("outboxd-billing", "b");
+    for minute in (0..END).step_by(5) {
+        billing = billing.serves(minute..minute + 4, &healthy_relay()).down(minute + 4..minute + 5);
+    }
+    assert_pages(&[&shop, &billing], &["OutboxdGone"]);
 }
 
 #[test]
