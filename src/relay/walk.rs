@@ -308,6 +308,11 @@ impl Cursor for Walk {
 
     fn revisit(&mut self) {
         self.wants_revisit = true;
+        // A claim's query seems slow while the drain opens the channels of probes, which would put off the next claim of the
+        // newest rows for many seconds. The running pass may be far from those rows.
+        if self.pass.is_some() {
+            self.newest = NEWEST_THROTTLE;
+        }
     }
 
     fn rewind(&mut self) {

@@ -260,6 +260,18 @@ fn a_revisit_lets_the_running_pass_reach_the_end_and_then_begins_at_the_first_ro
 }
 
 #[test]
+fn a_revisit_during_a_pass_ends_the_pause_after_a_slow_claim_of_the_newest_rows() {
+    let mut model = Model::beside(0);
+    model.rows.extend((1..=5000).map(|id| (id, State::Due)));
+    model.drain_for(1);
+    model.walk.claimed(&ClaimScope::Newest, &Batch::default(), SECOND);
+    model.drain_for(BACKLOG_CLAIMS_MIN as usize);
+    assert_ne!(model.walk.next(ROWS_MAX, &HashSet::new), Some(ClaimScope::Newest));
+    model.walk.revisit();
+    assert_eq!(model.walk.next(ROWS_MAX, &HashSet::new), Some(ClaimScope::Newest));
+}
+
+#[test]
 fn even_a_thorough_walk_finds_the_events_of_a_revisit_before_its_backlog_ends() {
     set_clock(Some(Instant::now()));
     let rows = (1..=5000).map(|id| (id, if id == 7 { State::Blocked } else { State::Due })).collect();
