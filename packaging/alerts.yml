@@ -5,12 +5,14 @@
 groups:
   - name: outboxd
     rules:
-      # The two parts fire if a target lacks its relay, and if a job has lost its last target.
+      # The three parts fire if there is no relay at all, if a target lacks its relay, and if a job has lost its last target.
       # A target lacks its relay if it had one within the last day, or if it is down and its job's name begins with "outboxd".
+      # The only relay's outage matches two parts. Neither gives way to the other, because that would hide other outages.
       # A pod that a rollout has replaced is no longer a target, so it pages nobody.
       - alert: OutboxdGone
         expr: >-
-          (
+          absent(outboxd_build_info)
+          or (
             (up{job=~"outboxd.*"} == 0 or (up and on (job, instance) last_over_time(outboxd_build_info[1d])))
             unless on (job, instance) outboxd_build_info
           )
@@ -18,18 +20,6 @@ groups:
         for: 5m
         labels:
           severity: page
-        annotations:
-          summary: "outboxd is down or not scraped"
-          description: "Its events may be sent by nobody. See: systemctl status 'outboxd*'. If you removed the relay and its target or metrics file on purpose, silence this alert for a day"
-
-      # This rule fires if there is no relay at all, and the rule above has not said so. It waits longer than that rule, so
-      # that one outage pages once.
-      - alert: OutboxdGone
-        expr: absent(outboxd_build_info) unless on () ALERTS{alertname="OutboxdGone", alertstate="firing", job!=""}
-        for: 7m
-        labels:
-          severity: page
-          relays: none
         annotations:
           summary: "outboxd is down or not scraped"
           description: "Its events may be sent by nobody. See: systemctl status 'outboxd*'. If you removed the relay and its target or metrics file on purpose, silence this alert for a day"

@@ -117,7 +117,6 @@ mod slow {
         // Each alert is listed with a series that makes it fire.
         let firing = [
             ("OutboxdGone", "up{job=\"node\"}", "1+0x90", ""),
-            ("OutboxdGone", "up{job=\"outboxd\"}", "0+0x90", ""),
             ("OutboxdLagging", "outboxd_oldest_due_age_seconds", "400+0x90", ""),
             ("OutboxdRefused", "outboxd_oldest_refused_age_seconds", "0+60x90", ""),
             ("OutboxdNotWritten", "outboxd_unmarked_events", "2+0x90", ""),

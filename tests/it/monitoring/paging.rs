@@ -66,7 +66,7 @@ impl Target {
     }
 }
 
-/// Asserts that exactly the `expected` alerts of this severity fire at some time, each with one set of labels.
+/// Asserts that exactly the `expected` alerts of this severity fire at some time.
 fn assert_alerts(severity: &str, targets: &[&Target], expected: &[&str]) {
     let firing = format!("ALERTS{{severity={severity:?},alertstate=\"firing\"}}");
     let sample = |alert| json!({"labels": format!("{{alertname={alert:?}}}"), "value": 1});
@@ -74,7 +74,7 @@ fn assert_alerts(severity: &str, targets: &[&Target], expected: &[&str]) {
         "interval": "1m",
         "input_series": targets.iter().flat_map(|it| it.input_series()).collect::<Value>(),
         "promql_expr_test": [{
-            "expr": format!("count by (alertname) (count_over_time({firing}[{END}m]))"),
+            "expr": format!("group by (alertname) (count_over_time({firing}[{END}m]))"),
             "eval_time": format!("{}m", END - 1),
             "exp_samples": expected.iter().map(sample).collect::<Value>(),
         }],
@@ -126,7 +126,7 @@ fn an_outbox_whose_relay_never_started_or_whose_last_pod_is_gone_pages() {
 }
 
 #[test]
-fn the_outage_of_the_only_relay_pages_once() {
+fn the_outage_of_the_only_relay_pages() {
     let relay = || Target::new("outboxd", "a");
     let stopped = relay().serves(0..5, &healthy_relay());
     assert_pages(&[&stopped], &["OutboxdGone"]);
@@ -137,7 +137,7 @@ fn the_outage_of_the_only_relay_pages_once() {
 /// The targets last for about the five minutes that their own alerts would need.
 #[test]
 fn a_relay_that_keeps_crashing_under_new_addresses_pages() {
-    for minutes in 3..=5 {
+    for minutes in 3..=6 {
         let pod = |n: usize| Target::new("outboxd", &n.to_string()).down(minutes * n..minutes * (n + 1));
         let pods = Vec::from_iter((0..END / minutes).map(pod));
         assert_pages(&Vec::from_iter(&pods), &["OutboxdGone"]);
