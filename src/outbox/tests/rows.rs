@@ -43,8 +43,8 @@ pub(crate) struct ModelRow {
     pub(crate) lock: Option<u64>,
     /// True if a simulated trigger of the application rejects every change to the row.
     pub(crate) is_kept: bool,
-    /// True if the row became DEAD or EXPIRED, or if an operator changed it. The order guarantee does not cover such a
-    /// row.
+    /// True if the row became DEAD or EXPIRED, if a claim found it older than `max_age`, or if an operator changed it. The
+    /// order guarantee does not cover such a row.
     pub(crate) outside: bool,
     /// True if the row was committed long after its insert, or an operator has skipped it. The row and the later rows of
     /// its key may then wait for one sweep.
@@ -67,7 +67,7 @@ impl ModelRow {
 
     /// Models the SQL state `over_max_age`. The age of a scheduled event counts from its due time, until a back-off
     /// overwrites that time.
-    fn is_over_max_age(&self, config: &Settings, now: u64) -> bool {
+    pub(super) fn is_over_max_age(&self, config: &Settings, now: u64) -> bool {
         let is_schedule =
             |at: &u64| self.fail_count == 0 && self.last_retried_at.is_none_or(|tried| *at < tried);
         let since = self.available_at.filter(is_schedule).unwrap_or(0).max(self.created_at);

@@ -219,6 +219,12 @@ impl ClaimQueries for ModelQueries<'_, '_> {
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Fetched>> {
         let config = &self.wire.config;
         self.round_trip(|rows| {
+            for id in ids {
+                let now = rows.now;
+                if let Some(row) = rows.get_mut(*id) {
+                    row.outside |= row.is_over_max_age(config, now);
+                }
+            }
             let rows = ids.iter().filter_map(|id| rows.get(*id).map(|row| (row, rows.now)));
             rows.map(|(row, now)| Fetched {
                 payload: Payload::Stored(vec![b' '; row.bytes]),
