@@ -74,7 +74,7 @@ struct Limits {
     /// - if a queue has been silent, two more timeouts for each relay, to learn which queues are;
     /// - for each connection to a node that confirms nothing, one timeout and one poll. If a queue has been silent,
     ///   that timeout is the long one of its probe;
-    /// - for each message that ends its channel or connection, six reconnects to find it.
+    /// - [`time_for_poison`] for the events in the table. A [`Wait`] adds the time for those that are written later.
     allowance: u64,
     /// The time that the slowest relay needs for all unfinished events at the speed of the model's servers.
     for_sending: u64,
@@ -88,8 +88,8 @@ impl Limits {
         let configs = || world.relays.iter().map(|it| &it.config);
         let poll = configs().map(|it| micros(it.interval)).max().unwrap();
         // A timeout ends with a new connection, and with a probe on it.
-        let reconnect = 10 * hub.broker.round_trip + hub.broker.confirm_time;
-        let timeout = configs().map(|it| micros(it.publish_timeout)).max().unwrap() + reconnect;
+        let timeout =
+            configs().map(|it| micros(it.publish_timeout)).max().unwrap() + time_to_reconnect(world);
         let mute_connections =
             count(hub.connections.values().filter(|it| it.is_mute)) + hub.broker.mute_connections;
         let for_silence = if world.faults.had_silence { 2 * timeout * count(configs()) } else { 0 };
@@ -101,8 +101,7 @@ impl Limits {
         let keys: HashSet<&str> = unfinished().filter_map(|it| it.key).collect();
         let one_after_another = keys.into_iter().map(with_key).max().unwrap_or(0);
         let rounds = count(unfinished()).div_ceil(u64::try_from(at_once).unwrap()) + one_after_another;
-        let is_poison = |row: &&ModelRow| matches!(row.event_type, broker::KILLER | broker::MALFORMED);
-        let for_poison = 6 * reconnect * count(unfinished().filter(is_poison));
+        let for_poison = time_for_poison(world, unfinished());
         Self {
             allowance: 3 * poll + timeout + for_silence + mute_connections * for_mute_connection + for_poison,
             // A round is a claim, a confirm and a settle. The factor leaves room for events that are written meanwhile.
@@ -110,6 +109,18 @@ impl Limits {
             mute_connections,
         }
     }
+}
+
+fn time_to_reconnect(world: &World) -> u64 {
+    let broker = &world.servers.hub.borrow().broker;
+    10 * broker.round_trip + broker.confirm_time
+}
+
+/// Returns the time that a relay may take to find those of the `rows` whose messages end their channel or connection.
+/// That is six reconnects for each.
+fn time_for_poison<'a>(world: &World, rows: impl Iterator<Item = &'a ModelRow>) -> u64 {
+    let is_poison = |row: &&ModelRow| matches!(row.event_type, broker::KILLER | broker::MALFORMED);
+    6 * time_to_reconnect(world) * count(rows.filter(is_poison))
 }
 
 /// The wait for the events that were committed when the second half began.
@@ -126,11 +137,12 @@ impl Wait {
         Self { committed: world.writers.committed.clone(), includes_swept: false, since: world.now }
     }
 
-    /// Plays until no sendable event is left. Returns false if the wait lasts longer than `limit`.
+    /// Plays until no sendable event is left. Returns false if the wait lasts longer than `limit`, plus the time for the
+    /// poison messages that the writers have added meanwhile.
     fn ends_within(&mut self, world: &mut World, limit: u64) -> bool {
         while let Some(sendable_at) = self.sendable(world).into_iter().map(|(_, at)| at).max() {
             self.since = self.since.max(sendable_at);
-            if world.now > self.since + limit {
+            if world.now > self.since + limit + self.time_for_later_poison(world) {
                 return false;
             }
             let next_look = world.now + LOOK_EVERY;
@@ -140,6 +152,11 @@ impl Wait {
             }
         }
         true
+    }
+
+    fn time_for_later_poison(&self, world: &World) -> u64 {
+        let rows = world.servers.rows.borrow();
+        time_for_poison(world, rows.rows.iter().filter(|row| !self.committed.contains(&row.id)))
     }
 
     /// Returns the id of each unfinished event that is sendable or will be, and the time from which it is.
