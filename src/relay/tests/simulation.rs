@@ -31,8 +31,9 @@ mod steady;
 mod traffic;
 mod world;
 
-use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
+use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 
@@ -42,6 +43,9 @@ use world::World;
 /// The number of simulated runs, each with its own seed, unless `SIM_SEEDS` sets another. `make test` runs a twentieth of
 /// them.
 const SEEDS: u64 = 6_000;
+
+/// The test goes on after a run has failed, so that one known failure does not hide the later seeds. It stops at this many.
+const FAILURES_MAX: usize = 5;
 
 /// Counts summed over all simulated runs. The test uses them to check that events, duplicates and faults really
 /// occurred.
@@ -92,16 +96,16 @@ fn no_simulated_run_loses_invents_reorders_delays_or_wrongly_fails_an_event() {
         return;
     }
     let (next, seeds) = (AtomicU64::new(0), number("SIM_SEEDS").unwrap_or(SEEDS));
+    let failed = Mutex::new(Vec::new());
     let work = || {
         loop {
             let seed = next.fetch_add(1, Ordering::Relaxed);
-            if seed >= seeds {
+            if seed >= seeds || failed.lock().unwrap().len() >= FAILURES_MAX {
                 return;
             }
-            if let Err(panic) = catch_unwind(AssertUnwindSafe(|| record(seed, &play(seed, &total)))) {
-                next.store(seeds, Ordering::Relaxed);
+            if catch_unwind(AssertUnwindSafe(|| record(seed, &play(seed, &total)))).is_err() {
                 eprintln!("to reproduce: SIM_SEED={seed} cargo test --lib relay::tests::simulation");
-                resume_unwind(panic);
+                failed.lock().unwrap().push(seed);
             }
         }
     };
@@ -109,6 +113,8 @@ fn no_simulated_run_loses_invents_reorders_delays_or_wrongly_fails_an_event() {
         let threads: Vec<_> = (0..2).map(|_| scope.spawn(work)).collect();
         threads.into_iter().for_each(|it| it.join().unwrap());
     });
+    let failed = failed.into_inner().unwrap();
+    assert!(failed.is_empty(), "the runs with these seeds have failed: {failed:?}");
     let [events, copies, faults, steps] =
         [&total.events, &total.copies, &total.faults, &total.steps].map(|it| it.load(Ordering::Relaxed));
     println!("{events} events, {copies} duplicates, {faults} faults, {steps} steps in {seeds} runs");
