@@ -1,7 +1,7 @@
 //! The simulated database: the committed rows that all sessions see, and the session that has locked each row. Delays
 //! and lost sessions are modelled in `sessions.rs`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::clock;
 use crate::config::OnDead;
@@ -43,8 +43,8 @@ pub(crate) struct ModelRow {
     pub(crate) lock: Option<u64>,
     /// True if a simulated trigger of the application rejects every change to the row.
     pub(crate) is_kept: bool,
-    /// True if the row became DEAD or EXPIRED, if a claim found it older than `max_age`, or if an operator changed it. The
-    /// order guarantee does not cover such a row.
+    /// True if the row became DEAD or EXPIRED, or if an operator changed it. The order guarantee does not cover such a
+    /// row.
     pub(crate) outside: bool,
     /// True if the row was committed long after its insert, or an operator has skipped it. The row and the later rows of
     /// its key may then wait for one sweep.
@@ -171,6 +171,8 @@ pub(crate) struct ModelDatabase {
     pub(crate) published: Vec<i64>,
     /// The id and type of each event that has become DEAD since the simulation's checks last emptied this list.
     pub(crate) dead: Vec<(i64, &'static str)>,
+    /// The rows that a claim has fetched when they were older than its relay's `max_age`.
+    pub(crate) found_too_old: BTreeSet<i64>,
     /// The number of rows that were released because their claim's session ended.
     pub(crate) lost_rows: u64,
     /// The time at which a relay lost its lock on a row that it had not settled, by relay and row id.
@@ -194,6 +196,7 @@ impl ModelDatabase {
             last_session: 0,
             published: Vec::new(),
             dead: Vec::new(),
+            found_too_old: BTreeSet::new(),
             lost_rows: 0,
             lost_at: BTreeMap::new(),
         }

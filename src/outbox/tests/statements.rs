@@ -220,9 +220,8 @@ impl ClaimQueries for ModelQueries<'_, '_> {
         let config = &self.wire.config;
         self.round_trip(|rows| {
             for id in ids {
-                let now = rows.now;
-                if let Some(row) = rows.get_mut(*id) {
-                    row.outside |= row.is_over_max_age(config, now);
+                if rows.get(*id).is_some_and(|row| row.is_over_max_age(config, rows.now)) {
+                    rows.found_too_old.insert(*id);
                 }
             }
             let rows = ids.iter().filter_map(|id| rows.get(*id).map(|row| (row, rows.now)));
