@@ -109,9 +109,10 @@ pub(super) struct Destinations {
     /// fail wait for that, with the exceptions in `has_room_for_probe`. On a distant broker such probes could use up
     /// `publish_timeout`, and the connection would be reset before a queue that works has had its turn.
     ///
-    /// This has a limit. If the table has so many blocked rows that a pass takes several timeouts, a failed probe ends
-    /// each drain before it has seen all events. The untried destinations in the group of a silent queue then wait until
-    /// some other probe is answered, or the relay is restarted.
+    /// This has a limit. A probe that times out on a connection that confirms nothing resets that connection, which ends
+    /// the drain and restarts the pass. If blocked rows make a pass take several timeouts, no drain sees all events. A
+    /// working queue in the group of a silent one may then get no probe until the silence ends, another probe is
+    /// answered, or the relay is restarted.
     has_tried_others: bool,
     /// True if the next claimed event whose `last_error` names a timeout casts doubt on its destination. That is how a
     /// relay learns from another relay, or from the previous run of `once`. One such event is enough for a backlog, so
