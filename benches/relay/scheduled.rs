@@ -33,8 +33,9 @@ fn cases() -> [(&'static str, Events, f64); 5] {
         ("scheduled, three events a key", scheduled.keys("'order-' || n / 3"), 1.0),
         ("backing off", failed.clone(), 1.0),
         ("backing off, a key each", failed.keys("'order-' || n"), 1.0),
-        // The later events of these keys are due, so the search has to read each key to find that it is blocked. That
-        // makes 300 %. If it takes over a second, a claim of the newest rows adds 200 %.
+        // The later events of these keys are due, so the search has to read each key to find that it is blocked. It then
+        // reads three times the table's pages. If that takes over a second, the relay also claims the newest rows, which
+        // reads twice the table's pages on top.
         ("three events a key, the first backing off", first_failed, 550.0),
     ]
 }

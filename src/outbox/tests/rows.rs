@@ -171,7 +171,7 @@ pub(crate) struct ModelDatabase {
     pub(crate) published: Vec<i64>,
     /// The id and type of each event that has become DEAD since the simulation's checks last emptied this list.
     pub(crate) dead: Vec<(i64, &'static str)>,
-    /// The rows that a claim has fetched when they were older than its relay's `max_age`.
+    /// The ids of the events that a relay has claimed when they were already older than its `max_age`.
     pub(crate) found_too_old: BTreeSet<i64>,
     /// The number of rows that were released because their claim's session ended.
     pub(crate) lost_rows: u64,

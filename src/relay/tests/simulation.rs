@@ -44,7 +44,7 @@ use world::World;
 /// them.
 const SEEDS: u64 = 6_000;
 
-/// The test goes on after a run has failed, so that one known failure does not hide the later seeds. It stops at this many.
+/// The test stops once this many seeds have failed. Stopping at the first would let one known failure hide all later seeds.
 const FAILURES_MAX: usize = 5;
 
 /// Counts summed over all simulated runs. The test uses them to check that events, duplicates and faults really

@@ -74,7 +74,7 @@ struct Limits {
     /// - if a queue has been silent, two more timeouts for each relay, to learn which queues are;
     /// - for each connection to a node that confirms nothing, one timeout and one poll. If a queue has been silent,
     ///   that timeout is the long one of its probe;
-    /// - [`time_for_poison`] for the events in the table. A [`Wait`] adds the time for those that are written later.
+    /// - six reconnects for each poison message in the table (see [`time_for_poison`]).
     allowance: u64,
     /// The time that the slowest relay needs for all unfinished events at the speed of the model's servers.
     for_sending: u64,
@@ -116,8 +116,8 @@ fn time_to_reconnect(world: &World) -> u64 {
     10 * broker.round_trip + broker.confirm_time
 }
 
-/// Returns the time that a relay may take to find those of the `rows` whose messages end their channel or connection.
-/// That is six reconnects for each.
+/// Returns the time that is allowed for the poison messages among `rows`. A poison message makes the broker close the
+/// channel or the connection, and a relay may take six reconnects to find out which message it is.
 fn time_for_poison<'a>(world: &World, rows: impl Iterator<Item = &'a ModelRow>) -> u64 {
     let is_poison = |row: &&ModelRow| matches!(row.event_type, broker::KILLER | broker::MALFORMED);
     6 * time_to_reconnect(world) * count(rows.filter(is_poison))
