@@ -76,10 +76,10 @@ pub(super) fn at_the_end(world: &World) -> u64 {
     assert_eq!(rows.rows.len(), world.writers.committed.len());
 
     // An event that one relay found too old may arrive late, if the commit of EXPIRED is lost and another relay has a
-    // higher `max_age`. The check is more lenient than that limit, because it does not require a lost commit.
+    // higher `max_age`. If the relays differ in `max_age`, the check exempts every such event, even without a lost commit.
     let has_mixed_max_age = world.relays.iter().any(|it| it.config.max_age != world.relays[0].config.max_age);
     let may_be_late = |id| has_mixed_max_age && rows.found_too_old.contains(&id);
-    // The events of each key first reach the broker in the order of their ids.
+    // All other events must reach the broker in the order of their ids, for each key. Duplicates do not count.
     let mut last: HashMap<&str, (usize, i64)> = HashMap::new();
     for row in rows.rows.iter().filter(|it| !it.outside && !may_be_late(it.id)) {
         let (Some(key), Some(place)) = (row.key, received.get(row.event_id().as_str())) else { continue };

@@ -74,7 +74,7 @@ struct Limits {
     /// - if a queue has been silent, two more timeouts for each relay, to learn which queues are;
     /// - for each connection to a node that confirms nothing, one timeout and one poll. If a queue has been silent,
     ///   that timeout is the long one of its probe;
-    /// - six reconnects for each poison message in the table (see [`time_for_poison`]).
+    /// - six reconnects for each poison message that is still to be sent (see [`time_for_poison`]).
     allowance: u64,
     /// The time that the slowest relay needs for all unfinished events at the speed of the model's servers.
     for_sending: u64,
