@@ -6,7 +6,7 @@ use crate::outbox::sql::{self, filled, quoted, quoted_table, schema, suffixed, w
 
 /// This SQL creates the table, or adds the columns that an existing table lacks. The earlier file `0001` is no longer
 /// applied, because its `event_id` is too short for a UUID.
-pub(super) const COLUMNS: &str = schema!("0014_event_outbox");
+pub(super) const COLUMNS: &str = concat!(schema!("0014_event_outbox"), "\n", schema!("0017_expired_at"));
 pub(super) const VALIDATION: &str = schema!("0007_validation");
 const AUTOVACUUM: &str = schema!("0003_autovacuum");
 const INDEXES: &str = concat!(schema!("0002_indexes"), "\n", schema!("0016_due"));

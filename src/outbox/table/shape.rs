@@ -29,7 +29,6 @@ const ORIGINAL: &[(&str, &[&str])] = &[
     ("status", &[]),
     ("created_at", TIMES),
     ("last_retried_at", TIMES),
-    ("expired_at", TIMES),
     ("fail_count", INTEGERS),
 ];
 
@@ -40,6 +39,7 @@ pub(super) const OURS: &[(&str, &[&str])] = &[
     ("exchange", TEXTS),
     ("routing_key", TEXTS),
     ("available_at", TIMES),
+    ("expired_at", TIMES),
     ("published_at", TIMES),
     ("last_error", TEXTS),
 ];

@@ -72,3 +72,23 @@ fn a_row_without_a_time_of_creation_is_due() {
     world.once(&[], 0);
     assert_eq!(state(&mut world, id), ("PUBLISHED".into(), None));
 }
+
+#[test]
+fn init_and_its_printed_sql_add_expired_at_to_a_table_that_lacks_it() {
+    for is_printed in [false, true] {
+        let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+        world.sql(&format!("{LOOSE}; alter table event_outbox drop expired_at"));
+        let queue = world.queue();
+        let id = write(&mut world, &format!("'g', '{queue}', '{{}}', now() - interval '1 hour'"));
+        let refusal = world.once(&[], 78).stderr;
+        assert!(refusal.contains("outboxd init") && !refusal.contains("adopt"), "{refusal}");
+
+        if is_printed {
+            world.sql(&world.outboxd(&["init", "--print"]).stdout);
+        } else {
+            assert_eq!(world.outboxd(&["init"]).code, Some(0));
+        }
+        world.once(&[], 0);
+        assert_eq!(state(&mut world, id), ("PUBLISHED".into(), None));
+    }
+}
