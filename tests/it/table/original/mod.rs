@@ -92,3 +92,26 @@ fn init_and_its_printed_sql_add_expired_at_to_a_table_that_lacks_it() {
         assert_eq!(state(&mut world, id), ("PUBLISHED".into(), None));
     }
 }
+
+#[test]
+fn the_manuals_command_shows_and_then_skips_the_rows_that_an_old_poller_ignored() {
+    let (_, section) =
+        include_str!("../../../../docs/database.md").split_once("## Use a table that exists").unwrap();
+    let command = section.lines().find_map(|it| it.strip_prefix("outboxd ")).unwrap();
+    let arguments = Vec::from_iter(command.split(' '));
+    let mut world = world();
+    let queue = world.queue();
+    let ids =
+        [("old_waiting", "1 year"), ("old_failed", "1 year"), ("recent", "1 hour")].map(|(name, age)| {
+            write(&mut world, &format!("'{name}', '{queue}', '{{}}', now() - interval '{age}'"))
+        });
+    world.sql("update event_outbox set status = 'FAILED', fail_count = 1 where event_id = 'old_failed'");
+
+    let shown = world.outboxd(&arguments).stdout;
+    assert!(shown.contains("old_waiting") && shown.contains("old_failed"), "{shown}");
+    assert_eq!(ids.map(|id| state(&mut world, id).0), ["WAITING", "FAILED", "WAITING"]);
+
+    assert_eq!(world.outboxd(arguments.strip_suffix(&["--dry-run"]).unwrap()).code, Some(0));
+    world.once(&[], 0);
+    assert_eq!(ids.map(|id| state(&mut world, id).0), ["SKIPPED", "SKIPPED", "PUBLISHED"]);
+}
