@@ -190,9 +190,13 @@ impl SourceColumn {
     /// null. Returns `None` if the value may be confidential (see `is_code`).
     pub(super) fn equals(&self, value: Option<&str>) -> Option<String> {
         let Some(value) = value else { return Some(format!("{} is null", self.name)) };
+        Some(format!("{} = {}", self.name, self.constant(value)?))
+    }
+
+    /// Returns one of the column's values as an SQL constant, or `None` if the value may be confidential.
+    pub(super) fn constant(&self, value: &str) -> Option<String> {
         let is_bare = self.is("bool") || self.is("number") && value.parse::<i64>().is_ok();
-        is_code(value)
-            .then(|| format!("{} = {}", self.name, if is_bare { value.into() } else { literal(value) }))
+        is_code(value).then(|| if is_bare { value.into() } else { literal(value) })
     }
 }
 

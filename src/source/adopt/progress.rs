@@ -167,7 +167,11 @@ fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, marks_unset: &str) 
             (format!("rows differ in {name}, and the poller may send only some of them"), each_value())
         }
         Filter::Flag if pending.len() > 1 || !done.is_empty() && !pending.is_subset(&done) => {
-            (format!("rows differ in {name}, and the poller may filter on that column"), each_value())
+            let mut why = format!("rows differ in {name}, and the poller may filter on that column");
+            if let Some(remark) = status::remark_on_values(column).filter(|_| column.is(WORDS)) {
+                why = format!("{why}; {remark}");
+            }
+            (why, each_value())
         }
         Filter::Time if pending.contains(&Some(FUTURE)) => {
             let why =
@@ -250,7 +254,7 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         if !(has_marked_rows && values.done.is_empty()) {
             pending = pending.offering(values.pending.into_iter().filter_map(|it| column.equals(it)));
         }
-        pending = pending.remarking(remark_on_only_value(column));
+        pending = pending.remarking(remark_on_only_value(column)).remarking(status::remark_on_values(column));
         has_status_for_done |= !values.done.is_empty();
         done = done.offering(values.done.into_iter().filter_map(|it| Some(column.equals(it)? + &also_set)));
     }

@@ -4,7 +4,7 @@
 //! definition in the catalog. A status that old rows have is never offered for `pending`, because the relay would then
 //! send the table's history again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::column::{SourceColumn, is_among, letters};
 use super::roles::{DONE, GIVEN_UP};
@@ -13,6 +13,9 @@ use super::roles::{DONE, GIVEN_UP};
 // `GIVEN_UP`.
 const SUCCEEDED: &str = "success succeeded complete finished confirmed acked";
 const STOPPED: &str = "error hold held";
+
+/// At most this many statuses are named from the rows, because a column such as `state` may hold free text.
+const SEEN_MAX: usize = 30;
 
 type Value<'a> = Option<&'a str>;
 
@@ -24,8 +27,7 @@ pub(super) struct Candidates<'a> {
 }
 
 pub(super) fn candidates(status: &SourceColumn) -> Candidates<'_> {
-    let declared = status.default_value.iter().chain(&status.declared_values).map(|it| Some(it.as_str()));
-    let mut values = Vec::from_iter(declared.chain(oldest_first(status).rev()));
+    let mut values = Vec::from_iter(declared(status).chain(oldest_first(status).rev()));
     values.retain(|it| !it.is_some_and(is_time) && !means_stopped(*it));
 
     let old = old_values(status);
@@ -38,6 +40,32 @@ pub(super) fn candidates(status: &SourceColumn) -> Candidates<'_> {
     let only = only_value(status);
     values.retain(|it| !means_sent(*it) && !old.contains(it) && Some(*it) != only);
     Candidates { pending: values, done }
+}
+
+/// Returns a remark that names every status in the column's definition and rows, or `None` if none can be printed.
+///
+/// A candidate selects one status, and a name does not show whether the rows with another status must be sent too.
+/// `FAILED` can mean that the poller has given up, or that the application's own publish failed and the poller must
+/// send the row.
+pub(super) fn remark_on_values(status: &SourceColumn) -> Option<String> {
+    let seen = status.all_values().into_iter().filter(|it| !it.is_some_and(is_time)).take(SEEN_MAX);
+    let values = BTreeSet::from_iter(declared(status).chain(seen));
+    let mut constants = Vec::from_iter(values.iter().flatten().filter_map(|it| status.constant(it)));
+    if constants.is_empty() {
+        return None;
+    }
+    if values.contains(&None) {
+        constants.push("null".into());
+    }
+    let (name, constants) = (&status.name, constants.join(", "));
+    Some(format!(
+        "the table shows that {name} can be {constants}; a row is never sent if `pending` leaves out its value, so \
+         include each value that your poller selects, such as one for a failed publish: {name} in (...)"
+    ))
+}
+
+fn declared(status: &SourceColumn) -> impl Iterator<Item = Value<'_>> {
+    status.default_value.iter().chain(&status.declared_values).map(|it| Some(it.as_str()))
 }
 
 /// Returns the column's value if all rows have the same one.

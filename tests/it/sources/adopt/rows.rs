@@ -108,6 +108,30 @@ fn adopt_takes_the_pending_status_from_the_catalog_and_never_from_the_oldest_row
 }
 
 #[test]
+fn adopt_names_every_status_that_the_table_allows_even_if_no_row_has_it() {
+    let (world, _) = application(
+        "create table checked (status varchar(255) check (status in ('WAITING', 'PUBLISHED', 'FAILED')));
+        insert into checked values ('PUBLISHED');
+        create type step as enum ('NEW', 'DISPATCHED', 'DONE', 'ERROR');
+        create table labels (status step);
+        create table numbered (state int check (state in (1000, 2000, 9000)));
+        create table free (status text default 'NEW');
+        insert into free values ('SENT'), ('PARKED'), (null);
+        create table marked (sent bool, outcome step);
+        insert into marked values (true, 'DONE'), (false, 'NEW')",
+    );
+    for (table, statuses) in [
+        ("checked", "status can be 'FAILED', 'PUBLISHED', 'WAITING';"),
+        ("labels", "status can be 'DISPATCHED', 'DONE', 'ERROR', 'NEW';"),
+        ("numbered", "state can be 1000, 2000, 9000;"),
+        ("free", "status can be 'NEW', 'PARKED', 'SENT', null;"),
+        ("marked", "outcome can be 'DISPATCHED', 'DONE', 'ERROR', 'NEW';"),
+    ] {
+        says(&adopt(&world, table).stdout, &[statuses, "never sent"]);
+    }
+}
+
+#[test]
 fn adopt_casts_the_payload_column_to_oid_only_if_all_its_values_refer_to_large_objects() {
     let (world, _) = application(
         r"create table lob as select lo_from_bytea(0, 'x')::text as payload;
