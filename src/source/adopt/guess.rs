@@ -5,12 +5,15 @@
 
 use super::column::{Coverage, FIRST_REAL_TIME, MARKS, SourceColumn, WORDS, joined};
 use super::line::Line;
-use super::roles::Roles;
+use super::roles::{EVENT_ID, EVENT_ID_KINDS, Roles};
 use super::{content, order, progress};
 
 /// A column with one of these names says where a row is sent, but the name does not show whether the value is an
 /// exchange or a routing key.
 const DESTINATION: &str = "topic topicname destination destinationname queue queuename channel subject route";
+
+/// A column with one of these names may hold the message id, like those in [`EVENT_ID`], but is only offered for it.
+const POSSIBLE_EVENT_ID: &str = "ulid uid idempotencykey deduplicationid";
 
 /// In outbox frameworks such as CAP, a column with one of these names says when a sent row may be deleted.
 const EXPIRES: &str = "expires expire";
@@ -52,7 +55,7 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
     }
     let optional = [
         order::order_by(roles),
-        plain("event_id", roles.event_id),
+        event_id(roles),
         ordering_key,
         headers,
         plain("exchange", roles.exchange).or_else(|| destination("exchange", roles)),
@@ -107,6 +110,27 @@ fn reads(sql: &str, column: &SourceColumn) -> bool {
         .iter()
         .zip(parts.iter().skip(1))
         .any(|(before, after)| !before.ends_with(is_word) && !after.starts_with(is_word))
+}
+
+/// Proposes `event_id`. A column without a unique index is only offered, because consumers would drop an event whose id
+/// repeats. It has to be offered, because an application that also publishes by itself must send the same id as the relay.
+fn event_id(roles: &Roles<'_>) -> Option<Line> {
+    let may_hold_ids = |column: &&SourceColumn| {
+        let is_named = column.is_named(EVENT_ID) || column.is_named(POSSIBLE_EVENT_ID);
+        is_named && column.is(EVENT_ID_KINDS) && !column.is_always_null()
+    };
+    let others = Vec::from_iter(roles.rest.iter().copied().filter(may_hold_ids));
+    let remark = (!others.is_empty()).then(|| {
+        format!(
+            "if your application or poller sends {} as the message id, choose that column, so that consumers can \
+             recognize a duplicate; no two events may ever have the same value in it",
+            joined(&others, |it| it.name.clone(), " or ")
+        )
+    });
+    Some(match roles.event_id {
+        Some(unique) => Line::filled("event_id", unique.name.clone()).remarking(remark),
+        None => Line::open("event_id", remark?, others.iter().map(|it| it.name.clone())),
+    })
 }
 
 fn ordering_key(column: &SourceColumn) -> Line {

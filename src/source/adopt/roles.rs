@@ -8,7 +8,9 @@ pub(super) const PAYLOAD: &str =
 pub(super) const PAYLOAD_KINDS: &str = "text json jsonb bytea xml oid";
 pub(super) const EVENT_TYPE: &str =
     "eventtype eventname type typename name kind event topic subject destination routingkey";
-const EVENT_ID: &str = "eventid messageid uuid guid id";
+pub(super) const EVENT_ID: &str = "eventid messageid uuid guid id";
+/// A number is never taken as the event id, because numbers repeat among tables and after a truncate.
+pub(super) const EVENT_ID_KINDS: &str = "uuid text";
 const ORDERING_KEY: &str = "orderingkey partitionkey aggregateid aggregaterootid streamid messagekey";
 /// Columns with these names number the events of one ordering key.
 pub(super) const KEY_VERSION: &str = "aggregateversion aggregaterootversion streamversion entityversion \
@@ -78,8 +80,7 @@ impl<'a> Roles<'a> {
             columns,
             payload,
             event_type: named(EVENT_TYPE, WORDS, &|it| Some(it) != payload),
-            // A number is never taken as the event id, because numbers repeat among tables and after a truncate.
-            event_id: named(EVENT_ID, "uuid text", &|it| it.is_unique),
+            event_id: named(EVENT_ID, EVENT_ID_KINDS, &|it| it.is_unique),
             ordering_key: named(ORDERING_KEY, "uuid text number", any),
             headers: named("headers headerbag", "json jsonb text", any),
             traceparent: named("traceparent", "text", any),

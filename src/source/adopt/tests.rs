@@ -304,3 +304,16 @@ fn adopt_leaves_a_setting_unset_if_the_matching_column_holds_unexpected_values()
         assert_eq!(offer(table, key), expected, "{key} of {table}");
     }
 }
+
+#[test]
+fn adopt_offers_an_id_column_that_has_no_unique_index() {
+    let event_id = |table| find(table, "event_id", &Coverage::AllPendingRows);
+    assert_eq!(offer("id number serial, event_id text = a b", "event_id"), "# event_id");
+    assert_eq!(candidates("message_id uuid, event_ulid text", "event_id"), ["message_id", "event_ulid"]);
+    let beside_unique = event_id("id uuid unique, event_id text").unwrap();
+    assert!(beside_unique.remarks.concat().contains("sends event_id as the message id"));
+    assert!(event_id("event_id text unique").unwrap().remarks.is_empty());
+    for table in ["event_id number", "order_id uuid", "event_id text = null"] {
+        assert!(event_id(table).is_none(), "{table}");
+    }
+}

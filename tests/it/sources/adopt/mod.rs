@@ -51,6 +51,19 @@ fn the_configuration_from_adopt_sends_only_the_pending_rows() {
 }
 
 #[test]
+fn an_event_keeps_the_applications_id_if_the_offered_id_column_is_chosen() {
+    let (mut world, queue) = application(
+        "create table outbox (event_id varchar(26), type text, payload text, sent bool);
+        insert into outbox values ('own id', 'QUEUE', 'x', false)",
+    );
+    let file = adopt(&world, "outbox").stdout;
+    says(&file, &["no two events may ever have the same value", "\n# event_id = \"event_id\""]);
+    assert_eq!(relayed(&world, &queue, &file.replace("# event_id = ", "event_id = ")), ["x"]);
+    let event = world.client.query_one("select event_id from event_outbox", &[]).unwrap();
+    assert_eq!(event.get::<_, &str>(0), "own id");
+}
+
+#[test]
 fn adopt_puts_the_tenant_name_into_the_ordering_key_and_the_headers() {
     let (mut world, queue) = application(
         r#"create schema tenant_0; create schema tenant_a; create schema tenant_b;
