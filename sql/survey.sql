@@ -222,11 +222,20 @@ select not exists (
 
 -- name: zoneless
 -- Returns the names of the source's settings whose expressions yield a timestamp without time zone.
-select concat_ws(
-    ', ',
+select array_remove(array[
     case pg_typeof((select ({created_at}) from {source} limit 0)) when 'timestamp'::regtype then 'created_at' end,
     case pg_typeof((select ({available_at}) from {source} limit 0)) when 'timestamp'::regtype then 'available_at' end,
     case pg_typeof((select ({expired_at}) from {source} limit 0)) when 'timestamp'::regtype then 'expired_at' end
+], null)
+
+-- name: zoneless_columns
+-- Returns the names of the source's columns whose type is timestamp without time zone, or a domain over that type.
+-- $source text: the source's quoted name
+select array(
+    select attname::text
+    from pg_attribute
+    join pg_type on pg_type.oid = atttypid
+    where attrelid = $source::regclass and 'timestamp'::regtype in (atttypid, typbasetype)
 )
 
 -- name: last_row

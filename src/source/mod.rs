@@ -66,6 +66,7 @@ mod table;
 mod tokens;
 mod transaction;
 mod turn;
+mod zone;
 
 pub(crate) use flow::{Flow, Unsettled};
 pub(crate) use group::grouped;

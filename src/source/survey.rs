@@ -14,7 +14,7 @@ use super::table::{SourceTable, are_idle};
 use super::tokens::{joined, sort_items, tokens};
 use super::transaction::Access;
 use super::turn::{Moved, Turn, TurnLimits};
-use super::{done, expressions, index};
+use super::{done, expressions, index, zone};
 use crate::config::{Source, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
@@ -279,25 +279,10 @@ fn advice(pooled: &mut PooledSession, table: &DescribedTable, rows: &[PendingRow
     let rows = Vec::from_iter(rows.iter().map(|row| row.version.clone()));
     let advice = [
         index::missing(pooled, table)?,
-        table.transact(pooled, Access::Read, zoneless_times)?,
+        table.transact(pooled, Access::Read, zone::unnamed)?,
         table.transact(pooled, Access::Read, |client, table| large_objects(client, table, rows))?,
     ];
     Ok(advice.into_iter().flatten().map(|it| table.warning(it)).collect())
-}
-
-fn zoneless_times(client: &mut Client, table: &SourceTable) -> Tried<Option<Error>> {
-    let zoneless: String = client.value(&table.sql(survey::ZONELESS), values![])?;
-    if table.config.database.time_zone.is_some() || zoneless.is_empty() {
-        return Ok(None);
-    }
-    let what = format!(
-        "timestamps without a time zone (in {zoneless}) are read in the database session's time zone"
-    );
-    Ok(Some(problem(
-        what,
-        "set time_zone to the zone in which the application writes them, or name the zone in the \
-         [[source]], as in: COLUMN at time zone 'UTC'",
-    )))
 }
 
 /// Returns a warning if the payloads are the numbers of large objects. Hibernate stores a `@Lob` as a large object, and

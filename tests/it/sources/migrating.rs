@@ -40,3 +40,31 @@ fn young_rows_are_left_to_an_application_that_publishes_by_itself() {
     assert_eq!(app.bodies(), ["missed"]);
     assert_eq!(app.number("select count(*) from outbox where sent_at is null"), 1);
 }
+
+#[test]
+fn check_warns_of_an_age_on_a_zoneless_column_until_time_zone_is_set() {
+    let mut app = app_with_recipe("### An application that also publishes by itself");
+    let warns = |app: &App, flags: &[&str]| {
+        let output = app.outboxd(&[&["check", "--config", app.config_path()], flags].concat());
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output.stdout.contains("without a time zone (in the condition `pending`)")
+    };
+    app.sql("alter table outbox alter sent_at type timestamp");
+    assert!(!warns(&app, &[]));
+
+    app.sql("create domain moment as timestamp");
+    for zoneless in ["timestamp(6)", "moment"] {
+        app.sql(&format!("alter table outbox alter created_at type {zoneless}"));
+        assert!(warns(&app, &[]), "{zoneless}");
+    }
+
+    let in_seoul = ["--time-zone", "Asia/Seoul"];
+    assert!(!warns(&app, &in_seoul));
+    app.sql(
+        "set time zone 'Asia/Seoul';
+        insert into outbox (type, payload, created_at)
+        values ('paid', 'missed', now() - interval '1 hour'), ('paid', 'not due', now() + interval '1 hour')",
+    );
+    app.once(&in_seoul, 0);
+    assert_eq!(app.bodies(), ["missed"]);
+}

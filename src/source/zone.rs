@@ -1,0 +1,108 @@
+//! Finds the keys of a source whose results depend on the session's time zone. This file only reads.
+
+use postgres::Client;
+
+use super::fault::{Tried, problem};
+use super::table::SourceTable;
+use super::tokens::{Token, tokens};
+use crate::error::Error;
+use crate::outbox::sql::{Run, survey, values};
+
+/// These words of SQL stand for the current date or time.
+const CLOCKS: [&str; 8] = [
+    "now",
+    "'now'",
+    "current_timestamp",
+    "current_date",
+    "localtimestamp",
+    "clock_timestamp",
+    "statement_timestamp",
+    "transaction_timestamp",
+];
+
+/// Returns a warning if the source reads a timestamp without time zone, and no setting names that timestamp's zone.
+pub(super) fn unnamed(client: &mut Client, table: &SourceTable) -> Tried<Option<Error>> {
+    if table.config.database.time_zone.is_some() {
+        return Ok(None);
+    }
+    let mut keys: Vec<String> = client.value(&table.sql(survey::ZONELESS), values![])?;
+    let columns: Vec<String> = client.value(survey::ZONELESS_COLUMNS, table.names())?;
+    if compares_with_clock(&table.expression("pending"), &columns) {
+        keys.push("the condition `pending`".into());
+    }
+    if keys.is_empty() {
+        return Ok(None);
+    }
+    let what = format!(
+        "timestamps without a time zone (in {}) are read in the database session's time zone",
+        keys.join(", ")
+    );
+    Ok(Some(problem(
+        what,
+        "set time_zone to the zone in which the application writes them, or name the zone in the \
+         [[source]], as in: COLUMN at time zone 'UTC'",
+    )))
+}
+
+/// Returns whether the condition compares one of the columns with the current time, without naming a time zone. Only
+/// the condition's words are examined, so a comparison inside one of the application's functions is not found.
+fn compares_with_clock(condition: &str, columns: &[String]) -> bool {
+    comparisons(&tokens(condition)).any(|comparison| {
+        let reads_clock = comparison.iter().any(|it| it.is_any(&CLOCKS));
+        reads_clock && reads_value(comparison, columns) && !names_zone(comparison)
+    })
+}
+
+/// Splits a condition at each AND and OR, also within parentheses, but not at the AND of a BETWEEN.
+fn comparisons<'a>(condition: &'a [Token<'a>]) -> impl Iterator<Item = &'a [Token<'a>]> {
+    let mut is_in_between = false;
+    condition.split(move |token| {
+        if token.is("between") || (is_in_between && token.is("and")) {
+            is_in_between = !is_in_between;
+            return false;
+        }
+        token.is_any(&["and", "or"])
+    })
+}
+
+/// Returns whether one of the columns is used for more than a test such as IS NULL, which no time zone changes.
+fn reads_value(comparison: &[Token<'_>], columns: &[String]) -> bool {
+    comparison.iter().enumerate().any(|(place, token)| {
+        let is_only_tested = comparison.get(place + 1).is_some_and(|it| it.is("is"));
+        !is_only_tested && token.name().is_some_and(|name| columns.contains(&name))
+    })
+}
+
+/// Returns whether the comparison has AT TIME ZONE, or calls the equivalent function `timezone`.
+fn names_zone(comparison: &[Token<'_>]) -> bool {
+    let mut pairs = comparison.iter().zip(comparison.iter().skip(1));
+    pairs.any(|(word, next)| (word.is("at") && next.is("time")) || (word.is("timezone") && next.is("(")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_condition_depends_on_the_zone_only_if_it_compares_a_zoneless_column_with_the_clock() {
+        let columns = ["created_at", "sent_at", "DueAt"].map(String::from);
+        for (condition, expected) in [
+            ("sent_at is null and created_at < now() - interval '1 minute'", true),
+            ("NOW() - outbox.Created_At > interval '1 minute'", true),
+            (r#"not sent and ("DueAt" is null or current_timestamp >= "DueAt")"#, true),
+            ("created_at between '2020-01-01' and localtimestamp", true),
+            ("created_at::timestamp with time zone < clock_timestamp()", true),
+            (r#"created_at at time zone 'UTC' < now() and "DueAt" < now()"#, true),
+            ("sent_at is null", false),
+            ("sent_at < created_at and zoned_at < now()", false),
+            ("(sent_at is null or sent_at < '1971-01-01') and zoned_at < now()", false),
+            ("case when sent_at is null then zoned_at < now() end", false),
+            ("created_at at time zone 'Asia/Seoul' < now()", false),
+            ("created_at < (now() at time zone 'UTC') - interval '1 minute'", false),
+            ("created_at < timezone('UTC', now())", false),
+            ("not sent -- and created_at < now()", false),
+        ] {
+            assert_eq!(compares_with_clock(condition, &columns), expected, "{condition}");
+        }
+    }
+}
