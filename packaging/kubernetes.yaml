@@ -52,7 +52,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: outboxd
-          image: registry.example.com/outboxd:0.1.7
+          image: registry.example.com/outboxd:0.1.8
           # A `command` would replace the image's init process.
           args: ["run"]
           env:

@@ -15,7 +15,7 @@ pub struct Release {
     pub table: &'static str,
 }
 
-pub const RELEASES: [Release; 7] = [
+pub const RELEASES: [Release; 8] = [
     Release {
         commit: "b8339dc",
         version: "0.1.0",
@@ -55,6 +55,12 @@ pub const RELEASES: [Release; 7] = [
     Release {
         commit: "3017d9f1",
         version: "0.1.6",
+        surface: "b2641053/surface.json",
+        table: "bc84988/table-v3.sql",
+    },
+    Release {
+        commit: "e1ad0d77",
+        version: "0.1.7",
         surface: "b2641053/surface.json",
         table: "bc84988/table-v3.sql",
     },
