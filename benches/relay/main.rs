@@ -36,6 +36,7 @@ mod silent;
 mod size;
 mod snapshot;
 mod sources;
+mod stages;
 mod takeover;
 mod versus;
 mod writers;
@@ -51,10 +52,11 @@ use world::World;
 type Measure = fn(&World) -> Vec<Table>;
 
 /// Name, heading and code. The manual links to the headings.
-const GROUPS: [(&str, &str, Measure); 17] = [
+const GROUPS: [(&str, &str, Measure); 18] = [
     ("versus", "Beside a hand-written loop", versus::measure),
     ("size", "Memory and size", size::measure),
     ("latency", "Latency", latency::measure),
+    ("stages", "Both stages together", stages::measure),
     ("database", "Load on the database", database::measure),
     ("day", "An ordinary day", day::measure),
     ("scheduled", "Events that are not due", scheduled::measure),

@@ -64,6 +64,12 @@ impl Events {
         self.with("ordering_key", key)
     }
 
+    /// Gives the events the current time, so that a relay waits `min_age` for them.
+    pub fn young(mut self) -> Self {
+        self.columns.retain(|(column, _)| *column != "created_at");
+        self
+    }
+
     pub fn published(self) -> Self {
         self.with("status", "'PUBLISHED'").with("published_at", "clock_timestamp() - interval '59 minutes'")
     }
