@@ -97,7 +97,7 @@ fn meaning(answer: &Answer) -> String {
         Answer::Published => "published. The broker has it.".into(),
         Answer::AlreadyPublished => "published already. The relay was faster.".into(),
         Answer::BeingSent => "someone else is sending it at this moment.".into(),
-        Answer::HeldBack | Answer::NotDue => "not its turn yet. The relay sends it when it is.".into(),
+        Answer::HeldBack | Answer::NotDue => "not its turn yet. It is sent when it is.".into(),
         Answer::Left(why) => format!("left to the relay, which goes on trying: {why}"),
         Answer::Unknown(why) => format!("sent, and perhaps taken. The relay sends it again: {why}"),
         // This answer deserves an alert, because a queue is missing or full, or a route is wrong.

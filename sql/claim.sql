@@ -207,7 +207,7 @@ where id = any($ids) and status in ('WAITING', 'FAILED') and {not_skipped}
 id not in (select unnest($skipped))
 
 -- name: lock_wanted
--- Locks due rows in id order. {is_wanted} chooses the rows, and is either the part `found` or the part `in_range`. No
+-- Locks due rows in id order. {is_wanted} chooses the rows, and is the part `found`, `in_range` or `among_due`. No
 -- other relay can take the rows until the claim's transaction ends. Even a row that `search` has just found due is
 -- tested again, because another relay may have changed the row before it is locked here.
 -- Index: the partial index on the ids of unfinished rows. Locks: the rows, against other relays' claims and against
@@ -381,6 +381,49 @@ cross join lateral (
     for no key update skip locked
 ) as outbox
 
+-- name: next_of_held_keys
+-- Lists the events that stage 1 may send of each given key. They are the key's first events, up to one that is not
+-- WAITING and due, or has another type than the given ones. A key is left out if its head is not WAITING and due, or if it
+-- begins with $span old events. `relay/host/held_keys.rs` has the reasons.
+-- Index: the partial index on key and id. Locks: none.
+-- $keys text[]
+-- $event_types text[]
+-- $span int4: how many rows to read of each key
+-- $rows_max int4: the limit for each key
+-- $backlog_age float8: in seconds; an event of this age is old
+-- $confirmed int8[]
+select
+    held.key,
+    next.head,
+    array(
+        select id from unnest(next.ids) as listed (id) where (id >= next.first_left) is not true limit $rows_max
+    ) as ids
+from unnest($keys) as held (key)
+cross join lateral (
+    select
+        min(id) as head,
+        array_agg(id) as ids,
+        min(id) filter (where not (is_due and has_given_type)) as first_left
+    from (
+        select
+            id::bigint as id,
+            status = 'WAITING' and {due} and {not_skipped} as is_due,
+            left(coalesce(event_type::text, ''), 256) collate "C" in (select unnest($event_types)) as has_given_type,
+            created_at < statement_timestamp() - make_interval(secs => $backlog_age) as is_old
+        from (
+            select {stored}, last_error
+            from {table}
+            where {of_key held.key}
+                and status in ({holding})
+                and (id is not null or not {loose_ids})
+                and id not in (select unnest($confirmed))
+            {key_order}
+            limit $span
+        ) as first_rows
+    ) as judged
+    having min(id) = min(id) filter (where is_due) and count(*) filter (where is_old) < $span
+) as next
+
 -- name: events
 -- Locks the due rows that have the given event ids. An application uses this to publish its own events right after it
 -- has committed them (stage 1).
@@ -407,12 +450,15 @@ select
     outbox.status,
     outbox.is_later,
     outbox.is_held,
-    outbox.ordering_key
+    outbox.ordering_key,
+    outbox.event_type
 from unnest($event_ids) as wanted (event_id)
 left join lateral (
     select
         status::text,
         ordering_key::text,
+        -- An event may be DEAD because its type cannot be read.
+        case when status <> 'DEAD' then left(event_type::text, 256) end as event_type,
         {state} in ('backing_off', 'scheduled') as is_later,
         coalesce(own.id > (select id {head_of own.ordering_key}), false) as is_held
     from {table} as own

@@ -50,8 +50,8 @@
 //! # Ok(())
 //! # }
 //! ```
-//! A relay and stage 1 both claim rows with row locks, so any number of each may run, in one process or many. Keep
-//! [`min_age`](config::Claim::min_age) above the time that stage 1 takes, or set it to zero without stage 1.
+//! A relay and stage 1 both claim rows with row locks, so any number of each may run, in one process or many. So every
+//! [`min_age`](config::Claim::min_age) is safe: it only says how long an event that missed stage 1 waits for the relay.
 //!
 //! | to | use |
 //! |---|---|

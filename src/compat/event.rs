@@ -136,6 +136,7 @@ impl Outbox {
         let withheld = withheld.into_iter().chain(left_out).min();
         let events = events.into_iter().map(|row| (row.event, row.payload)).collect();
         let claimed = claim.map(|claim| Claimed { claim, events, chains, withheld });
+        let left = left.into_iter().map(|event| (event.event_id, event.reason)).collect();
         Ok(Look { claimed, barred: blocked_keys, unasked: overflow, left, more_after })
     }
 

@@ -65,8 +65,8 @@ pub use {
 };
 
 pub(crate) use claim::batch::{
-    Batch, CHEAP_TIME, ClaimRequest, ClaimScope, ExcludedRows, FEW_EVENTS, Head, PausedDestinations,
-    SPAN_MAX, ScanKind, WriteProbe,
+    Batch, CHEAP_TIME, ClaimRequest, ClaimScope, ExcludedRows, FEW_EVENTS, Head, LeftEvent,
+    PausedDestinations, SPAN_MAX, ScanKind, WriteProbe,
 };
 pub(crate) use claim::destination::DestinationText;
 pub(crate) use claim::lease::Lease;

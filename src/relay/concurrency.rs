@@ -32,8 +32,8 @@ pub(super) enum DrainMode {
     Poll,
     /// The relay publishes all due events, while one of its database sessions is moving rows from a source.
     PollWhileMoving,
-    /// `Stage1` publishes only the events that the application names. Its claims may take `batch_rows` rows from the
-    /// start, whereas a polling relay begins with small claims.
+    /// `Stage1` publishes the events that the application names, and those that hold them back. Its claims may take
+    /// `batch_rows` rows from the start, whereas a polling relay begins with small claims.
     OnRequest,
 }
 

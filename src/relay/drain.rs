@@ -63,6 +63,9 @@ const CLAIM_AT_STOP_MAX: Duration = Duration::from_millis(250);
 /// other events and holds up PostgreSQL's vacuum.
 const KEY_WAIT_MAX: Duration = Duration::from_secs(1);
 
+/// A claim of stage 1's held keys has this shorter limit, because the other held keys wait for it to end.
+const HELD_KEY_WAIT_MAX: Duration = Duration::from_millis(200);
+
 /// A drain takes new claims for one poll interval, kept within these limits. Even a busy drain has to end, because an
 /// event that failed in one drain is tried again only in the next.
 const DRAIN_MIN: Duration = Duration::from_secs(1);
@@ -196,7 +199,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         self.keep_claims_alive();
         self.check_broker();
         for claim in self.claims.iter_mut().filter(|claim| claim.is_publishing()) {
-            if clock::since(claim.rows.locked_at) > KEY_WAIT_MAX {
+            let wait_max = if claim.is_of_held_keys() { HELD_KEY_WAIT_MAX } else { KEY_WAIT_MAX };
+            if clock::since(claim.rows.locked_at) > wait_max {
                 claim.key_queues.release();
             }
         }
@@ -225,9 +229,9 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         // new claim would then send the same events again. Until they are committed, those rows also block the later
         // events of their ordering keys.
         request.excluded.rows.extend(self.claims.iter().flat_map(|claim| claim.rows.within(&scope)));
-        // A claim of `Stage1` takes paused events too, because the application must be told that the event's
+        // A claim for a caller of `Stage1` takes paused events too, because the caller must be told that the event's
         // destination is paused.
-        if self.mode != DrainMode::OnRequest {
+        if !matches!(scope, ClaimScope::Events(_)) {
             request.paused = self.destinations.paused();
         }
         request.excluded.rows.extend(self.destinations.rows_in_probes());
@@ -493,6 +497,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         let awaits_database = self.claims.iter().any(|claim| claim.is_claiming() || claim.is_committing());
         let wait = match (awaits_database, self.is_publishing()) {
             (true, true) => WAKE_UP_FOR_BOTH,
+            // A new call of `Stage1` does not wake the drain, and must not wait for the backlog of another key.
+            (false, true) if self.claims.iter().any(OpenClaim::is_of_held_keys) => WAKE_UP_FOR_BOTH,
             (true, false) | (false, true) => WAKE_UP,
             (false, false) => Duration::ZERO,
         };

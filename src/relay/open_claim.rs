@@ -295,6 +295,11 @@ impl<T: Store> OpenClaim<T> {
         matches!(self.state, ClaimState::Publishing { .. } | ClaimState::Lost(_))
     }
 
+    /// Returns whether stage 1 has taken this claim for its held keys, and not for a caller.
+    pub(super) fn is_of_held_keys(&self) -> bool {
+        matches!(self.scope, ClaimScope::HeldKeys { .. })
+    }
+
     pub(super) fn is_committing(&self) -> bool {
         matches!(self.state, ClaimState::Committing(_))
     }

@@ -65,7 +65,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
         }
         let mut end = self.write_pending_after(end, stop);
         // If a paused destination has resumed during this tick, its events are still in the table, so report that more
-        // events may be due. `Stage1` does not need this, because it sends only the events that callers name.
+        // events may be due. `Stage1` does not need this, because it leaves those events to the relay.
         let has_resumed = self.destinations.revisit == Some(Revisit::ToSend);
         if end == Ok(DrainEnd::NothingDue) && has_resumed && mode != DrainMode::OnRequest {
             end = Ok(DrainEnd::LimitReached);

@@ -362,7 +362,7 @@ impl Cursor for Walk {
                 self.claims_since_newest = 0;
             }
             ClaimScope::Keys(keys) => return self.keys.claimed_by_name(keys, batch, took),
-            ClaimScope::Heads(_) | ClaimScope::Events(_) => {}
+            ClaimScope::Heads(_) | ClaimScope::Events(_) | ClaimScope::HeldKeys { .. } => {}
             ClaimScope::Span { scan, .. } | ClaimScope::Range { scan, .. } => match scan {
                 ScanKind::Pass => self.pass_claimed(batch),
                 ScanKind::Sweep => self.sweep_claimed(batch),

@@ -38,6 +38,7 @@ pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
             | ClaimScope::DueTimes { .. }
             | ClaimScope::Heads(_)
             | ClaimScope::Events(_)
+            | ClaimScope::HeldKeys { .. }
     );
     let next = others.last_mut().filter(|_| is_backlog && ROUND_TRIPS.contains(&own.session.round_trip));
     // Open this claim's transaction before the next claim's, because a pooler may have only one server connection to

@@ -75,6 +75,14 @@ pub(crate) enum ClaimScope {
     /// The claim takes the events that have these event ids. An application uses this scope to publish its own events
     /// right after its commit (stage 1).
     Events(Vec<String>),
+    /// The claim takes up to [`FEW_EVENTS`] of the first events of each key, as long as they are WAITING and have one of
+    /// the given types. Stage 1 uses this scope for the keys that have held its callers back.
+    HeldKeys {
+        keys: Vec<String>,
+        event_types: Vec<String>,
+        /// The claim leaves a key alone if its first [`FEW_EVENTS`] events are all older than this.
+        backlog_age: Duration,
+    },
 }
 
 /// An event that waits for no other event.
@@ -182,8 +190,8 @@ pub(crate) struct Batch {
     /// The requested keys or event ids that did not fit into the claim's limits on rows and bytes. The caller has to
     /// request them again.
     pub(crate) overflow: Vec<String>,
-    /// The requested event ids that the claim did not take, each with the reason.
-    pub(crate) left: Vec<(String, Left)>,
+    /// The events that were requested by their event ids, and that the claim did not take.
+    pub(crate) left: Vec<LeftEvent>,
     /// The id of the last row that the claim looked at, if a limit stopped the claim before the end of the table.
     pub(crate) more_after: Option<i64>,
     pub(crate) span: SpanSummary,
@@ -203,6 +211,15 @@ pub struct Chain {
     pub ids: Vec<i64>,
     /// True if the key has more unfinished or DEAD events after the ones in `ids`.
     pub more: bool,
+}
+
+/// An event that was requested by its event id, and that a claim did not take.
+#[derive(Debug, Clone)]
+pub(crate) struct LeftEvent {
+    pub(crate) event_id: String,
+    /// This is `None` if the event is missing, DEAD or unreadable.
+    pub(crate) event_type: Option<String>,
+    pub(crate) reason: Left,
 }
 
 /// The reason why a claim did not take an event that was requested by its event id.

@@ -19,7 +19,8 @@ use crate::outbox::table::Queried;
 use crate::outbox::table::ids::renumber;
 
 use super::batch::{
-    ClaimRequest, ClaimScope, ExcludedRows, FEW_EVENTS, Head, Left, PausedDestinations, SPAN_MAX, SpanSummary,
+    ClaimRequest, ClaimScope, ExcludedRows, FEW_EVENTS, Head, Left, LeftEvent, PausedDestinations, SPAN_MAX,
+    SpanSummary,
 };
 use super::fetch;
 use super::order::Locked;
@@ -164,10 +165,10 @@ impl ClaimQueries for PostgresQueries<'_> {
         Ok(rows)
     }
 
-    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
+    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<LeftEvent>> {
         self.query(sql::claim::LEFT, values![event_ids], |row| {
             let status: Option<String> = row.try_get("status")?;
-            let left = match status {
+            let reason = match status {
                 None => Left::NotFound,
                 Some(status) if status != "WAITING" && status != "FAILED" => Left::Finished(status),
                 Some(_) if row.try_get("is_later")? => Left::Later,
@@ -176,7 +177,7 @@ impl ClaimQueries for PostgresQueries<'_> {
                     (_, key) => Left::Locked(key),
                 },
             };
-            Ok((row.try_get("event_id")?, left))
+            Ok(from_row!(row => LeftEvent { event_id, event_type; reason }))
         })
     }
 }
@@ -265,11 +266,36 @@ impl<'a> PostgresQueries<'a> {
                     read,
                 );
             }
+            ClaimScope::HeldKeys { keys, event_types, backlog_age } => {
+                let values = values![
+                    keys,
+                    event_types,
+                    span = integer(FEW_EVENTS),
+                    backlog_age = seconds(*backlog_age)
+                ];
+                let (due_ids, summary) = self.next_of_held_keys(values.or(&rows_max_of(keys.len())))?;
+                if due_ids.is_empty() {
+                    return Ok((Vec::new(), summary));
+                }
+                let lock = sql::claim::LOCK_WANTED.replace("{is_wanted}", "{among_due}");
+                let values = values![due_ids].or(&rows_max_of(1));
+                return Ok((self.query(&outer.replace("{lock}", &lock), values, read)?, summary));
+            }
             ClaimScope::Newest => (sql::claim::NEWEST, rows_max_of(1)),
             ClaimScope::Keys(keys) => (sql::claim::KEYS, values![keys].or(&rows_max_of(keys.len()))),
             ClaimScope::Events(event_ids) => (sql::claim::EVENTS, values![event_ids].or(&own)),
         };
         Ok((self.query(&outer.replace("{lock}", lock), values, read)?, SpanSummary::default()))
+    }
+
+    /// Returns the rows that stage 1 may send of its held keys, and a summary with the due heads of those keys.
+    fn next_of_held_keys(&mut self, values: Values<'_>) -> Result<(Vec<i64>, SpanSummary)> {
+        let mut ids = Vec::new();
+        let heads = self.query(sql::claim::NEXT_OF_HELD_KEYS, values, |row| {
+            ids.extend(row.try_get::<_, Vec<i64>>("ids")?);
+            Ok((row.try_get("head")?, Head::OfKey(row.try_get("key")?)))
+        })?;
+        Ok((ids, SpanSummary { heads, ..SpanSummary::default() }))
     }
 
     /// Reads rows with the query `span`, and locks the ones that may be sent. The other arguments are as in
@@ -348,7 +374,7 @@ impl<'a> PostgresQueries<'a> {
             // The application is publishing its own events right after its commit (stage 1). Its clock may be ahead of
             // the server's, so a negative minimum age lets it claim events whose `created_at` is up to 60 s in the
             // future.
-            ClaimScope::Events(_) if self.config.min_age.is_zero() => -60.0,
+            ClaimScope::Events(_) | ClaimScope::HeldKeys { .. } if self.config.min_age.is_zero() => -60.0,
             _ => self.config.min_age.as_secs_f64(),
         }
     }

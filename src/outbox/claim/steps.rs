@@ -13,7 +13,9 @@ use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Row;
 
-use super::batch::{Batch, CHEAP_TIME, ClaimRequest, ClaimScope, FEW_EVENTS, Left, ScanKind, SpanSummary};
+use super::batch::{
+    Batch, CHEAP_TIME, ClaimRequest, ClaimScope, FEW_EVENTS, LeftEvent, ScanKind, SpanSummary,
+};
 use super::order::{self, Locked, Sendable};
 
 /// A claim grows beyond this number of rows only as far as its rows are expected to fit into a third of `batch_bytes`.
@@ -30,7 +32,7 @@ pub(crate) trait ClaimQueries {
     fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)>;
     fn rollback(&mut self) -> Result<()>;
     /// Locks up to `rows_max` of the next due rows in `scope`. Rows that other transactions have locked are skipped.
-    /// The summary is empty unless the scope is a span of rows.
+    /// The summary is empty unless the scope is a span of rows. For held keys, it lists only their heads.
     fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)>;
     /// Lists the oldest unfinished or DEAD rows of each ordering key, so that the caller can see whether it has missed
     /// an earlier event. If the claim has locked three rows of a key (`locked_counts`), up to four are listed; the
@@ -39,7 +41,7 @@ pub(crate) trait ClaimQueries {
     /// Fetches rows that the claim has locked. `ids` must be in ascending order, and the result is in the same order.
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>>;
     /// Returns for each of `event_ids` the reason why the claim did not take the event.
-    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>>;
+    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<LeftEvent>>;
 }
 
 /// Runs the steps of a claim. The transaction stays open if the batch has events, and is rolled back if it has none.
@@ -117,7 +119,10 @@ impl Search {
     fn lock(&mut self, queries: &mut impl ClaimQueries) -> Result<Vec<Locked>> {
         loop {
             let asked = self.rows_max.min(self.batch.rows_fitting);
-            if let ClaimScope::Keys(names) | ClaimScope::Events(names) = &mut self.scope {
+            if let ClaimScope::Keys(names)
+            | ClaimScope::Events(names)
+            | ClaimScope::HeldKeys { keys: names, .. } = &mut self.scope
+            {
                 self.batch.overflow.extend(names.drain(asked.min(names.len())..));
             }
             let (mut rows, span) = queries.lock(&self.scope, asked)?;

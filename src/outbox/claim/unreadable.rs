@@ -19,7 +19,7 @@ use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
 
-use super::batch::{Batch, ClaimScope, Left, SpanSummary};
+use super::batch::{Batch, ClaimScope, Left, LeftEvent, SpanSummary};
 use super::fetch::{self, lossy};
 use super::order::Locked;
 use super::queries::{PostgresQueries, locked_reader};
@@ -172,12 +172,13 @@ impl ClaimQueries for BisectingQueries<'_> {
         Ok(rows)
     }
 
-    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
+    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<LeftEvent>> {
         let (mut left, bad) =
             self.bisect(event_ids, |queries, event_ids| queries.why_not_claimed(event_ids))?;
         for (event_id, _) in bad {
-            let why = if self.unstorable.contains(&event_id) { Left::NotFound } else { Left::Locked(None) };
-            left.push((event_id, why));
+            let reason =
+                if self.unstorable.contains(&event_id) { Left::NotFound } else { Left::Locked(None) };
+            left.push(LeftEvent { event_id, event_type: None, reason });
         }
         Ok(left)
     }

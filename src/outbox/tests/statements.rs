@@ -9,14 +9,14 @@ use crate::clock;
 use crate::error::Result;
 use crate::event::Payload;
 
-use super::rows::{ModelDatabase, ModelRow, event_id, micros};
+use super::rows::{ModelDatabase, ModelRow, ModelStatus, micros};
 use super::sessions::Wire;
 use crate::event::Row as Fetched;
 use crate::outbox::claim::batch::SpanSummary;
 use crate::outbox::claim::order::Locked;
 use crate::outbox::claim::steps::ClaimQueries;
 use crate::outbox::{
-    ClaimRequest, ClaimScope, DestinationText, ExcludedRows, FEW_EVENTS, Head, Left, SPAN_MAX,
+    ClaimRequest, ClaimScope, DestinationText, ExcludedRows, FEW_EVENTS, Head, Left, LeftEvent, SPAN_MAX,
 };
 
 pub(super) struct ModelQueries<'a, 'y> {
@@ -81,6 +81,23 @@ impl ModelQueries<'_, '_> {
             }
         }
         (wanted, summary)
+    }
+
+    /// Returns the rows of a key that the statement `next_of_held_keys` reads, or none if they are an old backlog.
+    fn first_of_held_key<'r>(
+        &self,
+        rows: &'r ModelDatabase,
+        key: &str,
+        backlog_age: Duration,
+    ) -> Vec<&'r ModelRow> {
+        let holds = |row: &&ModelRow| {
+            row.key == Some(key)
+                && row.holds(self.wire.config.on_dead)
+                && !self.request.excluded.confirmed.contains(&row.id)
+        };
+        let first_rows: Vec<&ModelRow> = rows.rows.iter().filter(holds).take(FEW_EVENTS).collect();
+        let old = first_rows.iter().filter(|row| row.created_at + micros(backlog_age) < rows.now).count();
+        if old < FEW_EVENTS { first_rows } else { Vec::new() }
     }
 
     /// Returns the server's time for a search, and counts the part of it that was spent in vain.
@@ -166,6 +183,22 @@ impl ClaimQueries for ModelQueries<'_, '_> {
                     .filter(|row| !excluded.contains(&row.id))
                     .map(|row| (row.id, row.key))
                     .collect(),
+                ClaimScope::HeldKeys { keys, event_types, backlog_age } => {
+                    let is_due = |row: &ModelRow| {
+                        row.status == ModelStatus::Waiting && is_due(row) && !excluded.contains(&row.id)
+                    };
+                    let mut seen = Vec::new();
+                    for key in keys {
+                        let first_rows = self.first_of_held_key(rows, key, *backlog_age);
+                        let head = first_rows.first().filter(|row| is_due(row));
+                        summary.heads.extend(head.map(|row| (row.id, Head::OfKey(key.clone()))));
+                        let may_go = |row: &&ModelRow| {
+                            is_due(row) && event_types.iter().any(|it| it == row.event_type)
+                        };
+                        seen.extend(first_rows.into_iter().take_while(may_go).map(|row| (row.id, row.key)));
+                    }
+                    seen
+                }
                 ClaimScope::Events(ids) => {
                     due.filter(|row| ids.contains(&row.event_id())).map(|row| (row.id, row.key)).collect()
                 }
@@ -177,7 +210,7 @@ impl ClaimQueries for ModelQueries<'_, '_> {
             summary.took = self.time_of_search(scope, &summary);
         }
         let each = match scope {
-            ClaimScope::Keys(keys) => (asked / keys.len().max(1)).max(1),
+            ClaimScope::Keys(keys) | ClaimScope::HeldKeys { keys, .. } => (asked / keys.len().max(1)).max(1),
             _ => usize::MAX,
         };
         let most =
@@ -234,13 +267,10 @@ impl ClaimQueries for ModelQueries<'_, '_> {
         })
     }
 
-    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<(String, Left)>> {
+    fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<LeftEvent>> {
         let on_dead = self.wire.config.on_dead;
         self.round_trip(|rows| {
-            let left = |request: &String| {
-                let Some(row) = rows.rows.iter().find(|row| event_id(row.id) == *request) else {
-                    return Left::NotFound;
-                };
+            let reason = |row: &ModelRow| {
                 let is_held =
                     |key: &str| rows.holding(key, on_dead).next().is_some_and(|head| head.id < row.id);
                 match row.key {
@@ -250,7 +280,15 @@ impl ClaimQueries for ModelQueries<'_, '_> {
                     key => Left::Locked(key.map(Into::into)),
                 }
             };
-            event_ids.iter().map(|id| (id.clone(), left(id))).collect()
+            let left = |event_id: &String| {
+                let row = rows.get(event_id.parse().unwrap());
+                LeftEvent {
+                    event_id: event_id.clone(),
+                    event_type: row.map(|row| row.event_type.into()),
+                    reason: row.map_or(Left::NotFound, reason),
+                }
+            };
+            event_ids.iter().map(left).collect()
         })
     }
 }

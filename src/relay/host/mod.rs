@@ -5,6 +5,7 @@
 //! after `retention`.
 
 pub(super) mod background;
+mod held_keys;
 pub(super) mod preview;
 pub(super) mod requests;
 pub(super) mod retention;

@@ -6,10 +6,13 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::{Receiver, Sender};
 
+use crate::clock;
+use crate::config::Settings;
 use crate::event::{Event, Tally};
-use crate::outbox::{Batch, ClaimScope, Left};
+use crate::outbox::{Batch, ClaimScope, Left, LeftEvent};
 use crate::policy::Settlement;
 
+use super::held_keys::HeldKeys;
 use super::stage1::Answer;
 use crate::relay::cursor::Cursor;
 use crate::relay::key_queues::{KeyState, KeysLeft};
@@ -56,35 +59,44 @@ pub(crate) struct Requests {
     /// The ids of events that were not claimed because an open claim holds their key. They are queued again when a
     /// claim is settled.
     waiting_for_key: Vec<String>,
+    held_keys: HeldKeys,
+    /// True if the callers' events go before the held keys in the next claim. The two take turns, so that neither starves
+    /// the other.
+    is_callers_turn: bool,
     began: Instant,
 }
 
 impl Requests {
-    pub(crate) fn new(inbox: Receiver<Request>, absent: Answer) -> Self {
+    pub(crate) fn new(inbox: Receiver<Request>, config: &Settings) -> Self {
         Self {
             inbox,
-            absent,
+            absent: if config.deletes_confirmed() { Answer::PublishedOrNotFound } else { Answer::NotFound },
             awaited: HashMap::new(),
             to_claim: BTreeMap::new(),
             last_number: 0,
             busy_keys: HashSet::new(),
             waiting_for_key: Vec::new(),
-            began: Instant::now(),
+            held_keys: HeldKeys::new(config.min_age),
+            is_callers_turn: true,
+            began: clock::now(),
         }
     }
 
-    /// Waits at most `limit` for a request. Returns whether any event is waiting to be claimed.
+    /// Waits at most `limit` for a request. Returns whether any event or held key is waiting to be claimed.
     pub(crate) fn wait(&mut self, limit: Duration) -> bool {
         if self.to_claim.is_empty() {
+            let until_due =
+                self.held_keys.next_claim_at().map(|at| at.saturating_duration_since(clock::now()));
+            let limit = until_due.map_or(limit, |time| time.min(limit));
             self.inbox.recv_timeout(limit).into_iter().for_each(|request| self.accept(request));
         }
-        !self.to_claim.is_empty()
+        !self.to_claim.is_empty() || self.held_keys.is_due()
     }
 
     /// Queues the events of a request. If the caller has stopped waiting, the request is dropped, and the relay
     /// publishes its events later.
     fn accept(&mut self, request: Request) {
-        if Instant::now() >= request.until {
+        if clock::now() >= request.until {
             return;
         }
         for (index, event_id) in request.event_ids.into_iter().enumerate() {
@@ -127,6 +139,38 @@ impl Requests {
             let _ = caller.send((index, answer.clone()));
         }
     }
+
+    /// Leaves all unanswered events and all held keys to the relay, because of an outage.
+    pub(crate) fn leave_to_relay(&mut self, reason: String) {
+        self.held_keys.forget_keys();
+        self.finish(&Answer::Left(reason));
+    }
+
+    /// Answers for an event that a claim did not take, unless the event is worth another try.
+    fn answer_left(&mut self, LeftEvent { event_id, reason, .. }: &LeftEvent) {
+        if let Left::Held(key) | Left::Locked(Some(key)) = reason {
+            // One of stage 1's own open claims holds this key, and may merely be waiting for its settle. Try the event
+            // again after that settle.
+            if self.busy_keys.contains(key) && !self.held_keys.has_backlog(key) {
+                return self.waiting_for_key.push(event_id.clone());
+            }
+            // A locked event counts too, because a claim also locks the rows that it then finds held back.
+            self.held_keys.add(key);
+        }
+        let answer = match reason {
+            Left::NotFound => self.absent.clone(),
+            Left::Finished(status) if status == "PUBLISHED" => Answer::AlreadyPublished,
+            Left::Finished(status) => Answer::Finished(status.clone()),
+            Left::Later => Answer::NotDue,
+            Left::Held(_) => Answer::HeldBack,
+            Left::Locked(_) => Answer::BeingSent,
+        };
+        self.answer(event_id, &answer);
+    }
+
+    fn is_time_up(&self) -> bool {
+        clock::since(self.began) >= DRAIN_MAX
+    }
 }
 
 impl Cursor for Requests {
@@ -138,46 +182,46 @@ impl Cursor for Requests {
         };
         self.to_claim = self.awaited.iter_mut().map(again).collect();
         self.waiting_for_key.clear();
-        self.began = Instant::now();
+        self.held_keys.begin_drain();
+        self.began = clock::now();
     }
 
     fn next(&mut self, rows_max: usize, busy_keys: &dyn Fn() -> HashSet<String>) -> Option<ClaimScope> {
-        while self.to_claim.len() < rows_max && self.began.elapsed() < DRAIN_MAX {
+        // The drain cannot end before its claim of held keys does, and callers must not wait for that claim.
+        while self.to_claim.len() < rows_max && (!self.is_time_up() || self.held_keys.is_sending()) {
             match self.inbox.try_recv() {
                 Ok(request) => self.accept(request),
                 Err(_) => break,
             }
         }
         self.busy_keys = busy_keys();
+        let callers_go_first = self.is_callers_turn && !self.to_claim.is_empty();
+        if !callers_go_first && !self.is_time_up() {
+            if let Some(scope) = self.held_keys.scope(&self.busy_keys) {
+                self.is_callers_turn = true;
+                return Some(scope);
+            }
+        }
+        // While held keys are being sent, the callers keep their turn, since some of them may wait for those keys.
+        self.is_callers_turn = self.held_keys.is_sending();
         let firsts = std::iter::from_fn(|| self.to_claim.pop_first());
         let event_ids: Vec<String> = firsts.map(|(_, event_id)| event_id).take(rows_max).collect();
         (!event_ids.is_empty()).then_some(ClaimScope::Events(event_ids))
     }
 
-    fn claimed(&mut self, _: &ClaimScope, batch: &Batch, _: Duration) {
-        self.queue_again(batch.overflow.iter().cloned());
+    fn claimed(&mut self, scope: &ClaimScope, batch: &Batch, took: Duration) {
+        if let ClaimScope::HeldKeys { keys, .. } = scope {
+            self.held_keys.claimed(keys, batch, took);
+        } else {
+            self.queue_again(batch.overflow.iter().cloned());
+            event_types(batch).for_each(|event_type| self.held_keys.allow_type(event_type));
+        }
         for event in &batch.events {
             if let Some(awaited) = self.awaited.get_mut(&event.event_id) {
                 awaited.claimed_key.clone_from(&event.ordering_key);
             }
         }
-        for (event_id, left) in &batch.left {
-            let answer = match left {
-                // One of stage 1's own open claims holds this key, and may merely be waiting for its settle. Try the
-                // event again after that settle.
-                Left::Held(key) | Left::Locked(Some(key)) if self.busy_keys.contains(key) => {
-                    self.waiting_for_key.push(event_id.clone());
-                    continue;
-                }
-                Left::NotFound => self.absent.clone(),
-                Left::Finished(status) if status == "PUBLISHED" => Answer::AlreadyPublished,
-                Left::Finished(status) => Answer::Finished(status.clone()),
-                Left::Later => Answer::NotDue,
-                Left::Held(_) => Answer::HeldBack,
-                Left::Locked(_) => Answer::BeingSent,
-            };
-            self.answer(event_id, &answer);
-        }
+        batch.left.iter().for_each(|event| self.answer_left(event));
     }
 
     fn claim_failed(&mut self, scope: ClaimScope) {
@@ -212,7 +256,8 @@ impl Cursor for Requests {
         );
     }
 
-    fn settled(&mut self, left: KeysLeft, _: &Tally) {
+    fn settled(&mut self, left: KeysLeft, tally: &Tally) {
+        self.held_keys.settled(&left, tally);
         let waiting_for_key = std::mem::take(&mut self.waiting_for_key);
         self.queue_again(waiting_for_key);
         let key_states: HashMap<String, KeyState> = left.keys.into_iter().collect();
@@ -233,6 +278,13 @@ impl Cursor for Requests {
     }
 
     fn is_over(&self) -> bool {
-        self.to_claim.is_empty() && (self.inbox.is_empty() || self.began.elapsed() >= DRAIN_MAX)
+        let has_new_work = !self.inbox.is_empty() || self.held_keys.is_due();
+        self.to_claim.is_empty() && (!has_new_work || self.is_time_up())
     }
+}
+
+/// Returns the types of the events that a claim was asked for, as far as they can be read.
+fn event_types(batch: &Batch) -> impl Iterator<Item = &String> {
+    let taken = batch.events.iter().filter(|row| row.unreadable.is_none()).map(|row| &row.event_type);
+    taken.chain(batch.left.iter().flat_map(|event| &event.event_type))
 }

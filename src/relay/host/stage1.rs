@@ -1,7 +1,8 @@
 //! Stage 1 publishes an event right after the application has committed it, so that the event need not wait for a poll.
 //!
 //! Stage 1 has its own thread, database session and broker connection, so a busy relay does not delay it. Calls that
-//! come at the same time share one claim.
+//! come at the same time share one claim. If an earlier event holds a caller's event back, stage 1 sends that one too
+//! (`held_keys.rs`).
 //!
 //! Stage 1 is only a shortcut: the relay later publishes every event that stage 1 did not. So nothing is lost when
 //! stage 1 fails, is slow or dies, and the application never has to roll anything back.
@@ -16,10 +17,12 @@ use crate::clock;
 use crate::config::Config;
 use crate::config::Settings;
 use crate::error::Result;
+use crate::outbox::Store;
 
 use super::requests::{Request, Requests};
 use super::thread::Thread;
 use crate::relay::Stop;
+use crate::relay::broker::Connector;
 use crate::relay::concurrency::DrainMode;
 use crate::relay::engine::Engine;
 use crate::relay::report::LogScope;
@@ -68,9 +71,11 @@ pub enum Answer {
     Refused(String),
     /// The event was sent and no confirm came, for the given reason. It may have arrived, and will be sent again.
     Unknown(String),
-    /// The event must wait, because an earlier event with the same ordering key has not been published yet. The relay
-    /// sends it later. A call that names very many events of one key can get this answer too: it sends them for about a
-    /// second, and sends at most `batch_rows` of them.
+    /// The event must wait, because an earlier event with the same ordering key has not been published yet. After
+    /// this answer, stage 1 sends the key's waiting events in their order, also those that no call has named.
+    ///
+    /// Stage 1 leaves three things to the relay: an event that has failed, a long backlog that the relay has had for over
+    /// a minute, and an event of a type that no caller has handed to this stage 1, whose route it may not know.
     HeldBack,
     /// The event's `available_at` is in the future.
     NotDue,
@@ -111,8 +116,8 @@ impl Stage1 {
     /// Starts the thread of stage 1, and returns at once. The thread connects at the first call of `publish_now`, so
     /// that call takes some milliseconds longer.
     ///
-    /// Stage 1 ignores `min_age`, because its events are meant to be sent now. During an outage it tries the server
-    /// again after 0.2 to 5 s, and until then answers every call at once with [`Answer::Left`].
+    /// Stage 1 does not wait for `min_age`, because its events are meant to be sent now. During an outage it tries the
+    /// server again after 0.2 to 5 s, and until then answers every call at once with [`Answer::Left`].
     ///
     /// # Errors
     /// Fails if the operating system cannot start a thread.
@@ -125,14 +130,14 @@ impl Stage1 {
     /// # Errors
     /// Fails if the operating system cannot start a thread.
     pub fn start_with(mut config: Settings) -> Result<Self> {
-        config.min_age = Duration::ZERO;
         let (requests, inbox) = bounded(REQUESTS_MAX);
-        let absent = if config.deletes_confirmed() { Answer::PublishedOrNotFound } else { Answer::NotFound };
+        let received = Requests::new(inbox, &config);
+        config.min_age = Duration::ZERO;
         let stop = Stop::new();
         let stopped = stop.clone();
         let thread = Thread::start(
             "outboxd-stage1",
-            move || serve(config, Requests::new(inbox, absent), &stopped),
+            move || serve(config, received, &stopped),
             |reason| {
                 log::error!("stage 1 panicked and has stopped, so only the relay publishes events: {reason}")
             },
@@ -142,7 +147,7 @@ impl Stage1 {
 
     /// Publishes the events with these event ids, whose transaction must be committed. Returns one answer for each id,
     /// in the same order, within `limit`. The call never fails: an event that is not published gets an answer that says
-    /// why, and is left to the relay.
+    /// why, and is sent later.
     ///
     /// The list may be empty or long, and may repeat an id. Events of one key are published in the order of their rows;
     /// if one key has more than `batch_rows` events, list their ids in that order, or some get [`Answer::HeldBack`].
@@ -187,9 +192,6 @@ impl Drop for Shared {
 fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
     let mut engine = Engine::new(config);
     engine.report.logs = LogScope::Outages;
-    // During an outage the server is tried again only after a pause, and not for every caller.
-    let next_try =
-        |it: &Engine| clock::after(it.report.health.retry_after(it.config.interval).unwrap_or_default());
     let (mut try_at, mut write_at) = (Instant::now(), Instant::now());
     while !stop.requested() {
         if !requests.wait(WAKE_UP) {
@@ -206,19 +208,34 @@ fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
             engine.report.idle();
             continue;
         }
-        if Instant::now() >= try_at {
-            if engine.tick(&mut requests, DrainMode::OnRequest, stop).more {
-                continue;
-            }
-            try_at = next_try(&engine);
-        }
-        requests.finish(&match engine.report.health.outage() {
-            Some(trouble) => Answer::Left(trouble.error.to_string()),
-            None => Answer::HeldBack,
-        });
+        publish(&mut engine, &mut requests, &mut try_at, stop);
     }
     if let Err(error) = engine.write_pending(stop) {
         engine.report.record_result(Some(error));
     }
     engine.close();
+}
+
+/// Runs a tick for the waiting requests and held keys. Before `try_at`, it only answers that there is an outage.
+pub(in crate::relay) fn publish<T: Store, B: Connector>(
+    engine: &mut Engine<T, B>,
+    requests: &mut Requests,
+    try_at: &mut Instant,
+    stop: &Stop,
+) {
+    if clock::now() >= *try_at {
+        if engine.tick(requests, DrainMode::OnRequest, stop).more {
+            return;
+        }
+        *try_at = next_try(engine);
+    }
+    match engine.report.health.outage() {
+        Some(trouble) => requests.leave_to_relay(trouble.error.to_string()),
+        None => requests.finish(&Answer::HeldBack),
+    }
+}
+
+/// Returns when the servers may be tried again. During an outage that is only after a pause, and not for every caller.
+fn next_try<T: Store, B: Connector>(engine: &Engine<T, B>) -> Instant {
+    clock::after(engine.report.health.retry_after(engine.config.interval).unwrap_or_default())
 }

@@ -13,7 +13,9 @@ use crate::clock::{self, Throttle};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Identity, Row};
-use crate::outbox::{Batch, ExcludedRows, LateConfirm, Left, Settled, Store, Unsettled, WriteProbe};
+use crate::outbox::{
+    Batch, ExcludedRows, LateConfirm, Left, LeftEvent, Settled, Store, Unsettled, WriteProbe,
+};
 use crate::policy::{self, Settlement};
 
 use super::Stop;
@@ -108,7 +110,7 @@ impl PendingWrites {
         let mut busy_keys = HashSet::new();
         batch.events.retain(|event| {
             let key = &event.ordering_key;
-            let left = match self.confirms.kept.get(&event.id) {
+            let reason = match self.confirms.kept.get(&event.id) {
                 Some((confirm, _)) if applies_to(confirm, event) => Left::Finished("PUBLISHED".into()),
                 None if key.as_ref().is_some_and(|key| busy_keys.contains(key)) || is_in_flight(event.id) => {
                     busy_keys.extend(key.clone());
@@ -116,7 +118,8 @@ impl PendingWrites {
                 }
                 _ => return true,
             };
-            batch.left.push((event.event_id.clone(), left));
+            let event_type = Some(event.event_type.clone());
+            batch.left.push(LeftEvent { event_id: event.event_id.clone(), event_type, reason });
             false
         });
     }

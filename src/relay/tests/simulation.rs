@@ -5,12 +5,12 @@
 //! Each relay blocks where a real one would, and at each such point any relay may act, fail or die: between two
 //! statements of a claim, between two messages, between a confirm and its settle, before and after the commit. The
 //! models cover each SQL statement, triggers that keep a row unchanged, the pool of sessions, and the publisher's
-//! threads and sockets. Stage 1 is not simulated.
+//! threads and sockets.
 //!
 //! A run has two halves. Faults strike in the first, and `checks.rs` sees that nothing is lost or reordered. In the
 //! second the faults stay as they are, and `recovery.rs` sees that the sendable events leave in time.
 //! `incidents.rs` plays the shapes that are too large or too long for such a run. `steady.rs` checks the events that
-//! busy writers go on committing after the faults.
+//! busy writers go on committing after the faults. `stages.rs` plays stage 1 beside a relay.
 //!
 //! Each of these defects, if put into the relay, is found within a few hundred simulated runs: settling before the
 //! confirm, ignoring returned messages, applying a multiple ack to all messages, skipping an event of a key, sending a
@@ -27,6 +27,7 @@ mod incidents;
 mod recovery;
 mod relays;
 mod search;
+mod stages;
 mod steady;
 mod traffic;
 mod world;

@@ -6,6 +6,7 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use corosensei::{Coroutine, Yielder};
+use crossbeam_channel::Receiver;
 
 use crate::clock;
 use crate::config::Settings;
@@ -20,6 +21,8 @@ use crate::publisher::{Job, JobId, JobResult, NodeOrder, State};
 use crate::relay::broker::{Connection, Connector};
 use crate::relay::concurrency::DrainMode;
 use crate::relay::engine::Engine;
+use crate::relay::host::requests::{Request, Requests};
+use crate::relay::host::stage1;
 use crate::relay::walk::Walk;
 use crate::relay::{IDLE_WAKE_UP, Stop};
 use crate::testing::simulated::{Pause, Wish};
@@ -33,15 +36,32 @@ pub(super) struct Servers {
 
 pub(super) type Life = Coroutine<(), Wish, ()>;
 
+/// The work that a simulated process does.
+#[derive(Clone)]
+pub(super) enum Role {
+    Run,
+    /// The process publishes the due events and exits, as `outboxd once` does.
+    Once,
+    /// The process is an application's stage 1, and gets its calls from this channel.
+    Stage1(Receiver<Request>),
+}
+
 /// Starts a relay's process as a coroutine.
-pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &Stop, runs_once: bool) -> Life {
+pub(super) fn life(relay: usize, servers: &Servers, config: &Settings, stop: &Stop, role: Role) -> Life {
     let (servers, config, stop) = (servers.clone(), Box::new(config.clone()), stop.clone());
     Coroutine::new(move |yielder: &Yielder<(), Wish>, ()| {
         let pause = |wish| yielder.suspend(wish);
-        let wire = Wire { rows: servers.rows, pause: &pause, config: (*config).clone(), relay };
+        let mut wire = Wire { rows: servers.rows, pause: &pause, config: (*config).clone(), relay };
+        if matches!(role, Role::Stage1(_)) {
+            wire.config.min_age = Duration::ZERO;
+        }
         let connector = ModelledConnector { hub: servers.hub, pause: &pause, relay };
         let mut engine = Engine::on(ModelOutbox::new(wire), connector, *config);
-        if runs_once { once(&mut engine, &stop) } else { run(&mut engine, &stop, &pause) }
+        match role {
+            Role::Run => run(&mut engine, &stop, &pause),
+            Role::Once => once(&mut engine, &stop),
+            Role::Stage1(inbox) => serve(&mut engine, inbox, &stop, &pause),
+        }
     })
 }
 
@@ -52,6 +72,19 @@ fn once(engine: &mut ModelEngine<'_>, stop: &Stop) {
     let mut walk = Walk::new();
     walk.is_thorough = true;
     while engine.tick(&mut walk, DrainMode::Poll, stop).more {}
+}
+
+/// Serves calls like the thread of `Stage1`. It polls the channel, because a coroutine must not block on it.
+fn serve(engine: &mut ModelEngine<'_>, inbox: Receiver<Request>, stop: &Stop, pause: &Pause<'_>) {
+    let mut requests = Requests::new(inbox, &engine.config);
+    let mut try_at = clock::now();
+    while !stop.requested() {
+        if requests.wait(Duration::ZERO) {
+            stage1::publish(engine, &mut requests, &mut try_at, stop);
+        } else {
+            pause(Wish::Time(Duration::from_millis(10)));
+        }
+    }
 }
 
 /// Polls in a loop like `Relay::run`, but without logging, purging, or waking early when events are committed.

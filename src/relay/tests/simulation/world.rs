@@ -7,18 +7,20 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use corosensei::CoroutineResult;
+use crossbeam_channel::Receiver;
 
 use crate::config::OnDead;
 use crate::config::Settings;
 use crate::outbox::tests::rows::{ModelDatabase, micros};
 use crate::publisher::tests::session::BrokerHub;
 use crate::relay::Stop;
+use crate::relay::host::requests::Request;
 use crate::testing::simulated::{Chance, Wish, set_clock};
 
 use super::checks;
 use super::faults::{self, FaultMix, Faults};
 use super::recovery;
-use super::relays::{Life, Servers, life};
+use super::relays::{Life, Role, Servers, life};
 use super::search;
 use super::traffic::{Backlog, QUEUES, Routing, Writers, keep, meddle, stays_blocked, tidy_up};
 
@@ -37,6 +39,7 @@ const QUICK_STEP_MAX: u64 = 6_000;
 
 /// One simulated relay process, with the time at which it runs next.
 pub(super) struct RelayProcess {
+    role: Role,
     pub(super) life: Option<Life>,
     pub(super) stop: Stop,
     pub(super) config: Settings,
@@ -52,6 +55,20 @@ pub(super) struct RelayProcess {
 }
 
 impl RelayProcess {
+    fn new(role: Role, config: Settings, pace: u64) -> Self {
+        Self {
+            role,
+            life: None,
+            stop: Stop::new(),
+            config,
+            wakes_at: 0,
+            wakes_on_answer: false,
+            frozen_until: 0,
+            stays_away: false,
+            pace,
+        }
+    }
+
     /// Returns the time from which the process is neither frozen nor waiting for its start, or has ended for good.
     pub(super) fn is_steady_from(&self, now: u64) -> u64 {
         match (&self.life, self.stays_away) {
@@ -86,8 +103,6 @@ pub(super) struct World {
     in_transit_at: u64,
     start: Instant,
     pub(super) steps: u64,
-    /// True if each relay publishes the due events and exits, as `outboxd once` does.
-    runs_once: bool,
 }
 
 impl World {
@@ -126,7 +141,6 @@ impl World {
             in_transit_at: 0,
             start: Instant::now(),
             steps: 0,
-            runs_once: false,
             servers,
             chance,
         };
@@ -137,16 +151,7 @@ impl World {
         for _ in 0..relays {
             let config = world.config();
             let pace = world.chance.between(900, 1_100);
-            let mut relay = RelayProcess {
-                life: None,
-                stop: Stop::new(),
-                config,
-                wakes_at: 0,
-                wakes_on_answer: false,
-                frozen_until: 0,
-                stays_away: false,
-                pace,
-            };
+            let mut relay = RelayProcess::new(Role::Run, config, pace);
             relay.wakes_at = world.chance.between(0, 2 * SECOND);
             world.relays.push(relay);
         }
@@ -155,6 +160,12 @@ impl World {
         search::draw_long_backlog(&mut world);
         search::draw_busy_relay(&mut world);
         world
+    }
+
+    /// Adds a process that runs stage 1, with the settings of the first relay.
+    pub(super) fn start_stage1(&mut self, inbox: Receiver<Request>) {
+        let (config, pace) = (self.relays[0].config.clone(), self.chance.between(900, 1_100));
+        self.relays.push(RelayProcess::new(Role::Stage1(inbox), config, pace));
     }
 
     /// Draws the broker's speed. A confirm takes from 1 ms to half of the shortest `publish_timeout`.
@@ -214,8 +225,8 @@ impl World {
     /// Lets the writers finish, and then runs all relays once, at about the same time. Returns the events that they leave
     /// behind, except those of the keys that were blocked from the beginning.
     pub(super) fn play_once(&mut self) -> Vec<i64> {
-        (self.runs_once, self.writers.stream) = (true, None);
-        self.relays.iter_mut().for_each(|relay| relay.wakes_at = u64::MAX);
+        self.writers.stream = None;
+        self.relays.iter_mut().for_each(|relay| (relay.role, relay.wakes_at) = (Role::Once, u64::MAX));
         while self.writers.acts_at().is_some() {
             self.step();
         }
@@ -322,8 +333,8 @@ impl World {
         let relay = &mut self.relays[number];
         if relay.life.is_none() {
             relay.stop = Stop::new();
-            relay.life = Some(life(number, &self.servers, &relay.config, &relay.stop, self.runs_once));
-            relay.stays_away |= self.runs_once;
+            relay.life = Some(life(number, &self.servers, &relay.config, &relay.stop, relay.role.clone()));
+            relay.stays_away |= matches!(relay.role, Role::Once);
         }
         let Some(life) = relay.life.as_mut() else { return };
         let wish = match life.resume(()) {

@@ -1,6 +1,7 @@
 //! Stage 1 (`Stage1::publish_now`) publishes committed events at once, and leaves any that it cannot send to the relay.
 
 mod asked;
+mod held_keys;
 mod order;
 mod settling;
 mod together;

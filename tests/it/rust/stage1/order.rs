@@ -6,11 +6,16 @@ use std::time::Duration;
 use outboxd::relay::{Answer, Stage1};
 use outboxd::{NewEvent, append, append_all};
 
-use super::{now, stage1};
+use super::stage1;
 use crate::harness::{Direction, Proxy, unique, wait_until};
 use crate::world::{DEADLINE, World};
 
-fn append_keyed(client: &mut postgres::Client, queue: &str, key: &str, count: usize) -> Vec<String> {
+pub(super) fn append_keyed(
+    client: &mut postgres::Client,
+    queue: &str,
+    key: &str,
+    count: usize,
+) -> Vec<String> {
     let mut tx = client.transaction().unwrap();
     let ids = append_all(&mut tx, &vec![NewEvent::new(queue).ordering_key(key); count]).unwrap();
     tx.commit().unwrap();
@@ -48,16 +53,6 @@ fn the_next_event_of_a_key_is_published_although_the_previous_claim_is_still_ope
 }
 
 #[test]
-fn an_event_is_held_back_by_an_earlier_event_of_its_key_that_was_not_requested() {
-    let mut world = World::new();
-    let (queue, stage1) = (world.queue(), stage1(&world));
-    let ids = append_keyed(&mut world.client, &queue, "k", 2);
-    assert_eq!(now(&stage1, &ids[1]), Answer::HeldBack);
-    assert_eq!(stage1.publish_now(&ids, DEADLINE), [Answer::Published, Answer::Published]);
-    assert_eq!(world.arrivals(&queue), ids);
-}
-
-#[test]
 fn a_locked_event_is_reported_as_being_sent_and_holds_its_key_back() {
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), stage1(&world));
@@ -67,7 +62,9 @@ fn a_locked_event_is_reported_as_being_sent_and_holds_its_key_back() {
     holder.execute("select from event_outbox where event_id = $1 for no key update", &[&ids[0]]).unwrap();
     assert_eq!(stage1.publish_now(&ids, DEADLINE), [Answer::BeingSent, Answer::HeldBack]);
     holder.rollback().unwrap();
-    assert_eq!(stage1.publish_now(&ids, DEADLINE), [Answer::Published, Answer::Published]);
+    // The answers depend on whether stage 1 has already come back to the key by itself.
+    stage1.publish_now(&ids, DEADLINE);
+    world.wait_for_published(2);
     assert_eq!(world.arrivals(&queue), ids);
 }
 

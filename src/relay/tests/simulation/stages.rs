@@ -1,0 +1,151 @@
+//! Plays both stages at the default settings: a relay, and up to three processes that call stage 1 after each commit.
+//!
+//! All processes write to the same few ordering keys. Some calls come late, so that others overtake them, and some never
+//! come. The relay sends nothing for half a minute, so only stage 1 can keep such a key on time.
+
+use std::time::Duration;
+
+use crossbeam_channel::{Sender, bounded, unbounded};
+
+use crate::clock;
+use crate::config::Settings;
+use crate::outbox::tests::rows::{ModelRow, event_id};
+use crate::relay::host::requests::Request;
+
+use super::checks;
+use super::faults::lose_connections;
+use super::incidents::{self, pass_time, quiet_world, write};
+use super::traffic::{QUEUES, Routing};
+use super::world::{SECOND, World};
+
+const KEYS: [&str; 3] = ["a", "b", "c"];
+
+/// One event is committed in each step.
+const STEP: u64 = SECOND / 15;
+
+/// An event is late if it is unfinished this long after a call for it. The modelled servers are slow, and several
+/// processes may have to take turns on a key.
+const ON_TIME: u64 = 2 * SECOND;
+
+struct Stages {
+    world: World,
+    processes: Vec<Sender<Request>>,
+    /// True if each process has an event type of its own, as separate services have.
+    has_services: bool,
+    last_row: i64,
+    coming: Vec<Call>,
+    made: Vec<Call>,
+}
+
+struct Call {
+    at: u64,
+    process: usize,
+    row: i64,
+}
+
+/// These runs are long, so they take only every fourth seed of the incidents.
+fn seeds() -> impl Iterator<Item = u64> {
+    incidents::seeds().step_by(4)
+}
+
+#[test]
+fn a_busy_key_stays_on_time_although_calls_are_left_out_or_overtake_each_other() {
+    for seed in seeds() {
+        let mut stages = Stages::draw(seed);
+        stages.play(5 * SECOND, 0, Stages::assert_on_time);
+        stages.play(40 * SECOND, 20, Stages::assert_on_time);
+        assert_eq!(stages.finish(), 0, "with SIM_SEED={seed}, events were sent twice");
+    }
+}
+
+/// No call is left out here, because only the next call of the same service would make up for it.
+#[test]
+fn services_that_share_their_keys_stay_on_time() {
+    for seed in seeds() {
+        let mut stages = Stages { has_services: true, ..Stages::draw(seed) };
+        stages.play(20 * SECOND, 0, Stages::assert_on_time);
+        assert_eq!(stages.finish(), 0, "with SIM_SEED={seed}, events were sent twice");
+    }
+}
+
+#[test]
+fn busy_keys_are_on_time_again_after_an_outage() {
+    for seed in seeds() {
+        let mut stages = Stages::draw(seed);
+        stages.play(5 * SECOND, 20, |_| ());
+        lose_connections(&mut stages.world, true);
+        stages.world.servers.hub.borrow_mut().broker.is_up = false;
+        let outage = stages.world.chance.between(SECOND, 120 * SECOND);
+        stages.play(outage, 20, |_| ());
+        stages.world.servers.hub.borrow_mut().broker.is_up = true;
+        stages.play(20 * SECOND + outage / 3, 20, |_| ());
+        stages.play(5 * SECOND, 20, Stages::assert_on_time);
+        stages.finish();
+    }
+}
+
+impl Stages {
+    fn draw(seed: u64) -> Self {
+        let mut world = quiet_world(seed, Routing::ByType);
+        let mut processes = Vec::new();
+        for _ in 0..3 - seed % 3 {
+            let (requests, inbox) = unbounded();
+            world.start_stage1(inbox);
+            processes.push(requests);
+        }
+        let defaults = Settings::defaults();
+        for relay in &mut world.relays {
+            (relay.config.interval, relay.config.min_age) = (defaults.interval, defaults.min_age);
+        }
+        Self { world, processes, has_services: false, last_row: 0, coming: Vec::new(), made: Vec::new() }
+    }
+
+    /// Commits events for `time`, and calls `check` after each. If `misses_one_in` is zero, no call is left out.
+    fn play(&mut self, time: u64, misses_one_in: u64, check: impl Fn(&mut Self)) {
+        let until = self.world.now + time;
+        while self.world.now < until {
+            let call = self.commit();
+            if !self.world.chance.one_in(misses_one_in) {
+                self.coming.push(call);
+            }
+            pass_time(&mut self.world, STEP);
+            self.make_calls();
+            check(self);
+        }
+    }
+
+    fn commit(&mut self) -> Call {
+        let chance = &mut self.world.chance;
+        let process = usize::try_from(chance.below(self.processes.len() as u64)).unwrap();
+        let delay = if chance.one_in(5) { chance.below(SECOND / 2) } else { 0 };
+        let (key, queue) = (chance.pick(&KEYS), QUEUES[if self.has_services { process } else { 0 }]);
+        write(&mut self.world, 1, queue, |row| row.key = key);
+        self.last_row += 1;
+        Call { at: self.world.now + delay, process, row: self.last_row }
+    }
+
+    fn make_calls(&mut self) {
+        while let Some(place) = self.coming.iter().position(|call| call.at <= self.world.now) {
+            let call = self.coming.remove(place);
+            let (answers, _) = bounded(1);
+            let until = clock::after(Duration::MAX);
+            let request = Request { event_ids: vec![event_id(call.row)], answers, until };
+            assert!(self.processes[call.process].send(request).is_ok());
+            self.made.push(call);
+        }
+    }
+
+    fn assert_on_time(&mut self) {
+        let World { seed, now, servers, .. } = &self.world;
+        let rows = servers.rows.borrow();
+        self.made.retain(|call| rows.get(call.row).is_some_and(ModelRow::is_unfinished));
+        let late = self.made.iter().find(|call| call.at + ON_TIME < *now).and_then(|call| rows.get(call.row));
+        assert!(late.is_none(), "with SIM_SEED={seed}, this event still waits at {now} µs: {late:?}");
+    }
+
+    /// Checks that no event is lost or reordered, and returns the number of duplicates.
+    fn finish(mut self) -> u64 {
+        self.world.finish();
+        checks::at_the_end(&self.world)
+    }
+}
