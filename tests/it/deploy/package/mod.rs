@@ -1,5 +1,6 @@
 //! The Debian package: its contents, its installation into a scratch root, and the installed files.
 
+mod cron;
 mod manual;
 
 use std::collections::BTreeMap;
