@@ -62,8 +62,8 @@ chaos-cluster: prepare ## the chaos run on a broker of three nodes; it also time
 chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=kill-switch-off for one of them
 	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --test chaos -- mutants
 
-# This installs packages of Python, Node.js, PHP and Ruby. CI does not run it.
-interop: prepare ## run the recipes of docs/stacks.md and docs/consumers.md with the real tools, which it installs
+# This installs packages of Python, Node.js, PHP, Ruby and Java. CI does not run it.
+interop: prepare ## run the recipes of docs/stacks.md, consumers.md and first-stage.md with the real tools, which it installs
 	@sh tests/prerequisites.sh interop
 	python3 -m venv target/interop
 	target/interop/bin/pip install --quiet celery cloudevents 'faststream[rabbit]' pika \

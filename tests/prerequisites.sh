@@ -74,6 +74,10 @@ if [ "${1:-}" = interop ]; then
         dpkg -s "ruby-$package" >/dev/null 2>&1 || need "a part of Rails" "ruby-$package"
     done
     has sql-migrate || need "sql-migrate" sql-migrate
+    has javac || need "a Java compiler" default-jdk-headless
+    for package in librabbitmq-client-java libpostgresql-jdbc-java; do
+        dpkg -s "$package" >/dev/null 2>&1 || need "a client library for Java" "$package"
+    done
 fi
 
 # A folder's name is in PATH only after the next login, so rustup's own folder is looked at too.

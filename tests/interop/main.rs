@@ -2,11 +2,12 @@
 //! framework, and delivers it again after a crash. The consumers beside this file read the queue that their recipe names.
 //! Each handler prints its process id and what it got, and then sleeps for `WORK_SECONDS`.
 //!
-//! The module `stacks` runs the recipes of `docs/stacks.md`.
+//! The module `stacks` runs the recipes of `docs/stacks.md`, and `first_stage` runs that of `docs/first-stage.md`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 #![allow(clippy::print_stderr, dead_code, unreachable_pub, unused_imports)]
 
+mod first_stage;
 #[path = "../it/harness/mod.rs"]
 mod harness;
 mod recipes;
