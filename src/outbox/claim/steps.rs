@@ -236,6 +236,99 @@ fn count_fitting(rows: &[Locked], bytes_max: usize) -> (usize, usize) {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Config;
+    use crate::event::Event;
+
+    /// A table whose rows are all due. The row with the id 2 has an ordering key.
+    struct Table {
+        ids: Vec<i64>,
+        /// The server's time for listing the ids.
+        listing: Duration,
+        /// The statements that the claim has run to find its events.
+        statements: Vec<&'static str>,
+    }
+
+    impl ClaimQueries for Table {
+        fn begin(&mut self) -> Result<()> {
+            Ok(())
+        }
+
+        fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)> {
+            self.statements.push("list");
+            Ok((self.ids.clone(), self.listing))
+        }
+
+        fn rollback(&mut self) -> Result<()> {
+            Ok(())
+        }
+
+        fn lock(&mut self, scope: &ClaimScope, _: usize) -> Result<(Vec<Locked>, SpanSummary)> {
+            let mut ids = self.ids.clone();
+            if let ClaimScope::Range { after, last, .. } = scope {
+                self.statements.push("lock");
+                ids.retain(|id| after < id && id <= last);
+            } else {
+                self.statements.push("search");
+            }
+            let locked = |id| Locked { id, bytes: 1, key: (id == 2).then(|| "k".into()) };
+            Ok((ids.into_iter().map(locked).collect(), SpanSummary::default()))
+        }
+
+        fn list_unfinished(&mut self, _: &[String], _: &[i64]) -> Result<Vec<(usize, i64)>> {
+            Ok(vec![(0, 2)])
+        }
+
+        fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>> {
+            Ok(ids.iter().map(|id| Event::new(*id, "01", "t").into()).collect())
+        }
+
+        fn why_not_claimed(&mut self, _: &[String]) -> Result<Vec<(String, Left)>> {
+            Ok(Vec::new())
+        }
+    }
+
+    /// Runs the first claim of a poll on a table with `rows` rows. Returns the claim's statements and its batch.
+    fn poll(expects_few: bool, rows: usize, listing: Duration) -> (Vec<&'static str>, Batch) {
+        let scope = ClaimScope::Span {
+            scan: ScanKind::Pass,
+            after: i64::MIN,
+            rows: 100,
+            is_first: true,
+            expects_few,
+        };
+        let request = ClaimRequest::new(scope, 100, crate::clock::now());
+        let config = Settings::from(Config::new("postgres://h/d", "amqp://h").unwrap());
+        let mut table = Table { ids: (1..).take(rows).collect(), listing, statements: Vec::new() };
+        let batch = take(&mut table, Search::new(&request, &config, usize::MAX)).unwrap();
+        (table.statements, batch)
+    }
+
+    #[test]
+    fn a_claim_that_expects_few_events_searches_only_after_a_long_or_slow_list() {
+        let quick = CHEAP_TIME - Duration::from_millis(1);
+        for (name, expects_few, rows, listing, expected) in [
+            ("no event", true, 0, quick, &["list"][..]),
+            ("one event", true, 1, quick, &["list", "lock"]),
+            ("few events", true, FEW_EVENTS - 1, quick, &["list", "lock"]),
+            ("a long list", true, FEW_EVENTS, quick, &["list", "search"]),
+            ("a slow list", true, 0, CHEAP_TIME, &["list", "search"]),
+            ("many are expected", false, 1, quick, &["search"]),
+        ] {
+            let (statements, batch) = poll(expects_few, rows, listing);
+            assert_eq!(statements, expected, "{name}");
+            assert_eq!(batch.events.len(), rows, "{name}");
+        }
+    }
+
+    /// With any other report, the relay's next claim would be a search.
+    #[test]
+    fn a_claim_without_a_search_reports_a_cheap_read_of_the_whole_table() {
+        for rows in [0, 1, 3] {
+            let (_, batch) = poll(true, rows, Duration::ZERO);
+            assert_eq!((batch.span.rows, batch.rows_in_vain, batch.more_after), (rows, 0, None));
+            assert!(batch.span.took < CHEAP_TIME && !batch.span.skips_scheduled, "{batch:?}");
+        }
+    }
 
     #[test]
     fn a_claim_stays_within_batch_bytes_unless_it_has_a_single_event() {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use super::*;
 use crate::event::{Event, Row};
-use crate::outbox::Head;
+use crate::outbox::{CHEAP_TIME, Head};
 use crate::relay::key_queues::KeyState;
 use crate::testing::simulated::set_clock;
 
@@ -55,20 +55,28 @@ struct Model {
     rows: BTreeMap<i64, State>,
     rows_read: usize,
     claims: usize,
+    /// The number of claims that did not expect few events, and so could not do without a search.
+    searches: usize,
+    /// The server's time for each claim.
+    server_time: Duration,
 }
 
 impl Model {
+    fn new(rows: BTreeMap<i64, State>) -> Self {
+        set_clock(Some(Instant::now()));
+        Self { walk: Walk::new(), rows, rows_read: 0, claims: 0, searches: 0, server_time: Duration::ZERO }
+    }
+
     /// Returns a relay that has polled a table whose rows 1 to `blocked` cannot be sent.
     fn beside(blocked: i64) -> Self {
-        set_clock(Some(Instant::now()));
         let rows = (1..=blocked).map(|id| (id, State::Blocked)).collect();
-        let mut model = Self { walk: Walk::new(), rows, rows_read: 0, claims: 0 };
+        let mut model = Self::new(rows);
         model.drain();
         if blocked > 0 {
             set_clock(Some(clock::after(COMMIT_DELAY)));
             model.drain();
         }
-        (model.rows_read, model.claims) = (0, 0);
+        (model.rows_read, model.claims, model.searches) = (0, 0, 0);
         model
     }
 
@@ -120,10 +128,12 @@ impl Model {
         let mut batch = batch_of_span(&span, rows, &locked, ROWS_MAX);
         batch.span.first_early =
             span.iter().copied().find(|id| matches!(self.rows[id], State::YoungUntil(at) if at > now));
+        batch.span.took = self.server_time;
         end_range(&mut batch, scope, ROWS_MAX);
         self.rows.retain(|id, _| !locked.contains(id));
         self.rows_read += span.len();
         self.claims += 1;
+        self.searches += usize::from(!matches!(scope, ClaimScope::Span { expects_few: true, .. }));
         batch
     }
 
@@ -273,9 +283,8 @@ fn a_revisit_during_a_pass_ends_the_pause_after_a_slow_claim_of_the_newest_rows(
 
 #[test]
 fn even_a_thorough_walk_finds_the_events_of_a_revisit_before_its_backlog_ends() {
-    set_clock(Some(Instant::now()));
     let rows = (1..=5000).map(|id| (id, if id == 7 { State::Blocked } else { State::Due })).collect();
-    let mut model = Model { walk: Walk::new(), rows, rows_read: 0, claims: 0 };
+    let mut model = Model::new(rows);
     model.walk.is_thorough = true;
     model.drain_for(5);
     model.rows.insert(7, State::Due);
@@ -310,6 +319,32 @@ fn a_poll_expects_few_events_only_after_a_pass_that_could_send_each_of_its_few_r
         let scope = model.walk.next(ROWS_MAX, &HashSet::new).unwrap();
         assert_eq!(matches!(scope, ClaimScope::Span { expects_few: true, .. }), expected, "{due}, {blocked}");
     }
+}
+
+#[test]
+fn no_poll_needs_a_search_while_events_come_one_by_one_and_the_server_answers_quickly() {
+    let mut model = Model::beside(0);
+    model.server_time = CHEAP_TIME / 2;
+    for id in 1..=40 {
+        model.rows.insert(id, State::Due);
+        model.run(2 * SECOND, SECOND);
+        assert!(model.is_sent(id));
+    }
+    assert_eq!((model.claims, model.searches), (80, 0));
+}
+
+#[test]
+fn polls_search_after_a_slow_answer_and_stop_searching_after_two_quick_polls() {
+    let mut model = Model::beside(0);
+    model.server_time = CHEAP_TIME;
+    model.run(SECOND, SECOND);
+    model.server_time = Duration::ZERO;
+    model.run(2 * SECOND, SECOND);
+    assert!(model.searches > 0);
+
+    model.searches = 0;
+    model.run(10 * SECOND, SECOND);
+    assert_eq!(model.searches, 0);
 }
 
 #[test]

@@ -1,14 +1,23 @@
 //! A relay that polls an empty table, or finds a few events, makes the server plan little. These tests count the statements
 //! in the server's log.
+//!
+//! A relay rightly searches after a slow answer, so the number of searches depends on the machine's load. The unit tests
+//! of `outbox/claim/steps.rs` and `relay/walk.rs` check when a claim searches, with times that they choose.
+
+use std::fs::File;
+use std::io::{Seek, SeekFrom, read_to_string};
 
 use crate::harness::{Pooler, Postgres, PostgresOptions, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// Each of these texts is in one kind of statement.
 const BEGIN: &str = "set local plan_cache_mode";
+const TABLE_LOCK: &str = "explain (costs off)";
+const ROLLBACK: &str = "statement: rollback";
 const LIST: &str = "select id::bigint as first_id";
 const SEARCH: &str = "with span as materialized";
 const LOCK: &str = "for no key update skip locked";
+const SETTLE: &str = ": update";
 
 /// A session has prepared its statements after this many polls.
 const POLLS: usize = 40;
@@ -18,7 +27,7 @@ struct Day {
     queue: String,
     server: Postgres,
     /// The length of the server's log when the count began.
-    counted_from: usize,
+    counted_from: u64,
 }
 
 impl Day {
@@ -35,16 +44,19 @@ impl Day {
         self.world.start(&["--interval", "10ms", "--min-age", "0s"])
     }
 
+    /// Returns the server's log since the count began.
     fn log(&self) -> String {
-        std::fs::read_to_string(self.server.log_path()).unwrap()
+        let mut log = File::open(self.server.log_path()).unwrap();
+        log.seek(SeekFrom::Start(self.counted_from)).unwrap();
+        read_to_string(log).unwrap()
     }
 
     fn begin_count(&mut self) {
-        self.counted_from = self.log().len();
+        self.counted_from = self.server.log_path().metadata().unwrap().len();
     }
 
     fn count(&self, text: &str) -> usize {
-        self.log()[self.counted_from..].matches(text).count()
+        self.log().matches(text).count()
     }
 
     /// Begins a new count, and waits for [`POLLS`] further polls.
@@ -53,33 +65,53 @@ impl Day {
         wait_until("the relay polls", DEADLINE, || (self.count(BEGIN) >= POLLS).then_some(()));
     }
 
-    /// Begins a new count, and lets the relay publish [`POLLS`] events one by one. Every second one has an ordering key.
-    fn trickle(&mut self, relay: &Proc) {
+    /// Begins a new count, and lets the relay publish one event. `key` is its ordering key, as SQL.
+    fn publish(&mut self, relay: &Proc, key: &str) {
+        let published = self.world.published();
         self.begin_count();
+        self.world.insert_with(&self.queue, "{}", "ordering_key", key);
+        self.world.wait_for_published_by(relay, published + 1);
+    }
+
+    /// Lets the relay publish [`POLLS`] events one by one. Every second one has an ordering key.
+    fn trickle(&mut self, relay: &Proc) {
         for key in ["null", "'k'"].repeat(POLLS / 2) {
-            let published = self.world.published();
-            self.world.insert_with(&self.queue, "{}", "ordering_key", key);
-            self.world.wait_for_published_by(relay, published + 1);
+            self.publish(relay, key);
         }
     }
 }
 
-/// The bounds are not zero, because a relay rightly searches after a slow answer, which a busy machine may give.
-fn needs_hardly_any_search(day: &mut Day, relay: &Proc) {
-    day.idle();
-    assert!(day.count(LOCK) < day.count(BEGIN) / 2, "{} of {}", day.count(LOCK), day.count(BEGIN));
-    day.trickle(relay);
-    assert!(day.count(SEARCH) < day.count(BEGIN) / 2, "{} of {}", day.count(SEARCH), day.count(BEGIN));
+/// Shows that each kind of claim without a search runs on a real server, however rarely that server answers quickly.
+fn wait_for_claims_without_a_search(day: &mut Day, relay: &Proc) {
+    day.begin_count();
+    wait_until("an idle poll tries to lock no row", DEADLINE, || {
+        let log = day.log();
+        let mut polls = log.split(TABLE_LOCK).skip(1).filter_map(|rest| rest.split_once(ROLLBACK));
+        polls.any(|(statements, _)| !statements.contains(LOCK)).then_some(())
+    });
+    for key in ["null", "'k'"] {
+        wait_until(&format!("an event with the key {key} is claimed without a search"), DEADLINE, || {
+            day.publish(relay, key);
+            let log = day.log();
+            // The settle ends the claim that has taken the event.
+            let (until_settle, _) = log.split_once(SETTLE)?;
+            let (_, claim) = until_settle.rsplit_once(TABLE_LOCK)?;
+            (claim.contains(LOCK) && !claim.contains(SEARCH)).then_some(())
+        });
+    }
 }
 
 #[test]
 fn a_relay_with_a_direct_connection_needs_no_search_and_prepares_its_beginning_and_its_settle() {
     let mut day = Day::new();
     let relay = day.start();
-    needs_hardly_any_search(&mut day, &relay);
-    day.trickle(&relay);
-    assert!(day.count("explain (costs off) execute") > 0);
-    assert!(day.count("execute <unnamed>: update") < POLLS, "no settle was prepared");
+    // Each session prepares its own statements, and sessions are replaced by age. So no number of events is sure to be enough.
+    wait_until("a claim's beginning and its settle are prepared", DEADLINE, || {
+        day.publish(&relay, "null");
+        let is_settle_prepared = day.count(SETTLE) > day.count(&format!("execute <unnamed>{SETTLE}"));
+        (is_settle_prepared && day.count(&format!("{TABLE_LOCK} execute")) > 0).then_some(())
+    });
+    wait_for_claims_without_a_search(&mut day, &relay);
 }
 
 #[test]
@@ -88,7 +120,8 @@ fn a_relay_behind_a_pooler_needs_no_search_and_prepares_nothing() {
     let pooler = Pooler::to(day.server.port(), &["default_pool_size = 1"]);
     day.world.database.url = pooler.url(&day.world.database.name);
     let relay = day.start();
-    needs_hardly_any_search(&mut day, &relay);
+    day.trickle(&relay);
+    wait_for_claims_without_a_search(&mut day, &relay);
     let mut server_session = day.world.database.connect();
     let prepared = server_session.query_typed("select name from pg_prepared_statements", &[]).unwrap();
     assert!(prepared.is_empty(), "{prepared:?}");
