@@ -3,10 +3,10 @@
 
 use std::sync::mpsc;
 use std::thread;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use outboxd::config::Config;
-use outboxd::relay::{Happening, Relay, Stopped};
+use outboxd::relay::{Happening, Relay, Stop, Stopped};
 use postgres::Client;
 
 use super::{Batch, EVENTS, RUN, TERMINATE_CLAIMS, behind_a_proxy};
@@ -24,10 +24,50 @@ fn wait_for_sessions(client: &mut Client, count: i64, condition: &str) {
     });
 }
 
-/// The relay once waited for its second claim, which waited for the migration, which waited for the first claim. And a
-/// migration that began with `create index` was granted that lock beside the claim, and then deadlocked with its settle.
+/// The relay once waited for its second claim, which waited for a migration, which waited for the first claim.
+///
+/// A policy holds the second claim here. A migration would hold it only for the two seconds of its `lock_timeout`, and
+/// a busy machine may need longer than that to settle the first claim.
 #[test]
-fn a_migration_waits_for_the_open_claim_and_not_for_the_next_one() {
+fn an_open_claim_is_settled_while_the_next_claim_waits_for_a_lock() {
+    let mut world = World::new();
+    let (queue, broker, role) = (world.queue(), world.proxy_broker(), world.create_role("select, update"));
+    world.insert(&queue, "{}");
+    world.sql(
+        "create function hold() returns bool language plpgsql set lock_timeout = 0 as
+            'begin perform pg_advisory_xact_lock_shared(1); return true; end';
+         create policy reading on event_outbox for select using (true);
+         create policy locking on event_outbox for update using (case when id > 11 then hold() else true end);
+         alter table event_outbox enable row level security;
+         select pg_advisory_lock(1)",
+    );
+    let mut config = Config::new(&role.url, &world.amqp_url).unwrap();
+    config.claim.batch_rows = 10;
+    let mut relay = Relay::new(config);
+    assert_eq!(relay.tick(&Stop::new()).tally.published, 1);
+
+    // The first claim takes the rows 2 to 11, and stays open until the second claim waits.
+    broker.stall(Direction::ToClient);
+    world.insert_many(&queue, 20);
+    let draining = thread::spawn(move || relay.tick(&Stop::new()));
+    let waiting_since = |world: &mut World| -> Option<String> {
+        let sql = "select query_start::text from pg_stat_activity
+            where datname = current_database() and wait_event = 'advisory'";
+        world.client.query_opt(sql, &[]).unwrap().map(|row| row.get(0))
+    };
+    let since = wait_until("the second claim waits", DEADLINE, || waiting_since(&mut world));
+    broker.heal();
+    world.wait_for_published(11);
+    assert_eq!(waiting_since(&mut world), Some(since), "the settle waited until the second claim timed out");
+
+    world.sql("select pg_advisory_unlock(1)");
+    assert_eq!(draining.join().unwrap().tally.published, 20);
+}
+
+/// A migration that began with `create index` was once granted that lock beside the claim, and then deadlocked with the
+/// claim's settle.
+#[test]
+fn a_migration_runs_after_the_open_claim_and_before_the_next_one() {
     for migration in [
         "alter table event_outbox add column note text",
         "create index on event_outbox (event_type); alter table event_outbox add column note text",
@@ -54,10 +94,8 @@ fn a_migration_waits_for_the_open_claim_and_not_for_the_next_one() {
         let migrating =
             thread::spawn(move || other.batch_execute(&format!("begin; {migration}")).map(|()| other));
         wait_for_sessions(&mut world.client, 1, "wait_event_type = 'Lock'");
-        let began = Instant::now();
         drop(go_on);
         let mut other = migrating.join().unwrap().unwrap();
-        assert!(began.elapsed() < Duration::from_secs(2), "{migration} waited for the relay's lock_timeout");
         let settled = other.query("select from event_outbox where status = 'PUBLISHED'", &[]).unwrap();
         assert_eq!(settled.len(), 10, "{migration}");
         other.batch_execute("commit").unwrap();
