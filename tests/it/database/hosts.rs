@@ -1,6 +1,8 @@
 //! Several database hosts in one URL. Standbys are skipped, a dead or silent host does not use up the time of the next,
 //! and the relay follows a failover.
 
+use std::time::Instant;
+
 use super::{RUN, amqp_url, goes_on, lines, port};
 use crate::harness::{Behaviour, Hostile, Postgres, PostgresOptions, Proc, Servers, free_port, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init, outboxd_on, servers_env};
@@ -28,17 +30,19 @@ fn the_relay_skips_a_standby_and_uses_it_after_its_promotion() {
     wait_until("the standby has followed", DEADLINE, || {
         (follower.query_one(published, &[]).unwrap().get::<_, i64>(0) == 1).then_some(())
     });
+    let outage_began = Instant::now();
     primary.kill();
     let line = relay.wait_for_line("sending is paused until it ends", DEADLINE);
     let (last, of_standby) = (world.database.url.clone(), format!("127.0.0.1:{}", standby.port()));
     wait_until(&format!("both are tried:\n{relay}"), DEADLINE, || {
-        (lines(&relay, "msg=\"outage continues\"") > 3).then_some(())
+        (lines(&relay, "msg=\"outage continues\"") >= 10).then_some(())
     });
     let told = relay.output().1;
     assert!(told.contains(&of_standby) && told.contains("database does not allow writes"), "{line}\n{told}");
     assert!(!told.contains(&last), "{told}");
-    // The pause starts at 200 ms and doubles, so there must be fewer than 12 attempts by now.
-    assert!(lines(&relay, "msg=\"outage continues\"") < 12, "{relay}");
+    // The relay tries once at each poll, which is every 200 ms. A few more attempts may come as the outage begins.
+    let attempts = lines(&relay, "msg=\"outage continues\"") as u128;
+    assert!(attempts <= outage_began.elapsed().as_millis() / 200 + 3, "{relay}");
     follower.query_one("select pg_promote()", &[]).unwrap();
     relay.wait_for_line("the database is usable again after", DEADLINE);
     world.client = follower;

@@ -28,6 +28,7 @@ fn blocked(keys: usize) -> (World, String) {
 fn a_running_relay_does_not_rescan_blocked_keys_for_each_new_event() {
     let (mut world, queue) = blocked(30_000);
     let (_, one_search) = share_read(&mut world, |world| world.once(&["--min-age", "0s"], 0));
+    let began = Instant::now();
     let (_, forty_events) = share_read(&mut world, |world| {
         let relay = world.start(&RUN);
         for count in 1..=40 {
@@ -38,7 +39,10 @@ fn a_running_relay_does_not_rescan_blocked_keys_for_each_new_event() {
         }
         relay.kill();
     });
-    assert!(forty_events < 4.0 * one_search, "{forty_events} against {one_search}");
+    // The sweep reads these rows again at most every twelve seconds, however few events are sent in that time.
+    let sweeps = began.elapsed().as_secs_f64() / 12.0;
+    let read_max = (4.0 + sweeps) * one_search;
+    assert!(forty_events < read_max, "{forty_events} against {one_search}, with {sweeps} sweeps");
 }
 
 #[test]
