@@ -118,7 +118,11 @@ fn one_claim_goes_past_the_too_old_events_of_a_key_and_sends_the_others() {
     world.once(&["--min-age", "0s", "--max-age", "1h"], 0);
     let young = Vec::from_iter(ids.iter().skip(1).step_by(2).map(|id| world.row(*id).event_id));
     assert_eq!((world.arrivals(&queue), world.count("EXPIRED")), (young, 5));
-    assert_eq!(world.client.query("select distinct xmin::text from event_outbox", &[]).unwrap().len(), 1);
+    // A claim leaves the rest of a key to the next claim after a second, so the number of claims depends on the load.
+    let sent_by_the_same_claim = "select from event_outbox as expired
+        join event_outbox as later on later.id > expired.id and later.xmin = expired.xmin
+        where expired.status = 'EXPIRED' and later.status = 'PUBLISHED'";
+    assert!(!world.client.query(sent_by_the_same_claim, &[]).unwrap().is_empty());
 }
 
 #[test]

@@ -5,7 +5,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
 use std::process::Stdio;
 use std::thread;
-use std::time::{Duration, Instant};
 
 use super::{QUICK, Urls};
 use crate::harness::{Direction, Proc, Proxy, free_port, wait_until};
@@ -80,14 +79,14 @@ fn a_relay_exits_on_sigterm_although_nobody_reads_its_log() {
     let queue = world.queue();
     let (_reader, stderr) = full();
     let urls = Urls::of(&world);
-    let mut relay = Proc::spawn_onto(stderr, OUTBOXD, &[&["run"], &QUICK[..]].concat(), &urls.and(&[]));
+    // A relay that waited for its log until the end of this grace period would miss the deadline.
+    let arguments = [&["run", "--grace", "5m"], &QUICK[..]].concat();
+    let mut relay = Proc::spawn_onto(stderr, OUTBOXD, &arguments, &urls.and(&[]));
     world.insert(&queue, "{}");
     world.wait_for_published_by(&relay, 1);
-    let asked = Instant::now();
     relay.signal("TERM");
     let ended = relay.wait(DEADLINE);
     assert_eq!(ended.code, Some(0), "{ended:?}");
-    assert!(asked.elapsed() < Duration::from_secs(5), "{:?}", asked.elapsed());
 }
 
 #[test]
