@@ -282,7 +282,7 @@ mod tests {
             Ok(ids.iter().map(|id| Event::new(*id, "01", "t").into()).collect())
         }
 
-        fn why_not_claimed(&mut self, _: &[String]) -> Result<Vec<(String, Left)>> {
+        fn why_not_claimed(&mut self, _: &[String]) -> Result<Vec<LeftEvent>> {
             Ok(Vec::new())
         }
     }
