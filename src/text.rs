@@ -68,6 +68,12 @@ pub(crate) fn is_hidden(c: char) -> bool {
     c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') || turns(c)
 }
 
+/// Escapes control and invisible characters, so that text from a table row cannot forge a line or move the terminal's
+/// cursor.
+pub(crate) fn one_line(text: &str) -> String {
+    escaped(text, is_hidden, char::escape_default)
+}
+
 /// Splits the text before the first unescaped character for which `is_end` is true. A backslash escapes the next
 /// character. Returns the first part without the escaping backslashes, and the remaining text.
 pub(crate) fn unescaped(text: &str, is_end: fn(char) -> bool) -> (String, &str) {

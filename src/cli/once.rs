@@ -93,7 +93,8 @@ pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
             silent: run.as_ref().map(|it| it.silent.clone()).unwrap_or_default(),
             figures: run.as_ref().and_then(|it| it.figures.clone()),
         };
-        monitoring::write_last_run(&path, &last);
+        // A failure does not change the exit code, which describes the run.
+        monitoring::write_last_run(&path, &last).unwrap_or_else(print::error);
     }
     match run {
         Some(run) if asked.json => print::line(run.json(asked, error.as_deref(), exit)),

@@ -13,7 +13,7 @@ use super::exit::Exit;
 use super::logging;
 use crate::error::Error;
 
-pub(crate) use logging::one_line;
+pub(crate) use crate::text::one_line;
 
 /// The first error that occurred while writing to standard output.
 static LOST: OnceLock<io::Error> = OnceLock::new();

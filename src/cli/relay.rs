@@ -1,5 +1,6 @@
 //! `outboxd run`: starts the relay, and stops it on a signal.
 
+use std::io::{self, ErrorKind};
 use std::thread;
 
 use crossbeam_channel::Sender;
@@ -34,7 +35,7 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
     let relay = Relay::with(config.clone()).observed_by(ignored_file::warn_at_refusal(ignored_file));
     let mut relay = match monitoring::start(&config, relay) {
         Ok(relay) => relay,
-        Err(exit) => return exit,
+        Err(error) => return monitoring_failed(&error),
     };
     // systemd is told that the service is ready even if a server is down, because the relay waits for the server.
     if let Some(mut notifier) = manager.ready(monitoring::silence_max(config.database.open_timeout)) {
@@ -47,6 +48,18 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
     relay.close();
     logging::info("stopped", &total.counts().collect::<Vec<_>>());
     Exit::Done
+}
+
+/// Prints why monitoring could not start, and returns the exit code.
+fn monitoring_failed(error: &io::Error) -> Exit {
+    print::error(error);
+    match error.kind() {
+        // These two errors may be temporary: another relay is still stopping, or the network is still starting.
+        ErrorKind::AddrInUse | ErrorKind::AddrNotAvailable => Exit::Unavailable,
+        ErrorKind::PermissionDenied => Exit::Denied,
+        ErrorKind::Other => Exit::Internal,
+        _ => Exit::Configuration,
+    }
 }
 
 /// Returns an observer that logs what the relay waits for if its first successful poll finds no due event. With the

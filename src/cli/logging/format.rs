@@ -7,7 +7,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use log::kv::{Error, Key, Value, VisitSource};
 use log::{Level, Record};
 
-use crate::text::{cut, escaped, is_hidden};
+use crate::text::{cut, escaped, is_hidden, one_line};
 
 /// A value in a log line is cut after this many characters.
 const TEXT_MAX: usize = 2000;
@@ -108,12 +108,6 @@ fn priority(level: Level) -> u8 {
 /// Returns whether this character may appear in a value without quotes.
 fn is_plain(c: char) -> bool {
     !c.is_whitespace() && !is_hidden(c) && !"=\"\\".contains(c)
-}
-
-/// Escapes control and invisible characters, so that text from a table row cannot forge a line or move the terminal's
-/// cursor.
-pub(crate) fn one_line(text: &str) -> String {
-    escaped(text, is_hidden, char::escape_default)
 }
 
 /// Returns `text` in quotes, with JSON's escapes, so that text from a table row cannot forge a log line or move the

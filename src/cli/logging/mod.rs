@@ -19,7 +19,6 @@ use log::{Level, LevelFilter, Record};
 use crate::config::LogFormat;
 use format::{Style, dropped};
 
-pub(crate) use format::one_line;
 use queue::Queue;
 pub(crate) use queue::write_until_taken;
 

@@ -4,7 +4,7 @@
 //! relay only briefly, while another thread holds the lock on the numbers.
 
 mod failures;
-pub(super) mod file;
+pub(crate) mod file;
 mod gather;
 mod health;
 mod histogram;
@@ -16,16 +16,15 @@ mod request;
 mod serve;
 mod text;
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
-use super::exit::Exit;
-use super::print;
 use crate::config::Settings;
 use crate::relay::{Happening, Relay};
+use crate::text::one_line;
 use numbers::Numbers;
 use page::Deployment;
 use request::Reply;
@@ -53,17 +52,13 @@ impl SharedNumbers {
 /// the numbers. Does nothing unless `metrics_addr` or `metrics_file` is set.
 ///
 /// # Errors
-/// Fails if the address cannot be bound or a thread cannot be started. The reason is printed. The exit code is 69 if
-/// the failure to bind may be temporary.
-pub(crate) fn start(config: &Settings, relay: Relay) -> Result<Relay, Exit> {
+/// Fails if the address cannot be bound or a thread cannot be started. Only the latter has the kind `Other`.
+pub(crate) fn start(config: &Settings, relay: Relay) -> io::Result<Relay> {
     if config.metrics_addr.is_none() && config.metrics_file.is_none() {
         return Ok(relay);
     }
     let shared = SharedNumbers(Arc::new(Mutex::new(Numbers { interval: config.interval, ..Numbers::new() })));
-    let no_thread = |error: std::io::Error| {
-        print::error(format_args!("starting a thread failed: {error}"));
-        Exit::Internal
-    };
+    let no_thread = |error| io::Error::other(format!("starting a thread failed: {error}"));
     if let Some(addr) = config.metrics_addr {
         let listener = listen(addr)?;
         let (shared, deployment) = (shared.clone(), Deployment::of(config));
@@ -83,20 +78,16 @@ pub(crate) fn start(config: &Settings, relay: Relay) -> Result<Relay, Exit> {
     }))
 }
 
-fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
+fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
     let listener = serve::bind(addr).and_then(|it| it.local_addr().map(|addr| (it, addr)));
     let (listener, bound) = listener.map_err(|error| {
-        let (hint, exit) = match error.kind() {
-            // These two errors may be temporary: another relay is still stopping, or the network is still starting.
-            ErrorKind::AddrInUse => {
-                (": another program, or another relay, already listens there", Exit::Unavailable)
-            }
-            ErrorKind::AddrNotAvailable => (": this machine does not have that address", Exit::Unavailable),
-            ErrorKind::PermissionDenied => (": use a port above 1023", Exit::Denied),
-            _ => ("", Exit::Configuration),
+        let hint = match error.kind() {
+            ErrorKind::AddrInUse => ": another program, or another relay, already listens there",
+            ErrorKind::AddrNotAvailable => ": this machine does not have that address",
+            ErrorKind::PermissionDenied => ": use a port above 1023",
+            _ => "",
         };
-        print::error(format_args!("listening on metrics_addr {addr} failed: {error}{hint}"));
-        exit
+        io::Error::new(error.kind(), format!("listening on metrics_addr {addr} failed: {error}{hint}"))
     })?;
     log::info!("metrics, health and the status page are at http://{bound}/");
     if !bound.ip().is_loopback() {
@@ -107,19 +98,19 @@ fn listen(addr: SocketAddr) -> Result<TcpListener, Exit> {
     Ok(listener)
 }
 
-/// Writes the metrics file of `once`. A failure is printed and does not change the exit code.
-pub(crate) fn write_last_run(path: &Path, run: &LastRun) {
+/// Writes the metrics file of `once`.
+pub(crate) fn write_last_run(path: &Path, run: &LastRun) -> Result<(), String> {
     let last_success = match run.succeeded {
         true => Some(text::unix(run.ended)),
         false => file::last_value(path, "outboxd_last_success_timestamp_seconds"),
     };
-    file::write(path, &text::of_once(run, last_success)).unwrap_or_else(print::error);
+    file::write(path, &text::of_once(run, last_success))
 }
 
 fn reply(path: &str, deployment: &Deployment, numbers: &Numbers) -> Reply {
     let verdict = |problem: Option<String>| match problem {
         None => Reply::plain(200, "ok"),
-        Some(problem) => Reply::plain(503, print::one_line(&problem)),
+        Some(problem) => Reply::plain(503, one_line(&problem)),
     };
     match path {
         "/" => Reply {

@@ -12,7 +12,6 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use super::failures::{Became, FailureGroup};
 use super::health;
 use super::numbers::{Numbers, ServerRecord};
-use crate::cli::print;
 use crate::config::Settings;
 use crate::config::TableName;
 use crate::diagnosis::ServerState;
@@ -75,7 +74,7 @@ pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
     }
     // Replace control characters with their escape sequences. This is safe on finished HTML, because the escapes
     // contain no character that is special in HTML.
-    let main = print::one_line(&Page { deployment, numbers, now }.main(&findings).into_string());
+    let main = text::one_line(&Page { deployment, numbers, now }.main(&findings).into_string());
     String::from(html! { (DOCTYPE) html lang="en" {
         head {
             meta charset="utf-8";
