@@ -120,6 +120,7 @@ pub mod error;
 pub mod event;
 #[doc(hidden)]
 pub mod message;
+mod monitoring;
 pub mod outbox;
 pub mod policy;
 #[doc(hidden)]

@@ -28,7 +28,7 @@ fn each_client_library_is_used_only_in_its_own_modules() {
         ("clap::", &["cli/"]),
         ("env_logger::", &["cli/"]),
         ("signal_hook::", &["cli/"]),
-        ("httparse::", &["cli/monitoring/"]),
+        ("httparse::", &["monitoring/"]),
         ("std::env::", &["cli/", "main.rs"]),
     ];
     let mut crossings = Vec::new();

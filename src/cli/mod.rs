@@ -15,7 +15,6 @@ mod init;
 mod installed;
 mod invocation;
 mod logging;
-mod monitoring;
 mod once;
 mod operate;
 mod preview;

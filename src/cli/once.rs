@@ -12,7 +12,6 @@ use serde_json::{Value, json};
 
 use super::exit::Exit;
 use super::flags::{switch, valued};
-use super::monitoring::{self, LastRun};
 use super::operate::merged;
 use super::print;
 use super::progress::{Progress, WorkTotal};
@@ -23,6 +22,7 @@ use crate::config::parse_duration;
 use crate::diagnosis::events::at_least;
 use crate::error::finding::Finding;
 use crate::event::Tally;
+use crate::monitoring::{self, LastRun};
 use crate::outbox::{BacklogSample, Outbox};
 use crate::relay::Trouble;
 use crate::shell;

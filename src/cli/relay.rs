@@ -7,10 +7,11 @@ use crossbeam_channel::Sender;
 
 use super::exit::Exit;
 use super::systemd::Manager;
-use super::{ignored_file, logging, monitoring, once, print, signals};
+use super::{ignored_file, logging, once, print, signals};
 use crate::config::Settings;
 use crate::diagnosis::events;
 use crate::error::finding::Finding;
+use crate::monitoring;
 use crate::outbox::{self, Outbox, sample_backlog};
 use crate::publisher;
 use crate::relay::{Happening, Relay, Stop};

@@ -8,13 +8,13 @@ use crossbeam_channel::{Receiver, at, bounded, never, select};
 
 use super::Once;
 use crate::cli::ignored_file;
-use crate::cli::monitoring::Figures;
 use crate::cli::progress::Count;
 use crate::config::Settings;
 use crate::diagnosis::events;
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
+use crate::monitoring::Figures;
 use crate::outbox::{BacklogSample, Outbox, are_many_scheduled, sample_backlog};
 use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::source::Mover;

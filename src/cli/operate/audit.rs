@@ -16,12 +16,12 @@ use crate::cli::document;
 use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, valued};
-use crate::cli::monitoring::file;
 use crate::cli::print::{self, one_line};
 use crate::cli::progress::{self, Progress};
 use crate::config::Problems;
 use crate::config::read::Input;
 use crate::error::Result;
+use crate::monitoring::file;
 use crate::outbox::{Audit, Audited, Missing, Outbox};
 
 /// The clap ids of `--grace`, `--routing-key` and `--metrics-file`. They differ from the relay's settings of the same

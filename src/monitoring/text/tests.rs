@@ -100,7 +100,7 @@ fn once() -> String {
 fn the_metrics_text_matches_the_golden_files() {
     for (file, text) in [("run.golden", run()), ("once.golden", once())] {
         assert!(!text.contains("untyped"), "a metric is not in metrics.txt: {text}");
-        let path = format!("{}/src/cli/monitoring/text/{file}", env!("CARGO_MANIFEST_DIR"));
+        let path = format!("{}/src/monitoring/text/{file}", env!("CARGO_MANIFEST_DIR"));
         if std::env::var_os("OUTBOXD_WRITE_GOLDEN").is_some() {
             std::fs::write(&path, &text).unwrap();
         }
