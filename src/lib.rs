@@ -146,6 +146,7 @@ pub use {
     config::{Config, Settings},
     error::{Error, Result},
     event::NewEvent,
+    monitoring::Monitor,
     outbox::{Outbox, Writer, append, append_all, inbox},
     relay::{Relay, Stage1},
 };

@@ -11,7 +11,7 @@ use super::{ignored_file, logging, once, print, signals};
 use crate::config::Settings;
 use crate::diagnosis::events;
 use crate::error::finding::Finding;
-use crate::monitoring;
+use crate::monitoring::{self, Monitor};
 use crate::outbox::{self, Outbox, sample_backlog};
 use crate::publisher;
 use crate::relay::{Happening, Relay, Stop};
@@ -33,11 +33,10 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
     // The warning about an ignored `outboxd.toml` is logged at the start too, not only when an event is refused. If
     // that file defines a source, the source's rows would otherwise wait unnoticed.
     ignored_file.iter().for_each(Finding::log);
-    let relay = Relay::with(config.clone()).observed_by(ignored_file::warn_at_refusal(ignored_file));
-    let mut relay = match monitoring::start(&config, relay) {
-        Ok(relay) => relay,
-        Err(error) => return monitoring_failed(&error),
-    };
+    let mut relay = Relay::with(config.clone()).observed_by(ignored_file::warn_at_refusal(ignored_file));
+    if let Err(error) = start_monitoring(&config, &mut relay) {
+        return monitoring_failed(&error);
+    }
     // systemd is told that the service is ready even if a server is down, because the relay waits for the server.
     if let Some(mut notifier) = manager.ready(monitoring::silence_max(config.database.open_timeout)) {
         relay = relay.observed_by(move |happening| notifier.observe(happening));
@@ -49,6 +48,16 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
     relay.close();
     logging::info("stopped", &total.counts().collect::<Vec<_>>());
     Exit::Done
+}
+
+/// Monitors the relay if `metrics_addr` or `metrics_file` is set.
+fn start_monitoring(config: &Settings, relay: &mut Relay) -> io::Result<()> {
+    // The port is bound first, so that a relay which was started twice does not overwrite the other's metrics file.
+    match config.metrics_addr.map(monitoring::listen).transpose()? {
+        Some(listener) => Monitor::start(relay)?.serve_on(listener).map(drop),
+        None if config.metrics_file.is_some() => Monitor::start(relay).map(drop),
+        None => Ok(()),
+    }
 }
 
 /// Prints why monitoring could not start, and returns the exit code.

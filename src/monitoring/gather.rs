@@ -16,6 +16,7 @@ use crate::outbox::{
     Backlog, BacklogSample, BlockedKeys, Filter, List, OldSnapshot, Outbox, Status, Unfinished, backoff_end,
     refusals, sample_backlog, statuses,
 };
+use crate::relay::Stop;
 use crate::source::Survey;
 
 /// The table is read this often, unless the pause after a slow read lasts longer.
@@ -85,19 +86,28 @@ impl Figures {
     }
 }
 
-/// Starts the monitoring thread, which runs until the process exits. A message on `changes` asks it to read the table
+/// Starts the monitoring thread, which runs until `stop` is requested. A message on `changes` asks it to read the table
 /// again soon.
 ///
 /// # Errors
 /// Fails if the operating system cannot start a thread.
-pub(super) fn start(shared: &SharedNumbers, config: &Settings, changes: Receiver<()>) -> std::io::Result<()> {
+pub(super) fn start(
+    shared: &SharedNumbers,
+    config: &Settings,
+    changes: Receiver<()>,
+    stop: Stop,
+) -> std::io::Result<()> {
     let shared = shared.clone();
     let outbox = Outbox::with(config);
-    let mut reader = TableReader { outbox, shared: shared.clone(), changes, pause_ends: Instant::now() };
+    let mut reader =
+        TableReader { outbox, shared: shared.clone(), changes, stop, pause_ends: Instant::now() };
     let path = config.metrics_file.clone();
     thread::Builder::new().name("outboxd-watch".into()).spawn(move || {
         let (mut next_read, mut is_failing) = (0, false);
         for sample in 0.. {
+            if reader.stop.requested() {
+                return;
+            }
             if sample >= next_read && Instant::now() >= reader.pause_ends {
                 // If the database does not answer, `next_read` stays unchanged, so the next sample tries again.
                 if reader.read() {
@@ -125,6 +135,7 @@ struct TableReader {
     outbox: Outbox,
     shared: SharedNumbers,
     changes: Receiver<()>,
+    stop: Stop,
     /// The table is not read again before this moment.
     pause_ends: Instant,
 }
@@ -133,14 +144,12 @@ impl TableReader {
     /// Waits until `until`. Meanwhile it reads the table whenever the relay reports a change, but never during the
     /// pause after the previous read.
     fn follow_changes(&mut self, until: Instant) {
-        let sleep_until = |moment: Instant| thread::sleep(moment.saturating_duration_since(Instant::now()));
-        while self.pause_ends < until {
-            sleep_until(self.pause_ends);
+        while self.pause_ends < until && !self.stop.wait_until(self.pause_ends) {
             if self.changes.recv_deadline(until).is_err() || !self.read() {
                 break;
             }
         }
-        sleep_until(until);
+        self.stop.wait_until(until);
     }
 
     /// Reads the table, and starts the pause. Returns whether the database answered.

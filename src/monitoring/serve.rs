@@ -9,9 +9,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use crossbeam_channel::{Receiver, bounded};
 use socket2::{Domain, Socket, Type};
 
 use super::request::{self, HEAD_MAX, HttpHead, Reply};
+use crate::relay::Stop;
 
 /// The server keeps at most `CONNECTIONS_MAX` connections open, and accepts at most `ACCEPTED_MAX` new ones before it
 /// serves the open ones again.
@@ -37,6 +39,29 @@ const REFUSED_PAUSE: Duration = Duration::from_millis(200);
 
 /// The system keeps this many connections waiting to be accepted. `TcpListener::bind` asks for the same number.
 const BACKLOG: i32 = 128;
+
+/// Dropping a server waits at most this long to wake its thread, and as long again for the port to close.
+const DROP_MAX: Duration = Duration::from_millis(500);
+
+/// A handle on the HTTP server's thread. Dropping the handle closes the port, so that another relay can have it.
+#[derive(Debug)]
+pub(super) struct HttpServer {
+    addr: SocketAddr,
+    stop: Stop,
+    closed: Receiver<()>,
+}
+
+impl Drop for HttpServer {
+    fn drop(&mut self) {
+        self.stop.request();
+        // The idle thread blocks in `accept`, so only a connection wakes it.
+        if self.addr.ip().is_unspecified() {
+            self.addr.set_ip(Ipv4Addr::LOCALHOST.into());
+        }
+        let _ = TcpStream::connect_timeout(&self.addr, DROP_MAX);
+        let _ = self.closed.recv_timeout(DROP_MAX);
+    }
+}
 
 /// Listens on `addr`. The address `[::]` means all IPv4 and IPv6 addresses, or all IPv4 addresses on a host without
 /// IPv6, so that the same container image works on every network.
@@ -69,20 +94,22 @@ fn bind_both_families(addr: SocketAddr) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// Starts the HTTP server's thread, which runs until the process exits. `answer` returns the reply for a path.
+/// Starts the HTTP server's thread. `answer` returns the reply for a path.
 ///
 /// # Errors
 /// Fails if the operating system cannot start a thread.
 pub(super) fn start(
     listener: TcpListener,
     answer: impl Fn(&str) -> Reply + Send + 'static,
-) -> io::Result<()> {
-    let is_local = listener.local_addr()?.ip().is_loopback();
+) -> io::Result<HttpServer> {
+    let (addr, stop) = (listener.local_addr()?, Stop::new());
+    let (is_local, stopped) = (addr.ip().is_loopback(), stop.clone());
+    let (has_closed, closed) = bounded(1);
     let respond = move |head: &[u8]| respond(head, is_local, &answer);
     thread::Builder::new().name("outboxd-http".into()).spawn(move || {
         let mut connections = Vec::new();
         let mut pause = PAUSE_MIN;
-        loop {
+        while !stopped.requested() {
             let mut moved = accept(&listener, &mut connections);
             connections.retain_mut(|it: &mut Visitor| {
                 let step = it.step(&respond);
@@ -95,8 +122,10 @@ pub(super) fn start(
                 thread::sleep(pause);
             }
         }
+        drop(listener);
+        let _ = has_closed.send(());
     })?;
-    Ok(())
+    Ok(HttpServer { addr, stop, closed })
 }
 
 /// Accepts waiting connections, and returns whether there were any. If no connection is open, it blocks until one

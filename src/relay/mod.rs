@@ -205,8 +205,16 @@ impl Relay {
     /// ```
     #[must_use]
     pub fn observed_by(mut self, observer: impl FnMut(Happening<'_>) + Send + 'static) -> Self {
-        self.engine.report.observers.push(Box::new(observer));
+        self.add_observer(observer);
         self
+    }
+
+    pub(crate) fn add_observer(&mut self, observer: impl FnMut(Happening<'_>) + Send + 'static) {
+        self.engine.report.observers.push(Box::new(observer));
+    }
+
+    pub(crate) fn settings(&self) -> &Settings {
+        &self.engine.config
     }
 
     /// Polls until `stop` is requested, and returns the tally of all ticks. The first poll is at once. Later polls come
