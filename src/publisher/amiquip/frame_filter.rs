@@ -18,6 +18,8 @@
 //! between, the client drops the remaining frames and answers `close-ok`. The broker treats a method in the middle of
 //! a message as a protocol error, and ends the whole connection (505 UNEXPECTED_FRAME). So [`MessageCompleter`] first
 //! writes filler for the missing frames. The broker ignores that message, because its channel is closing.
+//!
+//! [`LoginWriter`] puts the password into the login, because the client must not know it (`password.rs`).
 
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
@@ -27,6 +29,7 @@ use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use mio::net::TcpStream;
 use mio::{Evented, Poll, PollOpt, Ready, Token};
 
+use super::password;
 use crate::message::FRAME_MAX;
 
 /// These four constants are AMQP's frame types: method, content header, content body and heartbeat.
@@ -96,6 +99,8 @@ pub(super) struct FrameFilter {
     left: usize,
     /// The start of an incomplete frame, which has been read from the stream but not yet passed to the client.
     buffered: Vec<u8>,
+    /// This is `None` once the login is written, or if the login needs no password.
+    login: Option<LoginWriter>,
     outgoing: MessageCompleter,
 }
 
@@ -106,10 +111,12 @@ impl FrameFilter {
         stream: Box<dyn ByteStream>,
         socket: TcpStream,
         heartbeat_s: u16,
+        password: Option<String>,
         progress: Arc<HandshakeProgress>,
     ) -> Self {
         let outgoing = MessageCompleter::default();
-        Self { stream, socket, heartbeat_s, progress, left: 0, buffered: Vec::new(), outgoing }
+        let login = password.map(|password| LoginWriter { password, written: 0 });
+        Self { stream, socket, heartbeat_s, progress, left: 0, buffered: Vec::new(), login, outgoing }
     }
 
     /// Validates and patches the frames in `bytes`. Returns how many bytes may be passed to the client; the remaining
@@ -202,6 +209,12 @@ impl Read for FrameFilter {
 
 impl Write for FrameFilter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
+        if let Some(login) = &mut self.login {
+            if let Some(count) = login.write(bytes, &mut self.stream)? {
+                self.login = None;
+                return Ok(count);
+            }
+        }
         self.outgoing.write(bytes, &mut self.stream)
     }
 
@@ -223,6 +236,34 @@ impl Evented for FrameFilter {
 
     fn deregister(&self, poll: &Poll) -> io::Result<()> {
         self.socket.deregister(poll)
+    }
+}
+
+/// Writes the client's login with the real password. Like [`MessageCompleter`], it relies on the client passing whole
+/// frames, and passing them again if the stream would block.
+struct LoginWriter {
+    password: String,
+    /// How many bytes of the changed frame the stream has accepted.
+    written: usize,
+}
+
+impl LoginWriter {
+    /// If `bytes` begin with the login, writes that whole frame and returns its original length. The login always comes
+    /// first, because the broker asks for it only after it has read all earlier bytes.
+    fn write(&mut self, bytes: &[u8], stream: &mut impl Write) -> io::Result<Option<usize>> {
+        let Some((head, _)) = FrameHead::read(bytes) else { return Ok(None) };
+        let method = bytes.get(FrameHead::LENGTH..head.frame_length() - 1);
+        let Some(method) = method.and_then(|it| password::put_into(it, &self.password)) else {
+            return Ok(None);
+        };
+        let frame = build_frame(METHOD, head.channel, &method);
+        while let Some(rest) = frame.get(self.written..).filter(|rest| !rest.is_empty()) {
+            match stream.write(rest)? {
+                0 => return Err(io::ErrorKind::WriteZero.into()),
+                count => self.written += count,
+            }
+        }
+        Ok(Some(head.frame_length()))
     }
 }
 
@@ -318,9 +359,13 @@ impl UnwrittenPart {
             Self::Header => (HEADER, [&[0, 60][..], &[0; 12]].concat()),
             Self::Body(left) => (BODY, vec![0; usize::try_from(left).unwrap_or(PIECE).min(PIECE)]),
         };
-        let size = u32::try_from(payload.len()).unwrap_or_default();
-        [&[kind][..], &channel.to_be_bytes(), &size.to_be_bytes(), &payload, &[END_MARK]].concat()
+        build_frame(kind, channel, &payload)
     }
+}
+
+fn build_frame(kind: u8, channel: u16, payload: &[u8]) -> Vec<u8> {
+    let size = u32::try_from(payload.len()).unwrap_or_default();
+    [&[kind][..], &channel.to_be_bytes(), &size.to_be_bytes(), payload, &[END_MARK]].concat()
 }
 
 #[cfg(test)]

@@ -15,6 +15,7 @@ use crate::message::FRAME_MAX;
 use super::client::{Client, spawn_with_result};
 use super::convert::opening_failed;
 use super::frame_filter::{ByteStream, FrameFilter, HandshakeProgress};
+use super::password::PLACEHOLDER;
 use super::socket::KillSwitch;
 #[cfg(feature = "tls")]
 use super::tls;
@@ -112,7 +113,8 @@ impl Handshake {
         };
         // This conversion makes the socket non-blocking.
         let socket = mio::net::TcpStream::from_stream(socket).map_err(broken)?;
-        let filter = FrameFilter::new(stream, socket, address.heartbeat_s, Arc::clone(progress));
+        let password = (!address.external).then(|| address.password.clone());
+        let filter = FrameFilter::new(stream, socket, address.heartbeat_s, password, Arc::clone(progress));
         let options = ConnectionOptions::default()
             .auth(auth(address))
             .virtual_host(address.vhost.clone())
@@ -146,5 +148,5 @@ fn auth(address: &BrokerAddress) -> Auth {
     if address.external {
         return Auth::External;
     }
-    Auth::Plain { username: address.user.clone(), password: address.password.clone() }
+    Auth::Plain { username: address.user.clone(), password: PLACEHOLDER.into() }
 }

@@ -35,7 +35,7 @@ fn read(sent: &[u8], piece: usize) -> io::Result<(Vec<u8>, u32)> {
     let socket = TcpStream::from_stream(std::net::TcpStream::connect(listener.local_addr()?)?)?;
     let progress = Arc::new(HandshakeProgress::new());
     let stream = Box::new(Pieces(sent.to_vec(), piece));
-    let mut filter = FrameFilter::new(stream, socket, 300, Arc::clone(&progress));
+    let mut filter = FrameFilter::new(stream, socket, 300, None, Arc::clone(&progress));
     let (mut filtered, mut buffer) = (Vec::new(), vec![0; 4_096]);
     loop {
         match filter.read(&mut buffer)? {

@@ -1,4 +1,5 @@
-//! Tests that half-written messages are completed, however few bytes the stream accepts at a time.
+//! Tests that half-written messages are completed and that the login gets its password, however few bytes the stream
+//! accepts at a time.
 
 use crate::publisher::amiquip::frame_filter::*;
 
@@ -130,4 +131,24 @@ fn messages_are_completed_on_several_channels_that_close_at_once() {
     ];
     let expected: Vec<u8> = missing.iter().zip(&ends).flat_map(|(it, end)| [&it[..], end].concat()).collect();
     assert_eq!(written(&[sent.clone(), ends.concat()]), [sent, expected].concat());
+}
+
+#[test]
+fn the_login_is_written_once_with_the_password_in_place_of_the_placeholder() {
+    // The user's name equals the placeholder, and must stay as it is.
+    let start_ok = |password: &str| {
+        let response = format!("\0{}\0{password}", password::PLACEHOLDER);
+        let length = u32::try_from(response.len()).unwrap().to_be_bytes();
+        let before = b"\0\x0A\0\x0B\0\0\0\x03\x01xV\x05PLAIN";
+        frame(METHOD, 0, &[&before[..], &length, response.as_bytes(), b"\x05en_US"].concat())
+    };
+    let given = start_ok(password::PLACEHOLDER);
+    for (password, takes) in [(String::new(), 1), ("pässword".into(), 3), ("x".repeat(70_000), 4096)] {
+        let mut stream = ShortWriter { takes, is_full: false, taken: Vec::new() };
+        let mut login = LoginWriter { password: password.clone(), written: 0 };
+        assert_eq!(login.write(b"AMQP\0\0\x09\x01", &mut stream).unwrap(), None);
+        let count = (0..100).find_map(|_| login.write(&given, &mut stream).ok());
+        assert_eq!(count, Some(Some(given.len())));
+        assert_eq!(stream.taken, start_ok(&password));
+    }
 }
