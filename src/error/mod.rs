@@ -56,7 +56,7 @@ impl fmt::Display for Server {
 }
 
 /// The error of a failed operation, with its [`Kind`], a one-line description, and a remedy if one is known.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Error {
     kind: Kind,
     what: String,
@@ -126,6 +126,13 @@ impl fmt::Display for Error {
             Some(remedy) => write!(f, ": {remedy}"),
             None => Ok(()),
         }
+    }
+}
+
+/// `main` and `unwrap` show an error through `Debug`, so this prints the same text as `Display`.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 

@@ -123,7 +123,7 @@ impl fmt::Display for Problem {
 }
 
 /// All errors in the configuration. They are displayed one per line.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 pub struct Problems(pub Vec<Problem>);
 
 impl Problems {
@@ -140,6 +140,13 @@ impl Problems {
 impl fmt::Display for Problems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&Vec::from_iter(self.0.iter().map(Problem::to_string)).join("\n"))
+    }
+}
+
+/// `main` and `unwrap` show an error through `Debug`, so this prints the same text as `Display`.
+impl fmt::Debug for Problems {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        fmt::Display::fmt(self, f)
     }
 }
 
