@@ -24,6 +24,8 @@ pub enum Kind {
     Invalid,
     /// The error is caused by a bug in outboxd.
     Internal,
+    /// A [flush](crate::relay::RelayHandle::flush) has left events in the outbox, without an outage to explain that.
+    Unpublished,
 }
 
 impl Kind {
@@ -32,7 +34,7 @@ impl Kind {
     pub(crate) fn server(self) -> Server {
         match self {
             Self::Unavailable(server) | Self::Denied(server) => server,
-            Self::Configuration | Self::Invalid | Self::Internal => Server::Database,
+            Self::Configuration | Self::Invalid | Self::Internal | Self::Unpublished => Server::Database,
         }
     }
 }

@@ -72,9 +72,10 @@ use crate::source::Mover;
 
 pub use crate::error::finding::{Finding, State};
 pub use crate::event::reason::Reason;
-pub use host::background::{RelayHandle, Status, Stopped};
+pub use host::background::{RelayHandle, Stopped};
 pub(crate) use host::preview::{DryRun, Sample, preview_each, sample};
 pub use host::preview::{Plan, Preview, Previewed, preview, preview_with};
+pub use host::progress::Status;
 pub use host::stage1::{Answer, Stage1};
 pub use host::wake::WakeUp;
 pub use report::happening::Contact;
@@ -226,11 +227,11 @@ impl Relay {
     /// After the request to stop it finishes or releases the events in flight, which takes `grace` at most as long as
     /// the database answers.
     pub fn run(&mut self, stop: &Stop) -> Tally {
-        self.run_reporting(stop, |_| {})
+        self.run_reporting(stop, |_, _| {})
     }
 
     /// Does the work of [`Relay::run`], and calls `on_tick` after each tick.
-    fn run_reporting(&mut self, stop: &Stop, mut on_tick: impl FnMut(&Tick)) -> Tally {
+    fn run_reporting(&mut self, stop: &Stop, mut on_tick: impl FnMut(&Self, &Tick)) -> Tally {
         let _wake_up = self.wake_up(stop);
         let mut total = Tally::default();
         let mut next_poll = Instant::now();
@@ -245,7 +246,7 @@ impl Relay {
             };
             tick.more |= self.first_confirm.after_tick(&mut self.engine, &tick.tally);
             total += tick.tally;
-            on_tick(&tick);
+            on_tick(self, &tick);
             if !has_checked_setup && tick.trouble.is_none() && !stop.requested() {
                 setup::log_warnings(&mut self.engine, stop);
                 has_checked_setup = true;

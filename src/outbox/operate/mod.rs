@@ -19,6 +19,7 @@ pub(super) mod refusals;
 mod show;
 mod snapshots;
 mod standing;
+pub(crate) mod unpublished;
 mod walk;
 
 pub(crate) use blocked::with_new_causes;

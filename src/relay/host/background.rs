@@ -1,33 +1,24 @@
-//! Runs a relay on a background thread. The application gets a handle with which it can trigger a poll, read the
-//! relay's status, and stop the relay.
+//! Runs a relay on a background thread. The application gets a handle with which it can trigger a poll, wait for
+//! its events, read the relay's status, and stop the relay.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, SystemTime};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 use crate::config::Config;
 use crate::error::Result;
 use crate::event::Tally;
 
+use super::flush::flush;
+use super::progress::{Shared, Status};
 use super::thread::Thread;
-use crate::relay::{Relay, Stop, Tick, Trouble};
+use crate::relay::Relay;
 
 /// Dropping a handle waits at most this long for the relay's thread, or for `grace` if that is shorter.
 const DROP_MAX: Duration = Duration::from_secs(2);
 
-/// The status of a background relay, for use in a health check.
-#[derive(Debug, Clone, Default)]
-pub struct Status {
-    /// The outcomes of all ticks that the relay has completed since it started.
-    pub total: Tally,
-    /// When the relay's last tick ended, by this machine's clock. This is `None` until the first tick ends. A tick may
-    /// take as long as `interval`, and longer while a server does not answer.
-    pub last_tick: Option<SystemTime>,
-    /// The current outage, if there is one. The relay keeps retrying by itself.
-    pub trouble: Option<Trouble>,
-    /// The panic message, if the relay or an observer has panicked. The relay has then ended, and the application
-    /// should start a new one.
-    pub panicked: Option<String>,
-}
+/// A handle that is dropped unused within this time was probably not meant to be dropped.
+const AT_ONCE: Duration = Duration::from_secs(1);
 
 /// Says how a background relay ended. No event is lost in any of these cases.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,17 +34,17 @@ pub enum Stopped {
     LeftBehind,
 }
 
-/// A handle on a background relay. Any thread may use the handle.
+/// A handle on a background relay. Threads share it by reference, or in an `Arc`. To [stop](Self::stop) the relay, join
+/// those threads and take the handle back with `Arc::into_inner`.
 ///
 /// Keep the handle for as long as the relay should run. Dropping the handle stops the relay, and waits at most two
 /// seconds for it, or `grace` if that is shorter.
 #[derive(Debug)]
 pub struct RelayHandle {
-    stop: Stop,
-    status: Arc<Mutex<Status>>,
+    shared: Arc<Shared>,
     /// This is `None` after [`RelayHandle::stop`], so that the drop does not wait for the thread a second time.
     thread: Option<Thread>,
-    drop_timeout: Duration,
+    was_used: AtomicBool,
 }
 
 impl Relay {
@@ -72,33 +63,23 @@ impl Relay {
     /// # Errors
     /// Fails if the operating system cannot start a thread.
     pub fn spawn(self) -> Result<RelayHandle> {
-        let drop_timeout = DROP_MAX.min(self.engine.config.grace);
-        let stop = Stop::new();
-        let status = Arc::new(Mutex::new(Status::default()));
-        let thread_stop = stop.clone();
-        let thread_status = Arc::clone(&status);
-        let panic_status = Arc::clone(&status);
+        let shared = Arc::new(Shared::new(self.engine.config.clone()));
+        let (of_thread, of_panic) = (Arc::clone(&shared), Arc::clone(&shared));
         let thread = Thread::start(
             "outboxd-relay",
-            move || work(self, &thread_stop, &thread_status),
+            move || work(self, &of_thread),
             move |reason| {
                 // Store the message before logging it, because the application's logger may be the code that panicked.
-                lock(&panic_status).panicked = Some(reason.clone());
+                of_panic.progress().status.panicked = Some(reason.clone());
                 log::error!("the background relay panicked and has stopped: {reason}");
             },
         )?;
-        Ok(RelayHandle { stop, status, thread: Some(thread), drop_timeout })
+        Ok(RelayHandle { shared, thread: Some(thread), was_used: AtomicBool::new(false) })
     }
 }
 
-fn work(mut relay: Relay, stop: &Stop, status: &Mutex<Status>) {
-    let on_tick = |tick: &Tick| {
-        let mut status = lock(status);
-        status.total += tick.tally;
-        status.last_tick = Some(SystemTime::now());
-        status.trouble.clone_from(&tick.trouble);
-    };
-    relay.run_reporting(stop, on_tick);
+fn work(mut relay: Relay, shared: &Shared) {
+    relay.run_reporting(&shared.stop, |relay, tick| shared.record(relay, tick));
     relay.close();
 }
 
@@ -110,23 +91,42 @@ impl RelayHandle {
     /// The poll finds only events that are due. With `min_age` at its default of 30 s, an event that was just committed
     /// is not due yet.
     pub fn nudge(&self) {
-        self.stop.nudge();
+        self.used().stop.nudge();
+    }
+
+    /// Makes the relay poll now, and waits until every event that was due at the call has been tried, or for about `limit`.
+    /// Use it at the end of a short program, in a test, and before [`stop`](Self::stop). It opens a database session and
+    /// reads all unfinished rows, so it is too costly for each request.
+    ///
+    /// `Ok` means that the events which were committed before the call, by any writer, are published, or have expired or
+    /// been skipped. The call ignores later events, scheduled ones and those behind them, and events that were DEAD
+    /// before this relay started. With a source, it first waits until the relay has moved all pending rows that it can.
+    ///
+    /// A flush does not override `min_age`, and does not wait for it either. It reports a younger event as left, so set
+    /// `min_age` to zero.
+    ///
+    /// # Errors
+    /// The error says how many events are left in the outbox, and why. None of them is lost. If events were refused, are
+    /// too young, or were not reached in time, its kind is [`Unpublished`](crate::error::Kind::Unpublished). Otherwise
+    /// it has the kind of the relay's outage. The call waits for an unavailable server, but not after a rejected login.
+    pub fn flush(&self, limit: Duration) -> Result<()> {
+        flush(self.used(), limit)
     }
 
     /// Returns the relay's current status. This never waits for a server.
     pub fn status(&self) -> Status {
-        lock(&self.status).clone()
+        self.used().progress().status.clone()
     }
 
     /// Stops the relay, and waits at most `limit` for it to end. The relay settles or releases its claimed events, and
-    /// closes its broker connection.
+    /// closes its broker connection. It claims no further events, so call [`flush`](Self::flush) first to send the last ones.
     ///
     /// An idle relay stops within milliseconds, or within a quarter of a second with [`Config::listen`]. A busy relay
     /// waits for the confirms of the messages that it has sent, for half of `grace` (10 s by default) or for
     /// `publish_timeout`, whichever is shorter. A `limit` of `grace` or more is enough for a clean shutdown, as long as
     /// the servers answer.
     pub fn stop(mut self, limit: Duration) -> Stopped {
-        self.stop.request();
+        self.shared.stop.request();
         let ended = self.thread.take().is_none_or(|thread| thread.ends_within(limit));
         let status = self.status();
         match status.panicked {
@@ -135,17 +135,24 @@ impl RelayHandle {
             None => Stopped::LeftBehind,
         }
     }
+
+    /// Returns the shared state, and records that the application has kept the handle.
+    fn used(&self) -> &Shared {
+        self.was_used.store(true, Ordering::Relaxed);
+        &self.shared
+    }
 }
 
 impl Drop for RelayHandle {
     fn drop(&mut self) {
-        self.stop.request();
-        if let Some(thread) = &self.thread {
-            thread.ends_within(self.drop_timeout);
+        let Some(thread) = &self.thread else { return };
+        self.shared.stop.request();
+        if !self.was_used.load(Ordering::Relaxed) && self.shared.started.elapsed() < AT_ONCE {
+            log::warn!(
+                "the relay stops, because its RelayHandle was dropped right after the start; keep the handle in a \
+                 variable for as long as the relay should run"
+            );
         }
+        thread.ends_within(DROP_MAX.min(self.shared.settings.grace));
     }
-}
-
-fn lock(status: &Mutex<Status>) -> MutexGuard<'_, Status> {
-    status.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -5,8 +5,10 @@
 //! after `retention`.
 
 pub(super) mod background;
+mod flush;
 mod held_keys;
 pub(super) mod preview;
+pub(super) mod progress;
 pub(super) mod requests;
 pub(super) mod retention;
 pub(super) mod stage1;

@@ -120,6 +120,11 @@ impl Reporter {
         *known = findings;
     }
 
+    /// Returns the problems that the latest check of this subject found.
+    pub(super) fn findings(&self, about: &str) -> &[Finding] {
+        self.findings.get(about).map_or(&[], Vec::as_slice)
+    }
+
     /// Warns of the first message that has a misspelt reserved header.
     pub(super) fn sending(&mut self, message: &Message) {
         if let Some(warning) = (!self.has_named_header).then(|| message.misspelt_header()).flatten() {

@@ -1,0 +1,73 @@
+//! The state that a background relay's thread shares with its handle. The thread updates it after each tick.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::{Instant, SystemTime};
+
+use crate::config::Settings;
+use crate::error::finding::Finding;
+use crate::error::{Error, Kind};
+use crate::event::Tally;
+use crate::relay::{Relay, Stop, Tick, Trouble};
+
+/// The status of a background relay, for use in a health check.
+#[derive(Debug, Clone, Default)]
+pub struct Status {
+    /// The outcomes of all ticks that the relay has completed since it started.
+    pub total: Tally,
+    /// When the relay's last tick ended, by this machine's clock. This is `None` until the first tick ends. A tick may
+    /// take as long as `interval`, and longer while a server does not answer.
+    pub last_tick: Option<SystemTime>,
+    /// The current outage, if there is one. The relay keeps retrying by itself.
+    pub trouble: Option<Trouble>,
+    /// The panic message, if the relay or an observer has panicked. The relay has then ended, and the application
+    /// should start a new one.
+    pub panicked: Option<String>,
+}
+
+#[derive(Debug)]
+pub(super) struct Shared {
+    pub(super) settings: Settings,
+    pub(super) stop: Stop,
+    pub(super) started: Instant,
+    progress: Mutex<Progress>,
+}
+
+/// The public status, and the further facts that a flush needs.
+#[derive(Debug, Default)]
+pub(super) struct Progress {
+    pub(super) status: Status,
+    /// The end of the last tick, on the monotonic clock.
+    pub(super) ticked_at: Option<Instant>,
+    /// The relay has tried to move every row that was pending in a source at this moment.
+    pub(super) moved_all_before: Option<Instant>,
+    /// A problem that keeps events waiting without an outage, such as a missing exchange or a silent queue.
+    pub(super) obstacle: Option<Error>,
+}
+
+impl Shared {
+    pub(super) fn new(settings: Settings) -> Self {
+        Self { settings, stop: Stop::new(), started: Instant::now(), progress: Mutex::default() }
+    }
+
+    pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {
+        self.progress.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn record(&self, relay: &Relay, tick: &Tick) {
+        let findings = |about| relay.engine.report.findings(about).iter();
+        let source_error = findings("sources").find_map(Finding::to_error);
+        let paused = findings("routes").chain(findings("destinations")).next();
+        let was_whole_poll = !relay.walk.is_between_polls && tick.trouble.is_none() && source_error.is_none();
+
+        let mut progress = self.progress();
+        progress.status.total += tick.tally;
+        progress.status.last_tick = Some(SystemTime::now());
+        progress.status.trouble.clone_from(&tick.trouble);
+        // This tick began after the previous one had ended.
+        let began_after = progress.ticked_at.replace(Instant::now());
+        if was_whole_poll && !relay.sources.mover.has_more() {
+            progress.moved_all_before = began_after;
+        }
+        progress.obstacle = source_error.or(paused.map(|it| Error::new(Kind::Unpublished, it.to_string())));
+    }
+}
