@@ -1,18 +1,34 @@
-//! The builder with which a Rust application sets the options that `Config` has no field for.
+//! The builder with which a Rust application makes its settings. Each typed setter writes its value as the configuration
+//! file would have it, so that all values go through the same validation.
+
+use std::time::Duration;
+
+use humantime::format_duration;
 
 use super::Input;
+use crate::config::OnDead;
 use crate::config::settings::{Given, Origin, Problems, Settings, Source};
 
-/// Builds [`Settings`] from a [`Config`](crate::config::Config) and further options.
+/// Builds [`Settings`]. Get one from [`Settings::builder`].
+///
+/// The common options have typed setters. [`set`](Self::set) takes any other option by its name, and
+/// [`toml`](Self::toml) takes routes. [`SETTINGS`](crate::config::SETTINGS) lists all options with their limits.
 ///
 /// ```
-/// use outboxd::config::Config;
-/// use outboxd::relay::Relay;
+/// use std::time::Duration;
+/// use outboxd::Settings;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let config = Config::new("postgres://shop@localhost/shop", "amqp://shop@localhost")?;
-/// let settings = config.builder().set("interval", "1s").set("min_age", "0s").build()?;
-/// let relay = Relay::with(settings);
+/// let routes = r#"
+///     [[route]]
+///     event_type = "order.*"
+///     exchange = "orders"
+/// "#;
+/// let settings = Settings::builder("postgres://shop@localhost/shop", "amqp://shop@localhost")
+///     .min_age(Duration::ZERO)
+///     .set("amqp_password_command", "cat /run/secrets/amqp") // runs before each login
+///     .toml(routes)?
+///     .build()?;
 /// # Ok(())
 /// # }
 /// ```
@@ -28,20 +44,105 @@ impl std::fmt::Debug for Builder {
     }
 }
 
+impl Settings {
+    /// Returns a builder with these two URLs and the default of every other option. [`Builder::build`] validates the URLs.
+    pub fn builder(database_url: &str, amqp_url: &str) -> Builder {
+        Builder::new(Self::defaults()).set("database_url", database_url).set("amqp_url", amqp_url)
+    }
+}
+
 impl Builder {
     pub(crate) fn new(base: Settings) -> Self {
         Self { base, input: Input::default() }
     }
 
+    /// Sets the age at which a new event is due for the relay. The default of 30 s leaves time for a first stage. Without
+    /// one, set it to zero.
+    pub fn min_age(self, min_age: Duration) -> Self {
+        self.set("min_age", format_duration(min_age))
+    }
+
+    /// Sets the time between two polls of the table. The default is 30 s.
+    pub fn interval(self, interval: Duration) -> Self {
+        self.set("interval", format_duration(interval))
+    }
+
+    /// Makes commits wake the relay, also those of other processes. `min_age` then defaults to zero. The table needs the
+    /// trigger of `outboxd init --notify`. This is off by default.
+    pub fn listen(self, listen: bool) -> Self {
+        self.set("listen", listen)
+    }
+
+    /// Names the outbox table, as `[schema.]table`. The default is `event_outbox`. Append to any other table with a
+    /// [`Writer`](crate::Writer).
+    pub fn table(self, table: &str) -> Self {
+        self.set("table", table)
+    }
+
+    /// Sets the exchange for events that match no route. The default is the default exchange, which delivers a message to
+    /// the queue that its routing key names.
+    pub fn exchange(self, exchange: &str) -> Self {
+        self.set("exchange", exchange)
+    }
+
+    /// Sets the routing key for events that match no route. The default is `{event_type}`.
+    pub fn routing_key(self, routing_key: &str) -> Self {
+        self.set("routing_key", routing_key)
+    }
+
+    /// Sets how long the relay waits for a confirm. The default is 15 s.
+    pub fn publish_timeout(self, publish_timeout: Duration) -> Self {
+        self.set("publish_timeout", format_duration(publish_timeout))
+    }
+
+    /// Sets the number of failed attempts after which an event is DEAD. The default is 3.
+    pub fn max_failures(self, max_failures: u32) -> Self {
+        self.set("max_failures", max_failures)
+    }
+
+    /// Sets the longest delay before the first retry, which doubles with each further failure. The default is 30 s.
+    pub fn backoff_base(self, backoff_base: Duration) -> Self {
+        self.set("backoff_base", format_duration(backoff_base))
+    }
+
+    /// Sets the longest delay before any retry. The default is 10 minutes.
+    pub fn backoff_max(self, backoff_max: Duration) -> Self {
+        self.set("backoff_max", format_duration(backoff_max))
+    }
+
+    /// Says whether a DEAD event blocks the later events of its ordering key. By default it does.
+    pub fn on_dead(self, on_dead: OnDead) -> Self {
+        let word = match on_dead {
+            OnDead::Block => "block",
+            OnDead::Skip => "skip",
+        };
+        self.set("on_dead", word)
+    }
+
+    /// Sets the age at which a WAITING event expires unsent. By default there is no such age.
+    pub fn max_age(self, max_age: Duration) -> Self {
+        self.set("max_age", format_duration(max_age))
+    }
+
+    /// Sets the age at which the relay deletes finished events. By default they are kept. With zero, an event is deleted
+    /// as soon as it is confirmed.
+    pub fn retention(self, retention: Duration) -> Self {
+        self.set("retention", format_duration(retention))
+    }
+
+    /// Sets the time that a relay may take to stop. The default is 10 s.
+    pub fn grace(self, grace: Duration) -> Self {
+        self.set("grace", format_duration(grace))
+    }
+
     /// Sets any of the [`SETTINGS`](crate::config::SETTINGS), with the value written as in the configuration file. A
-    /// value set here overrides one from [`Builder::toml`].
+    /// value from here or from a typed setter overrides one from [`Builder::toml`].
     pub fn set(mut self, name: &str, value: impl ToString) -> Self {
         self.input.given.push(Given { name: name.into(), value: value.to_string(), origin: Origin::Code });
         self
     }
 
-    /// Adds a table whose pending rows are moved into the outbox. `min_age` then becomes 0, unless it is set through
-    /// this builder or differs from its default in the `Config`.
+    /// Adds a table whose pending rows are moved into the outbox. `min_age` then becomes 0, unless you set it.
     pub fn source(mut self, source: Source) -> Self {
         self.input.sources.push(source);
         self
@@ -61,5 +162,49 @@ impl Builder {
     /// The error lists every invalid value.
     pub fn build(self) -> Result<Settings, Problems> {
         self.input.read_over(self.base).all()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn builder() -> Builder {
+        Settings::builder("postgres://u:secret@h/d", "amqp://u:secret@h")
+    }
+
+    #[test]
+    fn each_typed_setter_has_the_effect_of_its_key_in_the_file() {
+        let seconds = Duration::from_secs;
+        for (typed, line) in [
+            (builder().min_age(Duration::ZERO), "min_age = '0s'"),
+            (builder().interval(Duration::new(1, 234_567_891)), "interval = '1234567891ns'"),
+            (builder().listen(true), "listen = true"),
+            (builder().table("shop.events"), "table = 'shop.events'"),
+            (builder().exchange("shop"), "exchange = 'shop'"),
+            (builder().routing_key("eu.{event_type}"), "routing_key = 'eu.{event_type}'"),
+            (builder().publish_timeout(seconds(2)), "publish_timeout = '2s'"),
+            (builder().max_failures(9), "max_failures = 9"),
+            (builder().backoff_base(seconds(3)), "backoff_base = '3s'"),
+            (builder().backoff_max(seconds(90)), "backoff_max = '90s'"),
+            (builder().on_dead(OnDead::Skip), "on_dead = 'skip'"),
+            (builder().max_age(seconds(3600)), "max_age = '1h'"),
+            (builder().retention(seconds(400 * 86_400)), "retention = '400d'"),
+            (builder().grace(seconds(4)), "grace = '4s'"),
+        ] {
+            let built = |builder: Builder| format!("{:?}", builder.build().unwrap());
+            assert_eq!(built(typed), built(builder().toml(line).unwrap()), "{line}");
+        }
+    }
+
+    #[test]
+    fn invalid_values_are_reported_together_in_words_and_without_a_password() {
+        let builder =
+            Settings::builder("postgres://u:secret@h:x/d", "").interval(Duration::ZERO).grace(Duration::MAX);
+        assert!(!format!("{builder:?}").contains("secret"));
+        let text = format!("{:?}", builder.build().unwrap_err());
+        let subjects = Vec::from_iter(text.lines().filter_map(|line| line.split([' ', ':']).next()));
+        assert_eq!(subjects, ["database_url", "amqp_url", "interval", "grace"], "{text}");
+        assert!(!text.contains("secret"), "{text}");
     }
 }

@@ -136,8 +136,8 @@ macro_rules! settings {
         $($name:ident $(: $type:ty)? $(= $default:literal)?, $meaning:literal,
             $form:ident $(! $limits:tt)? $(=> $($place:ident).+)?;)+
     })+) => {
-        /// The complete configuration of a relay. It has no public fields, so that new settings can be added without
-        /// breaking applications. Create it with [`Config::builder`](crate::config::Config::builder).
+        /// The complete configuration of a relay, and of every other part of the library. Create it with
+        /// [`Settings::builder`]. It has no public fields, so that new settings can be added without breaking applications.
         #[derive(Debug, Clone)]
         pub struct Settings {
             $(pub(crate) $other: $other_type,)*
