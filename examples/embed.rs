@@ -32,12 +32,11 @@ fn main() -> Result<()> {
     // The relay sends every event that stage 1 has not sent. It waits until an event is `min_age` old, so that stage 1
     // can go first. `interval` and `min_age` are 30 s by default, and are shorter here to keep the example quick.
     // Starting the relay and stage 1 succeeds even while a server is down.
-    let mut config = servers.config()?;
-    config.interval = Duration::from_secs(1);
-    config.claim.min_age = Duration::from_secs(2);
-    let relay = Relay::start(config.clone())?;
+    let settings =
+        servers.settings().interval(Duration::from_secs(1)).min_age(Duration::from_secs(2)).build()?;
+    let relay = Relay::with(settings.clone()).spawn()?;
     // An application needs only one `Stage1`. Clone it for other threads; calls that overlap are sent in one batch.
-    let stage1 = Stage1::start(config)?;
+    let stage1 = Stage1::start_with(settings)?;
 
     // In the usual case, the order is committed and stage 1 publishes its event at once.
     let mut tx = client.transaction()?;

@@ -5,77 +5,62 @@
 //! to a queue (unless its route accepts unroutable messages). A crash or an outage costs at most duplicates, with
 //! the same message id. Events with one ordering key are published in the order of their ids.
 //!
-//! # What an application needs
-//! | item | purpose |
-//! |---|---|
-//! | [`NewEvent`], [`append`], [`append_all`] | write events in the application's own transaction |
-//! | [`Writer`] | writes events to a table of another name |
-//! | [`Config`] | holds the URLs and the common options |
-//! | [`Settings`] | holds every option; build it with [`Config::builder`] for the functions named `with` or `*_with` |
-//! | [`Relay`] | publishes the committed events |
-//! | [`Stage1`] | publishes an event right after its commit; optional |
-//! | [`Outbox`] | lists, retries, skips, purges and audits events |
-//! | [`inbox`] | lets a consumer ignore duplicates |
-//! | [`Error`], [`Result`] | say what failed, and what to do about it |
-//!
-//! # Use
-//! Create the table once, with `outboxd init` or [`outbox::init`]. Then:
+//! # A first program
+//! Create the table once with `outboxd init`, and a queue named `order.paid`. Then:
 //! ```no_run
 //! use std::time::Duration;
 //! use outboxd::postgres::{Client, NoTls};
-//! use outboxd::{Config, NewEvent, Relay, Stage1};
-//! use serde_json::json;
+//! use outboxd::{NewEvent, Relay, Settings};
 //!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let database = "postgres://shop@localhost/shop";
-//! let config = Config::new(database, "amqp://shop@localhost")?;
-//! let relay = Relay::start(config.clone())?; // or the program `outboxd run`
-//! let stage1 = Stage1::start(config)?; // optional; clone it for other threads
+//! fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let database = "postgres://shop@localhost/shop";
+//!     let settings = Settings::builder(database, "amqp://shop@localhost").min_age(Duration::ZERO).build()?;
+//!     let relay = Relay::with(settings).spawn()?; // runs for as long as you keep this handle
 //!
-//! let mut client = Client::connect(database, NoTls)?;
-//! let mut tx = client.transaction()?;
-//! tx.execute("select outbox_lock_keys(array['order-7'])", &[])?; // first, to keep the key's events in order
-//! tx.execute("update orders set status = 'paid' where id = 7", &[])?;
-//! let event = NewEvent::new("order.paid").payload(json!({ "order": 7 })).ordering_key("order-7");
-//! let event_id = outboxd::append(&mut tx, &event.ordered())?;
-//! tx.commit()?;
+//!     let mut client = Client::connect(database, NoTls)?;
+//!     let mut tx = client.transaction()?;
+//!     // Your own changes go into the same transaction.
+//!     outboxd::append(&mut tx, &NewEvent::new("order.paid").payload(r#"{"order":7}"#))?;
+//!     tx.commit()?;
+//!     relay.nudge(); // the relay publishes now, and not at its next poll
 //!
-//! // Stage 1 publishes right after the commit. The relay sends any event that stage 1 could not.
-//! let answers = stage1.publish_now(&[&event_id], Duration::from_secs(2));
-//! println!("{answers:?}");
-//!
-//! // Stop the relay on shutdown. It claims no more events; an unsent event waits for the next relay.
-//! let stopped = relay.stop(Duration::from_secs(10));
-//! println!("{stopped:?}");
-//! # Ok(())
-//! # }
+//!     relay.flush(Duration::from_secs(10))?; // at shutdown; fails if an event is left, and says why
+//!     println!("{:?}", relay.stop(Duration::from_secs(10)));
+//!     Ok(())
+//! }
 //! ```
-//! A relay and stage 1 both claim rows with row locks, so any number of each may run, in one process or many. So every
-//! [`min_age`](config::Claim::min_age) is safe: it only says how long an event that missed stage 1 waits for the relay.
+//! [`Stage1`] is the better way if the caller needs the broker's answer, or if the relay runs in another process. A relay
+//! and stage 1 both lock the rows that they send, so any number of each may run, with any `min_age`.
 //!
 //! | to | use |
 //! |---|---|
+//! | configure any part, and add routes or your own table | [`Settings::builder`] |
+//! | write events, and keep them in order | [`NewEvent`], [`append`], [`append_all`]; a [`Writer`] for another table |
+//! | relay on a background thread | [`Relay::spawn`], [`RelayHandle`](relay::RelayHandle) |
 //! | relay on your own thread | [`Relay::run`], [`tick`](Relay::tick) in your loop, or [`drain`](Relay::drain) once |
-//! | have commits wake the relay | [`Config::listening`], [`WakeUp`](relay::WakeUp) |
-//! | relay from your own table, or give a route `headers`, a `body` or `declare` | [`Config::builder`], [`Relay::with`] |
-//! | collect metrics | [`Relay::observed_by`] |
-//! | look up the states of an event | [`outbox::Status`] |
+//! | get metrics and health checks | [`Monitor`]; [`Relay::observed_by`] for your own counters |
+//! | create the table in a test | [`outbox::init_with`] |
 //! | see what a relay would send | [`relay::preview_with`] |
+//! | list, retry, skip or purge events | [`Outbox`], [`outbox::Status`] |
+//! | let a consumer ignore duplicates | [`inbox`] |
 //! | find what a consumer never handled, and send it again | [`Outbox::audit`], [`replay`] |
 //!
-//! The examples `embed`, `background` and `consumer` are complete programs; `make servers` starts servers for them.
+//! `docs/rust.md` shows a service with a pool and threads, and a test. The examples `background`, `embed` and `consumer`
+//! are complete programs; `make servers` starts servers for them.
 //!
 //! # What the application must do
-//! * **In an async runtime, use `spawn_blocking`.** Everything blocks, except starting a relay or stage 1. [`append`] and
-//!   the [`inbox`] use your `postgres` client, which panics in an async function.
+//! * **In an async runtime, use `spawn_blocking`.** Everything blocks, except starting or nudging a relay, and starting
+//!   stage 1. [`append`] and the [`inbox`] use your `postgres` client, which panics in an async function.
 //! * **Roll back after an error** of [`append`] or [`inbox::first_time`]. The server has usually aborted the transaction,
 //!   and the client's `commit` still returns `Ok`.
 //! * **Keep `panic = "unwind"`**, and set no panic hook that ends the process. The broker client's thread can panic when
 //!   a connection closes; unwinding ends only that connection.
-//! * **Watch [`RelayHandle::status`](relay::RelayHandle::status).** A relay that has panicked does not restart itself.
-//! * **Install a `log` backend, and silence the target `amiquip`.** That AMQP client's lines can hold passwords and
-//!   payloads; outboxd's never do. Each record has a complete message, and repeats its values as `kv` fields.
-//! * **Stop the relay on shutdown**, allowing it [`grace`](Config::grace). Dropping the handle waits two seconds
+//! * **Watch [`Monitor::health`] or [`RelayHandle::status`](relay::RelayHandle::status).** A relay that has panicked does
+//!   not restart itself.
+//! * **Install a `log` backend.** Each record has a complete message, and repeats its values as `kv` fields. No level
+//!   shows a password. If payloads are secret too, limit the target `amiquip` to `error`. That AMQP client logs a message
+//!   that the broker returns: always at `trace`, and at `warn` if the return comes after the relay has left its channel.
+//! * **Stop the relay on shutdown**, allowing it [`grace`](config::Builder::grace). Dropping the handle waits two seconds
 //!   at most. Neither a drop nor a kill loses events, but unconfirmed events are sent again.
 //!
 //! The library installs no signal handler and reads neither the environment nor the configuration file. Its only global
@@ -127,6 +112,7 @@ pub mod policy;
 pub mod publisher;
 pub mod relay;
 pub mod replay;
+#[doc(hidden)]
 pub mod route;
 #[doc(hidden)]
 pub mod shell;
@@ -138,23 +124,20 @@ mod text;
 
 #[doc(hidden)]
 pub use compat::{check, problem};
+#[doc(hidden)]
+pub use config::Config;
 pub use outbox::postgres;
 #[doc(hidden)]
 pub use shell as remedy;
 #[doc(inline)]
 pub use {
-    config::{Config, Settings},
+    config::Settings,
     error::{Error, Result},
     event::NewEvent,
     monitoring::Monitor,
     outbox::{Outbox, Writer, append, append_all, inbox},
     relay::{Relay, Stage1},
 };
-
-/// This item makes `cargo test --doc` compile the examples in the manual.
-#[cfg(doctest)]
-#[doc = include_str!("../docs/rust.md")]
-struct Manual;
 
 /// This makes `cargo test --doc` compile the Rust in the README.
 #[cfg(doctest)]

@@ -6,7 +6,8 @@ use std::env;
 use std::error::Error;
 
 use amiquip::{Connection, QueueDeclareOptions};
-use outboxd::{Config, outbox};
+use outboxd::config::Builder;
+use outboxd::{Settings, outbox};
 
 /// The URLs of the database and the broker.
 pub(crate) struct Servers {
@@ -25,15 +26,15 @@ impl Servers {
         Ok(Self { database_url: named("DATABASE_URL")?, amqp_url: named("AMQP_URL")? })
     }
 
-    /// Returns the default configuration for these servers.
-    pub(crate) fn config(&self) -> Result<Config, Box<dyn Error>> {
-        Ok(Config::new(&self.database_url, &self.amqp_url)?)
+    /// Returns a builder of settings for these servers.
+    pub(crate) fn settings(&self) -> Builder {
+        Settings::builder(&self.database_url, &self.amqp_url)
     }
 
     /// Creates the outbox table and a queue for this event type, unless they exist. Without a route, an event goes to
     /// the queue that is named after its type.
     pub(crate) fn prepare(&self, event_type: &str) -> Result<(), Box<dyn Error>> {
-        outbox::init(&self.config()?.database)?;
+        outbox::init_with(&self.settings().build()?)?;
         let mut connection = self.broker()?;
         let channel = connection.open_channel(None)?;
         channel.queue_declare(event_type, QueueDeclareOptions { durable: true, ..Default::default() })?;

@@ -6,20 +6,19 @@ use std::time::Duration;
 use outboxd::outbox::{Deadline, Filter, Reference, Retry, Status};
 use outboxd::postgres::Client;
 use outboxd::relay::Answer;
-use outboxd::{Config, NewEvent, Outbox, Settings, Stage1, append_all};
+use outboxd::{NewEvent, Outbox, Settings, Stage1, append_all};
 use serde_json::json;
 
 /// Stage 1 waits at most this long for the broker's confirms.
 const LIMIT: Duration = Duration::from_secs(10);
 
 /// Appends the events of three paid orders, and publishes each of them twice.
-pub(crate) fn send(client: &mut Client, config: Config, event_type: &str) -> Result<(), Box<dyn Error>> {
+pub(crate) fn send(client: &mut Client, settings: &Settings, event_type: &str) -> Result<(), Box<dyn Error>> {
     let paid = (1..=3).map(|order| NewEvent::new(event_type).payload(json!({ "order": order })));
     let mut tx = client.transaction()?;
     let ids = append_all(&mut tx, &paid.collect::<Vec<_>>())?;
     tx.commit()?;
 
-    let settings = Settings::from(config);
     let stage1 = Stage1::start_with(settings.clone())?;
     published(&stage1, &ids)?;
     // This makes the events due again, as `outboxd retry --status published` does. It may take several tries, because
@@ -27,7 +26,7 @@ pub(crate) fn send(client: &mut Client, config: Config, event_type: &str) -> Res
     let events: Vec<_> = ids.iter().cloned().map(Reference::Event).collect();
     let filter = Filter { events, statuses: vec![Status::Published], ..Filter::default() };
     let again = Retry { filter, deadline: Deadline::Keep, rate: None, limit: None, dry_run: false };
-    let mut outbox = Outbox::with(&settings);
+    let mut outbox = Outbox::with(settings);
     let mut due_again = 0;
     while due_again < 3 {
         due_again += outbox.retry(&again, |_| true)?.changed;

@@ -22,10 +22,10 @@ const CONSUMER: &str = "billing";
 
 fn main() -> Result<(), Box<dyn Error>> {
     let servers = common::Servers::from_environment()?;
-    let config = servers.config()?;
+    let settings = servers.settings().build()?;
     let mut client = Client::connect(&servers.database_url, NoTls)?;
     // The consumer needs the inbox table, which `outboxd init --inbox` also creates, and a table for its invoices.
-    inbox::init(&config.database)?;
+    inbox::init_with(&settings)?;
     client.batch_execute(
         "create table if not exists example_invoices (id bigserial primary key, paid text not null)",
     )?;
@@ -34,7 +34,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         Some(queue) => consume(&mut client, servers.broker()?, &queue, Duration::MAX),
         None => {
             servers.prepare("order.paid")?;
-            copies::send(&mut client, config, "order.paid")?;
+            copies::send(&mut client, &settings, "order.paid")?;
             consume(&mut client, servers.broker()?, "order.paid", Duration::from_secs(2))
         }
     }

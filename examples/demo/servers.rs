@@ -5,7 +5,7 @@ use std::process::ExitCode;
 use std::sync::mpsc::{Sender, channel};
 use std::thread;
 
-use outboxd::{Config, inbox, outbox};
+use outboxd::{Settings, inbox, outbox};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
@@ -35,9 +35,9 @@ fn prepare(servers: &Servers) {
     let postgres = servers.postgres().expect("the server is our own");
     execute(&mut connect(&postgres.url("postgres")), "create database shop");
     let (database, amqp) = (postgres.url("shop"), servers.amqp_url());
-    let config = Config::new(&database, amqp).expect("both are URLs");
-    outbox::init(&config.database).unwrap_or_else(|error| panic!("{error}"));
-    inbox::init(&config.database).unwrap_or_else(|error| panic!("{error}"));
+    let settings = Settings::builder(&database, amqp).build().expect("both are URLs");
+    outbox::init_with(&settings).unwrap_or_else(|error| panic!("{error}"));
+    inbox::init_with(&settings).unwrap_or_else(|error| panic!("{error}"));
     let broker = servers.broker();
     QUEUES.iter().for_each(|name| broker.declare_queue(name, &[]));
 

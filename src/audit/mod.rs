@@ -6,7 +6,7 @@ mod reader;
 use std::collections::BTreeSet;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::config::Database;
+use crate::config::{Database, Settings};
 use crate::error::{Error, Kind, Result};
 use crate::event::Event;
 use crate::outbox::operate::filter::{Filter, Reference};
@@ -40,10 +40,10 @@ pub struct Audit {
     pub filter: Filter,
     /// The routing keys that the consumer should receive; `*` matches any text, and `#` any number of words. If this is
     /// empty, the audit uses the routing keys of the events that the consumer has handled. An event's routing key comes
-    /// from the routes, so audit through [`Outbox::with`] or [`Relay::outbox`](crate::relay::Relay::outbox); an outbox
-    /// from [`Outbox::new`] does not know the routes.
+    /// from the routes, so give [`Outbox::with`] the relay's settings.
     pub routing_keys: Vec<String>,
     /// The inbox's database, if it is not the outbox's. Its `table` is ignored.
+    #[doc(hidden)]
     pub inbox: Option<Database>,
     /// An unhandled event that was published this recently counts as on its way, not as missing. The default is one
     /// minute.
@@ -123,6 +123,12 @@ impl Audit {
         let (consumer, grace) = (consumer.into(), Duration::from_secs(60));
         let (filter, routing_keys) = Default::default();
         Self { consumer, filter, routing_keys, inbox: None, grace, after: None, limit: None }
+    }
+
+    /// Looks for the inbox in the database of these settings, instead of the outbox's database.
+    #[must_use]
+    pub fn with_inbox(self, settings: &Settings) -> Self {
+        Self { inbox: Some(settings.database.clone()), ..self }
     }
 
     /// Returns a name for the events that this audit selects. The name depends only on the options, not on what the

@@ -1,5 +1,4 @@
-//! The configuration of a relay. Start with [`Config::new`], then set fields. The structs of this module never gain a
-//! field, so newer options are set through [`Config::builder`].
+//! The configuration of a relay. Start with [`Settings::builder`].
 //!
 //! [`SETTINGS`] lists every setting with its default and its limits.
 
@@ -7,6 +6,8 @@
 // read/      parses and validates the texts from flags, variables, the file and the builder
 // url/       parses the database's and the broker's URL
 // secret/    reads a URL's file and runs its password command before each login
+//
+// `Config` and its parts are hidden, and stay for existing programs. They must never gain a field.
 
 mod libpq;
 pub(crate) mod read;
@@ -23,26 +24,27 @@ use std::time::Duration;
 
 use crate::route::{Destination, Route};
 
+#[doc(hidden)]
 pub use libpq::Fallback;
 #[doc(hidden)]
 pub use libpq::{is_ignored_variable, is_libpq_variable};
+pub use read::Builder;
 #[doc(hidden)]
-pub use read::InEffect;
-pub use read::{Builder, parse_toml};
+pub use read::{InEffect, parse_toml};
 pub(crate) use secret::Login;
+#[doc(hidden)]
 pub use secret::Secret;
 #[doc(hidden)]
 pub use secret::file::read_text;
-pub use settings::{
-    Given, GivenRoute, Group, Origin, Problem, Problems, SETTINGS, Setting, Settings, Source,
-};
 #[doc(hidden)]
-pub use settings::{ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
+pub use settings::{Given, GivenRoute, Origin, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
+pub use settings::{Group, Problem, Problems, SETTINGS, Setting, Settings, Source};
 pub use table_name::TableName;
 
 /// The whole configuration of a relay. The constructors validate all values. A field that you set afterwards is not
 /// validated, so keep its value within the limits listed in [`SETTINGS`].
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct Config {
     /// The PostgreSQL database and the outbox table that the events are read from.
     pub database: Database,
@@ -72,6 +74,7 @@ pub struct Config {
 
 /// The settings for connecting to PostgreSQL and finding the outbox table.
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct Database {
     /// The database's URL, including the credentials. The URL may be empty if `fallbacks` contains `PGHOST`.
     pub url: Secret,
@@ -89,6 +92,7 @@ pub struct Database {
 
 /// The rules for which events are due, and the size limits of a claim (one batch of rows that a relay has locked).
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct Claim {
     /// The maximum number of events in one claim. The relay grows its claims up to this size by itself.
     pub batch_rows: usize,
@@ -122,6 +126,7 @@ pub enum OnDead {
 
 /// The settings for connecting to RabbitMQ, and the limits on unconfirmed messages.
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct Broker {
     /// The broker's URL, including the credentials.
     pub url: Secret,
@@ -140,6 +145,7 @@ pub struct Broker {
 
 /// The rules that give each event its exchange and routing key.
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct Routing {
     /// The routes, in order. An event takes the first route whose pattern matches its event type.
     pub routes: Vec<Route>,
@@ -151,6 +157,7 @@ pub struct Routing {
 
 /// The retry policy for events whose publish attempt has failed.
 #[derive(Debug, Clone)]
+#[doc(hidden)]
 pub struct Retry {
     /// The number of failed attempts after which an event becomes DEAD.
     pub max_failures: u32,
@@ -162,6 +169,7 @@ pub struct Retry {
 
 /// The places where the `outboxd` program exposes its metrics.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct Metrics {
     /// The address on which `outboxd run` serves metrics, health checks and the status page over HTTP.
     pub addr: Option<SocketAddr>,

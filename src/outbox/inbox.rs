@@ -30,7 +30,7 @@ use std::time::{Duration, SystemTime};
 
 use postgres::{Client, Transaction};
 
-use crate::config::Database;
+use crate::config::{Database, Settings};
 use crate::error::{Error, Kind, Result};
 use crate::message::SHORT_STRING_MAX;
 
@@ -50,7 +50,7 @@ const BATCH: u64 = 1_000;
 /// A purge caps `older_than` at 1,000 years, because a greater age could overflow PostgreSQL's range of timestamps.
 const AGE_MAX: Duration = Duration::from_secs(365_250 * 24 * 60 * 60);
 
-/// Returns the SQL that [`init`] runs to create the inbox's tables.
+/// Returns the SQL that [`init_with`] runs to create the inbox's tables.
 pub fn schema_sql() -> &'static str {
     concat!(schema!("0005_inbox"), schema!("0010_inbox_purged"))
 }
@@ -60,6 +60,12 @@ pub fn schema_sql() -> &'static str {
 ///
 /// # Errors
 /// Fails if the database cannot be reached or returns an error.
+pub fn init_with(settings: &Settings) -> Result<()> {
+    init(&settings.database)
+}
+
+/// This released form of [`init_with`] stays for existing programs.
+#[doc(hidden)]
 pub fn init(database: &Database) -> Result<()> {
     let mut session = SessionOpener::default().open(database)?;
     session.write_within_limits("creating the inbox", |client| {

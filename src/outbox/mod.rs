@@ -9,7 +9,7 @@
 //! [`append`] and [`append_all`] write events in the application's own transaction, to the table `event_outbox`. Use a
 //! [`Writer`] for a table with another name. Consumers use [`inbox`] to detect duplicates.
 //!
-//! [`init()`] creates the table, or adds the missing parts to an existing one. The function is meant for tests. In a
+//! [`init_with`] creates the table, or adds the missing parts to an existing one. The function is meant for tests. In a
 //! deployment, run `outboxd init` with a role that owns the table.
 //!
 //! # For an operator
@@ -112,13 +112,12 @@ impl Outbox {
     ///
     /// This outbox knows neither the routes nor `retention`, so its [`audit`](Self::audit) judges events by the default
     /// route and may report the wrong ones as missing. Prefer [`Outbox::with`].
+    #[doc(hidden)]
     pub fn new(database: Database, claim: config::Claim) -> Self {
         Self::with(&Settings { database, ..claim.over(Settings::defaults()) })
     }
 
     /// Makes an outbox with the settings of a relay, routes included. A session is opened when one is first needed.
-    ///
-    /// [`Settings`] come from [`Config::builder`](config::Config::builder), or from `Settings::from(config)`.
     pub fn with(settings: &Settings) -> Self {
         Self {
             database: settings.database.clone(),

@@ -1,17 +1,17 @@
 //! The relay publishes the outbox's due events at every poll. It runs on a background thread or on the caller's thread.
 //!
 //! # With a loop of one's own
-//! [`Relay::run`] and [`Relay::start`] poll by themselves. An application that already has a main loop calls
+//! [`Relay::run`] and [`Relay::spawn`] poll by themselves. An application that already has a main loop calls
 //! [`Relay::tick`] in that loop instead. A tick publishes the events that are due, and then returns:
 //! ```no_run
 //! use std::time::{Duration, Instant};
-//! use outboxd::config::Config;
+//! use outboxd::Settings;
 //! use outboxd::relay::{Relay, Stop};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let config = Config::new("postgres://shop@localhost/shop", "amqp://shop@localhost")?;
+//! let settings = Settings::builder("postgres://shop@localhost/shop", "amqp://shop@localhost").build()?;
 //! let stop = Stop::new(); // Give a clone to the code that shuts the host down.
-//! let mut relay = Relay::new(config);
+//! let mut relay = Relay::with(settings);
 //! while !stop.requested() {
 //!     // The host does its other work here.
 //!     let tick = relay.tick(&stop);
@@ -149,15 +149,16 @@ impl std::fmt::Debug for Relay {
 }
 
 impl Relay {
-    /// Creates a relay, without connecting and without starting a thread. The relay connects at its first tick.
+    /// This released form of [`Relay::with`] stays for existing programs.
+    #[doc(hidden)]
     pub fn new(config: Config) -> Self {
         Self::with(config.into())
     }
 
-    /// Creates a relay like [`Relay::new`], from the [`Settings`] that a [`Builder`](crate::config::Builder) made.
-    pub fn with(config: Settings) -> Self {
+    /// Creates a relay, without connecting and without starting a thread. The relay connects at its first tick.
+    pub fn with(settings: Settings) -> Self {
         Self {
-            engine: Engine::new(config),
+            engine: Engine::new(settings),
             walk: Walk::new(),
             sources: Sources::default(),
             retention: Retention::default(),
@@ -186,15 +187,15 @@ impl Relay {
     /// ```no_run
     /// use std::sync::Arc;
     /// use std::sync::atomic::{AtomicU64, Ordering};
-    /// use outboxd::config::Config;
+    /// use outboxd::Settings;
     /// use outboxd::policy::Settlement;
     /// use outboxd::relay::{Happening, Relay};
     ///
     /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let config = Config::new("postgres://shop@localhost/shop", "amqp://shop@localhost")?;
+    /// # let settings = Settings::builder("postgres://shop@localhost/shop", "amqp://shop@localhost").build()?;
     /// let dead = Arc::new(AtomicU64::new(0));
     /// let counter = Arc::clone(&dead);
-    /// let relay = Relay::new(config).observed_by(move |happening| {
+    /// let relay = Relay::with(settings).observed_by(move |happening| {
     ///     if let Happening::Decided { settlement: Settlement::Dead { .. }, .. } = happening {
     ///         counter.fetch_add(1, Ordering::Relaxed);
     ///     }
@@ -219,7 +220,7 @@ impl Relay {
     }
 
     /// Polls until `stop` is requested, and returns the tally of all ticks. The first poll is at once. Later polls come
-    /// at every poll interval and at every nudge (a request to poll now). With [`Config::listen`], a commit of new
+    /// at every poll interval and at every nudge (a request to poll now). With the setting `listen`, a commit of new
     /// events is such a nudge. Polls that a long tick missed are skipped. During an outage the relay tries again before
     /// the next poll.
     ///

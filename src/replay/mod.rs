@@ -3,12 +3,12 @@
 //! ```no_run
 //! use outboxd::outbox::Audit;
 //! use outboxd::replay::{Replay, Rows};
-//! use outboxd::{Config, Outbox};
+//! use outboxd::{Outbox, Settings};
 //!
 //! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let config = Config::new("postgres://shop@localhost/shop", "amqp://shop@localhost")?;
+//! let builder = Settings::builder("postgres://shop@localhost/shop", "amqp://shop@localhost");
 //! // Give the audit and the replay the relay's own settings, so that all three use the same routes.
-//! let settings = config.builder().toml(&std::fs::read_to_string("outboxd.toml")?)?.build()?;
+//! let settings = builder.toml(&std::fs::read_to_string("outboxd.toml")?)?.build()?;
 //!
 //! let (audit, mut rows) = (Audit::new("billing"), Rows::default());
 //! Outbox::with(&settings).audit(&audit, |missing, _| {
@@ -128,27 +128,29 @@ impl Replay {
         Self { queue: queue.into(), filter, rows, rate, allow_nonempty, no_deadline, restart, dry_run }
     }
 
+    /// This released form of [`Replay::run_with`] stays for existing programs.
+    #[doc(hidden)]
+    pub fn run(&self, config: &Config, go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
+        self.run_with(&config.clone().into(), go_on)
+    }
+
     /// Sends the events through the default exchange, marked as possible duplicates. Events with the same ordering key
     /// keep their order.
     ///
-    /// After each [`window`](crate::config::Broker::window) of events, the replay calls `go_on`, which can return false
+    /// After each `window` of events, the replay calls `go_on`, which can return false
     /// to stop it, and writes a checkpoint into the table of [`schema_sql`]. After any interruption, running the same
     /// replay again resumes from the checkpoint, so at most one window arrives twice.
     ///
     /// # Errors
     /// Fails if a server cannot be reached or denies access, if the queue does not exist, or if `retention` is zero.
     /// The checkpoint survives an error, except that a missing queue's checkpoints are deleted.
-    pub fn run(&self, config: &Config, go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
-        self.run_with(&config.clone().into(), go_on)
-    }
-
-    /// Does the same as [`Replay::run`], with the settings from a [`Builder`](crate::config::Builder).
-    ///
-    /// # Errors
-    /// Fails in the same cases as [`Replay::run`].
-    pub fn run_with(&self, config: &Settings, mut go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
-        published::require_history(config)?;
-        run::run(self, config, &mut go_on)
+    pub fn run_with(
+        &self,
+        settings: &Settings,
+        mut go_on: impl FnMut(&Replayed) -> bool,
+    ) -> Result<Replayed> {
+        published::require_history(settings)?;
+        run::run(self, settings, &mut go_on)
     }
 }
 

@@ -35,6 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// # }
 /// ```
 #[derive(Clone, Default)]
+#[doc(hidden)]
 pub struct Secret {
     text: String,
     /// The name that errors use for this secret, such as `--database-url`.

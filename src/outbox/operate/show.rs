@@ -54,6 +54,7 @@ pub struct Shown {
 
 /// The destination of a message in RabbitMQ.
 #[derive(Debug, Clone, PartialEq, Eq)]
+#[doc(hidden)]
 pub struct Way {
     /// The name of the exchange. It is empty for the default exchange.
     pub exchange: String,
@@ -68,6 +69,7 @@ impl Shown {
     ///
     /// # Errors
     /// Returns the reason as a text if the event cannot be sent.
+    #[doc(hidden)]
     pub fn way(&self, routing: &config::Routing) -> std::result::Result<Way, String> {
         let Message { exchange, routing_key, mandatory, .. } = self.message(&routing.clone().into())?;
         Ok(Way { exchange, routing_key, mandatory })

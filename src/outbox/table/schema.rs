@@ -40,7 +40,7 @@ const ABOUT_FUNCTIONS: &str = "\
 -- with its schema, so that they work under any search path.
 ";
 
-/// The result of [`init`].
+/// The result of [`init_with`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Initialised {
     /// The table did not exist, and was created.
@@ -52,7 +52,7 @@ pub enum Initialised {
     Unchanged,
 }
 
-/// Returns the SQL that [`init`] would run in a database that does not have the table yet.
+/// Returns the SQL that [`init_with`] would run in a database that does not have the table yet.
 ///
 /// Its last statement creates the functions. That statement fails if it would replace the functions of another table.
 pub fn schema_sql(table: &TableName) -> String {
@@ -70,37 +70,33 @@ pub fn notify_sql(table: &TableName) -> String {
     Function::Notify.create(table, PayloadType::TEXT)
 }
 
+/// This released form of [`init_with`] stays for existing programs.
+#[doc(hidden)]
+pub fn init(database: &Database) -> Result<Initialised> {
+    apply(database, false)
+}
+
 /// Creates the outbox table with its indexes and functions, or adds the parts that an existing table lacks.
 ///
 /// # Errors
 /// Fails if the database cannot be reached or returns an error, if the connection goes through a pooler, or if the
 /// existing table is not an outbox. Also fails if another session blocks `init` for over an hour; the log names that
 /// session.
-pub fn init(database: &Database) -> Result<Initialised> {
-    apply(database, false)
-}
-
-/// Runs [`init`] on the database and table that `settings` name.
-///
-/// # Errors
-/// Fails in the same cases as [`init`].
 pub fn init_with(settings: &Settings) -> Result<Initialised> {
     init(&settings.database)
 }
 
-/// Works like [`init`], and adds the trigger that notifies relays of commits. Do not use it if writers use two-phase
-/// commit, because PostgreSQL cannot prepare a transaction that has run NOTIFY.
-///
-/// # Errors
-/// Fails in the same cases as [`init`], and if an unrelated function already has the name of the trigger's function.
+/// This released form of [`init_notify_with`] stays for existing programs.
+#[doc(hidden)]
 pub fn init_notify(database: &Database) -> Result<Initialised> {
     apply(database, true)
 }
 
-/// Runs [`init_notify`] on the database and table that `settings` name.
+/// Works like [`init_with`], and adds the trigger that notifies relays of commits. Do not use it if writers use two-phase
+/// commit, because PostgreSQL cannot prepare a transaction that has run NOTIFY.
 ///
 /// # Errors
-/// Fails in the same cases as [`init_notify`].
+/// Fails in the same cases as [`init_with`], and if an unrelated function already has the name of the trigger's function.
 pub fn init_notify_with(settings: &Settings) -> Result<Initialised> {
     init_notify(&settings.database)
 }

@@ -48,22 +48,20 @@ pub struct RelayHandle {
 }
 
 impl Relay {
-    /// Starts a relay on a background thread, where it works as [`Relay::run`] does. Returns at once, without
-    /// connecting to any server.
-    ///
-    /// # Errors
-    /// Fails if the operating system cannot start a thread. An unreachable server is not an error here;
-    /// [`RelayHandle::status`] reports it.
+    /// This released form of [`Relay::spawn`] stays for existing programs.
+    #[doc(hidden)]
     pub fn start(config: Config) -> Result<RelayHandle> {
         Self::new(config).spawn()
     }
 
-    /// Works like [`Relay::start`] for an existing relay, such as one that has an observer.
+    /// Starts the relay on a background thread, where it works as [`Relay::run`] does. Returns at once, without
+    /// connecting to any server. Keep the handle in a variable, because dropping it stops the relay.
     ///
     /// # Errors
-    /// Fails if the operating system cannot start a thread.
+    /// Fails if the operating system cannot start a thread. An unreachable server is not an error here;
+    /// [`RelayHandle::status`] reports it.
     pub fn spawn(self) -> Result<RelayHandle> {
-        let shared = Arc::new(Shared::new(self.engine.config.clone()));
+        let shared = Arc::new(Shared::new(self.settings().clone()));
         let (of_thread, of_panic) = (Arc::clone(&shared), Arc::clone(&shared));
         let thread = Thread::start(
             "outboxd-relay",
@@ -121,7 +119,7 @@ impl RelayHandle {
     /// Stops the relay, and waits at most `limit` for it to end. The relay settles or releases its claimed events, and
     /// closes its broker connection. It claims no further events, so call [`flush`](Self::flush) first to send the last ones.
     ///
-    /// An idle relay stops within milliseconds, or within a quarter of a second with [`Config::listen`]. A busy relay
+    /// An idle relay stops within milliseconds, or within a quarter of a second with the setting `listen`. A busy relay
     /// waits for the confirms of the messages that it has sent, for half of `grace` (10 s by default) or for
     /// `publish_timeout`, whichever is shorter. A `limit` of `grace` or more is enough for a clean shutdown, as long as
     /// the servers answer.

@@ -76,24 +76,22 @@ impl Preview {
     }
 }
 
-/// Returns the first `limit` due events, and what the relay would do with each. The rows are locked briefly and left
-/// unchanged. The broker is not contacted.
-///
-/// # Errors
-/// Fails if the database cannot be reached, rejects the login or a statement, or has no outbox table.
+/// This released form of [`preview_with`] stays for existing programs.
+#[doc(hidden)]
 pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
     preview_with(&config.clone().into(), limit).map(|(seen, _)| seen)
 }
 
-/// Runs [`preview`] with the options of a [`Builder`](crate::config::Builder).
+/// Returns the first `limit` due events, and what the relay would do with each. The rows are locked briefly and left
+/// unchanged. The broker is not contacted.
 ///
-/// These options may name sources, which are an application's own outbox tables. Their pending rows are listed after
-/// the outbox's events, with the id 0. The returned findings describe any problems with those tables.
+/// The pending rows of sources are listed after the outbox's events, with the id 0. The returned findings describe any
+/// problems with those tables.
 ///
 /// # Errors
-/// Fails in the same cases as [`preview`].
-pub fn preview_with(config: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
-    preview_each(config, limit, |_, _| {}).map(|dry_run| (dry_run.preview, dry_run.findings))
+/// Fails if the database cannot be reached, rejects the login or a statement, or has no outbox table.
+pub fn preview_with(settings: &Settings, limit: usize) -> Result<(Preview, Vec<Finding>)> {
+    preview_each(settings, limit, |_, _| {}).map(|dry_run| (dry_run.preview, dry_run.findings))
 }
 
 pub(crate) struct DryRun {

@@ -113,6 +113,12 @@ struct Shared {
 }
 
 impl Stage1 {
+    /// This released form of [`Stage1::start_with`] stays for existing programs.
+    #[doc(hidden)]
+    pub fn start(config: Config) -> Result<Self> {
+        Self::start_with(config.into())
+    }
+
     /// Starts the thread of stage 1, and returns at once. The thread connects at the first call of `publish_now`, so
     /// that call takes some milliseconds longer.
     ///
@@ -121,23 +127,15 @@ impl Stage1 {
     ///
     /// # Errors
     /// Fails if the operating system cannot start a thread.
-    pub fn start(config: Config) -> Result<Self> {
-        Self::start_with(config.into())
-    }
-
-    /// Starts stage 1 like [`Stage1::start`], from the [`Settings`] that a [`Builder`](crate::config::Builder) made.
-    ///
-    /// # Errors
-    /// Fails if the operating system cannot start a thread.
-    pub fn start_with(mut config: Settings) -> Result<Self> {
+    pub fn start_with(mut settings: Settings) -> Result<Self> {
         let (requests, inbox) = bounded(REQUESTS_MAX);
-        let received = Requests::new(inbox, &config);
-        config.min_age = Duration::ZERO;
+        let received = Requests::new(inbox, &settings);
+        settings.min_age = Duration::ZERO;
         let stop = Stop::new();
         let stopped = stop.clone();
         let thread = Thread::start(
             "outboxd-stage1",
-            move || serve(config, received, &stopped),
+            move || serve(settings, received, &stopped),
             |reason| {
                 log::error!("stage 1 panicked and has stopped, so only the relay publishes events: {reason}")
             },

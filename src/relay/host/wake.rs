@@ -57,24 +57,22 @@ pub struct WakeUp {
 }
 
 impl WakeUp {
-    /// Starts listening, even if [`Config::listen`] is off. After a database error, the listener logs the error and
-    /// reconnects.
-    ///
-    /// # Errors
-    /// Fails if the operating system cannot start a thread.
+    /// This released form of [`WakeUp::start_with`] stays for existing programs.
+    #[doc(hidden)]
     pub fn start(config: &Config, stop: &Stop) -> Result<Self> {
         Self::start_with(&config.clone().into(), stop)
     }
 
-    /// Starts listening like [`WakeUp::start`], with the [`Settings`] that a [`Builder`](crate::config::Builder) made.
+    /// Starts listening, even if the setting `listen` is off. After a database error, the listener logs the error and
+    /// reconnects.
     ///
     /// # Errors
     /// Fails if the operating system cannot start a thread.
-    pub fn start_with(config: &Settings, stop: &Stop) -> Result<Self> {
+    pub fn start_with(settings: &Settings, stop: &Stop) -> Result<Self> {
         let ended = Stop::new();
         let mut listening = ListenLoop {
-            listener: Listener::new(&config.database, config.listen_url.as_ref()),
-            interval: config.interval,
+            listener: Listener::new(&settings.database, settings.listen_url.as_ref()),
+            interval: settings.interval,
             stop: stop.clone(),
             ended: ended.clone(),
             logged: None,
@@ -85,7 +83,7 @@ impl WakeUp {
             move || listening.run(),
             |_| log::error!("the thread that listens for commits panicked; the relay continues by polling"),
         )?;
-        Ok(Self { ended, thread, drop_timeout: DROP_MAX.min(config.grace / 5) })
+        Ok(Self { ended, thread, drop_timeout: DROP_MAX.min(settings.grace / 5) })
     }
 }
 
