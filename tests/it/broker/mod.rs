@@ -10,4 +10,4 @@ mod recovery;
 mod returns;
 mod sick_node;
 mod slow;
-mod tls;
+pub mod tls;

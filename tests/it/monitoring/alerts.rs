@@ -10,7 +10,7 @@ pub(super) const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/
 const DASHBOARD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/grafana-dashboard.json");
 
 /// Returns every word of `text` that begins with `outboxd_` or `process_`.
-fn named(text: &str) -> BTreeSet<String> {
+pub(super) fn named(text: &str) -> BTreeSet<String> {
     let words = text.split(|c: char| !(c.is_ascii_alphanumeric() || c == '_'));
     let ours = |word: &&str| word.starts_with("outboxd_") || word.starts_with("process_");
     words.filter(ours).map(str::to_owned).collect()

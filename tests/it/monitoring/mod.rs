@@ -2,6 +2,7 @@
 
 mod alerts;
 mod clients;
+mod embedded;
 mod families;
 mod file;
 mod health;

@@ -3,11 +3,11 @@
 //!
 //! `tests/compat` includes `cargo`, `messages`, `operating`, `releases` and `scene` too, so they hold no tests.
 
-mod cargo;
+pub mod cargo;
 mod command_line;
 mod messages;
 mod operating;
-mod releases;
+pub mod releases;
 mod replay;
 mod scene;
 mod slow;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use outboxd::outbox::{self, Audit, Initialised};
 use outboxd::policy::Settlement;
 use outboxd::relay::{Happening, Plan, Stopped, preview_with};
-use outboxd::{Config, NewEvent, Outbox, Relay, inbox};
+use outboxd::{Config, NewEvent, Outbox, Relay, Settings, inbox};
 
 use crate::harness::Servers;
 use crate::world::{DEADLINE, World};
@@ -50,6 +50,17 @@ fn an_outbox_made_from_settings_audits_by_the_configured_routes() {
     assert_eq!(missing_rows(Outbox::with(&settings)).unwrap(), [2]);
     // By the default route all three events have one routing key, so the third seems to be missing too.
     assert_eq!(missing_rows(Outbox::new(config.database, config.claim)).unwrap(), [2, 3]);
+}
+
+#[test]
+fn an_audit_reads_the_inbox_in_the_database_of_other_settings() {
+    let (mut world, mut consumer) = (World::new(), World::new());
+    let settings = |world: &World| Settings::builder(&world.database.url, &world.amqp_url).build().unwrap();
+    let row = world.insert_with("order.paid", "{}", "status, published_at", "'PUBLISHED', now()");
+    inbox::init_with(&settings(&consumer)).unwrap();
+    consumer.sql(&format!("insert into event_inbox values ('billing', '{}')", world.row(row).event_id));
+    let audit = Audit::new("billing").with_inbox(&settings(&consumer));
+    assert_eq!(Outbox::with(&settings(&world)).audit(&audit, |_, _| true).unwrap().handled, 1);
 }
 
 #[test]

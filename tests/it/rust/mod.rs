@@ -1,6 +1,8 @@
 //! The relay as a library (`docs/rust.md`).
 
 mod background;
+pub mod compile;
 mod examples;
 mod manual;
+mod slow;
 mod stage1;

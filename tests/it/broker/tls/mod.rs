@@ -66,6 +66,11 @@ fn url(scheme: &str, host: &str, port: u16, parameters: &str) -> String {
     format!("{scheme}://{USER}:{PASSWORD}@{host}:{port}/%2F?{parameters}")
 }
 
+/// Returns a URL with verified TLS for another user, without a password.
+pub fn url_for(user: &str) -> String {
+    format!("amqps://{user}@localhost:{}/%2F?{}", listeners().tls, trusting(Certificates::make().ca()))
+}
+
 /// Returns the URL parameter that trusts this CA.
 fn trusting(ca: &Path) -> String {
     format!("cacertfile={}", ca.display())

@@ -1,0 +1,154 @@
+//! `RelayHandle::flush` returns when the events from before its call have been tried, and says what is left.
+
+use std::thread;
+use std::time::Duration;
+
+use outboxd::config::{Builder, Source};
+use outboxd::error::{Kind, Server};
+use outboxd::relay::RelayHandle;
+use outboxd::{Error, Relay, Settings};
+
+use super::{NEVER, has_ticked};
+use crate::harness::{unique, wait_until};
+use crate::world::{DEADLINE, World};
+
+/// The error of a flush that has waited for its whole limit has these words.
+const TIMED_OUT: &str = "did not end within";
+
+fn builder(world: &World) -> Builder {
+    Settings::builder(&world.database.url, &world.amqp_url).interval(NEVER).min_age(Duration::ZERO)
+}
+
+/// Starts a relay and waits for its first poll, so that only a flush makes it send.
+fn start(builder: Builder) -> RelayHandle {
+    let relay = Relay::with(builder.build().unwrap()).spawn().unwrap();
+    has_ticked(&relay);
+    relay
+}
+
+/// Returns the error of a flush that must not wait for its limit.
+fn early_error(relay: &RelayHandle) -> Error {
+    let error = relay.flush(DEADLINE).unwrap_err();
+    assert!(!error.what().contains(TIMED_OUT), "{error}");
+    error
+}
+
+#[test]
+fn a_flush_publishes_the_due_events_and_ignores_scheduled_and_old_dead_ones() {
+    let mut world = World::new();
+    let (queue, relay) = (world.queue(), start(builder(&world)));
+    relay.flush(DEADLINE).unwrap();
+    world.insert_with(&queue, "{}", "status, created_at", "'DEAD', now() - interval '1 day'");
+    world.insert_with(&queue, "{}", "ordering_key, available_at", "'k', now() + interval '1 day'");
+    world.insert_with(&queue, "{}", "ordering_key", "'k'");
+    world.insert_many(&queue, 300);
+    relay.flush(DEADLINE).unwrap();
+    assert_eq!((world.published(), world.arrivals(&queue).len()), (300, 300));
+}
+
+#[test]
+fn a_flush_ends_although_there_is_always_another_due_event() {
+    let mut world = World::new();
+    let (queue, relay) = (world.queue(), start(builder(&world)));
+    world.sql(
+        "create function write_next() returns trigger language plpgsql as
+            $$ begin perform outbox_append(new.event_type, '{}'); return null; end $$;
+        create trigger write_next after update on event_outbox for each row execute function write_next()",
+    );
+    let first = world.insert(&queue, "{}");
+    relay.flush(DEADLINE).unwrap();
+    assert_eq!((world.row(first).status.as_str(), world.count("WAITING")), ("PUBLISHED", 1));
+}
+
+#[test]
+fn a_flush_reports_refused_events_and_those_behind_them() {
+    for (max_failures, words) in [(3, "2 waiting for a retry"), (1, "2 DEAD")] {
+        let mut world = World::new();
+        let relay = start(builder(&world).max_failures(max_failures).backoff_base(NEVER).backoff_max(NEVER));
+        let queue = world.queue();
+        let refused = world.insert_with(&unique("nobody"), "{}", "ordering_key", "'k'");
+        world.insert_with(&queue, "{}", "ordering_key", "'k'");
+        world.insert(&queue, "{}");
+        let cause = format!("(event {}: NO_ROUTE", world.row(refused).event_id);
+        // The second flush stands for one that the relay was faster than.
+        for error in [early_error(&relay), early_error(&relay)] {
+            assert!(error.what().contains(words) && error.what().contains(&cause), "{error}");
+            assert_eq!(error.kind(), Kind::Unpublished);
+        }
+        assert_eq!(world.published(), 1);
+    }
+}
+
+#[test]
+fn a_flush_reports_an_event_that_is_younger_than_min_age() {
+    let mut world = World::new();
+    let (queue, relay) = (world.queue(), start(builder(&world).min_age(2 * NEVER)));
+    world.insert(&queue, "{}");
+    let expected = "events are left in the outbox: 1 younger than min_age: set min_age to zero";
+    let error = format!("{:?}", early_error(&relay));
+    assert!(error.starts_with(expected), "{error}");
+}
+
+#[test]
+fn a_flush_waits_for_an_event_that_another_session_has_locked() {
+    let mut world = World::new();
+    let (queue, relay) = (world.queue(), start(builder(&world)));
+    world.insert(&queue, "{}");
+    world.sql("begin; select from event_outbox for update");
+    let error = relay.flush(Duration::from_millis(300)).unwrap_err();
+    assert!(error.what().contains(TIMED_OUT), "{error}");
+    world.sql("rollback");
+    relay.flush(DEADLINE).unwrap();
+    assert_eq!(world.published(), 1);
+}
+
+#[test]
+fn a_flush_names_an_outage_at_its_limit_and_outlasts_a_shorter_one() {
+    let mut world = World::new();
+    let (queue, proxy) = (world.queue(), world.proxy_broker());
+    proxy.refuse(true);
+    let relay = start(builder(&world));
+    world.insert(&queue, "{}");
+    let error = relay.flush(Duration::from_millis(100)).unwrap_err();
+    assert_eq!(error.kind(), Kind::Unavailable(Server::Broker), "{error}");
+    thread::scope(|scope| {
+        let (flush, before) = (scope.spawn(|| relay.flush(DEADLINE)), relay.status().last_tick);
+        wait_until("another poll fails", DEADLINE, || (relay.status().last_tick != before).then_some(()));
+        proxy.refuse(false);
+        flush.join().unwrap().unwrap();
+    });
+    assert_eq!(world.published(), 1);
+}
+
+#[test]
+fn a_flush_names_a_missing_exchange_that_keeps_a_new_relay_from_sending() {
+    let (mut world, exchange) = (World::new(), unique("mistyped"));
+    let relay = start(builder(&world).exchange(&exchange));
+    world.insert("paid", "{}");
+    let error = relay.flush(Duration::from_millis(100)).unwrap_err();
+    assert!(error.what().contains(&exchange), "{error}");
+}
+
+#[test]
+fn a_flush_fails_before_its_limit_on_a_wrong_password() {
+    let mut world = World::new();
+    let mut url = url::Url::parse(&world.amqp_url).unwrap();
+    url.set_password(Some("wrong")).unwrap();
+    world.insert("paid", "{}");
+    let relay = Relay::with(builder(&world).set("amqp_url", url).build().unwrap()).spawn().unwrap();
+    assert_eq!(early_error(&relay).kind(), Kind::Denied(Server::Broker));
+}
+
+#[test]
+fn a_flush_covers_the_pending_rows_of_a_source() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.sql("create table mails (kind text)");
+    let source = Source::new("mails").set("pending", "true").set("done", "delete");
+    let relay = start(builder(&world).source(source.set("event_type", "kind").set("payload", "'{}'")));
+    for count in 1..=3 {
+        world.sql(&format!("insert into mails values ('{queue}')"));
+        relay.flush(DEADLINE).unwrap();
+        assert_eq!(world.published(), count);
+    }
+}

@@ -1,0 +1,70 @@
+//! What the library and its clients write to the log of an application that filters nothing.
+
+use std::fs;
+
+use crate::broker::tls::url_for;
+use crate::harness::{Proc, rabbit, unique, wait_until};
+use crate::rust::compile::compile;
+use crate::world::{DEADLINE, World, temp_path};
+
+#[test]
+fn no_password_reaches_the_log_at_the_level_trace() {
+    let source = r#"
+        fn main() -> Result<(), Box<dyn std::error::Error>> {
+            env_logger::init();
+            let [database, amqp, command] = [1, 2, 3].map(|place| std::env::args().nth(place).unwrap());
+            let builder = outboxd::Settings::builder(&database, &amqp).set("amqp_password_command", command);
+            let settings = builder.interval(std::time::Duration::from_millis(200)).build()?;
+            outboxd::Relay::with(settings).run(&outboxd::relay::Stop::new());
+            Ok(())
+        }
+    "#;
+    let program = compile("passwords", source, &[]);
+    let mut world = World::with_broker(&rabbit().url());
+    let (queue, user, file) = (world.queue(), unique("rotated"), temp_path());
+    let set_password = |password: &str| {
+        fs::write(&file, password).unwrap();
+        rabbit().add_user(&user, password);
+        rabbit().set_permissions("/", &user, [".*", ".*", ".*"]);
+    };
+    set_password("marker-1");
+    let command = format!("cat {}", file.display());
+    let host =
+        Proc::spawn(program, &[&world.database.url, &url_for(&user), &command], &[("RUST_LOG", "trace")]);
+    world.insert(&queue, "\"marker-payload\"");
+    world.wait_for_published_by(&host, 1);
+
+    // Deleting the user closes its connections. The next password is as long as a large token.
+    rabbit().delete_user(&user);
+    set_password(&"marker-2".repeat(400));
+    wait_until("the relay logs in again", DEADLINE, || {
+        (host.output().1.matches("StartOk").count() > 1).then_some(())
+    });
+    world.insert(&queue, "{}");
+    world.wait_for_published_by(&host, 2);
+
+    let log = host.kill().stderr;
+    let as_numbers = format!("{:?}", b"marker").replace(['[', ']'], "");
+    assert_eq!(log.lines().find(|line| line.contains("marker") || line.contains(&as_numbers)), None);
+}
+
+#[test]
+fn only_a_handle_that_is_dropped_unused_logs_a_warning() {
+    let source = r#"
+        fn main() -> Result<(), Box<dyn std::error::Error>> {
+            env_logger::init();
+            let config = outboxd::Config::new(&std::env::var("DATABASE_URL")?, &std::env::var("AMQP_URL")?)?;
+            outboxd::Relay::start(config.clone())?.nudge();
+            let _ = outboxd::Relay::start(config.clone())?.stop(std::time::Duration::ZERO);
+            eprintln!("now unused");
+            outboxd::Relay::start(config)?;
+            Ok(())
+        }
+    "#;
+    let world = World::new();
+    let environment = [&world.env()[..], &[("RUST_LOG", "warn")]].concat();
+    let log = Proc::run(compile("dropped", source, &[]), &[], &environment, DEADLINE).stderr;
+    let warnings =
+        Vec::from_iter(log.split("now unused").map(|part| part.matches("RelayHandle was dropped").count()));
+    assert_eq!(warnings, [0, 1], "{log}");
+}

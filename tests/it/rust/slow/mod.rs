@@ -1,0 +1,4 @@
+//! These tests compile programs.
+
+mod logs;
+mod pages;

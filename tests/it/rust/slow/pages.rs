@@ -1,0 +1,78 @@
+//! The Rust of the README, of `docs/rust.md` and of the rustdoc's first page does its job as it is printed. Only the
+//! addresses are replaced.
+
+use std::path::{Path, PathBuf};
+
+use crate::harness::{Message, Output, Proc};
+use crate::released::releases;
+use crate::rust::compile::compile;
+use crate::world::{DEADLINE, World, init, servers_env};
+
+/// Returns the page's code blocks whose first line begins with `language`.
+fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
+    let blocks = page.split("```").skip(1).step_by(2).filter(|block| block.starts_with(language));
+    blocks.map(|block| block.split_once('\n').unwrap().1).collect()
+}
+
+/// Compiles a first program, with its two URLs taken from the environment.
+fn first_program(name: &str, source: &str) -> PathBuf {
+    let mut source = source.to_owned();
+    for (scheme, variable) in [("postgres://", "DATABASE_URL"), ("amqp://", "AMQP_URL")] {
+        let url = source.split('"').find(|text| text.starts_with(scheme)).unwrap();
+        source = source.replace(&format!("\"{url}\""), &format!("&std::env::var(\"{variable}\")?"));
+    }
+    compile(name, &source, &[])
+}
+
+/// Runs the program on a new database and virtual host, and asserts that the queue gets the event of order 7.
+fn assert_publishes(program: &Path, queue: &str) -> World {
+    let mut world = releases::world();
+    init(&world.database.url);
+    world.sql("create table orders (id integer, status text)");
+    world.broker.declare_queue(queue, &[]);
+    let output = Proc::run(program, &[], &world.env(), DEADLINE);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    let messages = world.broker.drain_ready(queue);
+    assert_eq!(Vec::from_iter(messages.iter().map(Message::text)), [r#"{"order":7}"#]);
+    assert_eq!(world.published(), 1);
+    world
+}
+
+#[test]
+fn the_program_of_the_readme_publishes_its_event_or_fails_in_words() {
+    let program = first_program("readme", blocks(include_str!("../../../../README.md"), "rust")[0]);
+    let world = assert_publishes(&program, "order.created");
+    world.broker.delete_queue("order.created");
+    for (amqp_url, words) in [
+        (world.amqp_url.as_str(), "NO_ROUTE"),
+        (&world.amqp_url.replace(":guest@", ":wrong@"), "password"),
+        ("localhost", "Error: amqp_url: "),
+    ] {
+        let Output { code, stderr, .. } =
+            Proc::run(&program, &[], &servers_env(&world.database.url, amqp_url), DEADLINE);
+        assert!(code == Some(1) && stderr.contains(words) && !stderr.contains('{'), "{code:?}: {stderr}");
+    }
+}
+
+#[test]
+fn the_first_program_of_the_rustdoc_publishes_its_event() {
+    let page = include_str!("../../../../src/lib.rs").replace("//!", "");
+    assert_publishes(&first_program("rustdoc", blocks(&page, "no_run")[0]), "order.paid");
+}
+
+/// The page's `main` needs a pool, which is not among our dependencies. `make interop` runs that block too.
+#[test]
+fn the_service_of_the_manual_and_its_test_publish_their_events() {
+    let main = r#"
+        fn main() -> Result<()> {
+            let (relay, mut client) = (start()?, Client::connect(&env::var("DATABASE_URL")?, NoTls)?);
+            thread::scope(|scope| scope.spawn(|| pay(&mut client, &relay, 7)).join().unwrap())?;
+            Ok(relay.flush(Duration::MAX)?)
+        }
+    "#;
+    let printed = blocks(include_str!("../../../../docs/rust.md"), "rust").into_iter();
+    let source: String = printed.map(|block| if block.contains("r2d2") { main } else { block }).collect();
+    let source = source.replace(":9790", ":0");
+    assert_publishes(&compile("manual", &source, &[]), "order.paid");
+    assert_publishes(&compile("manual-test", &source, &["--test"]), "order.paid");
+}
