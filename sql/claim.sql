@@ -335,30 +335,40 @@ where outbox.id = any($ids) and status in ('WAITING', 'FAILED')
 -- Index: the partial index on the ids of unfinished rows, backwards, and the partial index on key and id. Locks: as in
 -- `lock_wanted`.
 -- $rows_max int4
-select {stored}, last_error, {size} as bytes
-from {table} as outbox
-where status in ('WAITING', 'FAILED')
-    and outbox.id >= (
-        select min(id)
+-- $skipped int8[]: as in `not_skipped`
+--
+-- Only the first considered row of a key can be its head, so the head is looked up once for each key. Beside an old
+-- snapshot, each lookup reads all dead rows of that key.
+select locked.*
+from (
+    select min(id) as id
+    from (
+        select id, key
         from (
-            select id
-            from (
-                select id, {due} as is_due
-                from {table}
-                where status in ('WAITING', 'FAILED')
-                order by id desc
-                limit 200000
-            ) as newest
-            where is_due
-            limit 5000
-        ) as considered
-    )
-    and {not_skipped}
-    and {due}
-    and (ordering_key is null or outbox.id = (select id {head_of outbox.ordering_key}))
-order by outbox.id desc
+            select id, ordering_key collate "C" as key, {due} as is_due
+            from {table}
+            where status in ('WAITING', 'FAILED')
+            order by id desc
+            limit 200000
+        ) as newest
+        where is_due
+        limit 5000
+    ) as considered
+    -- Each row without a key is a group of its own.
+    group by key, case when key is null then id end
+    having min(id) not in (select unnest($skipped))
+    order by 1 desc
+) as candidate
+cross join lateral (
+    select {stored}, last_error, {size} as bytes
+    from {table} as outbox
+    where outbox.id = candidate.id
+        and status in ('WAITING', 'FAILED')
+        and {due}
+        and (ordering_key is null or outbox.id = (select id {head_of outbox.ordering_key}))
+    for no key update skip locked
+) as locked
 limit $rows_max
-for no key update skip locked
 
 -- name: keys
 -- Locks the next due rows of the given keys. The relay uses this after it has published a key's earlier events, because
@@ -445,28 +455,36 @@ for no key update skip locked
 -- Returns the state of the events with the given event ids, which shows why a claim did not take them.
 -- Index: the unique index on event_id, and the partial index on key and id. Locks: none.
 -- $event_ids text[]
+with events as (
+    select wanted.event_id, outbox.*, row_number() over (partition by outbox.ordering_key) = 1 as looks_up_head
+    from unnest($event_ids) as wanted (event_id)
+    left join lateral (
+        select
+            id,
+            status::text,
+            ordering_key::text collate "C" as ordering_key,
+            -- An event may be DEAD because its type cannot be read.
+            case when status <> 'DEAD' then left(event_type::text, 256) end as event_type,
+            {state} in ('backing_off', 'scheduled') as is_later
+        from {table} as own
+        where own.event_id = wanted.event_id::varchar
+        -- If several partitions have the event id, take the newest event. `+ 0` keeps the planner off the index on id.
+        order by own.id + 0 desc nulls last
+        limit 1
+    ) as outbox on true
+)
 select
-    wanted.event_id,
-    outbox.status,
-    outbox.is_later,
-    outbox.is_held,
-    outbox.ordering_key,
-    outbox.event_type
-from unnest($event_ids) as wanted (event_id)
-left join lateral (
-    select
-        status::text,
-        ordering_key::text,
-        -- An event may be DEAD because its type cannot be read.
-        case when status <> 'DEAD' then left(event_type::text, 256) end as event_type,
-        {state} in ('backing_off', 'scheduled') as is_later,
-        coalesce(own.id > (select id {head_of own.ordering_key}), false) as is_held
-    from {table} as own
-    where own.event_id = wanted.event_id::varchar
-    -- If several partitions have the event id, take the newest event. `+ 0` keeps the planner off the index on id.
-    order by own.id + 0 desc nulls last
-    limit 1
-) as outbox on true
+    event_id,
+    status,
+    is_later,
+    -- One event of each key looks the head up for all, because a lookup may have to read many dead rows.
+    coalesce(
+        id > min(case when looks_up_head then (select id {head_of events.ordering_key}) end) over (partition by ordering_key),
+        false
+    ) as is_held,
+    ordering_key,
+    event_type
+from events
 
 -- name: duplicate_ids
 -- Returns each of the given ids that belongs to several rows that are unfinished or DEAD. It runs only on a table that

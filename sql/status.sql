@@ -197,7 +197,13 @@ released as (
         and (due_at is not null or status not in ({holding}) and available_at <= statement_timestamp())
 )
 select greatest({age due_at}, 0) as due_for
-from (select * from released where is_due order by due_at, id offset 0) as candidate
+from (
+    -- Only a key's first due event can be its head, so the head is looked up at most once for each key.
+    select *
+    from (select distinct on (key) * from released where is_due order by key, id) as first_of_key
+    order by due_at, id
+    offset 0
+) as candidate
 where id = (select id {head_of candidate.key})
 order by due_at, id
 limit 1

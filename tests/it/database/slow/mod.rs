@@ -4,4 +4,5 @@ mod drains;
 mod frozen;
 mod mute;
 mod silence;
+mod snapshot;
 mod standby;
