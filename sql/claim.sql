@@ -53,6 +53,13 @@ where status in ('WAITING', 'FAILED') and id is not null
 order by id
 limit {few_events}
 
+-- name: commit_empty
+-- Ends a claim that has locked no row. A rollback would do the same, but monitoring systems alert on the share of
+-- rollbacks. A row that another session has just changed may be locked without being returned, so the commit must not
+-- wait for a disk or a standby.
+set local synchronous_commit = off;
+commit
+
 -- name: touch
 -- Keeps an open claim's transaction from reaching its idle timeout. Also returns whether the role has the privileges
 -- for the statement `blocks_migration`. Running that statement without them would fail, and abort the transaction.

@@ -54,10 +54,11 @@ fn predict(
     for name in ["own_name", "assigned_columns", "with_assigned", "with_generated", "violated"] {
         parts.push((name, described.try_get::<_, Option<&str>>(name)?.unwrap_or("null")));
     }
+    client.batch_execute("savepoint prediction")?;
     let after = client.row(&table.sql_with(survey::AFTER_DONE, &parts), values![rows])?;
     // Roll back, because `done` may call a function that runs NOTIFY, and even a read-only transaction would deliver
-    // that notification at its commit.
-    client.batch_execute("rollback and chain")?;
+    // that notification at its commit. Rolling back to a savepoint does not count as a rollback in the statistics.
+    client.batch_execute("rollback to savepoint prediction")?;
     if let Some(constraint) = after.try_get::<_, Option<&str>>("violated")? {
         return Ok(Some(problem(format!("`done` violates {constraint}"), FIX_DONE)));
     }

@@ -127,6 +127,10 @@ impl ClaimQueries for PostgresQueries<'_> {
         self.execute("rollback")
     }
 
+    fn commit_empty(&mut self) -> Result<()> {
+        self.execute(sql::claim::COMMIT_EMPTY)
+    }
+
     fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)> {
         let share = bigint(self.config.batch_bytes / rows_max.max(1));
         let (mut read_locked, mut read_fetched) = (locked_reader(), fetch::reader());

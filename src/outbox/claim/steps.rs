@@ -31,6 +31,8 @@ pub(crate) trait ClaimQueries {
     /// order. Also returns the server's time for both.
     fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)>;
     fn rollback(&mut self) -> Result<()>;
+    /// Ends a transaction that has locked no row, so that an idle poll does not count as a rollback.
+    fn commit_empty(&mut self) -> Result<()>;
     /// Locks up to `rows_max` of the next due rows in `scope`. Rows that other transactions have locked are skipped.
     /// The summary is empty unless the scope is a span of rows. For held keys, it lists only their heads.
     fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)>;
@@ -44,7 +46,7 @@ pub(crate) trait ClaimQueries {
     fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<LeftEvent>>;
 }
 
-/// Runs the steps of a claim. The transaction stays open if the batch has events, and is rolled back if it has none.
+/// Runs the steps of a claim. The transaction stays open if the batch has events, and ends if it has none.
 pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
     // Lock due rows with `for no key update skip locked`, within the row and byte limits. See `sql::claim::SEARCH`.
     let locked = match search.begin(queries)? {
@@ -58,7 +60,9 @@ pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Searc
     let sendable = order::pick_sendable(&locked, keys, &unfinished);
     let fetched = if sendable.ids.is_empty() { Vec::new() } else { queries.fetch(&sendable.ids)? };
     let batch = search.into_batch(queries, sendable, fetched)?;
-    if batch.events.is_empty() {
+    if locked.is_empty() {
+        queries.commit_empty()?;
+    } else if batch.events.is_empty() {
         queries.rollback()?;
     }
     Ok(batch)
@@ -259,6 +263,10 @@ mod tests {
         }
 
         fn rollback(&mut self) -> Result<()> {
+            Ok(())
+        }
+
+        fn commit_empty(&mut self) -> Result<()> {
             Ok(())
         }
 

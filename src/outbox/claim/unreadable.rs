@@ -115,6 +115,10 @@ impl ClaimQueries for BisectingQueries<'_> {
         self.queries.rollback()
     }
 
+    fn commit_empty(&mut self) -> Result<()> {
+        self.queries.commit_empty()
+    }
+
     fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)> {
         let lock_ids = |queries: &mut PostgresQueries<'_>, scope: &ClaimScope| {
             queries.lock_within(sql::claim::LOCK_IDS, values![], scope, rows_max, |row| {

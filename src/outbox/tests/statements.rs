@@ -143,6 +143,10 @@ impl ClaimQueries for ModelQueries<'_, '_> {
         })
     }
 
+    fn commit_empty(&mut self) -> Result<()> {
+        self.round_trip(|_| ())
+    }
+
     fn lock(&mut self, scope: &ClaimScope, asked: usize) -> Result<(Vec<Locked>, SpanSummary)> {
         let (config, session, relay) = (&self.wire.config, self.session, self.wire.relay);
         let (excluded, drain_age) =

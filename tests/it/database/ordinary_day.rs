@@ -13,7 +13,7 @@ use crate::world::{DEADLINE, World};
 /// Each of these texts is in one kind of statement.
 const BEGIN: &str = "set local plan_cache_mode";
 const TABLE_LOCK: &str = "explain (costs off)";
-const ROLLBACK: &str = "statement: rollback";
+const END_OF_EMPTY: &str = "set local synchronous_commit = off";
 const LIST: &str = "select id::bigint as first_id";
 const SEARCH: &str = "with span as materialized";
 const LOCK: &str = "for no key update skip locked";
@@ -86,7 +86,7 @@ fn wait_for_claims_without_a_search(day: &mut Day, relay: &Proc) {
     day.begin_count();
     wait_until("an idle poll tries to lock no row", DEADLINE, || {
         let log = day.log();
-        let mut polls = log.split(TABLE_LOCK).skip(1).filter_map(|rest| rest.split_once(ROLLBACK));
+        let mut polls = log.split(TABLE_LOCK).skip(1).filter_map(|rest| rest.split_once(END_OF_EMPTY));
         polls.any(|(statements, _)| !statements.contains(LOCK)).then_some(())
     });
     for key in ["null", "'k'"] {
@@ -125,6 +125,35 @@ fn a_relay_behind_a_pooler_needs_no_search_and_prepares_nothing() {
     let mut server_session = day.world.database.connect();
     let prepared = server_session.query_typed("select name from pg_prepared_statements", &[]).unwrap();
     assert!(prepared.is_empty(), "{prepared:?}");
+}
+
+/// A common alert fires if 2 % of a database's transactions roll back.
+#[test]
+fn an_idle_relay_with_a_source_and_metrics_rolls_nothing_back() {
+    let mut day = Day::new();
+    day.world.sql("create table app (id serial, sent bool default false)");
+    day.world.configure(
+        "metrics_addr = '127.0.0.1:0'\nretention = '30d'\n[[source]]\ntable = 'app'\npending = 'not sent'\n\
+         done = 'sent = true'\nevent_type = 'id'\npayload = 'id'",
+    );
+    let rollbacks = |day: &mut Day| -> i64 {
+        // A session reports its counts at the latest when it ends.
+        let sql = "select xact_rollback from pg_stat_database where datname = current_database() and numbackends = 1";
+        wait_until("the other sessions have ended", DEADLINE, || {
+            day.world.client.query_opt(sql, &[]).unwrap()
+        })
+        .get(0)
+    };
+    let before = rollbacks(&mut day);
+    let mut relay = day.start();
+    day.idle();
+    day.world.insert_with(&day.queue, "{}", "available_at", "now() + interval '1 day'");
+    day.idle();
+    relay.signal("TERM");
+    relay.wait(DEADLINE);
+    // The stop may end one transaction of the relay and one of the metrics.
+    let count = rollbacks(&mut day) - before;
+    assert!(count <= 2, "{count} rollbacks");
 }
 
 #[test]
