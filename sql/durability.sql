@@ -42,8 +42,7 @@ where name = 'synchronous_commit'
 -- A role counts only if it may insert into one of the tables that `source::tables` finds, by itself or after SET ROLE.
 -- A role that writes only through a view or a SECURITY DEFINER function is not found.
 -- $name text: the table's name without its schema
-select target
-from (
+with in_effect as (
     select distinct on (setrole)
         case
             when setrole = 0 and setdatabase = 0 then 'role all'
@@ -51,25 +50,32 @@ from (
             when setdatabase = 0 then format('role %I', rolname)
             else format('role %I in database %I', rolname, datname)
         end as target,
+        setrole,
+        rolcanlogin,
         option_value
     from pg_db_role_setting
     join pg_database on datname = current_database() and setdatabase in (0, pg_database.oid)
     left join pg_roles on pg_roles.oid = setrole
     cross join pg_options_to_table(setconfig)
     where option_name = 'synchronous_commit'
-        and (setrole = 0 or (
-            rolcanlogin
-            and has_database_privilege(pg_roles.oid, pg_database.oid, 'connect')
-            and exists (
-                select
-                from ({tables}) as found
-                join pg_namespace on nspname = found.schema
-                join pg_class on relnamespace = pg_namespace.oid and relname = $name::name
-                join pg_roles as writer on pg_has_role(pg_roles.oid, writer.oid, 'member')
-                where has_any_column_privilege(writer.oid, pg_class.oid, 'insert')
-            )
-        ))
     order by setrole, setdatabase desc
-) as in_effect
--- The catalog keeps a value as it was spelt.
-where lower(option_value) in ('off', 'false', 'no', '0')
+),
+-- This list is materialized so that the costly test of privileges runs only for the few roles in it.
+turned_off as materialized (
+    -- The catalog keeps a value as it was spelt.
+    select * from in_effect where lower(option_value) in ('off', 'false', 'no', '0')
+)
+select target
+from turned_off
+where setrole = 0 or (
+    rolcanlogin
+    and has_database_privilege(setrole, current_database(), 'connect')
+    and exists (
+        select
+        from ({tables}) as found
+        join pg_namespace on nspname = found.schema
+        join pg_class on relnamespace = pg_namespace.oid and relname = $name::name
+        join pg_roles as writer on pg_has_role(setrole, writer.oid, 'member')
+        where has_any_column_privilege(writer.oid, pg_class.oid, 'insert')
+    )
+)

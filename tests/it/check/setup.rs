@@ -220,3 +220,28 @@ fn run_logs_each_warning_once_and_goes_on_even_if_it_starts_during_an_outage() {
         assert_eq!(output.stderr.matches(words).count(), 1, "{words}: {output:?}");
     }
 }
+
+/// This test creates many roles on a server of its own.
+mod slow {
+    use super::*;
+    use crate::harness::wait_until;
+
+    /// A relay runs the same query at its start, and publishes nothing meanwhile.
+    #[test]
+    fn the_privileges_of_roles_with_other_settings_are_not_tested() {
+        const ROLES: i64 = 300;
+        let server = Postgres::start(&PostgresOptions::default());
+        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+        let create =
+            |number| format!("create role t{number} login; alter role t{number} set search_path = t;");
+        world.sql(&(0..ROLES).map(create).collect::<String>());
+        world.sql("analyze");
+        Told::of(&world, &[]).is("durability", "ok", &["found no"]);
+        // A session reports its counts at the latest when it ends.
+        let sql = "select seq_tup_read + idx_tup_fetch from pg_stat_sys_tables, pg_stat_database \
+            where relname = 'pg_authid' and datname = current_database() and numbackends = 1";
+        let read: i64 =
+            wait_until("check has ended", DEADLINE, || world.client.query_opt(sql, &[]).unwrap()).get(0);
+        assert!(read < ROLES * ROLES / 4, "{read} rows of pg_authid were read");
+    }
+}
