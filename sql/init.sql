@@ -64,6 +64,7 @@ execute format({inner}
 -- on after an error, and because a `begin` and `commit` of ours would end a migration tool's transaction.
 -- {schema} is an empty string if the table's name has no schema. A function of the first release may name its table
 -- without the schema.
+-- The block also refuses a table whose payload is not text, because every append of the printed functions would fail there.
 do {outer}
 declare
     prefix constant text := quote_ident(coalesce(nullif({schema}, ''), current_schema())) || '.';
@@ -81,6 +82,17 @@ if found then
     raise duplicate_function using message = concat(
         'function ', taken.proname, ' belongs to table ', taken.served, ', so table ', {table_name},
         ' cannot have it: check --table, or give this table another name or schema'
+    );
+end if;
+if exists (
+    select
+    from pg_attribute
+    join pg_type on pg_type.oid = atttypid
+    where attrelid = to_regclass(prefix || {table_name}) and attname = 'payload' and typcategory <> 'S'
+) then
+    raise datatype_mismatch using message = concat(
+        'the payload of table ', {table_name}, ' is not text, so the functions of this file do not fit it: ',
+        'run outboxd init on this table instead, without --print'
     );
 end if;
 

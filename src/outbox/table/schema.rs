@@ -36,8 +36,8 @@ const ABOUT_FILE: &str = "\
 ";
 
 const ABOUT_FUNCTIONS: &str = "\
--- This block creates the functions, unless those of another table have the same names. The functions name the table
--- with its schema, so that they work under any search path.
+-- This block creates the functions, unless those of another table have the same names or the payload is not text.
+-- The functions name the table with its schema, so that they work under any search path.
 ";
 
 /// The result of [`init_with`].
@@ -54,7 +54,8 @@ pub enum Initialised {
 
 /// Returns the SQL that [`init_with`] would run in a database that does not have the table yet.
 ///
-/// Its last statement creates the functions. That statement fails if it would replace the functions of another table.
+/// Its last statement creates the functions. That statement fails if it would replace the functions of another table,
+/// or if the table exists with a payload that is not text.
 pub fn schema_sql(table: &TableName) -> String {
     let payload = PayloadType::TEXT;
     let functions = ddl::in_schema(table, |table| {

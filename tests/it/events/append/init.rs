@@ -116,6 +116,25 @@ fn printed_sql_in_psql_replaces_no_function_of_another_table() {
 }
 
 #[test]
+fn printed_sql_does_not_replace_the_functions_of_a_payload_that_is_not_text() {
+    let mut world = World::new();
+    world.sql("create domain document as jsonb; create domain words as text");
+    for kind in ["json", "jsonb", "bytea", "document", "varchar", "words"] {
+        world.sql(&format!(
+            "truncate event_outbox; alter table event_outbox alter payload type {kind} using null"
+        ));
+        assert_eq!(world.outboxd(&["init"]).code, Some(0), "{kind}");
+        let said = pipe_into_psql(&world.database, "event_outbox");
+        assert_eq!(
+            said.contains("run outboxd init"),
+            !["varchar", "words"].contains(&kind),
+            "{kind}: {said}"
+        );
+        world.sql("select outbox_append('t', '{}')");
+    }
+}
+
+#[test]
 fn printed_sql_does_not_end_the_transaction_of_a_migration_tool() {
     let database = Servers::shared().database();
     let mut client = database.connect();
