@@ -4,6 +4,7 @@
 -- Describes each column of the table, and returns no rows if the table does not exist. A domain counts as its base
 -- type.
 -- Reads the catalog only. Locks: ACCESS SHARE on the table, to print expressions, so the statement waits behind DDL.
+-- Each `offset 0` makes the server look a type up by its index. A join would scan pg_type twice for each column.
 -- $table text: the table's quoted name
 select
     attname::text as name,
@@ -53,11 +54,13 @@ cross join lateral (
     with recursive layer (oid, typmod) as (
         select atttypid, atttypmod
         union all
-        select typbasetype, typtypmod from layer join pg_type using (oid) where typtype = 'd'
+        select typbasetype, typtypmod
+        from layer, lateral (select * from pg_type where pg_type.oid = layer.oid offset 0) as type
+        where typtype = 'd'
     )
     select oid, typmod from layer
 ) as base
-join pg_type as type on type.oid = base.oid and type.typtype <> 'd'
+join lateral (select * from pg_type where oid = base.oid offset 0) as type on type.typtype <> 'd'
 cross join lateral (
     select string_agg(pg_get_constraintdef(oid), ' ') as sql
     from pg_constraint

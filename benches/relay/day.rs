@@ -82,7 +82,7 @@ struct Cost {
 pub fn measure(world: &World) -> Vec<Table> {
     let pooler = Pooler::to(world.postgres.port(), &[]);
     let pooler_url = pooler.url(&world.database.name);
-    vec![beside_the_loop(world, &pooler_url), idle_in_all(world, &pooler_url)]
+    vec![beside_the_loop(world, &pooler_url), idle_in_all(world, &pooler_url), as_deployed(world)]
 }
 
 fn beside_the_loop(world: &World, pooler_url: &str) -> Table {
@@ -218,14 +218,44 @@ fn idle_in_all(world: &World, pooler_url: &str) -> Table {
         [("no relay", None), ("direct", Some(&*world.database.url)), ("behind a pooler", Some(pooler_url))];
     for (name, url) in cases {
         let relay = url.map(|url| start(world, &IDLE, url, None));
-        thread::sleep(WARM_UP);
-        let used = || [server_cpu_seconds(world.postgres), relay.as_ref().map_or(0.0, cpu_seconds)];
-        let before = used();
-        thread::sleep(Duration::from_secs(seconds as u64));
-        let after = used();
-        let percent =
-            |it: usize| format!("{:.1}", (after[it] - before[it]).max(0.0) * 100.0 / seconds as f64);
-        table.row(name, &[0, 1].map(percent));
+        table.row(name, &percent_of_core(world, relay.as_ref(), seconds).map(|it| format!("{it:.1}")));
     }
     table
+}
+
+/// Measures the table that `idle_in_all` has filled.
+fn as_deployed(world: &World) -> Table {
+    // The purge runs once a minute.
+    let seconds = scaled(60);
+    let mut table = Table::new(
+        &format!(
+            "The same over {seconds} s for [the recommended configuration](../docs/deploy.md#checklist-for-production): a poll a second,\n\
+             metrics and retention."
+        ),
+        &["an idle relay", "PostgreSQL, % of a core", "the relay, % of a core"],
+    );
+    let mut measure = |name: &str| {
+        let relay = world.outboxd(&[
+            "run",
+            "--interval=1s",
+            "--min-age=0s",
+            "--retention=30d",
+            "--metrics-addr=127.0.0.1:0",
+        ]);
+        table.row(name, &percent_of_core(world, Some(&relay), seconds).map(number));
+    };
+    measure("no unfinished event");
+    world.execute(&format!("select outbox_append('{QUEUE}', '{{}}', available_in => '1 day')"));
+    measure("one event scheduled for tomorrow");
+    table
+}
+
+/// Returns the CPU time of the whole server and that of the relay, after the relay has warmed up.
+fn percent_of_core(world: &World, relay: Option<&Proc>, seconds: usize) -> [f64; 2] {
+    thread::sleep(WARM_UP);
+    let used = || [server_cpu_seconds(world.postgres), relay.map_or(0.0, cpu_seconds)];
+    let before = used();
+    thread::sleep(Duration::from_secs(seconds as u64));
+    let after = used();
+    [0, 1].map(|it| (after[it] - before[it]).max(0.0) * 100.0 / seconds as f64)
 }

@@ -360,8 +360,9 @@ impl<'a> PostgresQueries<'a> {
         let (sql, parameters) = values.bind(&sql);
         // Convert the rows as they arrive. Collecting them first would keep every payload in memory twice.
         let (prepared, began) = (&self.statements.prepared, Instant::now());
+        let is_of_each_poll = matches!(self.request.scope, ClaimScope::Span { is_first: true, .. });
         let rows = prepared
-            .query(self.client, &sql, parameters)
+            .query(self.client, &sql, parameters, is_of_each_poll)
             .and_then(|rows| rows.map(|row| read(&row)).collect());
         self.server_time += began.elapsed().saturating_sub(self.round_trip);
         rows.map_err(|error| {

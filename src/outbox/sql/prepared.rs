@@ -22,6 +22,10 @@ use super::{Values, filled, session};
 /// worthwhile for a session that takes only a few large claims.
 const RUNS_BEFORE_PREPARING: u32 = 24;
 
+/// A statement that each poll repeats is prepared after only this many runs. A session lives for 30 seconds, so at one
+/// poll a second it would otherwise plan that statement for most of its life.
+const POLLS_BEFORE_PREPARING: u32 = 2;
+
 /// True once an error has shown that a prepared statement was sent to a different server session, which means that
 /// there is an undetected pooler. New sessions would fail in the same way, so the process prepares nothing after that.
 static HAS_MET_POOLER: AtomicBool = AtomicBool::new(false);
@@ -58,14 +62,16 @@ impl Prepared {
         }
     }
 
-    /// Runs a statement with numbered parameters.
+    /// Runs a statement with numbered parameters. `is_of_each_poll` is true for the first claim of a poll.
     pub(crate) fn query<'a>(
         &self,
         client: &'a mut Client,
         text: &str,
         parameters: Vec<(&(dyn ToSql + Sync), Type)>,
+        is_of_each_poll: bool,
     ) -> Result<RowIter<'a>, postgres::Error> {
-        match self.statement(client, text, &parameters)? {
+        let runs_before = if is_of_each_poll { POLLS_BEFORE_PREPARING } else { RUNS_BEFORE_PREPARING };
+        match self.statement(client, text, &parameters, runs_before)? {
             Some(statement) => client.query_raw(&statement, parameters.into_iter().map(|(value, _)| value)),
             None => client.query_typed_raw(text, parameters),
         }
@@ -79,7 +85,7 @@ impl Prepared {
         values: Values<'_>,
     ) -> Result<Vec<Row>, postgres::Error> {
         let (text, parameters) = values.bind(statement);
-        self.query(client, &text, parameters)?.collect()
+        self.query(client, &text, parameters, false)?.collect()
     }
 
     fn statement(
@@ -87,12 +93,13 @@ impl Prepared {
         client: &mut Client,
         text: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
+        runs_before: u32,
     ) -> Result<Option<Statement>, postgres::Error> {
         let mut uses = self.uses();
         let Some(uses) = uses.as_mut() else { return Ok(None) };
         let known = uses.entry(hash(text)).or_default();
         known.runs = known.runs.saturating_add(1);
-        if known.runs > RUNS_BEFORE_PREPARING && known.statement.is_none() {
+        if known.runs > runs_before && known.statement.is_none() {
             let types: Vec<Type> = parameters.iter().map(|(_, kind)| kind.clone()).collect();
             known.statement = Some(client.prepare_typed(text, &types)?);
         }
@@ -154,7 +161,7 @@ impl Prepared {
     /// Returns whether `error` may come from a prepared statement that no longer works. A migration may have changed
     /// the type of a column that it returns, or a pooler was not recognised. The work then succeeds on a new session.
     pub(crate) fn is_outdated(&self, error: &postgres::Error) -> bool {
-        let has_prepared = self.uses().iter().flatten().any(|(_, known)| known.runs > RUNS_BEFORE_PREPARING);
+        let has_prepared = self.uses().iter().flatten().any(|(_, known)| known.runs > POLLS_BEFORE_PREPARING);
         let Some(code) = error.code().filter(|_| has_prepared) else { return false };
         let of_pooler = [
             SqlState::INVALID_SQL_STATEMENT_NAME,
