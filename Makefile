@@ -62,7 +62,7 @@ chaos-cluster: prepare ## the chaos run on a broker of three nodes; it also time
 chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=kill-switch-off for one of them
 	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --test chaos -- mutants
 
-# This installs packages of Python, Node.js, PHP, Ruby and Java. CI does not run it.
+# This installs packages of Python, Node.js, PHP, Ruby, Java and Rust. CI does not run it.
 interop: prepare ## run the recipes of docs/stacks.md, consumers.md and first-stage.md with the real tools, which it installs
 	@sh tests/prerequisites.sh interop
 	python3 -m venv target/interop
@@ -71,6 +71,8 @@ interop: prepare ## run the recipes of docs/stacks.md, consumers.md and first-st
 	CHECKPOINT_DISABLE=1 npm install --silent --prefix target/interop @nestjs/common @nestjs/core @nestjs/microservices \
 		amqp-connection-manager amqplib reflect-metadata rxjs \
 		@prisma/adapter-pg @prisma/client drizzle-kit drizzle-orm knex pg prisma
+	$(CARGO) install --quiet --locked --debug --root target/interop --target-dir target/interop/cargo \
+		--no-default-features --features postgres diesel_cli
 	$(CARGO) test --locked --test interop -- --skip harness::
 
 # This runs cargo-fuzz on a stable toolchain, for the configuration, URLs, routes, headers and confirms. `make test`

@@ -74,6 +74,7 @@ if [ "${1:-}" = interop ]; then
         dpkg -s "ruby-$package" >/dev/null 2>&1 || need "a part of Rails" "ruby-$package"
     done
     has sql-migrate || need "sql-migrate" sql-migrate
+    dpkg -s libpq-dev >/dev/null 2>&1 || need "libpq, which Diesel links to" libpq-dev
     has javac || need "a Java compiler" default-jdk-headless
     for package in librabbitmq-client-java libpostgresql-jdbc-java; do
         dpkg -s "$package" >/dev/null 2>&1 || need "a client library for Java" "$package"

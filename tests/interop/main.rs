@@ -7,6 +7,7 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 #![allow(clippy::print_stderr, dead_code, unreachable_pub, unused_imports)]
 
+mod cargo;
 mod first_stage;
 #[path = "../it/harness/mod.rs"]
 mod harness;

@@ -104,6 +104,11 @@ fn the_knex_recipe_takes_an_event_to_the_broker() {
 }
 
 #[test]
+fn the_diesel_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&Project::new("Diesel", "diesel").compiled(), "event_outbox");
+}
+
+#[test]
 fn the_sql_migrate_recipe_takes_an_event_to_the_broker() {
     // The driver in sql-migrate demands TLS by default, and the tests' server has none.
     let project = Project::new("Plain SQL migrations", "sql-migrate").with("PGSSLMODE", "disable");

@@ -9,6 +9,7 @@ use std::path::Path;
 
 use tempfile::TempDir;
 
+use crate::cargo;
 use crate::harness::{Database, Proc, Servers};
 use crate::recipes::code_blocks_in;
 use crate::world::{DEADLINE, OUTBOXD};
@@ -46,12 +47,22 @@ impl Project {
         self
     }
 
+    /// Compiles a Rust application, which the steps can then run by its name. A first build can outlast a step's deadline.
+    pub fn compiled(self) -> Project {
+        cargo::run(self.folder.path(), &["build"], &[]);
+        self
+    }
+
     /// Runs a function of `steps.sh` on the database, and expects it to succeed.
     #[track_caller]
     pub fn run(&self, step: &str, database: &Database) {
         let folder = self.folder.path().to_str().unwrap();
         let binaries = Path::new(OUTBOXD).parent().unwrap().display();
-        let path = format!("{binaries}:{ROOT}/target/interop/bin:{}", std::env::var("PATH").unwrap());
+        let path = format!(
+            "{binaries}:{ROOT}/target/interop/bin:{}/debug:{}",
+            cargo::TARGET,
+            std::env::var("PATH").unwrap()
+        );
         let shared = [
             ("PATH", &*path),
             ("HOME", folder),
