@@ -63,7 +63,7 @@ chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=ki
 	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --test chaos -- mutants
 
 # This installs packages of Python, Node.js, PHP, Ruby, Java and Rust. CI does not run it.
-interop: prepare ## run the recipes of docs/stacks.md, consumers.md and first-stage.md with the real tools, which it installs
+interop: prepare ## run the recipes of docs/stacks.md, rust.md, consumers.md and first-stage.md with the real tools, which it installs
 	@sh tests/prerequisites.sh interop
 	python3 -m venv target/interop
 	target/interop/bin/pip install --quiet celery cloudevents 'faststream[rabbit]' pika \

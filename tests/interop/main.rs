@@ -3,6 +3,7 @@
 //! Each handler prints its process id and what it got, and then sleeps for `WORK_SECONDS`.
 //!
 //! The module `stacks` runs the recipes of `docs/stacks.md`, and `first_stage` runs that of `docs/first-stage.md`.
+//! The module `rust` runs the program of `docs/rust.md`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 #![allow(clippy::print_stderr, dead_code, unreachable_pub, unused_imports)]
@@ -12,6 +13,7 @@ mod first_stage;
 #[path = "../it/harness/mod.rs"]
 mod harness;
 mod recipes;
+mod rust;
 mod stacks;
 #[path = "../it/world.rs"]
 mod world;
@@ -33,6 +35,15 @@ fn payload() -> Value {
     json!({ "order": 7, "note": "\"größer\" {event_id}" })
 }
 
+/// Returns a world with an empty database and a new virtual host, and the name of that host.
+fn world_with_own_vhost() -> (World, String) {
+    let vhost = unique("recipe");
+    rabbit().add_vhost(&vhost);
+    rabbit().set_permissions(&vhost, "guest", [".*"; 3]);
+    let url = format!("amqp://guest:guest@127.0.0.1:{}/{vhost}", rabbit().port());
+    (World::on(Servers::shared().database(), &url), vhost)
+}
+
 /// A recipe under test. Each has its own virtual host, because recipes share their queue's name.
 struct Recipe {
     world: World,
@@ -48,11 +59,7 @@ impl Recipe {
         let route = recipes::code_blocks(heading)[0];
         let queue = route.split_once("routing_key = \"").unwrap().1.split('"').next().unwrap();
 
-        let vhost = unique("recipe");
-        rabbit().add_vhost(&vhost);
-        rabbit().set_permissions(&vhost, "guest", [".*"; 3]);
-        let url = format!("amqp://guest:guest@127.0.0.1:{}/{vhost}", rabbit().port());
-        let mut world = World::on(Servers::shared().database(), &url);
+        let (mut world, vhost) = world_with_own_vhost();
         assert_eq!(world.outboxd(&["init"]).code, Some(0));
         recipes::declare_recommended_queue(&world.broker, queue);
         world.configure(route);
