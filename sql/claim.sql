@@ -400,8 +400,8 @@ cross join lateral (
 
 -- name: next_of_held_keys
 -- Lists the events that stage 1 may send of each given key. They are the key's first events, up to one that is not
--- WAITING and due, or has another type than the given ones. A key is left out if its head is not WAITING and due, or if it
--- begins with $span old events. `relay/host/held_keys.rs` has the reasons.
+-- WAITING and due, or has another type than the given ones. A key is left out if its head is not WAITING and due, if it
+-- begins with $span old events, or if one of its old events has another type. `relay/host/held_keys.rs` has the reasons.
 -- Index: the partial index on key and id. Locks: none.
 -- $keys text[]
 -- $event_types text[]
@@ -438,7 +438,9 @@ cross join lateral (
             limit $span
         ) as first_rows
     ) as judged
-    having min(id) = min(id) filter (where is_due) and count(*) filter (where is_old) < $span
+    having min(id) = min(id) filter (where is_due)
+        and count(*) filter (where is_old) < $span
+        and count(*) filter (where is_old and not has_given_type) = 0
 ) as next
 
 -- name: events

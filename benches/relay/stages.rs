@@ -39,7 +39,8 @@ pub fn measure(world: &World) -> Vec<Table> {
     let mut table = Table::new(
         &format!(
             "From the return of a commit to the consumer, with stage 1 and a relay at the default settings. {THREADS} \
-             threads write {EVENTS_PER_SECOND} events a second to {KEYS} shared keys, in {ROUNDS} rounds."
+             threads write {EVENTS_PER_SECOND} events a second to {KEYS} shared keys, in {ROUNDS} rounds.\n\
+             An event without a call leaves with the next call for its key; without one, it would wait for the relay."
         ),
         &["shape", "median, ms", "99th percentile", "slowest"],
     );

@@ -475,7 +475,9 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         let waits_for_new_connection = self.broker.needs_renewal();
         let configured_windows = self.config.window.saturating_mul(self.config.workers);
         let workers_are_busy = are_workers_busy(&self.claims, self.broker.windows() > configured_windows);
-        let time_is_up = clock::since(self.began) > self.config.interval.clamp(DRAIN_MIN, DRAIN_MAX);
+        // Stage 1 does not poll, and its cursor ends each drain by itself.
+        let drain_time = if self.mode == DrainMode::OnRequest { DRAIN_MAX } else { self.config.interval };
+        let time_is_up = clock::since(self.began) > drain_time.clamp(DRAIN_MIN, DRAIN_MAX);
         if has_enough_claims
             || waits_for_session
             || waits_for_new_connection

@@ -80,7 +80,8 @@ pub(crate) enum ClaimScope {
     HeldKeys {
         keys: Vec<String>,
         event_types: Vec<String>,
-        /// The claim leaves a key alone if its first [`FEW_EVENTS`] events are all older than this.
+        /// The claim leaves a key alone if its first [`FEW_EVENTS`] events are all older than this, or if such an
+        /// old event has another type.
         backlog_age: Duration,
     },
 }

@@ -83,11 +83,12 @@ impl ModelQueries<'_, '_> {
         (wanted, summary)
     }
 
-    /// Returns the rows of a key that the statement `next_of_held_keys` reads, or none if they are an old backlog.
+    /// Returns the rows of a key that the statement `next_of_held_keys` reads, or none if it leaves them to the relay.
     fn first_of_held_key<'r>(
         &self,
         rows: &'r ModelDatabase,
         key: &str,
+        event_types: &[String],
         backlog_age: Duration,
     ) -> Vec<&'r ModelRow> {
         let holds = |row: &&ModelRow| {
@@ -96,8 +97,10 @@ impl ModelQueries<'_, '_> {
                 && !self.request.excluded.confirmed.contains(&row.id)
         };
         let first_rows: Vec<&ModelRow> = rows.rows.iter().filter(holds).take(FEW_EVENTS).collect();
-        let old = first_rows.iter().filter(|row| row.created_at + micros(backlog_age) < rows.now).count();
-        if old < FEW_EVENTS { first_rows } else { Vec::new() }
+        let old =
+            Vec::from_iter(first_rows.iter().filter(|row| row.created_at + micros(backlog_age) < rows.now));
+        let have_given_types = old.iter().all(|row| event_types.iter().any(|it| it == row.event_type));
+        if old.len() < FEW_EVENTS && have_given_types { first_rows } else { Vec::new() }
     }
 
     /// Returns the server's time for a search, and counts the part of it that was spent in vain.
@@ -193,7 +196,7 @@ impl ClaimQueries for ModelQueries<'_, '_> {
                     };
                     let mut seen = Vec::new();
                     for key in keys {
-                        let first_rows = self.first_of_held_key(rows, key, *backlog_age);
+                        let first_rows = self.first_of_held_key(rows, key, event_types, *backlog_age);
                         let head = first_rows.first().filter(|row| is_due(row));
                         summary.heads.extend(head.map(|row| (row.id, Head::OfKey(key.clone()))));
                         let may_go = |row: &&ModelRow| {

@@ -10,7 +10,10 @@
 //! | is WAITING and due | sends it and the following ones, until the key has none left |
 //! | is locked, or has a type that no caller has handed over | asks again for a few seconds, since another process may be sending it |
 //! | is FAILED, DEAD, scheduled or paused | forgets the key until the next call for it |
-//! | begins a long and old backlog | forgets the key too, because the relay is sending that backlog |
+//!
+//! Stage 1 also forgets a key whose events are already due for the relay, unless it can send all of those in one claim.
+//! If it took such a key between two claims of the relay and then stopped at another service's event, the relay would
+//! return to the key only at its next poll.
 //!
 //! Forgetting a key is always safe, because the relay sends every event that stage 1 leaves.
 
@@ -35,10 +38,6 @@ const PAUSE_FACTOR: u32 = 5;
 /// No pause is longer than this, so that a key's events leave within about a second of becoming free.
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// A backlog is old if its events have been due for the relay this long. Stage 1 must not take such a key between two
-/// claims of the relay: it may have to stop at another service's event, and the relay would return only at its next poll.
-const BACKLOG_DUE_FOR: Duration = Duration::from_secs(60);
-
 pub(super) struct HeldKeys {
     waiting: BTreeMap<String, WaitingKey>,
     /// The keys of the open claim by name, each with whether it has more events than that claim. Only one such claim is
@@ -47,6 +46,7 @@ pub(super) struct HeldKeys {
     /// The types of the events that callers have named. Two services may share a key and know only their own routes, so
     /// stage 1 sends no other type.
     event_types: BTreeSet<String>,
+    /// An event of this age is due for the relay.
     backlog_age: Duration,
     paused_until: Instant,
 }
@@ -63,7 +63,7 @@ impl HeldKeys {
             waiting: BTreeMap::new(),
             sending: BTreeMap::new(),
             event_types: BTreeSet::new(),
-            backlog_age: min_age.saturating_add(BACKLOG_DUE_FOR),
+            backlog_age: min_age,
             paused_until: clock::now(),
         }
     }

@@ -74,8 +74,9 @@ pub enum Answer {
     /// The event must wait, because an earlier event with the same ordering key has not been published yet. After
     /// this answer, stage 1 sends the key's waiting events in their order, also those that no call has named.
     ///
-    /// Stage 1 leaves three things to the relay: an event that has failed, a long backlog that the relay has had for over
-    /// a minute, and an event of a type that no caller has handed to this stage 1, whose route it may not know.
+    /// Stage 1 sends no event of a type that no caller has handed to it, because it may not know that type's route. It also
+    /// leaves the key to the relay at an event that has failed or is not due, at a long backlog that is over `min_age` old,
+    /// in an outage, and when it is dropped.
     HeldBack,
     /// The event's `available_at` is in the future.
     NotDue,
@@ -94,7 +95,8 @@ pub enum Answer {
 
 /// A handle on stage 1. It is cheap to clone, and any number of threads may use it.
 ///
-/// A relay's status, observers and counters leave out the events that stage 1 publishes, so count the answers yourself.
+/// A relay's status, observers and counters leave out the events that stage 1 publishes or makes DEAD. So do the answers,
+/// for an event that no call has named (see [`Answer::HeldBack`]); if such an event fails, stage 1 logs that.
 /// `outboxd status` and the metrics of the backlog are read from the table, and so cover both stages.
 ///
 /// Dropping the last handle ends stage 1, and waits at most a second for its thread.
@@ -122,8 +124,9 @@ impl Stage1 {
     /// Starts the thread of stage 1, and returns at once. The thread connects at the first call of `publish_now`, so
     /// that call takes some milliseconds longer.
     ///
-    /// Stage 1 does not wait for `min_age`, because its events are meant to be sent now. During an outage it tries the
-    /// server again after 0.2 to 5 s, and until then answers every call at once with [`Answer::Left`].
+    /// Give stage 1 the relay's settings. It does not wait for `min_age`, but learns from it which backlogs are the relay's.
+    ///
+    /// During an outage it tries the server again after 0.2 to 5 s, and until then answers every call at once with [`Answer::Left`].
     ///
     /// # Errors
     /// Fails if the operating system cannot start a thread.

@@ -84,6 +84,24 @@ fn busy_keys_are_on_time_again_after_an_outage() {
     }
 }
 
+#[test]
+fn stage_1_does_not_interrupt_the_relay_on_a_key_that_has_events_of_another_service() {
+    for seed in seeds() {
+        let mut stages = Stages::draw(seed);
+        stages.world.relays[0].config.batch_rows = 5;
+        // These events are due for the relay at its third poll, about a minute after its start.
+        pass_time(&mut stages.world, 10 * SECOND);
+        write(&mut stages.world, 150, QUEUES[0], |row| {
+            (row.key, row.event_type) = (Some(KEYS[0]), QUEUES[usize::from(row.id % 7 == 1)]);
+        });
+        stages.last_row = 150;
+        pass_time(&mut stages.world, 43 * SECOND);
+        stages.play(27 * SECOND, 0, |_| ());
+        let is_left = stages.world.servers.rows.borrow().get(150).unwrap().is_unfinished();
+        assert!(!is_left, "with SIM_SEED={seed}, the key waits for a further poll");
+    }
+}
+
 impl Stages {
     fn draw(seed: u64) -> Self {
         let mut world = quiet_world(seed, Routing::ByType);

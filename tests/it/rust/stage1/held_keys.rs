@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use outboxd::relay::{Answer, Stage1};
-use outboxd::{NewEvent, append};
+use outboxd::{NewEvent, Settings, append};
 
 use super::order::append_keyed;
 use super::{now, stage1};
@@ -86,13 +86,18 @@ fn stage_1_sends_no_event_of_a_type_that_no_caller_has_handed_to_it() {
 }
 
 #[test]
-fn a_long_and_old_backlog_is_left_to_the_relay() {
+fn events_that_are_due_for_the_relay_are_left_to_it_if_they_are_many_or_include_another_type() {
     let mut world = World::new();
     let (queue, stage1) = (world.queue(), stage1(&world));
-    write_backlog(&mut world, &queue, 100, "1 hour");
+    write_backlog(&mut world, &queue, 100, "31 s");
     assert_eq!(now(&stage1, "100"), Answer::HeldBack);
     wait_for_earlier_keys(&mut world, &stage1);
     assert_eq!(world.count("WAITING"), 100);
+
+    world.sql("delete from event_outbox where id <= 90; update event_outbox set event_type = 'foreign' where id = 95");
+    assert_eq!(now(&stage1, "100"), Answer::HeldBack);
+    wait_for_earlier_keys(&mut world, &stage1);
+    assert_eq!(world.count("WAITING"), 10);
 }
 
 #[test]
@@ -138,7 +143,8 @@ mod slow {
         let (long, queue, proxy) = (world.queue(), world.queue(), world.proxy_broker());
         // With this delay, the backlog takes far longer than any deadline.
         proxy.delay(Direction::ToClient, Duration::from_millis(10));
-        let stage1 = stage1(&world);
+        let builder = Settings::builder(&world.database.url, &world.amqp_url);
+        let stage1 = Stage1::start_with(builder.min_age(Duration::from_secs(3600)).build().unwrap()).unwrap();
         write_backlog(&mut world, &long, 100_000, "0 s");
         for round in 0..20 {
             let behind = append_keyed(&mut world.client, &long, "long", 1);
