@@ -34,8 +34,8 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
     // that file defines a source, the source's rows would otherwise wait unnoticed.
     ignored_file.iter().for_each(Finding::log);
     let mut relay = Relay::with(config.clone()).observed_by(ignored_file::warn_at_refusal(ignored_file));
-    if let Err(error) = start_monitoring(&config, &mut relay) {
-        return monitoring_failed(&error);
+    if let Err(exit) = start_monitoring(&config, &mut relay) {
+        return exit;
     }
     // systemd is told that the service is ready even if a server is down, because the relay waits for the server.
     if let Some(mut notifier) = manager.ready(monitoring::silence_max(config.database.open_timeout)) {
@@ -51,23 +51,24 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
 }
 
 /// Monitors the relay if `metrics_addr` or `metrics_file` is set.
-fn start_monitoring(config: &Settings, relay: &mut Relay) -> io::Result<()> {
+fn start_monitoring(config: &Settings, relay: &mut Relay) -> Result<(), Exit> {
     // The port is bound first, so that a relay which was started twice does not overwrite the other's metrics file.
-    match config.metrics_addr.map(monitoring::listen).transpose()? {
-        Some(listener) => Monitor::start(relay)?.serve_on(listener).map(drop),
+    let listener = config.metrics_addr.map(|addr| monitoring::listen(addr, "metrics_addr")).transpose();
+    let started = match listener.map_err(|error| listening_failed(&error))? {
+        Some(listener) => Monitor::start(relay).and_then(|monitor| monitor.serve_on(listener)),
         None if config.metrics_file.is_some() => Monitor::start(relay).map(drop),
         None => Ok(()),
-    }
+    };
+    started.map_err(|error| print::failure(&error))
 }
 
-/// Prints why monitoring could not start, and returns the exit code.
-fn monitoring_failed(error: &io::Error) -> Exit {
+/// Prints why `metrics_addr` could not be bound, and returns the exit code.
+fn listening_failed(error: &io::Error) -> Exit {
     print::error(error);
     match error.kind() {
         // These two errors may be temporary: another relay is still stopping, or the network is still starting.
         ErrorKind::AddrInUse | ErrorKind::AddrNotAvailable => Exit::Unavailable,
         ErrorKind::PermissionDenied => Exit::Denied,
-        ErrorKind::Other => Exit::Internal,
         _ => Exit::Configuration,
     }
 }

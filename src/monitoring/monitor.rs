@@ -10,8 +10,12 @@ use super::page::{self, Deployment};
 use super::request::Reply;
 use super::serve::{self, HttpServer};
 use super::{SharedNumbers, gather, health, process, text};
+use crate::diagnosis::ServerState;
+use crate::error::{Error, Kind, Result};
 use crate::relay::{Happening, Relay, Stop};
 use crate::text::one_line;
+
+const HAS_ENDED: &str = "the relay has ended";
 
 /// Gives an embedded relay the metrics, health checks and status page of `outboxd run`, so that the packaged alerts and
 /// dashboard work for it. Answer with them from your own HTTP server, or let the monitor [serve](Self::serve) them.
@@ -73,7 +77,7 @@ impl Monitor {
     ///
     /// # Errors
     /// Fails if the operating system cannot start a thread.
-    pub fn start(relay: &mut Relay) -> io::Result<Self> {
+    pub fn start(relay: &mut Relay) -> Result<Self> {
         let settings = relay.settings();
         let numbers = Numbers { interval: settings.interval, ..Numbers::new() };
         let numbers = SharedNumbers(Arc::new(Mutex::new(numbers)));
@@ -90,8 +94,8 @@ impl Monitor {
 
     /// Returns the metrics in the text format of Prometheus, as `/metrics` does.
     ///
-    /// The text includes the usual `process_*` metrics. If you append it to metrics that have those too, leave out its
-    /// lines on them.
+    /// The text includes the usual `process_*` metrics. If you append it to metrics that have those too, remove those
+    /// lines.
     pub fn metrics(&self) -> String {
         self.view.metrics()
     }
@@ -109,7 +113,7 @@ impl Monitor {
     /// do not turn requests away for this.
     ///
     /// # Errors
-    /// The relay has an outage, has not finished its first poll, or has ended. The text gives the reason.
+    /// The text gives the reason, such as an outage, a missing exchange, or that the first poll has not ended.
     pub fn readiness(&self) -> Result<(), String> {
         self.view.readiness()
     }
@@ -119,15 +123,18 @@ impl Monitor {
     ///
     /// # Errors
     /// Fails if the address cannot be bound, or the operating system cannot start a thread.
-    pub fn serve(&self, addr: SocketAddr) -> io::Result<SocketAddr> {
-        self.serve_on(listen(addr)?)
+    pub fn serve(&self, addr: SocketAddr) -> Result<SocketAddr> {
+        let failed = |error: io::Error| Error::new(Kind::Configuration, error.to_string());
+        let listener = listen(addr, "the address").map_err(failed)?;
+        let bound = listener.local_addr().map_err(failed)?;
+        self.serve_on(listener).map(|()| bound)
     }
 
-    pub(crate) fn serve_on(&self, listener: TcpListener) -> io::Result<SocketAddr> {
-        let (bound, view) = (listener.local_addr()?, Arc::clone(&self.view));
+    pub(crate) fn serve_on(&self, listener: TcpListener) -> Result<()> {
+        let view = Arc::clone(&self.view);
         let server = serve::start(listener, move |path| view.reply(path)).map_err(no_thread)?;
         self.threads.servers.lock().unwrap_or_else(PoisonError::into_inner).push(server);
-        Ok(bound)
+        Ok(())
     }
 }
 
@@ -147,7 +154,7 @@ impl View {
 
     fn verdict(&self, problem: Option<String>) -> Result<(), String> {
         if self.observer.strong_count() == 0 {
-            return Err("the relay has ended".into());
+            return Err(HAS_ENDED.into());
         }
         problem.map_or(Ok(()), |problem| Err(one_line(&problem)))
     }
@@ -177,6 +184,15 @@ impl Drop for Threads {
     }
 }
 
+/// The application may outlive its relay, and neither the page nor `outboxd_up` may then say that all is well.
+impl Drop for Observer {
+    fn drop(&mut self) {
+        let mut numbers = self.numbers.lock();
+        numbers.database.state = ServerState::Unusable(HAS_ENDED.into());
+        numbers.broker.state = ServerState::Unusable(HAS_ENDED.into());
+    }
+}
+
 impl Observer {
     fn record(&self, happening: Happening<'_>) {
         let mut numbers = self.numbers.lock();
@@ -190,12 +206,12 @@ impl Observer {
     }
 }
 
-fn no_thread(error: io::Error) -> io::Error {
-    io::Error::other(format!("starting a thread failed: {error}"))
+fn no_thread(error: io::Error) -> Error {
+    Error::new(Kind::Internal, format!("starting a thread failed: {error}"))
 }
 
-/// Binds the address, and logs where the monitor can be reached.
-pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
+/// Binds the address, and logs where the monitor can be reached. `name` stands before the address in messages.
+pub(crate) fn listen(addr: SocketAddr, name: &str) -> io::Result<TcpListener> {
     let listener = serve::bind(addr).and_then(|it| it.local_addr().map(|addr| (it, addr)));
     let (listener, bound) = listener.map_err(|error| {
         let hint = match error.kind() {
@@ -204,12 +220,12 @@ pub(crate) fn listen(addr: SocketAddr) -> io::Result<TcpListener> {
             ErrorKind::PermissionDenied => ": use a port above 1023",
             _ => "",
         };
-        io::Error::new(error.kind(), format!("listening on metrics_addr {addr} failed: {error}{hint}"))
+        io::Error::new(error.kind(), format!("listening on {name} {addr} failed: {error}{hint}"))
     })?;
     log::info!("metrics, health and the status page are at http://{bound}/");
     if !bound.ip().is_loopback() {
         log::warn!(
-            "metrics_addr {bound} is open to others: anyone who can connect to it can read the metrics and the status page"
+            "{name} {bound} is open to others: anyone who can connect to it can read the metrics and the status page"
         );
     }
     Ok(listener)
