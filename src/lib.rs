@@ -49,8 +49,9 @@
 //! are complete programs; `make servers` starts servers for them.
 //!
 //! # What the application must do
-//! * **In an async runtime, use `spawn_blocking`.** Everything blocks, except starting or nudging a relay, and starting
-//!   stage 1. [`append`] and the [`inbox`] use your `postgres` client, which panics in an async function.
+//! * **In an async runtime, use `spawn_blocking`.** Everything blocks, except starting a relay or stage 1, `nudge`,
+//!   `status`, and reading a [`Monitor`]. [`append`] and the [`inbox`] use your `postgres` client, which panics in an
+//!   async function.
 //! * **Roll back after an error** of [`append`] or [`inbox::first_time`]. The server has usually aborted the transaction,
 //!   and the client's `commit` still returns `Ok`.
 //! * **Keep `panic = "unwind"`**, and set no panic hook that ends the process. The broker client's thread can panic when
@@ -59,7 +60,7 @@
 //!   not restart itself.
 //! * **Install a `log` backend.** Each record has a complete message, and repeats its values as `kv` fields. No level
 //!   shows a password. If payloads are secret too, limit the target `amiquip` to `error`. That AMQP client logs a message
-//!   that the broker returns: always at `trace`, and at `warn` if the return comes after the relay has left its channel.
+//!   that the broker returns: always at `trace`, and at `warn` if its channel is just closing.
 //! * **Stop the relay on shutdown**, allowing it [`grace`](config::Builder::grace). Dropping the handle waits two seconds
 //!   at most. Neither a drop nor a kill loses events, but unconfirmed events are sent again.
 //!

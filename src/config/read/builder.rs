@@ -46,6 +46,7 @@ impl std::fmt::Debug for Builder {
 
 impl Settings {
     /// Returns a builder with these two URLs and the default of every other option. [`Builder::build`] validates the URLs.
+    /// They override any URLs in the text of [`Builder::toml`].
     pub fn builder(database_url: &str, amqp_url: &str) -> Builder {
         Builder::new(Self::defaults()).set("database_url", database_url).set("amqp_url", amqp_url)
     }
@@ -100,12 +101,13 @@ impl Builder {
         self.set("max_failures", max_failures)
     }
 
-    /// Sets the longest delay before the first retry, which doubles with each further failure. The default is 30 s.
+    /// Sets the back-off after the first failure, which doubles with each further one. An event waits between half and
+    /// all of its back-off. The default is 30 s.
     pub fn backoff_base(self, backoff_base: Duration) -> Self {
         self.set("backoff_base", format_duration(backoff_base))
     }
 
-    /// Sets the longest delay before any retry. The default is 10 minutes.
+    /// Sets the limit at which the back-off stops doubling. The default is 10 minutes.
     pub fn backoff_max(self, backoff_max: Duration) -> Self {
         self.set("backoff_max", format_duration(backoff_max))
     }

@@ -10,7 +10,7 @@ use crate::outbox::sql::{self, seconds, values};
 
 const WHAT: &str = "looking for unpublished events";
 
-/// The end of the table at one moment. The events that are written later have higher ids.
+/// The highest id of an unfinished event at one moment. The events that are written later have higher ids.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TableEnd {
     last_id: Option<i64>,
@@ -56,7 +56,8 @@ pub(crate) fn before(outbox: &mut Outbox, end: TableEnd, dead_since: Instant) ->
     let mut groups = Vec::new();
     for row in query.rows(outbox)? {
         let cause = match row.get("cause")? {
-            "young" => Cause::Young,
+            // Without a `min_age`, an event is young only while its writer's clock is ahead, which is worth waiting for.
+            "young" if !outbox.config.min_age.is_zero() => Cause::Young,
             "failed" => Cause::Failed,
             "dead" => Cause::Dead,
             _ => Cause::Due,

@@ -248,8 +248,8 @@ struct LoginWriter {
 }
 
 impl LoginWriter {
-    /// If `bytes` begin with the login, writes that whole frame and returns its original length. The login always comes
-    /// first, because the broker asks for it only after it has read all earlier bytes.
+    /// If `bytes` begin with the login, writes that whole frame and returns its original length. The login is never in
+    /// the middle of `bytes`, because the broker asks for it only after it has read all earlier bytes.
     fn write(&mut self, bytes: &[u8], stream: &mut impl Write) -> io::Result<Option<usize>> {
         let Some((head, _)) = FrameHead::read(bytes) else { return Ok(None) };
         let method = bytes.get(FrameHead::LENGTH..head.frame_length() - 1);

@@ -1,6 +1,7 @@
 //! Runs a relay on a background thread. The application gets a handle with which it can trigger a poll, wait for
 //! its events, read the relay's status, and stop the relay.
 
+use std::fmt;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -39,12 +40,18 @@ pub enum Stopped {
 ///
 /// Keep the handle for as long as the relay should run. Dropping the handle stops the relay, and waits at most two
 /// seconds for it, or `grace` if that is shorter.
-#[derive(Debug)]
 pub struct RelayHandle {
     shared: Arc<Shared>,
     /// This is `None` after [`RelayHandle::stop`], so that the drop does not wait for the thread a second time.
     thread: Option<Thread>,
     was_used: AtomicBool,
+}
+
+/// The settings are left out, because a route's headers may hold secrets.
+impl fmt::Debug for RelayHandle {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RelayHandle").field("status", &self.status()).finish_non_exhaustive()
+    }
 }
 
 impl Relay {
@@ -98,13 +105,16 @@ impl RelayHandle {
     ///
     /// `Ok` means that the events which were committed before the call, by any writer, are published, or have expired or
     /// been skipped. The call ignores later events, scheduled ones and those behind them, and events that were DEAD
-    /// before this relay started. With a source, it first waits until the relay has moved all pending rows that it can.
+    /// before this relay started. An event that waits behind a DEAD one always counts as left.
+    ///
+    /// With a source, the call first waits until the relay has caught up with that table, so stop any writers that are
+    /// faster than the relay. `Ok` does not cover a source's rows that are locked or cannot be moved; the log names the latter.
     ///
     /// A flush does not override `min_age`, and does not wait for it either. It reports a younger event as left, so set
     /// `min_age` to zero.
     ///
     /// # Errors
-    /// The error says how many events are left in the outbox, and why. None of them is lost. If events were refused, are
+    /// The error says what the call last saw left in the outbox, and why. No event is lost. If events were refused, are
     /// too young, or were not reached in time, its kind is [`Unpublished`](crate::error::Kind::Unpublished). Otherwise
     /// it has the kind of the relay's outage. The call waits for an unavailable server, but not after a rejected login.
     pub fn flush(&self, limit: Duration) -> Result<()> {
@@ -147,8 +157,8 @@ impl Drop for RelayHandle {
         self.shared.stop.request();
         if !self.was_used.load(Ordering::Relaxed) && self.shared.started.elapsed() < AT_ONCE {
             log::warn!(
-                "the relay stops, because its RelayHandle was dropped right after the start; keep the handle in a \
-                 variable for as long as the relay should run"
+                "the relay stops, because its RelayHandle was dropped right after the start; if the relay was meant \
+                 to go on, keep that handle"
             );
         }
         thread.ends_within(DROP_MAX.min(self.shared.settings.grace));

@@ -15,7 +15,7 @@ use crate::text;
 use super::progress::Shared;
 
 /// A flush pauses after each read of the table, because the read takes longer the more events are waiting.
-const READ_THROTTLE: Throttle = Throttle::new(2, Duration::from_millis(5));
+const READ_THROTTLE: Throttle = Throttle::new(4, Duration::from_millis(5));
 
 /// The pause also grows with the time that the flush has waited, up to this length.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
@@ -77,7 +77,7 @@ impl Flush<'_> {
         }))
     }
 
-    /// Returns an error of the relay for whose end it is no use waiting, such as a wrong password.
+    /// Returns the relay's error if it will not go away by itself, such as a wrong password.
     fn lasting_error(&self) -> Option<Error> {
         let progress = self.relay.progress();
         if let Some(reason) = &progress.status.panicked {

@@ -12,7 +12,8 @@ use crate::relay::{Relay, Stop, Tick, Trouble};
 /// The status of a background relay, for use in a health check.
 #[derive(Debug, Clone, Default)]
 pub struct Status {
-    /// The outcomes of all ticks that the relay has completed since it started.
+    /// The outcomes of all ticks that the relay has completed since it started. The running tick is not included, so
+    /// these counts can lag behind a flush.
     pub total: Tally,
     /// When the relay's last tick ended, by this machine's clock. This is `None` until the first tick ends. A tick may
     /// take as long as `interval`, and longer while a server does not answer.
@@ -24,7 +25,6 @@ pub struct Status {
     pub panicked: Option<String>,
 }
 
-#[derive(Debug)]
 pub(super) struct Shared {
     pub(super) settings: Settings,
     pub(super) stop: Stop,

@@ -41,7 +41,9 @@ fn a_flush_publishes_the_due_events_and_ignores_scheduled_and_old_dead_ones() {
     world.insert_with(&queue, "{}", "status, created_at", "'DEAD', now() - interval '1 day'");
     world.insert_with(&queue, "{}", "ordering_key, available_at", "'k', now() + interval '1 day'");
     world.insert_with(&queue, "{}", "ordering_key", "'k'");
-    world.insert_many(&queue, 300);
+    world.insert_many(&queue, 299);
+    // This writer's clock is ahead.
+    world.insert_with(&queue, "{}", "created_at", "now() + interval '1 s'");
     relay.flush(DEADLINE).unwrap();
     assert_eq!((world.published(), world.arrivals(&queue).len()), (300, 300));
 }
@@ -70,7 +72,7 @@ fn a_flush_reports_refused_events_and_those_behind_them() {
         world.insert_with(&queue, "{}", "ordering_key", "'k'");
         world.insert(&queue, "{}");
         let cause = format!("(event {}: NO_ROUTE", world.row(refused).event_id);
-        // The second flush stands for one that the relay was faster than.
+        // The second flush begins after the event has already failed.
         for error in [early_error(&relay), early_error(&relay)] {
             assert!(error.what().contains(words) && error.what().contains(&cause), "{error}");
             assert_eq!(error.kind(), Kind::Unpublished);
