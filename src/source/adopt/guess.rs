@@ -13,7 +13,7 @@ use super::{content, order, progress};
 const DESTINATION: &str = "topic topicname destination destinationname queue queuename channel subject route";
 
 /// A column with one of these names may hold the message id, like those in [`EVENT_ID`], but is only offered for it.
-const POSSIBLE_EVENT_ID: &str = "ulid uid idempotencykey deduplicationid";
+const POSSIBLE_EVENT_ID: &str = "ulid idempotencykey deduplicationid";
 
 /// In outbox frameworks such as CAP, a column with one of these names says when a sent row may be deleted.
 const EXPIRES: &str = "expires expire";
