@@ -54,7 +54,7 @@ order by id
 limit {few_events}
 
 -- name: commit_empty
--- Ends a claim that has locked no row. A rollback would do the same, but monitoring systems alert on the share of
+-- Ends a claim that has found no row to lock. A rollback would do the same, but monitoring systems alert on the share of
 -- rollbacks. A row that another session has just changed may be locked without being returned, so the commit must not
 -- wait for a disk or a standby.
 set local synchronous_commit = off;
@@ -345,7 +345,8 @@ where outbox.id = any($ids) and status in ('WAITING', 'FAILED')
 -- $skipped int8[]: as in `not_skipped`
 --
 -- Only the first considered row of a key can be its head, so the head is looked up once for each key. Beside an old
--- snapshot, each lookup reads all dead rows of that key.
+-- snapshot, each lookup reads all dead rows of that key. In return, each row that is locked costs a descent of the
+-- index on id.
 select locked.*
 from (
     select min(id) as id

@@ -161,8 +161,9 @@ impl Prepared {
     /// Returns whether `error` may come from a prepared statement that no longer works. A migration may have changed
     /// the type of a column that it returns, or a pooler was not recognised. The work then succeeds on a new session.
     pub(crate) fn is_outdated(&self, error: &postgres::Error) -> bool {
-        let has_prepared = self.uses().iter().flatten().any(|(_, known)| known.runs > POLLS_BEFORE_PREPARING);
-        let Some(code) = error.code().filter(|_| has_prepared) else { return false };
+        let may_have_prepared =
+            self.uses().iter().flatten().any(|(_, known)| known.runs > POLLS_BEFORE_PREPARING);
+        let Some(code) = error.code().filter(|_| may_have_prepared) else { return false };
         let of_pooler = [
             SqlState::INVALID_SQL_STATEMENT_NAME,
             SqlState::DUPLICATE_PSTATEMENT,

@@ -28,7 +28,8 @@ const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The printed SQL begins with this comment.
 const ABOUT_FILE: &str = "\
 -- This file makes the outbox of outboxd: a table, six partial indexes, and three functions with which applications
--- append events. It can be applied again: it then adds what the table lacks, and replaces the functions.
+-- append events. It can be applied again while the payload is text: it then adds what the table lacks, and replaces the
+-- functions.
 --
 -- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the file
 -- outside a transaction, as psql does by default. Writers then wait only while an index is built, or not at all if you add

@@ -11,9 +11,9 @@
 //! | is locked, or has a type that no caller has handed over | asks again for a few seconds, since another process may be sending it |
 //! | is FAILED, DEAD, scheduled or paused | forgets the key until the next call for it |
 //!
-//! Stage 1 also forgets a key whose events are already due for the relay, unless it can send all of those in one claim.
-//! If it took such a key between two claims of the relay and then stopped at another service's event, the relay would
-//! return to the key only at its next poll.
+//! One rule comes before the table. Stage 1 forgets a key if many of its events are already due for the relay, or if one
+//! of those has a type that stage 1 may not send. If it took such a key between two claims of the relay and then stopped
+//! at another service's event, the relay would return to the key only at its next poll.
 //!
 //! Forgetting a key is always safe, because the relay sends every event that stage 1 leaves.
 

@@ -75,8 +75,10 @@ pub enum Answer {
     /// this answer, stage 1 sends the key's waiting events in their order, also those that no call has named.
     ///
     /// Stage 1 sends no event of a type that no caller has handed to it, because it may not know that type's route. It also
-    /// leaves the key to the relay at an event that has failed or is not due, at a long backlog that is over `min_age` old,
-    /// in an outage, and when it is dropped.
+    /// leaves the key to the relay at an event that has failed or is not due, in an outage, and when it is dropped.
+    ///
+    /// Events that are `min_age` old are due for the relay. Stage 1 leaves their key alone if they are 64 or more, or if
+    /// one has such an unknown type. With a `min_age` of zero all events are that old, so give the relay a short `interval`.
     HeldBack,
     /// The event's `available_at` is in the future.
     NotDue,
@@ -95,8 +97,8 @@ pub enum Answer {
 
 /// A handle on stage 1. It is cheap to clone, and any number of threads may use it.
 ///
-/// A relay's status, observers and counters leave out the events that stage 1 publishes or makes DEAD. So do the answers,
-/// for an event that no call has named (see [`Answer::HeldBack`]); if such an event fails, stage 1 logs that.
+/// A relay's status, observers and counters leave out the events that stage 1 publishes or makes DEAD. An event that no
+/// call has named (see [`Answer::HeldBack`]) gets no answer either, so only the log reports its failure.
 /// `outboxd status` and the metrics of the backlog are read from the table, and so cover both stages.
 ///
 /// Dropping the last handle ends stage 1, and waits at most a second for its thread.
