@@ -4,6 +4,7 @@
 
 mod order;
 mod project;
+mod roles;
 
 use crate::harness::{Database, Servers};
 use crate::world::World;
@@ -22,20 +23,22 @@ fn empty_world() -> World {
     World::on(Servers::shared().database(), Servers::shared().amqp_url())
 }
 
-/// Lets a relay publish the table's events, and returns their payloads in the order of arrival.
+/// Lets a relay publish the table's events as `outbox_relay`, and returns their payloads in the order of arrival.
 fn publish(world: &World, table: &str) -> Vec<String> {
     let queue = world.queue();
     world.configure(&format!("[[route]]\nevent_type = 'order.paid'\nexchange = ''\nrouting_key = '{queue}'"));
-    world.once(&["--table", table, "--min-age", "0s"], 0);
+    let url = roles::url("outbox_relay", &world.database);
+    world.once(&["--database-url", &url, "--table", table, "--min-age", "0s"], 0);
     world.broker.drain_ready(&queue).iter().map(|message| message.text().to_owned()).collect()
 }
 
-/// Runs the step `write`, and expects only the committed changes and their events.
-fn write(project: &Project, database: &Database, table: &str) {
+/// Runs the step `write` as the role in `url`, and expects only the committed changes and their events.
+fn write(project: &Project, database: &Database, url: &str, table: &str) {
     let mut client = database.connect();
     client.batch_execute("insert into orders (id, status) values (7, 'new'), (8, 'new')").unwrap();
     client.batch_execute(REQUIRE_KEY_LOCK).unwrap();
-    project.run("write", database);
+    client.batch_execute("grant select, update on orders to public").unwrap();
+    project.run_at("write", url);
     client.batch_execute("drop function require_key_lock cascade").unwrap();
 
     let mut column =
@@ -44,24 +47,32 @@ fn write(project: &Project, database: &Database, table: &str) {
     assert_eq!(column(&format!("select ordering_key from {table}")), ["7", "7"], "the keys of the events");
 }
 
+fn has_table(world: &mut World, table: &str) -> bool {
+    world.client.query_one("select to_regclass($1) is not null", &[&table]).unwrap().get(0)
+}
+
 fn takes_an_event_to_the_broker(project: &Project, table: &str) {
     let mut world = empty_world();
-    let has_outbox = |world: &mut World| -> bool {
-        world.client.query_one("select to_regclass($1) is not null", &[&table]).unwrap().get(0)
-    };
     project.run("create", &world.database);
-    assert!(has_outbox(&mut world), "the first migrations left no outbox");
-    write(project, &world.database, table);
+    assert!(has_table(&mut world, table), "the first migrations left no outbox");
+    roles::create(&mut world, table);
+    writes_migrates_and_publishes(project, &mut world, table);
+}
+
+/// Takes the steps that follow the first migrations, in a database that has the manual's roles.
+fn writes_migrates_and_publishes(project: &Project, world: &mut World, table: &str) {
+    write(project, &world.database, &roles::url("outbox_writer", &world.database), table);
 
     assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
     project.run("migrate_again", &world.database);
     world.sql("select note from orders; select from event_inbox, event_inbox_purged");
-    assert!(has_outbox(&mut world), "the next migration dropped the outbox");
+    assert!(has_table(world, table), "the next migration dropped the outbox");
+    assert!(has_table(world, &format!("{table}_replays")), "the replays' table is not beside the outbox");
 
     project.run("build_test_database", &world.database);
-    write(project, &project.test_database, table);
+    write(project, &project.test_database, &project.test_database.url, table);
 
-    assert_eq!(publish(&world, table), [PAYLOAD; 2]);
+    assert_eq!(publish(world, table), [PAYLOAD; 2]);
 }
 
 fn sqlalchemy(driver: &'static str) -> Project {

@@ -1,6 +1,6 @@
 //! The rule on order in `docs/events.md` holds for concurrent writers, whenever their ORM sends its update.
 
-use super::{empty_world, publish, sqlalchemy};
+use super::{empty_world, publish, roles, sqlalchemy};
 
 /// The trigger runs under the row's lock, so `updates` has the order in which the row really changed.
 const RECORD_UPDATES: &str = "
@@ -14,6 +14,7 @@ const RECORD_UPDATES: &str = "
 fn writers_that_lock_the_key_first_keep_the_order_and_do_not_deadlock() {
     let (project, mut world) = (sqlalchemy("psycopg"), empty_world());
     project.run("create", &world.database);
+    roles::create(&mut world, "event_outbox");
     world.sql("insert into orders values (7, 'new')");
     world.sql(RECORD_UPDATES);
     project.run("write_concurrently", &world.database);

@@ -56,6 +56,12 @@ impl Project {
     /// Runs a function of `steps.sh` on the database, and expects it to succeed.
     #[track_caller]
     pub fn run(&self, step: &str, database: &Database) {
+        self.run_at(step, &database.url);
+    }
+
+    /// Runs a step with this `DATABASE_URL`, which may name another role than the database's owner.
+    #[track_caller]
+    pub fn run_at(&self, step: &str, url: &str) {
         let folder = self.folder.path().to_str().unwrap();
         let binaries = Path::new(OUTBOXD).parent().unwrap().display();
         let path = format!(
@@ -67,7 +73,7 @@ impl Project {
             ("PATH", &*path),
             ("HOME", folder),
             ("LANG", "C.UTF-8"),
-            ("DATABASE_URL", &database.url),
+            ("DATABASE_URL", url),
             ("TEST_DATABASE_URL", &self.test_database.url),
             ("PAYLOAD", PAYLOAD),
             // Prisma and npm must not report usage, look for updates or fetch a package.
