@@ -1,7 +1,7 @@
 # The one place that knows how this repository is built and tested. `make` alone lists the targets.
 
 .POSIX:
-.PHONY: help prepare build check test test-slow lint compat semver chaos chaos-cluster chaos-mutants interop fuzz demo servers page matrix bench newest install deb dist dist-check clean
+.PHONY: help prepare build check test test-slow lint compat semver chaos chaos-cluster chaos-mutants interop interop-newest fuzz demo servers page matrix bench newest install deb dist dist-check clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -82,6 +82,13 @@ interop: prepare ## run the recipes of docs/stacks.md, rust.md, consumers.md and
 		--no-default-features --features postgres --version '$(DIESEL_CLI_VERSION)' diesel_cli
 	$(CARGO) test --locked --test interop -- --skip harness::
 
+# Prisma stays at 7, because 8 lacks the recipe's commands. The next `make interop` installs the pinned versions again.
+interop-newest: ## run the recipes with the latest versions from PyPI, npm and crates.io
+	DIESEL_VERSION='>=2' $(MAKE) interop DIESEL_CLI_VERSION='*' \
+		PYPI_PACKAGES="$$(echo "$(PYPI_PACKAGES)" | sed 's/~=[0-9.]*//g')" \
+		NPM_PACKAGES="$$(echo "$(NPM_PACKAGES)" | sed 's/@[0-9][0-9.]*/@latest/g')" \
+		PRISMA_PACKAGES="$$(echo "$(PRISMA_PACKAGES)" | sed 's/@7[0-9.]*/@7/g')"
+
 # This runs cargo-fuzz on a stable toolchain, for the configuration, URLs, routes, headers and confirms. `make test`
 # checks the same properties on generated values.
 fuzz: ## try each fuzz target for SECONDS_MAX seconds (60)
@@ -110,7 +117,7 @@ bench: ## measure the relay and write benches/FIGURES.md; ONLY="versus order" fo
 
 # This warns early of a compiler that will refuse the old parser in the broker's client.
 # A host that embeds the library does not get our Cargo.lock. The tests run in a copy, so that the file stays as it is.
-newest: ## build with every toolchain at hand, check for macOS, then run `make test` with the newest dependencies
+newest: ## build with every toolchain at hand, check for macOS, then run `make test` and the recipes with the newest dependencies
 	@for toolchain in $$(rustup toolchain list 2>/dev/null | cut -d' ' -f1); do \
 		echo "$$toolchain: $$($(CARGO) +$$toolchain --version)"; \
 		$(CARGO) +$$toolchain check --locked --target-dir target/newest || exit 1; \
@@ -123,6 +130,7 @@ newest: ## build with every toolchain at hand, check for macOS, then run `make t
 	tar -cf - --exclude=./.git --exclude=./target --exclude=./fuzz/target . | tar -xf - -C target/newest/copy
 	cd target/newest/copy && CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS=allow $(CARGO) update
 	CARGO_TARGET_DIR="$$PWD/target/newest/build" $(MAKE) -C target/newest/copy test
+	$(MAKE) interop-newest
 
 install: build ## install the binary; PREFIX and DESTDIR say where
 	install -d "$(DESTDIR)$(PREFIX)/bin"

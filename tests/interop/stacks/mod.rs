@@ -116,7 +116,12 @@ fn the_knex_recipe_takes_an_event_to_the_broker() {
 
 #[test]
 fn the_diesel_recipe_takes_an_event_to_the_broker() {
-    takes_an_event_to_the_broker(&Project::new("Diesel", "diesel").compiled(), "event_outbox");
+    let project = Project::new("Diesel", "diesel");
+    // `make interop-newest` sets this variable to lift the manifest's pin.
+    if let Ok(version) = std::env::var("DIESEL_VERSION") {
+        project.require("diesel", &version);
+    }
+    takes_an_event_to_the_broker(&project.compiled(), "event_outbox");
 }
 
 #[test]

@@ -47,6 +47,11 @@ impl Project {
         self
     }
 
+    /// Replaces the version of a dependency in a Rust application's manifest.
+    pub fn require(&self, dependency: &str, version: &str) {
+        cargo::run(self.folder.path(), &["add", &format!("{dependency}@{version}")], &[]);
+    }
+
     /// Compiles a Rust application, which the steps can then run by its name. A first build can outlast a step's deadline.
     pub fn compiled(self) -> Project {
         cargo::run(self.folder.path(), &["build"], &[]);
