@@ -69,6 +69,7 @@ PYPI_PACKAGES = celery~=5.7.0 cloudevents~=2.2.0 'faststream[rabbit]~=0.7.0' pik
 NPM_PACKAGES = @nestjs/common@12 @nestjs/core@12 @nestjs/microservices@12 amqp-connection-manager@5 amqplib@2 \
 	reflect-metadata@0.2 rxjs@7 drizzle-kit@0.31 drizzle-orm@0.45 knex@3.3 pg@8
 PRISMA_PACKAGES = prisma@7.10 @prisma/adapter-pg@7.10 @prisma/client@7.10
+DRIZZLE_1_PACKAGES = drizzle-kit@1.0.0-rc.6 drizzle-orm@1.0.0-rc.6 pg@8
 DIESEL_CLI_VERSION = ~2.3
 NPM_INSTALL = CHECKPOINT_DISABLE=1 npm install --loglevel error --no-audit --no-fund --prefix
 
@@ -78,6 +79,7 @@ interop: prepare ## run the recipes of docs/stacks.md, rust.md, consumers.md and
 	python3 -m venv target/interop
 	target/interop/bin/pip install --quiet --upgrade $(PYPI_PACKAGES)
 	$(NPM_INSTALL) target/interop $(NPM_PACKAGES) $(PRISMA_PACKAGES)
+	$(NPM_INSTALL) target/interop/drizzle-1 $(DRIZZLE_1_PACKAGES)
 	$(CARGO) install --quiet --locked --debug --root target/interop --target-dir target/interop/cargo \
 		--no-default-features --features postgres --version '$(DIESEL_CLI_VERSION)' diesel_cli
 	$(CARGO) test --locked --test interop -- --skip harness::

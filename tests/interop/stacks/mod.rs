@@ -110,6 +110,12 @@ fn the_drizzle_recipe_takes_an_event_to_the_broker() {
 }
 
 #[test]
+fn the_drizzle_recipe_takes_an_event_to_the_broker_on_drizzle_1() {
+    let project = Project::new("Drizzle", "drizzle").with_packages("drizzle-1");
+    takes_an_event_to_the_broker(&project, "outbox.event_outbox");
+}
+
+#[test]
 fn the_knex_recipe_takes_an_event_to_the_broker() {
     takes_an_event_to_the_broker(&Project::new("Knex", "knex"), "event_outbox");
 }

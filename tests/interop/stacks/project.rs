@@ -47,6 +47,14 @@ impl Project {
         self
     }
 
+    /// Takes the Node.js packages from a folder in `target/interop`, which holds another version of the tool.
+    pub fn with_packages(self, folder: &str) -> Project {
+        let link = self.folder.path().join("node_modules");
+        fs::remove_file(&link).unwrap();
+        std::os::unix::fs::symlink(format!("{ROOT}/target/interop/{folder}/node_modules"), link).unwrap();
+        self
+    }
+
     /// Replaces the version of a dependency in a Rust application's manifest.
     pub fn require(&self, dependency: &str, version: &str) {
         cargo::run(self.folder.path(), &["add", &format!("{dependency}@{version}")], &[]);
