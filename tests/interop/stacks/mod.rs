@@ -7,8 +7,9 @@ mod project;
 mod roles;
 
 use crate::harness::{Database, Servers};
+use crate::recipes::code_blocks_in;
 use crate::world::World;
-use project::{PAYLOAD, Project};
+use project::{PAGE, PAYLOAD, Project};
 
 /// The trigger rejects an update by a transaction that has not locked its key yet.
 const REQUIRE_KEY_LOCK: &str = "
@@ -113,6 +114,24 @@ fn the_drizzle_recipe_takes_an_event_to_the_broker() {
 fn the_drizzle_recipe_takes_an_event_to_the_broker_on_drizzle_1() {
     let project = Project::new("Drizzle", "drizzle").with_packages("drizzle-1");
     takes_an_event_to_the_broker(&project, "outbox.event_outbox");
+}
+
+#[test]
+fn an_outbox_that_is_moved_for_drizzle_keeps_its_privileges_and_its_replays() {
+    let (project, mut world) = (Project::new("Drizzle", "drizzle"), World::new());
+    roles::create(&mut world, "event_outbox");
+    world.sql(&roles::rename(code_blocks_in(PAGE, "Move an existing outbox")[0], &world.database));
+    project.run("create", &world.database);
+    writes_migrates_and_publishes(&project, &mut world, "outbox.event_outbox");
+
+    let sql = "select has_function_privilege('public', 'outbox.outbox_append'::regproc, 'execute')";
+    assert!(
+        !world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0),
+        "every role may call outbox_append"
+    );
+    let other_roles = "set role outbox_purger; delete from outbox.event_outbox;
+        set role outbox_oncall; select from outbox.event_outbox_replays";
+    world.sql(&roles::rename(other_roles, &world.database));
 }
 
 #[test]

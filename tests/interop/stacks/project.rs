@@ -14,7 +14,7 @@ use crate::harness::{Database, Proc, Servers};
 use crate::recipes::code_blocks_in;
 use crate::world::{DEADLINE, OUTBOXD};
 
-const PAGE: &str = include_str!("../../../docs/stacks.md");
+pub const PAGE: &str = include_str!("../../../docs/stacks.md");
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 
 /// The payload has every character that a driver could take for a quote or a parameter.
