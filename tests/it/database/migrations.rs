@@ -112,7 +112,7 @@ fn a_stopping_relay_does_not_wait_for_a_silent_database_while_connecting_or_clai
         let mut direct = world.database.connect();
         let mut relay = world.start(&[&RUN[..], &["--open-timeout", "1m", "--grace", "1m"]].concat());
         if has_session {
-            wait_for_sessions(&mut direct, 1, "query = 'rollback'");
+            wait_for_sessions(&mut direct, 1, "query like '%synchronous_commit = off%'");
             world.sql("begin; lock table event_outbox");
         }
         wait_for_sessions(&mut direct, 1, "wait_event_type = 'Lock'");
