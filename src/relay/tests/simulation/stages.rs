@@ -15,10 +15,13 @@ use crate::relay::host::requests::Request;
 use super::checks;
 use super::faults::lose_connections;
 use super::incidents::{self, pass_time, quiet_world, write};
-use super::traffic::{QUEUES, Routing};
+use super::traffic::Routing;
 use super::world::{SECOND, World};
 
 const KEYS: [&str; 3] = ["a", "b", "c"];
+
+/// Each service has one of these event types, which are also the names of their queues.
+const TYPES: [&str; 3] = ["queue-1", "queue-2", "queue-3"];
 
 /// One event is committed in each step.
 const STEP: u64 = SECOND / 15;
@@ -63,7 +66,14 @@ fn a_busy_key_stays_on_time_although_calls_are_left_out_or_overtake_each_other()
 fn services_that_share_their_keys_stay_on_time() {
     for seed in seeds() {
         let mut stages = Stages { has_services: true, ..Stages::draw(seed) };
-        stages.play(20 * SECOND, 0, Stages::assert_on_time);
+        for _ in 0..8 {
+            stages.play(2 * SECOND, 0, Stages::assert_on_time);
+            // The writers pause, so that no further call hides a key that a service has given up.
+            pass_time(&mut stages.world, SECOND / 2);
+            stages.make_calls();
+            pass_time(&mut stages.world, ON_TIME);
+            stages.assert_on_time();
+        }
         assert_eq!(stages.finish(), 0, "with SIM_SEED={seed}, events were sent twice");
     }
 }
@@ -91,8 +101,8 @@ fn stage_1_does_not_interrupt_the_relay_on_a_key_that_has_events_of_another_serv
         stages.world.relays[0].config.batch_rows = 5;
         // These events are due for the relay at its third poll, about a minute after its start.
         pass_time(&mut stages.world, 10 * SECOND);
-        write(&mut stages.world, 150, QUEUES[0], |row| {
-            (row.key, row.event_type) = (Some(KEYS[0]), QUEUES[usize::from(row.id % 7 == 1)]);
+        write(&mut stages.world, 150, TYPES[0], |row| {
+            (row.key, row.event_type) = (Some(KEYS[0]), TYPES[usize::from(row.id % 7 == 1)]);
         });
         stages.last_row = 150;
         pass_time(&mut stages.world, 43 * SECOND);
@@ -136,7 +146,7 @@ impl Stages {
         let chance = &mut self.world.chance;
         let process = usize::try_from(chance.below(self.processes.len() as u64)).unwrap();
         let delay = if chance.one_in(5) { chance.below(SECOND / 2) } else { 0 };
-        let (key, queue) = (chance.pick(&KEYS), QUEUES[if self.has_services { process } else { 0 }]);
+        let (key, queue) = (chance.pick(&KEYS), TYPES[if self.has_services { process } else { 0 }]);
         write(&mut self.world, 1, queue, |row| row.key = key);
         self.last_row += 1;
         Call { at: self.world.now + delay, process, row: self.last_row }
