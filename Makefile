@@ -85,6 +85,7 @@ interop: prepare ## run the recipes of docs/stacks.md, rust.md, consumers.md and
 	$(CARGO) test --locked --test interop -- --skip harness::
 
 # Prisma stays at 7, because 8 lacks the recipe's commands. The next `make interop` installs the pinned versions again.
+# Drizzle 1 stays at its release candidate, and pip takes only versions that support this Python.
 interop-newest: ## run the recipes with the latest versions from PyPI, npm and crates.io
 	DIESEL_VERSION='>=2' $(MAKE) interop DIESEL_CLI_VERSION='*' \
 		PYPI_PACKAGES="$$(echo "$(PYPI_PACKAGES)" | sed 's/~=[0-9.]*//g')" \

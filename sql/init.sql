@@ -92,7 +92,7 @@ if exists (
 ) then
     raise datatype_mismatch using message = concat(
         'the payload of table ', {table_name}, ' is not text, so the functions of this file do not fit it: ',
-        'remove this file from your migrations, and run outboxd init without --print'
+        'remove this file from your migrations, and run outboxd init on this table, without --print'
     );
 end if;
 
