@@ -61,7 +61,8 @@ impl Scene<'_> {
         // The file sets the search path, so it runs in a separate session.
         world.database.connect().batch_execute(&frozen(release.table)).unwrap();
         world.broker.declare_queue("t", &[]);
-        world.configure("min_age = \"0s\"");
+        // One event is refused, and must not become due again during a test on a busy machine.
+        world.configure("min_age = '0s'\nbackoff_base = '1h'\nbackoff_max = '1h'");
         Scene {
             world,
             relay: Path::new(OUTBOXD),
