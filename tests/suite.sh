@@ -60,13 +60,14 @@ chaos() {
 fast() {
     step format "$cargo" fmt --check || echo "  cargo fmt" >>"$logs/again"
     step build "$cargo" test --locked --no-run --color never || return
-    # The lints get the CPU time that the tests leave.
-    step lints nice -n 19 make --no-print-directory lint >/dev/null &
-    local lints=$!
+    # The lints run beside the tests that need no server. At a low priority, they would hardly advance on a busy machine.
+    step lints make --no-print-directory lint >/dev/null &
+    local lints=$! lints_status=0
     step unit unit_tests
+    wait $lints || lints_status=1
     step chaos chaos 10
     step integration tests tests/it/main.rs '--test it' --skip ::slow::
-    wait $lints && return
+    [ $lints_status = 0 ] && return
     cat "$logs/lints.log"
     echo "  make lint" >>"$logs/again"
 }
