@@ -116,13 +116,22 @@ fn the_drizzle_recipe_takes_an_event_to_the_broker_on_drizzle_1() {
     takes_an_event_to_the_broker(&project, "outbox.event_outbox");
 }
 
-#[test]
-fn an_outbox_that_is_moved_for_drizzle_keeps_its_privileges_and_its_replays() {
-    let (project, mut world) = (Project::new("Drizzle", "drizzle"), World::new());
-    roles::create(&mut world, "event_outbox");
+/// Moves the outbox into its own schema, and then follows the recipe for Drizzle.
+fn moves_for_drizzle_and_publishes(project: &Project, world: &mut World) {
+    roles::create(world, "event_outbox");
     world.sql(&roles::rename(code_blocks_in(PAGE, "Move an existing outbox")[0], &world.database));
     project.run("create", &world.database);
-    writes_migrates_and_publishes(&project, &mut world, "outbox.event_outbox");
+    writes_migrates_and_publishes(project, world, "outbox.event_outbox");
+
+    let sql = "select array(select proname::text from pg_proc where pronamespace = 'public'::regnamespace)";
+    let left: Vec<String> = world.client.query_one(sql, &[]).unwrap().get(0);
+    assert!(!left.iter().any(|name| name.starts_with("outbox_")), "the old schema still has {left:?}");
+}
+
+#[test]
+fn an_outbox_that_is_moved_for_drizzle_keeps_its_privileges_and_its_replays() {
+    let mut world = World::new();
+    moves_for_drizzle_and_publishes(&Project::new("Drizzle", "drizzle"), &mut world);
 
     let sql = "select has_function_privilege('public', 'outbox.outbox_append'::regproc, 'execute')";
     assert!(
@@ -132,6 +141,19 @@ fn an_outbox_that_is_moved_for_drizzle_keeps_its_privileges_and_its_replays() {
     let other_roles = "set role outbox_purger; delete from outbox.event_outbox;
         set role outbox_oncall; select from outbox.event_outbox_replays";
     world.sql(&roles::rename(other_roles, &world.database));
+}
+
+/// The partitions stay in `public`, where only the recipe's filter keeps `push` from dropping them.
+#[test]
+fn an_outbox_that_is_moved_for_drizzle_keeps_its_partitions() {
+    let layout = code_blocks_in(include_str!("../../../docs/database.md"), "Partition the table")[0];
+    let drizzle = || Project::new("Drizzle", "drizzle");
+    for project in [drizzle(), drizzle().with_packages("drizzle-1")] {
+        let mut world = empty_world();
+        world.sql(layout);
+        assert_eq!(world.outboxd(&["init"]).code, Some(0));
+        moves_for_drizzle_and_publishes(&project, &mut world);
+    }
 }
 
 #[test]
