@@ -116,16 +116,20 @@ fn the_drizzle_recipe_takes_an_event_to_the_broker_on_drizzle_1() {
     takes_an_event_to_the_broker(&project, "outbox.event_outbox");
 }
 
-/// Moves the outbox into its own schema, and then follows the recipe for Drizzle.
-fn moves_for_drizzle_and_publishes(project: &Project, world: &mut World) {
+/// Gives the outbox the manual's roles, and moves it into its own schema.
+fn move_outbox(world: &mut World) {
     roles::create(world, "event_outbox");
     world.sql(&roles::rename(code_blocks_in(PAGE, "Move an existing outbox")[0], &world.database));
-    project.run("create", &world.database);
-    writes_migrates_and_publishes(project, world, "outbox.event_outbox");
 
     let sql = "select array(select proname::text from pg_proc where pronamespace = 'public'::regnamespace)";
     let left: Vec<String> = world.client.query_one(sql, &[]).unwrap().get(0);
     assert!(!left.iter().any(|name| name.starts_with("outbox_")), "the old schema still has {left:?}");
+}
+
+fn moves_for_drizzle_and_publishes(project: &Project, world: &mut World) {
+    move_outbox(world);
+    project.run("create", &world.database);
+    writes_migrates_and_publishes(project, world, "outbox.event_outbox");
 }
 
 #[test]
@@ -154,6 +158,19 @@ fn an_outbox_that_is_moved_for_drizzle_keeps_its_partitions() {
         assert_eq!(world.outboxd(&["init"]).code, Some(0));
         moves_for_drizzle_and_publishes(&project, &mut world);
     }
+}
+
+#[test]
+fn an_outbox_that_is_moved_for_drizzle_keeps_its_binary_payloads() {
+    let mut world = World::new();
+    world.sql("alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8')");
+    assert_eq!(world.outboxd(&["init"]).code, Some(0));
+    world.sql("select outbox_append_bytes('order.paid', 'before', 'key')");
+
+    move_outbox(&mut world);
+    assert_eq!(world.outboxd(&["init", "--table", "outbox.event_outbox"]).code, Some(0));
+    world.sql("select outbox.outbox_append_bytes('order.paid', 'after', 'key')");
+    assert_eq!(publish(&world, "outbox.event_outbox"), ["before", "after"]);
 }
 
 #[test]
