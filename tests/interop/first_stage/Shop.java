@@ -1,5 +1,6 @@
 import com.rabbitmq.client.AMQP;
 import com.rabbitmq.client.ConnectionFactory;
+import com.rabbitmq.client.impl.ChannelN;
 import java.io.IOException;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
@@ -7,7 +8,11 @@ import java.nio.charset.StandardCharsets;
 import java.sql.Connection;
 import java.sql.DriverManager;
 import java.sql.SQLException;
-import java.util.concurrent.atomic.AtomicBoolean;
+import java.util.NavigableSet;
+import java.util.concurrent.CompletableFuture;
+import java.util.concurrent.ConcurrentSkipListSet;
+import java.util.concurrent.TimeUnit;
+import java.util.concurrent.locks.LockSupport;
 
 /** This application commits one event, and publishes it with the method of docs/first-stage.md. */
 public class Shop {
@@ -19,6 +24,8 @@ public class Shop {
     public static void main(String[] arguments) throws Exception {
         var factory = new ConnectionFactory();
         factory.setUri(System.getenv("AMQP_URL"));
+        // Automatic recovery would wrap the channels whose field withSlowConfirms replaces.
+        factory.setAutomaticRecoveryEnabled(false);
         try (var broker = factory.newConnection();
                 var database = DriverManager.getConnection(System.getenv("JDBC_URL"))) {
             database.setAutoCommit(false);
@@ -28,7 +35,7 @@ public class Shop {
 
             pauseBefore("publish", database);
             try {
-                publish(broker, pausingBeforeMark(database), eventId, TYPE, PAYLOAD);
+                publish(withSlowConfirms(broker), pausingBeforeMark(database), eventId, TYPE, PAYLOAD);
             } catch (Exception error) {
                 System.out.println("stage 1 failed: " + error);
             }
@@ -61,5 +68,43 @@ public class Shop {
         };
         Class<?>[] interfaces = {Connection.class};
         return (Connection) Proxy.newProxyInstance(Shop.class.getClassLoader(), interfaces, pausing);
+    }
+
+    /** Wraps the connection, so that each new channel keeps its unconfirmed messages in a SlowSet. */
+    static com.rabbitmq.client.Connection withSlowConfirms(com.rabbitmq.client.Connection broker) throws Exception {
+        var unconfirmed = ChannelN.class.getDeclaredField("unconfirmedSet");
+        unconfirmed.setAccessible(true);
+        InvocationHandler slowing = (proxy, method, arguments) -> {
+            var result = method.invoke(broker, arguments);
+            if (result instanceof ChannelN) {
+                unconfirmed.set(result, new SlowSet());
+            }
+            return result;
+        };
+        Class<?>[] interfaces = {com.rabbitmq.client.Connection.class};
+        return (com.rabbitmq.client.Connection) Proxy.newProxyInstance(Shop.class.getClassLoader(), interfaces, slowing);
+    }
+
+    /**
+     * The client removes a message from its unconfirmed set before it records a nack, so waitForConfirms reports success
+     * if it looks in between. That is rare, and this set makes it happen each time: it wakes the waiter, and then pauses.
+     */
+    static class SlowSet extends ConcurrentSkipListSet<Long> {
+        @Override
+        public boolean remove(Object tag) {
+            var removed = super.remove(tag);
+            synchronized (this) {
+                notifyAll();
+            }
+            LockSupport.parkNanos(TimeUnit.MILLISECONDS.toNanos(200));
+            return removed;
+        }
+
+        /** The client calls this only to clear the result, after an ack or nack with the flag `multiple`. */
+        @Override
+        public NavigableSet<Long> headSet(Long end) {
+            super.headSet(end).forEach(this::remove);
+            return super.headSet(end);
+        }
     }
 }

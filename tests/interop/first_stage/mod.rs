@@ -190,6 +190,15 @@ fn an_event_whose_queue_is_missing_is_left_to_the_relay() {
 }
 
 #[test]
+fn an_event_whose_exchange_is_missing_fails_with_the_brokers_reason() {
+    let mut shop = Shop::without_queue();
+    shop.world.broker.delete_exchange(EXCHANGE);
+    let error = shop.run().unwrap_err();
+    assert!(error.contains("no exchange 'orders'"), "{error}");
+    assert_eq!(shop.world.row(EVENT).status, "WAITING");
+}
+
+#[test]
 fn an_event_that_a_full_queue_rejects_is_left_to_the_relay() {
     let mut shop = Shop::without_queue();
     let relay = shop.start_relay(&[]);
