@@ -69,6 +69,7 @@ PYPI_PACKAGES = celery~=5.7.0 cloudevents~=2.2.0 'faststream[rabbit]~=0.7.0' pik
 NPM_PACKAGES = @nestjs/common@12 @nestjs/core@12 @nestjs/microservices@12 amqp-connection-manager@5 amqplib@2 \
 	reflect-metadata@0.2 rxjs@7 drizzle-kit@0.31 drizzle-orm@0.45 knex@3.3 pg@8
 PRISMA_PACKAGES = prisma@7.10 @prisma/adapter-pg@7.10 @prisma/client@7.10
+PRISMA_8_VERSION = 8.0
 DRIZZLE_1_PACKAGES = drizzle-kit@1.0.0-rc.6 drizzle-orm@1.0.0-rc.6 pg@8
 DIESEL_CLI_VERSION = ~2.3
 NPM_INSTALL = CHECKPOINT_DISABLE=1 npm install --loglevel error --no-audit --no-fund --prefix
@@ -80,14 +81,16 @@ interop: prepare ## run the recipes of docs/stacks.md, rust.md, consumers.md and
 	target/interop/bin/pip install --quiet --upgrade $(PYPI_PACKAGES)
 	$(NPM_INSTALL) target/interop $(NPM_PACKAGES) $(PRISMA_PACKAGES)
 	$(NPM_INSTALL) target/interop/drizzle-1 $(DRIZZLE_1_PACKAGES)
+	sh tests/interop/prepare-prisma-8.sh
+	$(NPM_INSTALL) target/interop/prisma-8 prisma@$(PRISMA_8_VERSION)
 	$(CARGO) install --quiet --locked --debug --root target/interop --target-dir target/interop/cargo \
 		--no-default-features --features postgres --version '$(DIESEL_CLI_VERSION)' diesel_cli
 	$(CARGO) test --locked --test interop -- --skip harness::
 
-# Prisma stays at 7, because 8 lacks the recipe's commands. The next `make interop` installs the pinned versions again.
+# The recipe for Prisma 7 gets the latest 7.x. The next `make interop` installs the pinned versions again.
 # Drizzle 1 stays at its release candidate, and pip takes only versions that support this Python.
 interop-newest: ## run the recipes with the latest versions from PyPI, npm and crates.io
-	DIESEL_VERSION='>=2' $(MAKE) interop DIESEL_CLI_VERSION='*' \
+	DIESEL_VERSION='>=2' $(MAKE) interop DIESEL_CLI_VERSION='*' PRISMA_8_VERSION=latest \
 		PYPI_PACKAGES="$$(echo "$(PYPI_PACKAGES)" | sed 's/~=[0-9.]*//g')" \
 		NPM_PACKAGES="$$(echo "$(NPM_PACKAGES)" | sed 's/@[0-9][0-9.]*/@latest/g')" \
 		PRISMA_PACKAGES="$$(echo "$(PRISMA_PACKAGES)" | sed 's/@7[0-9.]*/@7/g')"

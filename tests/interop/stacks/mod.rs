@@ -101,8 +101,14 @@ fn the_rails_recipe_takes_an_event_to_the_broker() {
 }
 
 #[test]
-fn the_prisma_recipe_takes_an_event_to_the_broker() {
-    takes_an_event_to_the_broker(&Project::new("Prisma", "prisma"), "event_outbox");
+fn the_prisma_7_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&Project::new("Prisma 7", "prisma"), "event_outbox");
+}
+
+#[test]
+fn the_prisma_8_recipe_takes_an_event_to_the_broker() {
+    let project = Project::new("Prisma 8", "prisma-8").with_packages("prisma-8");
+    takes_an_event_to_the_broker(&project, "event_outbox");
 }
 
 #[test]

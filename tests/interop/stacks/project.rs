@@ -78,7 +78,7 @@ impl Project {
         let folder = self.folder.path().to_str().unwrap();
         let binaries = Path::new(OUTBOXD).parent().unwrap().display();
         let path = format!(
-            "{binaries}:{ROOT}/target/interop/bin:{}/debug:{}",
+            "{binaries}:{ROOT}/target/interop/bin:{ROOT}/target/interop/node/bin:{}/debug:{}",
             cargo::TARGET,
             std::env::var("PATH").unwrap()
         );
@@ -91,6 +91,8 @@ impl Project {
             ("PAYLOAD", PAYLOAD),
             // Prisma and npm must not report usage, look for updates or fetch a package.
             ("CHECKPOINT_DISABLE", "1"),
+            ("PRISMA_DISABLE_TELEMETRY", "1"),
+            ("NO_UPDATE_NOTIFIER", "1"),
             ("npm_config_update_notifier", "false"),
             ("npm_config_offline", "true"),
         ];
