@@ -179,6 +179,18 @@ fn an_outbox_that_is_moved_for_drizzle_keeps_its_binary_payloads() {
     assert_eq!(publish(&world, "outbox.event_outbox"), ["before", "after"]);
 }
 
+/// A relay with `listen` warns of a missing trigger unless the trigger's function is in the table's schema.
+#[test]
+fn an_outbox_that_is_moved_for_drizzle_keeps_its_notify_trigger() {
+    let mut world = World::new();
+    assert_eq!(world.outboxd(&["init", "--notify"]).code, Some(0));
+    move_outbox(&mut world);
+
+    let sql = "select tgfoid::regproc::text from pg_trigger where tgrelid = 'outbox.event_outbox'::regclass";
+    let function: String = world.client.query_one(sql, &[]).unwrap().get(0);
+    assert_eq!(function, "outbox.event_outbox_notify");
+}
+
 #[test]
 fn the_knex_recipe_takes_an_event_to_the_broker() {
     takes_an_event_to_the_broker(&Project::new("Knex", "knex"), "event_outbox");
