@@ -8,7 +8,7 @@ cd target/interop
 # Prisma's migrations are TypeScript files, which Node.js runs from version 22.18 on.
 if [ ! -x node/bin/node ] && ! node -e 'process.exit(process.features.typescript ? 0 : 1)'; then
     if ! command -v micromamba >/dev/null; then
-        echo "Node.js $(node --version) is too old for Prisma 8: install Node.js 22.18 or later, or micromamba" >&2
+        echo "Node.js $(node --version) is too old for Prisma 8: install the latest Node.js 24, or micromamba" >&2
         exit 1
     fi
     micromamba create --quiet --yes --prefix "$PWD/node" --channel conda-forge nodejs=24

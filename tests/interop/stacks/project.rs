@@ -98,7 +98,7 @@ impl Project {
         ];
         let script = format!("cd; . ./steps.sh; {step}");
         let environment = [&shared[..], &self.environment].concat();
-        // A step starts its tool up to four times.
+        // A step starts its tool several times.
         let output = Proc::run("sh", &["-exc", &script], &environment, 4 * DEADLINE);
         assert_eq!(output.code, Some(0), "the step {step} failed:\n{}\n{}", output.stdout, output.stderr);
     }

@@ -8,6 +8,8 @@ create() {
     migrate orders
     cat outbox-models.txt >> contract.prisma
     # block 2
+    # The external model must keep Prisma from recording the migration while it is still empty.
+    npx prisma db migrate 2>&1 | grep SCHEMA_VERIFY_FAILED
     sed -i -e 's/{ Migration,/& rawSql,/' -e '/return \[\];/{r operations.txt' -e 'd}' migrations/app/*_outboxd/migration.ts
     # block 4
 }
