@@ -15,7 +15,7 @@ pub struct Release {
     pub table: &'static str,
 }
 
-pub const RELEASES: [Release; 8] = [
+pub const RELEASES: [Release; 9] = [
     Release {
         commit: "b8339dc",
         version: "0.1.0",
@@ -61,6 +61,12 @@ pub const RELEASES: [Release; 8] = [
     Release {
         commit: "e1ad0d77",
         version: "0.1.7",
+        surface: "b2641053/surface.json",
+        table: "bc84988/table-v3.sql",
+    },
+    Release {
+        commit: "cb5e2dd0",
+        version: "0.1.8",
         surface: "b2641053/surface.json",
         table: "bc84988/table-v3.sql",
     },

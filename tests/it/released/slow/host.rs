@@ -49,3 +49,8 @@ fn a_program_that_configures_everything_with_settings_compiles_and_sends_the_sam
 fn a_program_that_retries_skipped_events_compiles_and_sends_the_same_messages() {
     host_sends_its_messages("a36dda2");
 }
+
+#[test]
+fn a_program_that_flushes_and_monitors_its_relay_compiles_and_sends_the_same_messages() {
+    host_sends_its_messages("cb5e2dd0");
+}
