@@ -15,7 +15,9 @@ date_part('epoch', coalesce(published_at::timestamptz, last_retried_at::timestam
 -- name: id_range
 -- Returns the lowest and the highest row id. Both are null if the table is empty.
 -- Index: primary key. Locks: none.
-select min(id)::bigint as first, max(id)::bigint as last from {table}
+select
+    (select id from {table} where id is not null order by id limit 1)::bigint as first,
+    (select id from {table} where id is not null order by id desc limit 1)::bigint as last
 
 -- name: rows
 -- Returns the values that an audit needs from the given rows. Times are in seconds since 1970.

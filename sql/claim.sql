@@ -16,8 +16,7 @@ select set_config('transaction_timeout', '0', true) where current_setting('trans
 -- The settings use SET LOCAL, because a transaction pooler drops or rejects session settings. READ COMMITTED is
 -- explicit, because a role's default may be stricter, and a claim would then fail with 40001 when another relay is
 -- running.
--- The plan must not depend on statistics: on a table that was never analysed the planner would sort the whole
--- backlog for each claim. With the other plan types disabled, only a scan of the index of unfinished rows remains.
+-- The other plan types are disabled, so that each query scans the index that returns its order (see indexes.sql).
 begin isolation level read committed read write;
 set local statement_timeout = '15s';
 set local lock_timeout = '2s';
@@ -201,10 +200,12 @@ cross join lateral (
     limit 1
 ) as head
 where head.status <> 'DEAD' and {not_skipped}
-union all
-select id, {span_key}, {state}, {is_paused}
-from {table}
-where id = any($ids) and status in ('WAITING', 'FAILED') and {not_skipped}
+union all (
+    select id, {span_key}, {state}, {is_paused}
+    from {table}
+    where id = any($ids) and status in ('WAITING', 'FAILED') and {not_skipped}
+    order by id
+)
 
 -- part: not_skipped
 -- True unless the row is in $skipped. That array lists the rows that this relay must not claim now, such as rows that
@@ -334,6 +335,7 @@ select {fetched}
 from {table} as outbox, (select true as fits) as always
 where outbox.id = any($ids) and status in ('WAITING', 'FAILED')
     and (select set_config('statement_timeout', '5s', true)) is not null
+order by outbox.id
 
 -- name: newest
 -- Locks the newest due rows that have no key or are the first of their key, so that new events overtake an old backlog.
@@ -370,10 +372,11 @@ from (
 cross join lateral (
     select {stored}, last_error, {size} as bytes
     from {table} as outbox
-    where outbox.id = candidate.id
+    where {of_id candidate.id}
         and status in ('WAITING', 'FAILED')
         and {due}
         and (ordering_key is null or outbox.id = (select id {head_of outbox.ordering_key}))
+    order by outbox.id
     for no key update skip locked
 ) as locked
 limit $rows_max
@@ -457,7 +460,6 @@ where event_id = any($event_ids::varchar[])
     -- This means `id is not null`, but that spelling could make the planner choose an index on id.
     and num_nulls(id) = 0
     and {due}
--- The ORDER BY keeps the planner from scanning all unfinished rows when the statistics say that there are none.
 order by event_id
 for no key update skip locked
 
@@ -499,13 +501,13 @@ from events
 -- name: duplicate_ids
 -- Returns each of the given ids that belongs to several rows that are unfinished or DEAD. It runs only on a table that
 -- allows duplicate ids.
--- Index: the partial indexes on id, because such a table may have no other. Locks: none.
+-- Index: the partial indexes on the ids of unfinished rows and of FAILED and DEAD rows. Locks: none.
 -- $ids int8[]
 select id::bigint
 from (
-    select id from {table} where id = any($ids) and status in ('WAITING', 'FAILED')
+    (select id from {table} where id = any($ids) and status in ('WAITING', 'FAILED') order by id)
     union all
-    select id from {table} where id = any($ids) and status = 'DEAD'
+    (select id from {table} where id = any($ids) and status = any('{DEAD}') order by id)
 ) as unfinished
 group by id
 having count(*) > 1
@@ -524,13 +526,14 @@ select id::bigint from (
 -- Index: the partial index on the ids of unfinished rows. Locks: none.
 -- $ids int8[]
 select id::bigint, {size} as bytes, ordering_key::text as key
-from {table}
+from {table} as outbox
 where id = any($ids) and status in ('WAITING', 'FAILED')
+order by outbox.id
 
 -- name: fetch_without_last_error
 -- Fetches rows as `fetch` does, but without reading last_error. So an event can still be sent if the server fails to
 -- read only its last_error, for example because that text is damaged.
--- Index and locks: as in `fetch`.
+-- Index: the partial index on the ids of unfinished rows. Locks: as in `fetch`.
 -- $ids int8[]
 -- $note text: the text to return in place of last_error
 select {fetched}
@@ -538,6 +541,7 @@ from (
     select {stored}, $note as last_error, true as fits
     from {table}
     where id = any($ids) and status in ('WAITING', 'FAILED')
+    order by id
 ) as outbox
 
 -- name: remains
@@ -555,3 +559,4 @@ select distinct on (outbox.id)
     case when $values >= 3 then substr(convert_to(last_error::text, 'SQL_ASCII'), 1, 1000) end as last_error
 from {table} as outbox
 where id = any($ids) and status in ('WAITING', 'FAILED')
+order by outbox.id

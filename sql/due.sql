@@ -72,7 +72,7 @@ end
 -- part: candidates
 -- Defines a recursive table expression that finds, for each key, the first event that may block the key. Such an event
 -- is DEAD or has a due time.
--- Index: the partial index on key and id of such events, with one lookup for each key, however many events it has.
+-- Index: the partial index of such events, with one lookup for each key, however many events it has.
 -- $keys_max int4
 candidates as (
     (

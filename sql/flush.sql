@@ -4,8 +4,7 @@
 -- Returns the highest id of an unfinished event, or null.
 -- Index: the partial index on the ids of unfinished rows. Locks: none.
 select max(id)::bigint as last_id
-from {table}
-where status in ('WAITING', 'FAILED')
+from (select id from {table} where status in ('WAITING', 'FAILED') and id is not null order by id desc limit 1) as last
 
 -- name: unpublished
 -- Counts the events up to $last_id that are not published, by their cause. An event with an ordering key has the cause
@@ -15,17 +14,22 @@ where status in ('WAITING', 'FAILED')
 -- $last_id int8
 -- $dead_within float8: in seconds; a DEAD event is old if it was neither written nor tried within this time
 with events as (
-    select id, ordering_key::text collate "C" as key, {state} as state, true as is_recent
-    from {table}
-    where status in ('WAITING', 'FAILED') and id <= $last_id
-    union all
-    select
-        id,
-        case when status in ({holding}) then ordering_key::text end collate "C",
-        'dead',
-        greatest(created_at, last_retried_at) >= statement_timestamp() - make_interval(secs => $dead_within)
-    from {table}
-    where status = 'DEAD'
+    (
+        select id, ordering_key::text collate "C" as key, {state} as state, true as is_recent
+        from {table}
+        where status in ('WAITING', 'FAILED') and id <= $last_id
+        order by id
+    )
+    union all (
+        select
+            id,
+            case when status in ({holding}) then ordering_key::text end collate "C",
+            'dead',
+            greatest(created_at, last_retried_at) >= statement_timestamp() - make_interval(secs => $dead_within)
+        from {table}
+        where status = 'DEAD'
+        order by id
+    )
 )
 select
     case

@@ -200,7 +200,7 @@ explain (costs off)
 -- name: kinds
 -- Counts a sample of events by type and destination. The sample is the oldest and the newest events with the given
 -- statuses. Texts are grouped and returned as bytes, so that their collation does not matter.
--- Index: the partial index for these statuses, from both ends (see `session::by_index`). Locks: none.
+-- Index: the partial index on the ids of unfinished rows, or of FAILED and DEAD rows, from both ends. Locks: none.
 -- $sample int8: how many events to read at each end
 -- $kinds_max int8
 -- $left_out int8[]: the ids of rows that are not counted
@@ -261,7 +261,7 @@ cross join (
 
 -- name: page
 -- Returns the next page of ids of the events with the given statuses.
--- Index: the partial index for these statuses. Locks: none.
+-- Index: the partial index on the ids of unfinished rows, or of FAILED and DEAD rows. Locks: none.
 -- $first_id int8
 select outbox.id::bigint
 from {table} as outbox
@@ -279,11 +279,14 @@ select sum(
     octet_length(convert_to(concat_ws(' ', event_id, event_type, ordering_key, headers, exchange, routing_key), 'UTF8'))
     + octet_length(convert_to(concat(payload), 'UTF8'))
 )
-from {table}
-where id = any($ids) and clock_timestamp() < statement_timestamp() + make_interval(secs => $seconds)
+from (select * from {table} where id = any($ids) order by id) as outbox
+where clock_timestamp() < statement_timestamp() + make_interval(secs => $seconds)
 
 -- name: event_id
 -- Returns a row's event id as bytes.
 -- Index: primary key. Locks: none.
 -- $id int8
-select convert_to(left(coalesce(event_id::text, ''), 256), {wire}) as event_id from {table} where id = $id
+select convert_to(left(coalesce(event_id::text, ''), 256), {wire}) as event_id
+from {table} as outbox
+where {of_id $id}
+order by id

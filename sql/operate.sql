@@ -3,7 +3,8 @@
 -- name: page
 -- Reads one page of the table for an operator's command. Returns the last id of the page, and the ids of the rows that
 -- match the command's filter.
--- Index: primary key, or the partial index that $index names. Locks: none.
+-- Index: $index chooses the primary key, or the partial index on the ids of unfinished rows, on the ids of FAILED and DEAD
+-- rows, or on key and id. Locks: none.
 -- $ids int8[]: each of the first ten parameters is a condition, and is ignored if it is null
 -- $types text[]: LIKE patterns
 -- $key varchar
@@ -30,8 +31,8 @@ with page as materialized (
         and ($ids is null or id = any($ids))
         and ($index <> 'unfinished' or status in ('WAITING', 'FAILED'))
         and ($index <> 'refused' or status in ('FAILED', 'DEAD'))
-        and ($index <> 'keys' or (status in ('WAITING', 'FAILED', 'DEAD') and (ordering_key collate "C") = $key))
-    order by outbox.id {direction}
+        and ($index <> 'keys' or (status in ('WAITING', 'FAILED', 'DEAD') and {of_key $key}))
+    order by case when $index = 'keys' then ordering_key collate "C" end {direction}, outbox.id {direction}
     limit $page_rows
 ),
 matched as materialized (
@@ -88,11 +89,12 @@ end
 -- The event ids are passed as varchar, because a comparison with text would not use the index of a char(n) column.
 select wanted.place, outbox.id::bigint
 from unnest($event_ids) with ordinality as wanted (event_id, place)
-join {table} as outbox on outbox.event_id = wanted.event_id
+-- The index on event_id may be a hash index, which has no order. OFFSET makes the planner look up each event by itself.
+cross join lateral (select id from {table} where event_id = wanted.event_id offset 0) as outbox
 union all
 select wanted.place, outbox.id::bigint
 from unnest($ids) with ordinality as wanted (id, place)
-join {table} as outbox on outbox.id = wanted.id
+cross join lateral (select id from {table} as outbox where {of_id wanted.id} order by id) as outbox
 order by id
 
 -- part: ambiguous
@@ -104,8 +106,7 @@ order by id
 (
     {loose_ids} and id in (
         select id
-        from {table}
-        where id = any($ids)
+        from (select id, status, event_id from {table} where id = any($ids) order by id) as given
         group by id
         having count(*) filter (where status::text = any($statuses)) > 1
             or not bool_or(status::text = any($statuses)) filter (where event_id = any($event_ids))
@@ -114,7 +115,8 @@ order by id
 
 -- name: retry
 -- Makes events due again. They become FAILED, because min_age and max_age apply only to WAITING events.
--- Index: primary key. Locks: the rows. A row that a relay is sending is skipped.
+-- Index: primary key, or the partial index on the ids of unfinished rows or of FAILED and DEAD rows.
+-- Locks: the rows. A row that a relay is sending is skipped.
 -- Due times grow with the id, so no event of a key is due before its predecessor.
 -- The new last_error says whether the event may have been delivered before. That is assumed for every SKIPPED event,
 -- because `skip` has overwritten the old last_error, which would have shown an earlier send.
@@ -139,23 +141,26 @@ with free as materialized (
     for no key update skip locked
 ),
 spread as materialized (
-    select
-        id as row_id,
-        coalesce(
-            to_timestamp($began) + make_interval(secs => ($changed + row_number() over (order by id) - 1) / $rate),
-            clock_timestamp()
-        ) as due_at
-    from free
+    select array_agg(id) as row_ids, array_agg(due_at) as due_times
+    from (
+        select
+            id,
+            coalesce(
+                to_timestamp($began) + make_interval(secs => ($changed + row_number() over (order by id) - 1) / $rate),
+                clock_timestamp()
+            ) as due_at
+        from free
+    ) as rows
 ),
 changed as (
     update {table} as outbox
     set status = 'FAILED',
         fail_count = 0,
-        available_at = spread.due_at,
+        available_at = {new_due_time},
         published_at = null,
         last_retried_at = null,
         expired_at = case
-            when not $drops_deadline then coalesce(spread.due_at + make_interval(secs => $life), outbox.expired_at)
+            when not $drops_deadline then coalesce({new_due_time} + make_interval(secs => $life), outbox.expired_at)
         end,
         last_error = (
             select {fitted whole}
@@ -171,12 +176,20 @@ changed as (
             ) as whole
         )
     from spread
-    where outbox.id = spread.row_id and outbox.id = any($ids)
-        and status::text = any($statuses)
+    where {is_free}
+        and {changed_rows status::text = any($statuses)}
         and not {ambiguous}
     returning outbox.id
 )
 select (select count(*) from free) as free, (select count(*) from changed) as changed
+
+-- part: new_due_time
+-- Yields the due time that `retry` gives to a row of `outbox`. It is not joined, for the reason given at the part `entry`.
+spread.due_times[array_position(spread.row_ids, outbox.id)]
+
+-- part: is_free
+-- True if the statement has locked a row of `outbox`. IS TRUE keeps the planner from making a join of this.
+(outbox.id in (select id from free)) is true
 
 -- part: retryable
 -- True if `retry` applies to a row. It does not apply to a FAILED row that an earlier `retry` has made due, and that
@@ -195,7 +208,8 @@ end
 -- name: skip
 -- Marks events as SKIPPED. The current time goes into available_at, because no column is meant for the time of a skip.
 -- The retention counts from that time.
--- Index: primary key. Locks: the rows. A row that a relay is sending is skipped.
+-- Index: primary key, or the partial index on the ids of unfinished rows or of FAILED and DEAD rows.
+-- Locks: the rows. A row that a relay is sending is skipped.
 -- $ids int8[]
 -- $statuses text[]: a row is changed only if it still has one of these statuses
 -- $reads_last_error bool: whether last_error can be read
@@ -219,8 +233,8 @@ changed as (
                 $reason, concat($skipped, case when $reads_last_error then '; was: ' || outbox.last_error end)
             ) as whole
         )
-    where outbox.id = any(array(select id from free))
-        and status::text = any($statuses)
+    where {is_free}
+        and {changed_rows status::text = any($statuses)}
         and not {ambiguous}
     returning outbox.id
 )
@@ -249,8 +263,8 @@ with free as materialized (
 ),
 changed as (
     delete from {table} as outbox
-    where outbox.id = any(array(select id from free))
-        and status::text = any($statuses)
+    where {is_free}
+        and {changed_rows status::text = any($statuses)}
         and (not {loose_ids} or {finished_before})
         and not ({ambiguous} and status::text = 'DEAD')
     returning outbox.id

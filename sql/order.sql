@@ -1,9 +1,7 @@
 -- With these statements a claim keeps the events of each key in order.
 
 -- part: of_key
--- True if a row has the given ordering key. BETWEEN is used instead of `=`, so that only the index on key and id can
--- return the rows sorted by key and id (the part `key_order`). With `=`, the planner might scan an index on id, and so
--- read the whole backlog for each key.
+-- True if a row has the given ordering key. indexes.sql says why this is not written with `=`.
 (ordering_key collate "C") between {column} and {column} and ordering_key is not null
 
 -- part: key_order

@@ -15,7 +15,7 @@ order by outbox.id
 -- $ids int8[]
 select {fetched}
 from {table} as outbox, (select true as fits) as always
-where outbox.id = any($ids) and status::text = 'PUBLISHED'
+where outbox.id = any($ids) and (status::text = 'PUBLISHED') is true
 order by outbox.id
 
 -- name: lock

@@ -32,7 +32,7 @@ select coalesce(
 -- name: due_ids
 -- Tells a claim where to look. The result `ids` lists all due rows. If there are too many, `ids` is null, and the claim
 -- reads the table from `first_id` on.
--- Index: both indexes of schema/0016_due.sql. Locks: none.
+-- Index: the partial indexes by due time, on expired_at, and on the ids of unfinished rows. Locks: none.
 -- $first_id int8
 -- $ids_max int8
 -- $max_age float8
@@ -42,8 +42,8 @@ with due as materialized (
     select untimed.*, false as is_timed
     from (values (0), (1)) as kinds (outboxd_tried), lateral (
         select id
-        {by_due_time} and {tried} = outboxd_tried and available_at is null and id >= $first_id and {due}
-        order by available_at, id
+        {by_due_time} and {tried} = any(array[outboxd_tried]) and available_at is null and id >= $first_id and {due}
+        order by {tried}, available_at, id
         limit $ids_max
     ) as untimed
     union all (
@@ -71,8 +71,8 @@ with due as materialized (
 sample as (
     (
         select {state} as state
-        {by_due_time} and {tried} = 1 and available_at > statement_timestamp()
-        order by available_at desc
+        {by_due_time} and {tried} = any(array[1]) and available_at > statement_timestamp()
+        order by {tried} desc, available_at desc
         limit 20
     )
     union all (

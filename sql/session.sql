@@ -26,9 +26,8 @@ set local transaction_timeout = 0
 set transaction read write
 
 -- name: by_index
--- Makes queries that page through the table use an index, whatever the statistics say. On a table that was never
--- analysed, the planner would otherwise sort the whole table for each page. The settings use SET LOCAL, because a
--- pooler drops session settings.
+-- Makes each query scan the index that returns its order (see indexes.sql). The settings use SET LOCAL, because a pooler
+-- drops session settings.
 set local enable_seqscan = off;
 set local enable_bitmapscan = off;
 set local enable_sort = off

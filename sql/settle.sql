@@ -6,14 +6,12 @@
 -- decision made elsewhere is never overwritten. Returns for each row whether it is PUBLISHED now, since a trigger may
 -- have changed the write.
 -- Index: primary key. Locks: the rows, which the claim already holds.
--- $ids int8[]
 update {table} as outbox
 set status = 'PUBLISHED',
     published_at = clock_timestamp(),
     last_retried_at = clock_timestamp(),
     last_error = null
-where id = any($ids)
-    and status in ('WAITING', 'FAILED')
+where {changed_rows status in ('WAITING', 'FAILED')}
     and not {has_duplicate_id}
 returning coalesce(status = 'PUBLISHED', false)
 
@@ -21,10 +19,8 @@ returning coalesce(status = 'PUBLISHED', false)
 -- Deletes confirmed events. This statement replaces `published` when the retention is 0s.
 -- Index: primary key. Locks: the rows, which the claim already holds. The delete waits for a transaction that is adding
 -- a foreign key reference to one of the rows.
--- $ids int8[]
 delete from {table} as outbox
-where id = any($ids)
-    and status in ('WAITING', 'FAILED')
+where {changed_rows status in ('WAITING', 'FAILED')}
     and not {has_duplicate_id}
 returning true
 
@@ -41,7 +37,6 @@ array_position($ids, outbox.id::bigint)
 -- that column, and the event would then be sent again at once. The test allows one second, because the column may store
 -- whole seconds only.
 -- Index: primary key. Locks: the rows, which the claim already holds.
--- $ids int8[]
 -- $fail_counts int4[]
 -- $backoffs float8[]: in seconds
 -- $reasons text[]
@@ -51,8 +46,7 @@ set status = 'FAILED',
     available_at = clock_timestamp() + make_interval(secs => $backoffs[{entry}] * (0.5 + random() / 2)),
     last_retried_at = clock_timestamp(),
     last_error = $reasons[{entry}]
-where outbox.id = any($ids)
-    and outbox.status in ('WAITING', 'FAILED')
+where {changed_rows status in ('WAITING', 'FAILED')}
 returning coalesce(
     outbox.status = 'FAILED'
         and outbox.fail_count = $fail_counts[{entry}]
@@ -64,7 +58,6 @@ returning coalesce(
 -- Marks events as DEAD, because they have failed for the last time or cannot be sent. They then wait for an operator.
 -- Returns for each row whether it ended up as intended.
 -- Index: primary key. Locks: the rows, which the claim already holds.
--- $ids int8[]
 -- $fail_counts int4[]
 -- $reasons text[]
 update {table} as outbox
@@ -75,8 +68,7 @@ set status = 'DEAD',
         else outbox.last_retried_at
     end,
     last_error = $reasons[{entry}]
-where outbox.id = any($ids)
-    and outbox.status in ('WAITING', 'FAILED')
+where {changed_rows status in ('WAITING', 'FAILED')}
 returning coalesce(outbox.status = 'DEAD', false)
 
 -- name: expired
@@ -84,14 +76,12 @@ returning coalesce(outbox.status = 'DEAD', false)
 -- available_at, from which the retention counts, so that an event that expired long ago is not purged before anyone has
 -- seen it. Returns for each row whether it ended up as intended.
 -- Index: primary key. Locks: the rows, which the claim already holds.
--- $ids int8[]
 -- $reasons text[]
 update {table} as outbox
 set status = 'EXPIRED',
     available_at = clock_timestamp(),
     last_error = $reasons[{entry}]
-where outbox.id = any($ids)
-    and outbox.status in ('WAITING', 'FAILED')
+where {changed_rows status in ('WAITING', 'FAILED')}
     and not {has_duplicate_id}
 returning coalesce(outbox.status = 'EXPIRED', false)
 
@@ -100,7 +90,6 @@ returning coalesce(outbox.status = 'EXPIRED', false)
 -- change. Returns for each row whether the new last_error was stored. That test compares only the text before the first
 -- colon, because a trigger may truncate the rest. The compared text has the number of unconfirmed sends.
 -- Index: primary key. Locks: the rows, which the claim already holds.
--- $ids int8[]
 -- $backoffs float8[]: in seconds. Null leaves the due time unchanged
 -- $reasons text[]
 update {table} as outbox
@@ -110,16 +99,20 @@ set available_at = coalesce(
     ),
     last_retried_at = clock_timestamp(),
     last_error = $reasons[{entry}]
-where outbox.id = any($ids)
-    and outbox.status in ('WAITING', 'FAILED')
+where {changed_rows status in ('WAITING', 'FAILED')}
 returning coalesce(split_part(outbox.last_error collate "C", ':', 1) = split_part($reasons[{entry}], ':', 1), false)
 
 -- part: has_duplicate_id
 -- True if a row of `outbox` has the same id as another unfinished row, which may have been committed after the claim.
 -- For a table whose ids are unique, the planner removes this condition.
+-- Index: the partial index on the ids of unfinished rows.
 (
     {loose_ids} and exists (
-        select from {table} as other where other.id = outbox.id and other.status in ('WAITING', 'FAILED') offset 1
+        select
+        from {table} as other
+        where other.id between outbox.id and outbox.id and other.status in ('WAITING', 'FAILED')
+        order by other.id
+        offset 1
     )
 )
 
@@ -131,13 +124,15 @@ select getdatabaseencoding() in ('UTF8', 'SQL_ASCII')
 -- Runs the write probe, which tests whether events can be marked. It marks a locked row as PUBLISHED, or deletes it if
 -- the retention is 0s. It then checks the deferred constraints, and rolls back.
 -- Returns the row as `kept` if a trigger or a policy has silently left it unfinished.
--- Index: primary key. Locks: none remain afterwards.
+-- Index: the partial index on the ids of unfinished rows. Locks: none remain afterwards.
+-- $ids int8[]: the id of the row
+--
 -- Updating a locked row inside a savepoint uses up a multixact id, so the relay does not run a probe for every claim.
 savepoint part;
 set local statement_timeout = '1s';
 {statement};
 set constraints all immediate;
-select id as kept from {table} where id = any({ids}) and status in ('WAITING', 'FAILED');
+select id as kept from {table} where id = any($ids) and status in ('WAITING', 'FAILED') order by id;
 rollback to savepoint part;
 release savepoint part
 
@@ -162,7 +157,7 @@ where id is not null
 -- Locks a claim's rows again, after the table rejected one of them and the claim was rolled back. Leaves out rows that
 -- were claimed, attempted, retried or replaced in the meantime. `outboxd retry` sets last_retried_at to null, which is
 -- how a retried row is recognised.
--- Index: primary key. Locks: as in `claim::lock_wanted`.
+-- Index: the partial index on the ids of unfinished rows. Locks: as in `claim::lock_wanted`.
 -- $ids int8[]
 -- $identities int8[]
 -- $age float8: how long ago the rows were claimed, in seconds
@@ -187,6 +182,7 @@ where outbox.id = any($ids)
             and available_at > statement_timestamp() - make_interval(secs => $age),
         false
     )
+order by outbox.id
 for no key update of outbox skip locked
 
 -- name: per_row
@@ -214,7 +210,7 @@ set local lock_timeout = '2s'
 -- Returns the given events that are unfinished and lack the values that this transaction wrote, which means that a
 -- trigger has silently undone the write. The tests are the same as in the RETURNING clauses of the statements `failed`
 -- and `unconfirmed`.
--- Index: primary key. Locks: none.
+-- Index: the partial index on the ids of unfinished rows. Locks: none.
 -- $ids int8[]
 -- $fail_counts int4[]: the new count if the event should be FAILED, otherwise null
 -- $reasons text[]: the new last_error if the event is unconfirmed. With no count and no reason, it should be finished
@@ -231,13 +227,14 @@ where outbox.id = any($ids)
         or split_part(outbox.last_error collate "C", ':', 1) = split_part($reasons[{entry}], ':', 1),
         false
     )
+order by outbox.id
 
 -- part: confirmed
 -- Selects the rows that may still be marked as PUBLISHED for a pending confirm, which is a confirm from the broker that
 -- the relay could not write during its claim. Such a row is unfinished, holds the same event, and was not retried by an
 -- operator since. A retry makes the row FAILED, and shows in last_error until the next attempt. The comparison of times
 -- allows one second, because the column may store whole seconds only.
--- Index: primary key.
+-- Index: the partial index on the ids of unfinished rows.
 -- $ids int8[]
 -- $retried text[]: the row's last_error when it was claimed, or null unless that text showed a retry
 -- $ages float8[]: how long ago this relay last held the row, in seconds
@@ -259,28 +256,30 @@ where outbox.id = any($ids)
         or outbox.last_retried_at is null
         or outbox.last_retried_at <= statement_timestamp() - make_interval(secs => $ages[{entry}]) + interval '1 second'
     )
+order by outbox.id
 
 -- name: late_lock
 -- Locks rows that the broker has confirmed but whose claim has ended, so that they can be marked as PUBLISHED. No other
 -- outcome is written after its claim has ended, because another relay may have handled the event since. Marking an
 -- event as PUBLISHED twice is harmless, but a failure would be counted twice.
--- Index: primary key. Locks: the rows. A row that another relay has locked is skipped, since that relay is sending it
--- again.
+-- Index: as in `confirmed`. Locks: the rows. A row that another relay has locked is skipped, since that relay is sending
+-- it again.
 select outbox.id::bigint
 {confirmed}
 for no key update of outbox skip locked
 
 -- name: late_open
 -- Returns the given rows that the broker has confirmed and that still have to be marked as PUBLISHED.
--- Index: primary key. Locks: none.
+-- Index: as in `confirmed`. Locks: none.
 select outbox.id::bigint
 {confirmed}
 
 -- name: late_identities
 -- Returns, for each given row that is still unfinished, the hash that identifies its event.
--- Index: primary key. Locks: none.
+-- Index: the partial index on the ids of unfinished rows. Locks: none.
 -- $ids int8[]
 select id::bigint, {identity} as identity
 from {table} as outbox
 where id = any($ids)
     and status in ('WAITING', 'FAILED')
+order by outbox.id

@@ -19,8 +19,7 @@ coalesce(fail_count, 0)::bigint as fail_count,
 -- $ids int8[]
 select {listed}
 from unnest($ids) with ordinality as wanted (id, place)
-join {table} as outbox using (id)
-where outbox.id = any($ids)
+join (select * from {table} where id = any($ids) order by id) as outbox using (id)
 order by wanted.place
 
 -- name: statuses
@@ -28,8 +27,9 @@ order by wanted.place
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 select id::bigint, {status} as status
-from {table}
+from {table} as outbox
 where id = any($ids)
+order by outbox.id
 
 -- name: event
 -- Returns all columns of one event, together with its state (see the part `state`).
@@ -60,7 +60,7 @@ select
     -- may_lock says whether the statement `row_lock` can run. That statement tests whether a row is locked by trying to
     -- lock it, which needs the UPDATE privilege and fails on a standby.
     not pg_is_in_recovery() and has_any_column_privilege($table, 'UPDATE') as may_lock
-from {table}
+from {table} as outbox
 cross join lateral (select {state} as state) as judged
 cross join lateral (
     select case judged.state
@@ -69,49 +69,48 @@ cross join lateral (
         else available_at
     end as until
 ) as waits
-where id = $id
+where {of_id $id}
+order by outbox.id
 
 -- name: read_column
 -- Reads one value in full, and fails if it is damaged or cannot be converted to UTF-8.
 -- Index: primary key. Locks: none.
 -- $id int8
 select octet_length(convert_to({column}::text, 'UTF8'))
-from {table}
-where id = $id
+from {table} as outbox
+where {of_id $id}
+order by outbox.id
 
 -- name: row_lock
 -- Tests whether a row is locked. Returns no row if it is, for example because a relay is sending the event.
 -- Index: primary key. Locks: the row, briefly.
 -- $id int8
 select id
-from {table}
-where id = $id
+from {table} as outbox
+where {of_id $id}
+order by outbox.id
 for no key update skip locked
 
 -- name: key_head
 -- Returns the id of an ordering key's first unfinished or DEAD event. The key's other events wait for that event.
 -- Index: the partial index on key and id. Locks: none.
 -- $key varchar
-select id::bigint
-from {table}
-where ordering_key is not null
-    and (ordering_key collate "C") = $key
-    and status in ({holding})
-order by id
-limit 1
+select id::bigint from (select id {head_of $key}) as head
 
 -- name: key_blocker
 -- Looks at the events that a row has to wait for, which are the earlier unfinished or DEAD events of its ordering key.
 -- Returns the id of the first such event as `head`, and the id of the first one that is DEAD or not due as `blocker`.
--- Index: the partial index on key and id. Locks: none.
+-- Index: primary key, and the partial index on key and id. Locks: none.
 -- $id int8
-with earlier as not materialized (
-    select id, status = 'DEAD' or not {due} as blocks
+with own as materialized (
+    select ordering_key as key from {table} as outbox where {of_id $id} order by id
+), earlier as not materialized (
+    select id, ordering_key, status = 'DEAD' or not {due} as blocks
     from {table}
-    where (ordering_key collate "C") = (select ordering_key from {table} where id = $id)
+    where {of_key (table own)}
         and status in ({holding})
         and id < $id
 )
 select
-    (select id from earlier where blocks order by id limit 1)::bigint as blocker,
-    (select id from earlier order by id limit 1)::bigint as head
+    (select id from earlier where blocks {key_order} limit 1)::bigint as blocker,
+    (select id from earlier {key_order} limit 1)::bigint as head

@@ -408,19 +408,22 @@ order by event.number
 -- Prepares the outbox for events that it already has, and that are pending in the source again. If such an event is
 -- finished, its row is deleted, so that the statement `append` inserts it with a new row id, in the order of the
 -- source. If the event is DEAD, its row stays and becomes due, because later events of its key may be waiting for it.
+-- Index: the outbox's index on event_id.
 -- $sent_before text[]: event ids
 -- $resent text: the new last_error of a DEAD event
 with deleted as (
-    delete from {table} where event_id::text = any ($sent_before) and status::text not in ('WAITING', 'FAILED', 'DEAD')
+    delete from {table}
+    where event_id::text = any ($sent_before) and (status::text not in ('WAITING', 'FAILED', 'DEAD')) is true
 )
 update {table}
 set status = 'FAILED', fail_count = 0, available_at = null, last_retried_at = null, last_error = left($resent, {last_error_max})
-where event_id::text = any ($sent_before) and status::text = 'DEAD'
+where event_id::text = any ($sent_before) and (status::text = 'DEAD') is true
 
 -- name: append
 -- Appends an event to the outbox for each of the given rows of the source, in the given order. The rows are already
 -- locked. An event in $sent_before is left out if the outbox still has a row for it. That is the case if the event was
 -- DEAD, because the statement `resend` then makes the existing row due instead of deleting it.
+-- Index: the outbox's index on event_id.
 -- $sent_before text[]: the ids of events that were moved to the outbox before, and are to be sent again
 -- $resent text: the last_error of the events that are sent again
 {insert_events}

@@ -16,13 +16,11 @@ from (
     select
         count(*) filter (where status = 'WAITING') as waiting,
         count(*) filter (where status = 'FAILED') as failed
-    from {table}
-    where status in ('WAITING', 'FAILED')
+    from (select status from {table} where status in ('WAITING', 'FAILED') order by id) as rows
 ) as unfinished
 cross join (
     select count(*) as events
-    from {table}
-    where status = 'DEAD'
+    from (select from {table} where status = 'DEAD' order by id) as rows
 ) as dead
 
 -- name: no_workers
@@ -141,7 +139,7 @@ counted as (
         select {backlog_columns}
         from {table}
         where status in ('WAITING', 'FAILED') and available_at > statement_timestamp()
-        offset 0
+        order by id
     ) as later
     where state in ('backing_off', 'scheduled')
     group by state
@@ -215,8 +213,12 @@ limit 1
 select {time first.until} as due_at, -{age first.until} as due_in, first.has_failed
 from (
     select min(available_at) as until, bool_or(status = 'FAILED') as has_failed
-    from {table}
-    where status in ('WAITING', 'FAILED') and available_at is not null and {state} = 'backing_off'
+    from (
+        select available_at, status
+        from {table}
+        where status in ('WAITING', 'FAILED') and available_at is not null and {state} = 'backing_off'
+        order by id
+    ) as backing_off
 ) as first
 
 -- name: has_due
@@ -268,7 +270,6 @@ unfinished as not materialized (
 blocked as materialized (
     select head.*
     from (select key from refused union select key from candidates) as keys
-    -- BETWEEN makes the planner use the index on key and id. With `=`, it might scan an index on id for each key.
     cross join lateral (select * from unfinished where key between keys.key and keys.key order by key, id limit 1) as head
     where case
         when head.status = 'DEAD' then true

@@ -29,6 +29,11 @@ select
         join pg_class on oid = inhrelid
         where attname = 'id' and inhparent = attrelid and not relispartition
     ) as child,
+    attname = 'id' and exists (
+        select from pg_index where indrelid = attrelid and indpred is null and attnum = any(indkey[1:indnkeyatts - 1])
+    ) as is_later_in_index,
+    -- A ctid has the column number -1.
+    coalesce(has_column_privilege(attrelid, -1::int2, 'select'), false) as may_read_ctid,
     attname = 'available_at' and coalesce((
         select bool_or(sql like '% btree (%fail_count%last_retried_at%END), available_at, id) WHERE %''WAITING''%''FAILED''%')
             and bool_or(sql like '% btree (expired_at) WHERE %available_at%''WAITING''%''FAILED''%')
@@ -102,7 +107,7 @@ left join pg_namespace on pg_namespace.oid = relnamespace
 -- name: bad_ids
 -- Looks for duplicate and null ids among the newest unfinished and DEAD rows. Returns the lowest duplicate id, and a
 -- row with a null id if some ids are null. Each result has the number of rows with that id.
--- Index: the partial indexes on id. Locks: none.
+-- Index: the partial indexes on the ids of unfinished rows and of FAILED and DEAD rows. Locks: none.
 select distinct on (id is null) id::bigint, count(*)
 from (
     (select id from {table} where status in ('WAITING', 'FAILED') order by id desc limit 100000)
@@ -125,6 +130,24 @@ select
 from pg_class as relation
 left join pg_index as index on index.indexrelid = relation.oid
 where relation.oid = to_regclass($index)
+
+-- name: indexes_on_status
+-- Lists the table's indexes that have status as a column or in their predicate, apart from outboxd's. `is_by_deadline` is
+-- true for a partial index that has the order of ours on expired_at, but all unfinished events.
+-- Reads the catalog only.
+-- $table text: the table's quoted name
+-- $ours text[]: the quoted names of outboxd's indexes
+select
+    indexrelid::regclass::text as name,
+    definition like 'btree (expired_at%WHERE %'
+        and definition not like '%available_at%'
+        and (definition like all (array['%''WAITING''%', '%''FAILED''%']) or definition like '%<> %''PUBLISHED''%')
+        as is_by_deadline
+from pg_index, substring(pg_get_indexdef(indexrelid) from ' USING (.*)$') as definition
+where indrelid = to_regclass($table)
+    and definition ~ '[( ]status[), ]'
+    and not exists (select from unnest($ours) as name where to_regclass(name) = indexrelid)
+order by name
 
 -- name: index_event_id
 -- Returns whether a usable index begins with event_id, and whether one begins with event_id cast to text. A partitioned

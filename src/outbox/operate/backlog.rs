@@ -92,7 +92,7 @@ pub struct ServerInfo {
 
 pub(super) fn counts(outbox: &mut Outbox) -> Result<Vec<StatusCount>> {
     let mut counts: Vec<StatusCount> = Vec::new();
-    for row in Query::new("counting events", sql::status::COUNTS, values![]).rows(outbox)? {
+    for row in Query::new("counting events", sql::status::COUNTS, values![]).scanning().rows(outbox)? {
         let status = match row.get("status")? {
             Some(ours) => Some(ours),
             None => listed(outbox, &[row.get("example")?])?.pop().map(|it| it.status),
@@ -127,7 +127,6 @@ pub(crate) fn sample_backlog(outbox: &mut Outbox) -> Result<BacklogSample> {
 fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<BacklogSample> {
     let query = |by_key: bool| {
         Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key, rows_max])
-            .by_index()
             .after(sql::status::NO_WORKERS)
     };
     // A damaged ordering key makes the query fail. It is then repeated without comparing keys, so events that are held
@@ -165,7 +164,7 @@ fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<BacklogSam
 fn heads_due_for(outbox: &mut Outbox, head: i64) -> Result<Option<Duration>> {
     let parameters = values![head, before_max = HEAD_BEFORE_ROWS, after_max = HEAD_AFTER_ROWS];
     let query = Query::new("looking at the backlog", sql::status::HEADS_DUE_FOR, parameters);
-    match query.by_index().after(sql::status::NO_WORKERS).attempt(outbox)?.as_deref() {
+    match query.after(sql::status::NO_WORKERS).attempt(outbox)?.as_deref() {
         Ok([row, ..]) => row.duration("due_for"),
         // A relay has sent these events meanwhile.
         Ok([]) => Ok(Some(Duration::ZERO)),
@@ -197,7 +196,7 @@ pub(crate) fn backoff_end(outbox: &mut Outbox, backlog: &Backlog) -> Result<Opti
 pub(super) fn has_due(outbox: &mut Outbox) -> Result<bool> {
     let parameters = values![keys_max = i32::MAX];
     let query = Query::new("looking for a due event", sql::status::HAS_DUE, parameters);
-    match query.by_index().attempt(outbox)? {
+    match query.attempt(outbox)? {
         Ok(found) => Ok(!found.is_empty()),
         Err(_) => Ok(outbox.backlog()?.due > 0),
     }
@@ -206,7 +205,7 @@ pub(super) fn has_due(outbox: &mut Outbox) -> Result<bool> {
 /// Returns true if enough events are scheduled or backing off that claims use an index to skip them. [`backlog`] would
 /// read all of those events.
 pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
-    let query = Query::new("looking for scheduled events", sql::scheduled::ARE_MANY, values![]).by_index();
+    let query = Query::new("looking for scheduled events", sql::scheduled::ARE_MANY, values![]);
     let is_indexed = outbox.with_session(|pooled| Ok(pooled.statements.fit.has_due_indexes))?;
     Ok(is_indexed && query.row(outbox)?.get("are_many")?)
 }

@@ -58,7 +58,7 @@ pub(super) fn blocked_keys(outbox: &mut Outbox) -> Result<BlockedKeys> {
     let parameters =
         values![keys_max = integer(KEYS_MAX), heads_max = DESCRIBED, depth_max = bigint(DEPTH_MAX + 1)];
     let query = Query::new("looking for blocked keys", sql::status::BLOCKED_KEYS, parameters);
-    let rows = query.by_index().rows(outbox)?;
+    let rows = query.rows(outbox)?;
     let ids = rows.iter().filter_map(|row| row.get::<Option<i64>>("id").transpose());
     let heads = listed(outbox, &ids.collect::<Result<Vec<_>>>()?)?;
     let mut keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };

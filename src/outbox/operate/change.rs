@@ -300,7 +300,7 @@ impl Edit {
         ]
         .or(&values![reads_last_error, began, changed = bigint(changed)])
         .or(&self.selection.own);
-        let query = Query::new(self.selection.what, self.statement, parameters).writing().by_index();
+        let query = Query::new(self.selection.what, self.statement, parameters).writing();
         if self.statement == sql::operate::PURGE { query.deleting() } else { query }
     }
 }

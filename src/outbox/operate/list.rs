@@ -110,7 +110,7 @@ pub(crate) fn listed(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Listed>> {
     let query = |ids, unreadable| Query::new("listing events", sql::show::LIST, values![ids, unreadable]);
     let partly = |outbox: &mut Outbox, row, _| {
         let unreadable = Vec::from_iter(try_columns(outbox, row, &LISTED)?.iter().map(|it| it.0));
-        let found = query(vec![row], unreadable.clone()).by_index().rows(outbox)?;
+        let found = query(vec![row], unreadable.clone()).rows(outbox)?;
         found.first().map(|row| Listed::read(row, &unreadable)).transpose()
     };
     read_rows(outbox, rows, |ids| query(ids, Vec::new()), |row| Listed::read(row, &[]), partly)
@@ -168,7 +168,7 @@ pub(crate) fn statuses(outbox: &mut Outbox, ids: &[i64]) -> Result<HashMap<i64, 
         return Ok(statuses);
     }
     let query = Query::new("looking at events", sql::show::STATUSES, values![ids = ids.to_vec()]);
-    for row in query.by_index().rows(outbox)? {
+    for row in query.rows(outbox)? {
         if let Some(status) = row.get::<Option<&str>>("status")?.and_then(Status::parse) {
             statuses.insert(row.get("id")?, status);
         }

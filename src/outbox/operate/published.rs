@@ -32,7 +32,7 @@ pub(crate) struct Span {
 /// Returns the range from the lowest to the highest row id, or `None` if the table is empty.
 pub(crate) fn id_range(outbox: &mut Outbox) -> Result<Option<RangeInclusive<i64>>> {
     let query = Query::new("looking at the table", sql::audit::ID_RANGE, values![]);
-    let row = query.by_index().row(outbox)?;
+    let row = query.row(outbox)?;
     Ok(Option::zip(row.get("first")?, row.get("last")?).map(|(first, last)| first..=last))
 }
 
@@ -59,7 +59,7 @@ pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<F
 
 /// Splits `rows` into consecutive batches of at most `bytes_max` bytes. A larger row gets a batch of its own.
 pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Result<Vec<Vec<i64>>> {
-    let query = Query::new(FETCHING, sql::replay::SIZES, values![ids = rows.to_vec()]).by_index();
+    let query = Query::new(FETCHING, sql::replay::SIZES, values![ids = rows.to_vec()]);
     let Ok(sized) = query.attempt(outbox)? else {
         return Ok(rows.iter().map(|row| vec![*row]).collect());
     };

@@ -34,9 +34,10 @@ pub(crate) struct BadValue {
 }
 
 impl Query {
-    /// Creates a query. `what` names the operation in error messages.
+    /// Creates a query that keeps to its index, as `sql/indexes.sql` describes. `what` names the operation in error
+    /// messages.
     pub(crate) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
-        Self { what, text: text.into(), parameters, setup: Vec::new() }
+        Self { what, text: text.into(), parameters, setup: vec![sql::session::BY_INDEX] }
     }
 
     /// Makes `setup` run before the query, in the same transaction.
@@ -45,9 +46,10 @@ impl Query {
         self
     }
 
-    /// Makes the planner use an index for the query, whatever the table's statistics say.
-    pub(crate) fn by_index(self) -> Self {
-        self.after(sql::session::BY_INDEX)
+    /// Leaves the choice of a plan to the server, for a query that reads the whole table.
+    pub(super) fn scanning(mut self) -> Self {
+        self.setup.retain(|it| *it != sql::session::BY_INDEX);
+        self
     }
 
     /// Lets the query write, even if the role's transactions are read-only by default.
@@ -79,9 +81,9 @@ impl Query {
             // Only a replay fetches events through this function, and `max_age` does not apply to a replay.
             let (what, text) = (self.what, pooled.statements.with(&self.text, &[("over_max_age", "false")]));
             let deletes = self.setup.contains(&sql::operate::CHECK_AT_ONCE);
-            let (setup, parameters) = (self.setup.clone(), parameters.clone());
+            let (setup, parameters) = (self.setup.join(";\n"), parameters.clone());
             pooled.session.within_limits(what, move |client| {
-                setup.iter().try_for_each(|it| client.batch_execute(it))?;
+                client.batch_execute(&setup)?;
                 match client.rows(&text, parameters) {
                     Ok(rows) => Ok(Ok(rows.into_iter().map(Fields).collect())),
                     // The COMMIT that follows rolls the failed transaction back.
@@ -103,7 +105,7 @@ pub(crate) fn read_rows<T>(
 ) -> Result<Vec<T>> {
     let (mut parts, mut all) = (Bisect::new(rows), Vec::new());
     while let Some(part) = parts.next() {
-        match query(part.to_vec()).by_index().attempt(outbox)? {
+        match query(part.to_vec()).attempt(outbox)? {
             Ok(found) => all.extend(found.iter().map(&mut read).collect::<Result<Vec<_>>>()?),
             Err(bad) => all.extend(parts.split(part).map_or(Ok(None), |row| instead(outbox, *row, bad))?),
         }

@@ -119,7 +119,6 @@ pub(super) fn show(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
 pub(super) fn head(outbox: &mut Outbox, key: String) -> Result<Option<Shown>> {
     let key = values![key];
     let found = Query::new("looking for the first event of an ordering key", sql::show::KEY_HEAD, key)
-        .by_index()
         .rows(outbox)?;
     found.first().map_or(Ok(None), |head| alone(outbox, head.get("id")?, false))
 }
@@ -130,7 +129,7 @@ fn blocker(outbox: &mut Outbox, id: i64) -> Result<Option<Shown>> {
     let parameters = values![id];
     let query = Query::new("looking at an event's key", sql::show::KEY_BLOCKER, parameters);
     // A damaged ordering key makes the query fail. No blocker is reported in that case.
-    let Some(earlier) = query.by_index().attempt(outbox)?.unwrap_or_default().pop() else {
+    let Some(earlier) = query.attempt(outbox)?.unwrap_or_default().pop() else {
         return Ok(None);
     };
     match (earlier.get("blocker")?, earlier.get("head")?) {

@@ -105,7 +105,7 @@ impl FilterCursor {
             index = if self.page_rows > 1 { filter.index() } else { "primary" },
             leaves_overdue = *leaves_overdue
         ];
-        Query::new(what, filled(sql::operate::PAGE, &words), parameters.or(&self.filter).or(own)).by_index()
+        Query::new(what, filled(sql::operate::PAGE, &words), parameters.or(&self.filter).or(own))
     }
 
     fn advance(&mut self, rows: &[i64], page_last: Option<i64>, page_length: u64, ends: bool) {

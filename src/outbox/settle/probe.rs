@@ -10,7 +10,7 @@ use postgres::{Client, SimpleQueryMessage};
 use crate::error::{Error, Result};
 use crate::outbox::connect::cause::{Cause, lacks_partition};
 use crate::outbox::connect::failure::met_moved_row;
-use crate::outbox::sql::{self, Statements, filled, numbered, values};
+use crate::outbox::sql::{self, Statements, filled, values, with_constant};
 use crate::outbox::{Claim, WriteProbe};
 
 use super::fallback::{affects_every_row, rejection};
@@ -80,10 +80,10 @@ impl Settle<'_> {
     fn probe_row(&mut self, id: i64, is_strict: bool) -> Result<Option<(Error, bool)>> {
         // The id goes into the SQL text, because statements that share a round trip cannot have parameters.
         let ids = format!("'{{{id}}}'::int8[]");
-        let statement = numbered(self.confirming()).0.replace("$1", &ids);
-        let probe = filled(sql::settle::PROBE, &[("statement", &statement), ("ids", &ids)]);
+        let probe = filled(sql::settle::PROBE, &[("statement", self.confirming())]);
+        let probe = with_constant(&self.statements.of(&probe), &ids);
         let is_kept = |it: &_| matches!(it, SimpleQueryMessage::Row(row) if row.try_get("kept").is_ok());
-        let error = match self.client.simple_query(&self.statements.of(&probe)) {
+        let error = match self.client.simple_query(&probe) {
             Ok(answers) => return Ok(answers.iter().any(is_kept).then(|| (self.silent_rejection(), false))),
             Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
             Err(error) => self.undo_part(error)?,

@@ -25,7 +25,7 @@ use crate::config::{Database, OnDead, TableName};
 use crate::message::HEADERS_TEXT_MAX;
 pub(super) use crate::text::quoted;
 
-pub(crate) use named::{Run, Values, columns, from_row, numbered, values};
+pub(crate) use named::{Run, Values, columns, from_row, values, with_constant};
 pub(crate) use prepared::{Prepared, Step};
 
 include!(concat!(env!("OUT_DIR"), "/topics.rs"));
@@ -57,6 +57,7 @@ pub(crate) struct Fit {
     pub(super) last_error_max: usize,
     /// True if the table allows duplicate or null ids.
     pub(super) loose_ids: bool,
+    pub(super) changed_rows: ChangedRows,
     /// True if the table has the indexes that `sql/scheduled.sql` needs.
     pub(super) has_due_indexes: bool,
     /// The largest rounding error of a time in `created_at`, such as half a second for `timestamp(0)`.
@@ -65,12 +66,21 @@ pub(crate) struct Fit {
     pub(super) last_retried_at_rounding: Duration,
 }
 
+/// How an UPDATE or DELETE finds its rows. Each variant is a part in `sql/indexes.sql`, which says when it is needed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum ChangedRows {
+    Id,
+    Ctid,
+    Status,
+}
+
 impl Default for Fit {
     fn default() -> Self {
         Self {
             payload_text: "payload",
             last_error_max: 1 << 30,
             loose_ids: false,
+            changed_rows: ChangedRows::Id,
             has_due_indexes: false,
             created_at_rounding: Duration::ZERO,
             last_retried_at_rounding: Duration::ZERO,
@@ -119,7 +129,13 @@ impl Statements {
     /// Works like [`Statements::of`], and also fills in the placeholders in `further`, which take precedence.
     pub(crate) fn with(&self, text: &str, further: &[(&str, &str)]) -> String {
         let own = self.values.iter().map(|(name, value)| (*name, value.as_str()));
-        filled(&with_parts(text), &further.iter().copied().chain(own).collect::<Vec<_>>())
+        let part = match self.fit.changed_rows {
+            ChangedRows::Id => "{rows_by_id ",
+            ChangedRows::Ctid => "{rows_by_ctid ",
+            ChangedRows::Status => "{rows_by_status ",
+        };
+        let text = with_parts(&text.replace("{changed_rows ", part));
+        filled(&text, &further.iter().copied().chain(own).collect::<Vec<_>>())
     }
 }
 

@@ -89,7 +89,7 @@ impl<'a> Values<'a> {
 }
 
 /// Numbers the parameters that `build.rs` has marked, and lists their names and types.
-pub(crate) fn numbered(statement: &str) -> (String, Vec<(&str, Type)>) {
+fn numbered(statement: &str) -> (String, Vec<(&str, Type)>) {
     let (mut text, mut parameters) = (String::with_capacity(statement.len()), Vec::new());
     let mut pieces = statement.split('\0');
     while let Some(sql) = pieces.next() {
@@ -101,6 +101,11 @@ pub(crate) fn numbered(statement: &str) -> (String, Vec<(&str, Type)>) {
         text.push_str(&format!("${}", place + 1));
     }
     (text, parameters)
+}
+
+/// Puts `constant` in the place of a statement's only parameter.
+pub(crate) fn with_constant(statement: &str, constant: &str) -> String {
+    Vec::from_iter(statement.split('\0').step_by(2)).join(constant)
 }
 
 fn type_named(name: &str) -> Option<Type> {

@@ -92,6 +92,7 @@ pub(crate) fn flaws(
             } else {
                 flaws.extend(ids::flaw(&shape));
             }
+            flaws.extend(index::unguarded(client, &shape)?);
             indexes.extend(index::optional(client, &shape)?);
         }
         flaws.extend(ids::rows(client, &shape)?);

@@ -41,6 +41,7 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> 
     }
     let table = &shape.table;
     let question = filled(sql::table::BAD_IDS, &[("table", &quoted_table(table))]);
+    client.batch_execute(sql::session::BY_INDEX)?;
     // An error is ignored here, because another check reports that the role may not read the table.
     let found = attempt(client, &question, values![])?.unwrap_or_default();
     let flaws = found.iter().map(|row| {

@@ -7,7 +7,7 @@ use super::shape::Shape;
 use super::{Queried, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
-use crate::outbox::sql::{self, Run, quoted_table, values};
+use crate::outbox::sql::{self, ChangedRows, Run, quoted_table, values};
 
 /// The fragments that the definition of each partial index must contain, in the order of `INDEX_SUFFIXES`.
 const PARTIAL: [&[&str]; 6] = [
@@ -90,6 +90,35 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -
             ),
         };
         flaws.push(Finding::warning("indexes", what, remedy));
+    }
+    Ok(flaws)
+}
+
+/// Returns a warning for each index of the application that the statements cannot keep the planner from (see
+/// `sql/indexes.sql`).
+pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> {
+    let table = quoted_table(&shape.table);
+    let ours = Vec::from(INDEX_SUFFIXES.map(|suffix| quoted_index(&shape.table, suffix)));
+    let mut flaws = Vec::new();
+    for row in client.rows(sql::table::INDEXES_ON_STATUS, values![table = &table, ours])? {
+        let name: &str = row.try_get("name")?;
+        let drop = format!("drop the index, unless another program needs it: drop index {name}");
+        let (reads, remedy) = if shape.fit().changed_rows == ChangedRows::Status {
+            let grant = format!("grant select (ctid) on {table} to the relay's role");
+            (
+                "each update may read all of it, because no unique index covers id and the role may not read ctid",
+                format!("{grant}, or {drop}"),
+            )
+        } else if row.try_get("is_by_deadline")? {
+            ("while many events are scheduled, each claim may read all expired events in it", drop)
+        } else {
+            continue;
+        };
+        flaws.push(Finding::warning(
+            "indexes",
+            format!("the index {name} can slow down a backlog: {reads}"),
+            remedy,
+        ));
     }
     Ok(flaws)
 }

@@ -12,7 +12,7 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, Fit, Run, from_row, quoted_table, values};
+use crate::outbox::sql::{self, ChangedRows, Fit, Run, from_row, quoted_table, values};
 use crate::shell;
 
 const TEXTS: &[&str] = &["text", "character varying", "character"];
@@ -88,6 +88,10 @@ pub(super) struct Column {
     /// `id`. It names an inheriting table, whose rows the unique index does not cover.
     pub(super) is_unique: bool,
     pub(super) child: Option<String>,
+    /// This is true if the column is `id`, and an index has it after another column.
+    is_later_in_index: bool,
+    /// This is true if the role may read the table's ctid, which a grant on single columns does not allow.
+    may_read_ctid: bool,
     /// This is true if the column is `available_at` and the table has the indexes that let a poll skip scheduled
     /// events.
     has_due_indexes: bool,
@@ -101,8 +105,24 @@ impl Column {
         let length = row.try_get::<_, Option<i32>>("length")?.and_then(|it| usize::try_from(it).ok());
         Ok(from_row!(row => Self {
             name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
-            has_due_indexes, default, unlisted, precision; length
+            is_later_in_index, may_read_ctid, has_due_indexes, default, unlisted, precision; length
         }))
+    }
+
+    fn has_loose_ids(&self) -> bool {
+        !self.is_unique || !self.is_not_null || self.child.is_some()
+    }
+
+    /// Chooses, for the column `id`, the cheapest way to find rows that no other index can disturb.
+    fn changed_rows(&self) -> ChangedRows {
+        let is_on_all_rows = self.is_unique && self.child.is_none();
+        match (is_on_all_rows, self.may_read_ctid) {
+            // If the table was empty when it was analysed, an index such as (status, id) seems as good as the primary key.
+            (true, true) if self.is_later_in_index => ChangedRows::Ctid,
+            (true, _) => ChangedRows::Id,
+            (false, true) => ChangedRows::Ctid,
+            (false, false) => ChangedRows::Status,
+        }
     }
 
     pub(super) fn is_time(&self) -> bool {
@@ -169,14 +189,14 @@ impl Shape {
     }
 
     pub(crate) fn fit(&self) -> Fit {
-        let loose_ids =
-            self.column("id").is_some_and(|it| !it.is_unique || !it.is_not_null || it.child.is_some());
+        let id = self.column("id");
         let has_due_indexes = self.columns.iter().any(|it| it.has_due_indexes);
         let rounding = |name| self.column(name).map_or(Duration::ZERO, Column::rounding);
         Fit {
             payload_text: self.payload().as_text,
             last_error_max: self.last_error_max(),
-            loose_ids,
+            loose_ids: id.is_some_and(Column::has_loose_ids),
+            changed_rows: id.map_or(ChangedRows::Id, Column::changed_rows),
             has_due_indexes,
             created_at_rounding: rounding("created_at"),
             last_retried_at_rounding: rounding("last_retried_at"),

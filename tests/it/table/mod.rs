@@ -4,6 +4,6 @@ mod busy;
 mod init;
 mod moved;
 mod original;
-mod partitioned;
+pub mod partitioned;
 pub mod shapes;
 mod uuid;

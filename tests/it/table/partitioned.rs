@@ -18,7 +18,7 @@ const HASH: &str = "hash (id); alter table event_outbox add primary key (id);
     create table b partition of event_outbox for values with (modulus 2, remainder 1)";
 
 /// Returns the SQL of the partitioned table in the manual.
-fn layout() -> &'static str {
+pub fn layout() -> &'static str {
     let page = include_str!("../../../docs/database.md");
     page.split_once("```sql").unwrap().1.split_once("```").unwrap().0
 }

@@ -3,6 +3,7 @@
 mod drains;
 mod frozen;
 mod mute;
+mod plans;
 mod silence;
 mod snapshot;
 mod standby;

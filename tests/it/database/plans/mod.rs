@@ -1,0 +1,95 @@
+//! Every statement on the outbox reads the indexes that its header names, whatever other indexes and statistics the table
+//! has. `sql/indexes.sql` says how to write such a statement. `slow/plans.rs` has the remaining cases.
+
+pub mod cases;
+mod forms;
+mod headers;
+mod scans;
+
+use std::collections::BTreeSet;
+
+use cases::{BACKLOG, Case, HISTORY, OtherIndexes, Statistics, Table};
+use forms::Form;
+use headers::PRIMARY_KEY;
+use scans::{Planning, Scan, Session};
+
+/// These statements are meant to read the whole backlog, or more of it than a case has. All others may read a tenth.
+const READ_THE_BACKLOG: [&str; 10] = [
+    "claim::newest",
+    "flush::unpublished",
+    "inspect::overtaking",
+    "inspect::page",
+    "inspect::strays",
+    "scheduled::are_many",
+    "status::backlog",
+    "status::backoff_end",
+    "status::unfinished_counts",
+    "table::bad_ids",
+];
+
+#[test]
+fn statements_keep_to_their_indexes_on_our_table() {
+    assert_plans(Table::Ours, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
+}
+
+#[test]
+fn statements_keep_to_their_indexes_on_the_original_table() {
+    assert_plans(Table::Original, &[Statistics::Idle], &[OtherIndexes::BeforeInit]);
+}
+
+#[test]
+fn statements_keep_to_their_indexes_on_a_table_without_a_primary_key() {
+    assert_plans(Table::WithoutPrimaryKey, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
+}
+
+#[test]
+fn statements_keep_to_their_indexes_on_the_partitions_of_the_manual() {
+    assert_plans(Table::Partitioned, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
+}
+
+/// Runs every statement in each combination of these statistics and indexes.
+pub fn assert_plans(table: Table, statistics: &[Statistics], other_indexes: &[OtherIndexes]) {
+    let mut faults = BTreeSet::new();
+    for &statistics in statistics {
+        for &other_indexes in other_indexes {
+            let case = Case { table, statistics, other_indexes };
+            faults.extend(faults_of(case).into_iter().map(|fault| format!("{case:?}: {fault}")));
+        }
+    }
+    assert!(faults.is_empty(), "see sql/indexes.sql:\n{}", Vec::from_iter(faults).join("\n"));
+}
+
+fn faults_of(case: Case) -> Vec<String> {
+    let mut forms = forms::all(case);
+    if case.table == Table::WithoutPrimaryKey {
+        // `outboxd check` asks for a unique index on id, which some commands of an operator need.
+        forms.retain(|form| !form.needs_primary_key);
+    }
+    let database = case.before_the_backlog();
+    let mut session = Session::open(&database);
+    for form in forms.iter().filter(|form| form.may_be_prepared()) {
+        session.prepare(form);
+    }
+    case.add_the_backlog(&database);
+
+    let mut faults = Vec::new();
+    for form in &forms {
+        for planning in [Planning::ForEachCall, Planning::Prepared] {
+            if planning == Planning::ForEachCall || form.may_be_prepared() {
+                let scans = session.scans(form, planning);
+                faults.extend(fault(form, &scans).map(|fault| format!("{form}, {planning:?}, {fault}")));
+            }
+        }
+    }
+    faults
+}
+
+fn fault(form: &Form, scans: &[Scan]) -> Option<String> {
+    let rows: u64 = scans.iter().map(|scan| scan.rows).sum();
+    let rows_max = if READ_THE_BACKLOG.contains(&form.name) { 2 * (HISTORY + BACKLOG) } else { BACKLOG / 10 };
+    // One index on id can stand in for another. If it is worse, the number of rows shows that.
+    let goes_by_id = [PRIMARY_KEY, "unfinished", "refused"].iter().any(|it| form.indexes.contains(it));
+    let is_named = |scan: &Scan| form.indexes.contains(scan.index.as_str()) || goes_by_id && scan.is_by_id;
+    let is_right = rows <= rows_max && scans.iter().all(is_named);
+    (!is_right).then(|| format!("may read {rows_max} rows of {:?}, and read {scans:?}", form.indexes))
+}

@@ -1,0 +1,32 @@
+//! All cases of `database/plans`.
+
+use crate::database::plans::assert_plans;
+use crate::database::plans::cases::{OtherIndexes, Statistics, Table};
+
+fn assert_all_plans(table: Table) {
+    assert_plans(
+        table,
+        &[Statistics::None, Statistics::Idle, Statistics::Empty, Statistics::Backlog],
+        &[OtherIndexes::None, OtherIndexes::BeforeInit, OtherIndexes::AfterInit, OtherIndexes::WithId],
+    );
+}
+
+#[test]
+fn no_plan_on_our_table_depends_on_statistics_or_other_indexes() {
+    assert_all_plans(Table::Ours);
+}
+
+#[test]
+fn no_plan_on_the_original_table_depends_on_statistics_or_other_indexes() {
+    assert_all_plans(Table::Original);
+}
+
+#[test]
+fn no_plan_on_a_table_without_a_primary_key_depends_on_statistics_or_other_indexes() {
+    assert_all_plans(Table::WithoutPrimaryKey);
+}
+
+#[test]
+fn no_plan_on_the_partitions_of_the_manual_depends_on_statistics_or_other_indexes() {
+    assert_all_plans(Table::Partitioned);
+}
