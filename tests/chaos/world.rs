@@ -188,6 +188,9 @@ fn prepare(database: &Database, table: Table) {
         client.batch_execute(layout).expect("the manual's layout");
     }
     init(database, &["--notify"]);
+    client
+        .batch_execute("create index on event_outbox (status, created_at)")
+        .expect("an earlier poller's index");
     let history = include_str!("history.sql").replace("{table}", &table.name());
     client.batch_execute(&history).expect("the history of changes");
     let keys = "insert into chaos_key (key) select $1 || n from generate_series(0, $2::bigint - 1) as n";

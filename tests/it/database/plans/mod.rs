@@ -2,6 +2,7 @@
 //! has. `sql/indexes.sql` says how to write such a statement. `slow/plans.rs` has the remaining cases.
 
 pub mod cases;
+mod commands;
 mod forms;
 mod headers;
 mod scans;

@@ -1,0 +1,111 @@
+//! The commands choose the form of a statement and the planner's settings themselves, so they run on some cases too.
+
+use super::cases::{BACKLOG, Case, HISTORY, OtherIndexes, Statistics, Table};
+use crate::harness::{Servers, wait_until};
+use crate::world::{DEADLINE, World, outboxd_on};
+
+/// Lists the application's indexes that were scanned. The two that are left out may stand in for one of ours on id.
+const SCANNED: &str = "select array(
+    select name
+    from pg_stat_user_indexes, format('%s', coalesce(pg_partition_root(indexrelid), indexrelid::regclass)) as name
+    where idx_scan > 0 and name like '\"(%' and name not like '\"(id)%' and name <> '\"(status, id)\"'
+)";
+
+#[test]
+fn commands_use_no_index_of_the_application() {
+    for (table, statistics, other_indexes) in [
+        (Table::Original, Statistics::Idle, OtherIndexes::BeforeInit),
+        (Table::Ours, Statistics::Empty, OtherIndexes::WithId),
+        (Table::Partitioned, Statistics::Idle, OtherIndexes::AfterInit),
+    ] {
+        let case = Case { table, statistics, other_indexes };
+        let mut world = backlog(case);
+        for arguments in
+            [&["list", "--status", "waiting"][..], &["retry", "--status", "dead"], &["skip", "6001"]]
+        {
+            assert_eq!(world.outboxd(arguments).code, Some(0), "{case:?}: {arguments:?}");
+        }
+        drain(&world, &world.database.url);
+        wait_for_statistics(&mut world);
+        let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
+        assert_eq!(scanned, [""; 0], "{case:?}");
+        assert!(world.count("EXPIRED") > BACKLOG as i64 / 3, "{case:?}");
+    }
+}
+
+/// With a grant on some columns the relay may not read a ctid, and must still not scan the table.
+#[test]
+fn a_drain_does_not_scan_a_table_without_a_primary_key() {
+    let columns = "id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count, \
+        ordering_key, headers, exchange, routing_key, available_at, published_at, last_error";
+    for (select, other_indexes) in
+        [("select".into(), OtherIndexes::AfterInit), (format!("select ({columns})"), OtherIndexes::None)]
+    {
+        let mut world =
+            backlog(Case { table: Table::WithoutPrimaryKey, statistics: Statistics::Idle, other_indexes });
+        let role = world.create_role(&format!("{select}, update"));
+        wait_for_statistics(&mut world);
+        world.sql("select pg_stat_reset()");
+        drain(&world, &role.url);
+        wait_for_statistics(&mut world);
+        let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
+        let sql = "select seq_tup_read from pg_stat_user_tables where relname = 'event_outbox'";
+        let rows: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+        assert!(
+            scanned.is_empty() && rows <= (HISTORY + BACKLOG) as i64,
+            "{select}: {scanned:?}, {rows} rows"
+        );
+        assert!(world.published() > (HISTORY + BACKLOG / 3) as i64, "{select}");
+    }
+}
+
+#[test]
+fn check_names_the_indexes_that_a_statement_cannot_avoid() {
+    let mut world = World::new();
+    let named = |url: &str| {
+        let said = outboxd_on(url, &["check"]).stdout;
+        let name =
+            |line: &str| Some(line.split_once("the index ")?.1.split_once(" can slow down")?.0.to_owned());
+        Vec::from_iter(said.lines().filter_map(name))
+    };
+    let role = world.create_role("update");
+    world.sql(&format!(
+        "create index by_status on event_outbox (status, created_at);
+        create index by_deadline on event_outbox (expired_at) where status in ('WAITING', 'FAILED');
+        create index by_old_deadline on event_outbox (expired_at) where status = 'PUBLISHED';
+        create index by_time on event_outbox (created_at);
+        grant select (id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
+            ordering_key, headers, exchange, routing_key, available_at, published_at, last_error) on event_outbox to {}",
+        role.name
+    ));
+    assert_eq!(named(&role.url), ["by_deadline"]);
+    world.sql(
+        "alter table event_outbox drop constraint event_outbox_pkey; drop index by_deadline, by_old_deadline",
+    );
+    assert_eq!(named(&role.url), ["by_status"]);
+    world.sql(&format!("grant select (ctid) on event_outbox to {}", role.name));
+    assert_eq!(named(&role.url), [""; 0]);
+}
+
+fn backlog(case: Case) -> World {
+    let database = case.before_the_backlog();
+    case.add_the_backlog(&database);
+    let mut world = World::on(database, Servers::shared().amqp_url());
+    wait_for_statistics(&mut world);
+    world.sql("select pg_stat_reset()");
+    world
+}
+
+fn drain(world: &World, database_url: &str) {
+    let flags = ["--database-url", database_url, "--routing-key", &world.queue(), "--batch-rows", "200"];
+    let output = world.outboxd(&[&["once"], &flags[..]].concat());
+    assert!(output.stdout.contains("published"), "{output:?}");
+}
+
+/// A session may not publish its statistics until it ends.
+fn wait_for_statistics(world: &mut World) {
+    let sql = "select count(*) = 1 from pg_stat_activity where datname = current_database()";
+    wait_until("the other sessions end", DEADLINE, || {
+        world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0).then_some(())
+    });
+}
