@@ -120,7 +120,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The table refuses the status update of {{ $value }} events"
+          summary: "The status update of {{ $value }} events fails"
           description: "They may be sent again. See the log for the reason, and the table's triggers: outboxd check"
 
       - alert: OutboxdEventsGone

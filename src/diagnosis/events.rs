@@ -81,7 +81,7 @@ pub(crate) fn blocked(keys: &BlockedKeys, table: &TableName) -> Option<Finding> 
 
 pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
     let events = counted(count, "confirmed event", "confirmed events")?;
-    Some(see(format!("the table refuses to mark {events} as published"), "check", table))
+    Some(see(format!("{events} cannot be marked as published"), "check", table))
 }
 
 /// Returns a finding if events were refused or are backing off. It is the only finding that reveals a full queue,

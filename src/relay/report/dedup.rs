@@ -38,8 +38,8 @@ pub(crate) enum FailureKind {
     ConfirmRejected,
     /// The database rejected the update that records an outcome other than PUBLISHED, such as FAILED or DEAD.
     OutcomeRejected,
-    /// The database rejected one update of several rows, and the relay ran out of time before it found the row that
-    /// caused the error.
+    /// An update timed out, or it had several rows and the relay ran out of time before it found the row that caused
+    /// the error.
     RowsRejected,
 }
 
@@ -176,8 +176,8 @@ impl FailureKind {
                  tried again after a delay"
             }
             Self::RowsRejected => {
-                "several rows cannot be written because the database rejects one of them, and the relay \
-                 had no time to find which one; all of these rows are tried again"
+                "an update of events' statuses has failed, and the relay does not know whether a row is the cause; \
+                 all of its rows are tried again"
             }
         }
     }
@@ -195,9 +195,7 @@ impl FailureKind {
             }
             Self::ConfirmRejected => "the status of confirmed events cannot be written to the table",
             Self::OutcomeRejected => "the results of attempts to send events cannot be written to the table",
-            Self::RowsRejected => {
-                "several rows still cannot be written because the database rejects one of them"
-            }
+            Self::RowsRejected => "updates of events' statuses still fail",
         }
     }
 

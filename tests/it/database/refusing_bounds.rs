@@ -178,12 +178,23 @@ mod slow {
             refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
         world.sql(&slow.replace("(old.id = 0)", "(true)"));
         let mut relay = world.start(&RUN);
-        let line = relay.wait_for_line("no time to find which", DEADLINE);
-        assert!(
-            line.contains(" rows=") && line.contains("correct the trigger, the constraint or the row"),
-            "{line}"
-        );
+        let line = relay.wait_for_line("does not know whether a row is the cause", DEADLINE);
+        assert!(line.contains(" rows=") && line.contains("was running a trigger"), "{line}");
         assert_eq!(lines(&relay, "a confirmed event's status cannot be written"), 0, "{relay}");
         assert_eq!(world.arrivals(&queue).len() as i64, MANY, "{relay}");
+    }
+
+    #[test]
+    fn an_update_that_times_out_outside_a_trigger_is_not_reported_as_a_rejected_row() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let id = world.insert(&queue, "{}");
+        // The server reports a timeout in a built-in function as it reports one in the update itself.
+        world.sql("alter table event_outbox add constraint slow check (status <> 'PUBLISHED' or pg_sleep(60) is null)");
+        let mut relay = world.start(&RUN);
+        let line = relay.wait_for_line("does not know whether a row is the cause", DEADLINE);
+        assert!(line.contains("57014") && line.contains("the database's load"), "{line}");
+        assert_eq!(lines(&relay, "rejects") + lines(&relay, "cannot be written"), 0, "{relay}");
+        assert_eq!(world.row(id).last_error, None);
     }
 }
