@@ -64,7 +64,8 @@ execute format({inner}
 -- on after an error, and because a `begin` and `commit` of ours would end a migration tool's transaction.
 -- {schema} is an empty string if the table's name has no schema. A function of the first release may name its table
 -- without the schema.
--- The block also refuses a table whose payload is not text, because every append of the printed functions would fail there.
+-- If the table's payload is not text, every append of the printed functions would fail. The block then only warns,
+-- because an error would roll back the columns and indexes, which are all that an application with its own inserts needs.
 do {outer}
 declare
     prefix constant text := quote_ident(coalesce(nullif({schema}, ''), current_schema())) || '.';
@@ -90,10 +91,11 @@ if exists (
     join pg_type on pg_type.oid = atttypid
     where attrelid = to_regclass(prefix || {table_name}) and attname = 'payload' and typcategory <> 'S'
 ) then
-    raise datatype_mismatch using message = concat(
-        'the payload of table ', {table_name}, ' is not text, so the functions of this file do not fit it: ',
-        'remove this file from your migrations, and run outboxd init on this table, without --print'
+    raise warning datatype_mismatch using message = concat(
+        'the payload of table ', {table_name}, ' is not text, so the functions of this file were skipped: ',
+        'if you call them, run outboxd init on this table, without --print'
     );
+    return;
 end if;
 
 {statement}

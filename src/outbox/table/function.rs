@@ -174,8 +174,8 @@ pub(super) const CHOOSE_OTHER_NAME: &str = "tables named outbox and event_outbox
     check --table, or give this table another name or schema";
 
 /// Wraps `statements` in a DO block that fails, and changes nothing, if another table's functions have the names that
-/// this table's would get, or if the payload is not text. Printed SQL needs these checks, because printing cannot
-/// call [`Function::state`].
+/// this table's would get. If the payload is not text, the block skips them. Printed SQL needs these checks, because
+/// printing cannot call [`Function::state`].
 pub(super) fn unless_taken(table: &TableName, statements: &str) -> String {
     let bare = TableName { schema: None, ..table.clone() };
     let signatures = Vec::from_iter(Function::all(PayloadType::TEXT).map(|it| literal(&it.signature(&bare))));

@@ -28,8 +28,7 @@ const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The printed SQL begins with this comment.
 const ABOUT_FILE: &str = "\
 -- This file makes the outbox of outboxd: a table, six partial indexes, and three functions with which applications
--- append events. It can be applied again while the payload is text: it then adds what the table lacks, and replaces the
--- functions.
+-- append events. It can be applied again: it then adds what the table lacks, and replaces the functions.
 --
 -- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the file
 -- outside a transaction, as psql does by default. Writers then wait only while an index is built, or not at all if you add
@@ -55,8 +54,8 @@ pub enum Initialised {
 
 /// Returns the SQL that [`init_with`] would run in a database that does not have the table yet.
 ///
-/// Its last statement creates the functions. That statement fails if it would replace the functions of another table,
-/// or if the table exists with a payload that is not text.
+/// Its last statement creates the functions. That statement fails if it would replace the functions of another table.
+/// If the table exists with a payload that is not text, the statement only warns.
 pub fn schema_sql(table: &TableName) -> String {
     let payload = PayloadType::TEXT;
     let functions = ddl::in_schema(table, |table| {

@@ -135,6 +135,24 @@ fn printed_sql_does_not_replace_the_functions_of_a_payload_that_is_not_text() {
 }
 
 #[test]
+fn printed_sql_completes_a_table_with_a_jsonb_payload_in_one_transaction() {
+    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+    world.sql(
+        "create table event_outbox (
+            id bigserial primary key, event_id text, event_type text, payload jsonb, status text,
+            created_at timestamptz, last_retried_at timestamptz, fail_count integer
+        )",
+    );
+    world.sql(&format!("begin; {}; commit", printed("event_outbox")));
+    let queue = world.queue();
+    world.sql(&format!(
+        "insert into event_outbox (event_id, event_type, payload, status) values ('own', '{queue}', '{{}}', 'WAITING')"
+    ));
+    world.once(&["--min-age", "0s"], 0);
+    assert_eq!(world.arrivals(&queue), ["own"]);
+}
+
+#[test]
 fn printed_sql_does_not_end_the_transaction_of_a_migration_tool() {
     let database = Servers::shared().database();
     let mut client = database.connect();
