@@ -27,6 +27,7 @@ mod backlog;
 mod blocked;
 mod database;
 mod day;
+mod indexes;
 mod latency;
 mod order;
 mod recovery;
@@ -52,7 +53,7 @@ use world::World;
 type Measure = fn(&World) -> Vec<Table>;
 
 /// Name, heading and code. The manual links to the headings.
-const GROUPS: [(&str, &str, Measure); 18] = [
+const GROUPS: [(&str, &str, Measure); 19] = [
     ("versus", "Beside a hand-written loop", versus::measure),
     ("size", "Memory and size", size::measure),
     ("latency", "Latency", latency::measure),
@@ -68,6 +69,7 @@ const GROUPS: [(&str, &str, Measure); 18] = [
     ("recovery", "After a lost connection", recovery::measure),
     ("takeover", "When one of two relays ends", takeover::measure),
     ("snapshot", "Beside an old snapshot", snapshot::measure),
+    ("indexes", "Beside an earlier poller's index", indexes::measure),
     ("silent", "Beside a silent queue", silent::measure),
     ("settings", "Settings", settings::measure),
     ("sources", "Sources", sources::measure),

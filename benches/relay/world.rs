@@ -129,6 +129,12 @@ impl<'a> World<'a> {
 
     /// Adds events, and vacuums as autovacuum would.
     pub fn insert(&self, table: &str, events: &Events) {
+        self.insert_unanalysed(table, events);
+        self.execute(&format!("vacuum analyze {table}"));
+    }
+
+    /// Adds events, and leaves the statistics as they are.
+    pub fn insert_unanalysed(&self, table: &str, events: &Events) {
         let (names, values): (Vec<_>, Vec<_>) = events.columns.iter().copied().unzip();
         let (names, values, last) = (names.join(", "), values.join(", "), events.count - 1);
         let sql = format!(
@@ -137,7 +143,6 @@ impl<'a> World<'a> {
              from generate_series(0, {last}) as n"
         );
         self.database.connect().execute(&sql, &[&events.event_type, &payload(events.bytes)]).unwrap();
-        self.execute(&format!("vacuum analyze {table}"));
     }
 
     /// Keeps autovacuum's reads and writes out of a figure.
