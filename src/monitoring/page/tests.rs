@@ -108,7 +108,7 @@ fn the_page_shows_each_problem_with_the_commands_to_run() {
         "Events were refused and will be tried again; the oldest is 25m old",
         "outboxd list --status failed<",
         "outboxd retry --status failed<",
-        "The table refuses to mark 2 confirmed events as published</b><p>a trigger refuses",
+        "2 confirmed events cannot be marked as published</b><p>a trigger refuses",
         "1 dead event waits for a person",
         "outboxd list --status dead",
         "3 keys are blocked",

@@ -118,13 +118,13 @@ fn a_confirmed_event_that_cannot_be_marked_shows_on_the_page_until_it_is_marked(
     world.sql(trigger);
     let (_relay, addr) = shown(&world, &[]);
     wait_for_samples(addr, &[("outboxd_unmarked_events", 1.0)]);
-    for text in ["The table refuses to mark 1 confirmed event", "closed for today"] {
+    for text in ["1 confirmed event cannot be marked", "closed for today"] {
         wait_until(text, DEADLINE, || get(addr, "/").body.contains(text).then_some(()));
     }
     world.sql("drop trigger refuse on event_outbox");
     wait_for_samples(addr, &[("outboxd_unmarked_events", 0.0)]);
     assert_eq!(world.row(id).status, "PUBLISHED");
-    assert!(!get(addr, "/").body.contains("refuses to mark"));
+    assert!(!get(addr, "/").body.contains("cannot be marked"));
 }
 
 /// Regular reads of the table are 30 s apart, so they alone could not show all three changes within one `DEADLINE`.
