@@ -29,7 +29,7 @@ outbox.id = any($ids) and ({column}) is true
 -- part: rows_by_ctid
 -- Replaces `rows_by_id` if the table may have no index on id but our partial ones, or has partitions by status, or has
 -- an index that could be mistaken for the primary key. A query with ORDER BY finds the rows, which costs a tenth more.
--- A ctid repeats among partitions, so the id and the status are tested again.
+-- A ctid repeats among partitions, so it costs a page in each that may have the status, and the row is tested again.
 -- Index: the partial index on the ids of unfinished rows, or any other on id.
 -- $ids int8[]
 outbox.ctid = any(array(select ctid from {table} as found where id = any($ids) and {column} order by found.id))
@@ -37,10 +37,10 @@ outbox.ctid = any(array(select ctid from {table} as found where id = any($ids) a
     -- IS TRUE would keep the planner from leaving out the partitions of other statuses. So the status is hidden by an
     -- alternative that is never true. Partition pruning sees that, but the test of an index's predicate gives up on an
     -- array of over 100 elements.
-    and ({column} or status = all(array_fill((null::{table}).status, array[101])))
+    and ({column} or status = all(array_fill(case when false then status end, array[101])))
 
 -- part: rows_by_status
--- Replaces `rows_by_ctid` on a table without a primary key if the role may read only some columns, and so no ctid. This
--- part does not keep the planner from other indexes, and `outboxd check` says so.
+-- Replaces `rows_by_ctid` if the role may read only some columns, and so no ctid.
+-- This part does not keep the planner from other indexes, and `outboxd check` says so.
 -- $ids int8[]
 outbox.id = any($ids) and {column}

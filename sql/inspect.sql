@@ -279,7 +279,12 @@ select sum(
     octet_length(convert_to(concat_ws(' ', event_id, event_type, ordering_key, headers, exchange, routing_key), 'UTF8'))
     + octet_length(convert_to(concat(payload), 'UTF8'))
 )
-from (select * from {table} where id = any($ids) order by id) as outbox
+from (
+    select event_id, event_type, ordering_key, headers, exchange, routing_key, payload
+    from {table}
+    where id = any($ids)
+    order by id
+) as outbox
 where clock_timestamp() < statement_timestamp() + make_interval(secs => $seconds)
 
 -- name: event_id

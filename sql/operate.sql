@@ -89,12 +89,11 @@ end
 -- The event ids are passed as varchar, because a comparison with text would not use the index of a char(n) column.
 select wanted.place, outbox.id::bigint
 from unnest($event_ids) with ordinality as wanted (event_id, place)
--- The index on event_id may be a hash index, which has no order. OFFSET makes the planner look up each event by itself.
-cross join lateral (select id from {table} where event_id = wanted.event_id offset 0) as outbox
+join (select id, event_id from {table} where event_id = any($event_ids) order by event_id) as outbox using (event_id)
 union all
 select wanted.place, outbox.id::bigint
 from unnest($ids) with ordinality as wanted (id, place)
-cross join lateral (select id from {table} as outbox where {of_id wanted.id} order by id) as outbox
+join (select id from {table} where id = any($ids) order by id) as outbox using (id)
 order by id
 
 -- part: ambiguous

@@ -30,7 +30,9 @@ set transaction read write
 -- drops session settings.
 set local enable_seqscan = off;
 set local enable_bitmapscan = off;
-set local enable_sort = off
+set local enable_sort = off;
+-- The parameters of `operate::page` choose its index, which a generic plan cannot do.
+set local plan_cache_mode = force_custom_plan
 
 -- name: facts
 -- Runs once for each new session. Returns whether the server is a standby, whether transactions are read-only by

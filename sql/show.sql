@@ -19,7 +19,12 @@ coalesce(fail_count, 0)::bigint as fail_count,
 -- $ids int8[]
 select {listed}
 from unnest($ids) with ordinality as wanted (id, place)
-join (select * from {table} where id = any($ids) order by id) as outbox using (id)
+join (
+    select id, event_id, event_type, ordering_key, status, fail_count, created_at, available_at, last_error
+    from {table}
+    where id = any($ids)
+    order by id
+) as outbox using (id)
 order by wanted.place
 
 -- name: statuses

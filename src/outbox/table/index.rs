@@ -106,7 +106,7 @@ pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> Queried<Vec<Findi
         let (reads, remedy) = if shape.fit().changed_rows == ChangedRows::Status {
             let grant = format!("grant select (ctid) on {table} to the relay's role");
             (
-                "each update may read all of it, because no unique index covers id and the role may not read ctid",
+                "each update may read all of it, because the role may not read the table's ctid",
                 format!("{grant}, or {drop}"),
             )
         } else if row.try_get("is_by_deadline")? {

@@ -115,13 +115,13 @@ impl Column {
 
     /// Chooses, for the column `id`, the cheapest way to find rows that no other index can disturb.
     fn changed_rows(&self) -> ChangedRows {
-        let is_on_all_rows = self.is_unique && self.child.is_none();
-        match (is_on_all_rows, self.may_read_ctid) {
-            // If the table was empty when it was analysed, an index such as (status, id) seems as good as the primary key.
-            (true, true) if self.is_later_in_index => ChangedRows::Ctid,
-            (true, _) => ChangedRows::Id,
-            (false, true) => ChangedRows::Ctid,
-            (false, false) => ChangedRows::Status,
+        // If the table was empty when it was analysed, an index such as (status, id) seems as good as the primary key.
+        if self.is_unique && self.child.is_none() && !self.is_later_in_index {
+            ChangedRows::Id
+        } else if self.may_read_ctid {
+            ChangedRows::Ctid
+        } else {
+            ChangedRows::Status
         }
     }
 

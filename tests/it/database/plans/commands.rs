@@ -11,6 +11,10 @@ const SCANNED: &str = "select array(
     where idx_scan > 0 and name like '\"(%' and name not like '\"(id)%' and name <> '\"(status, id)\"'
 )";
 
+const COLUMNS: &str =
+    "id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
+    ordering_key, headers, exchange, routing_key, available_at, published_at, last_error";
+
 #[test]
 fn commands_use_no_index_of_the_application() {
     for (table, statistics, other_indexes) in [
@@ -36,10 +40,8 @@ fn commands_use_no_index_of_the_application() {
 /// With a grant on some columns the relay may not read a ctid, and must still not scan the table.
 #[test]
 fn a_drain_does_not_scan_a_table_without_a_primary_key() {
-    let columns = "id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count, \
-        ordering_key, headers, exchange, routing_key, available_at, published_at, last_error";
     for (select, other_indexes) in
-        [("select".into(), OtherIndexes::AfterInit), (format!("select ({columns})"), OtherIndexes::None)]
+        [("select".into(), OtherIndexes::AfterInit), (format!("select ({COLUMNS})"), OtherIndexes::None)]
     {
         let mut world =
             backlog(Case { table: Table::WithoutPrimaryKey, statistics: Statistics::Idle, other_indexes });
@@ -60,6 +62,27 @@ fn a_drain_does_not_scan_a_table_without_a_primary_key() {
 }
 
 #[test]
+fn an_operator_needs_no_other_column_and_scans_a_table_without_indexes_only_a_few_times() {
+    let other_indexes = OtherIndexes::None;
+    let mut world =
+        backlog(Case { table: Table::WithoutPrimaryKey, statistics: Statistics::Idle, other_indexes });
+    world.sql("alter table event_outbox add secret text; drop index event_outbox_event_id");
+    let role = world.create_role(&format!("select ({COLUMNS}), update"));
+    assert!(outboxd_on(&role.url, &["check"]).stdout.contains("ok       rows "));
+    assert_eq!(outboxd_on(&role.url, &["list"]).code, Some(0));
+
+    wait_for_statistics(&mut world);
+    world.sql("select pg_stat_reset()");
+    let ids = Vec::from_iter((6001..6051).map(|id| id.to_string()));
+    let arguments = Vec::from_iter(["skip"].into_iter().chain(ids.iter().map(String::as_str)));
+    assert_eq!(outboxd_on(&role.url, &arguments).code, Some(0));
+    wait_for_statistics(&mut world);
+    let sql = "select seq_scan from pg_stat_user_tables where relname = 'event_outbox'";
+    let scans: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+    assert!(scans < 20, "{scans} scans");
+}
+
+#[test]
 fn check_names_the_indexes_that_a_statement_cannot_avoid() {
     let mut world = World::new();
     let named = |url: &str| {
@@ -74,11 +97,13 @@ fn check_names_the_indexes_that_a_statement_cannot_avoid() {
         create index by_deadline on event_outbox (expired_at) where status in ('WAITING', 'FAILED');
         create index by_old_deadline on event_outbox (expired_at) where status = 'PUBLISHED';
         create index by_time on event_outbox (created_at);
-        grant select (id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
-            ordering_key, headers, exchange, routing_key, available_at, published_at, last_error) on event_outbox to {}",
+        grant select ({COLUMNS}) on event_outbox to {}",
         role.name
     ));
     assert_eq!(named(&role.url), ["by_deadline"]);
+    world.sql("create index by_id on event_outbox (status, id)");
+    assert!(named(&role.url).contains(&"by_id".into()));
+    world.sql("drop index by_id");
     world.sql(
         "alter table event_outbox drop constraint event_outbox_pkey; drop index by_deadline, by_old_deadline",
     );
