@@ -205,16 +205,13 @@ impl Settle<'_> {
                 match self.attempt(limit, |settle| settle.write(part, &Prepared::default()))? {
                     Ok(written) => tally += written,
                     Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
-                    Err(error) => {
-                        let is_alone = part.len() == 1 && !is_own_timeout(&error);
-                        suspects.push((part, last_error.insert(rejection(&error)).clone(), is_alone));
-                    }
+                    Err(error) => suspects.push((part, last_error.insert(rejection(&error)).clone())),
                 }
                 has_timed_out |= began.elapsed() >= limit;
             }
             match suspects.pop() {
-                Some((part, ..)) if part.len() > 1 && self.has_time() => parts = halves(part),
-                Some((part, error, is_alone)) => refused.extend(unsettled(part, &error, is_alone)),
+                Some((part, _)) if part.len() > 1 && self.has_time() => parts = halves(part),
+                Some((part, error)) => refused.extend(unsettled(part, &error, part.len() == 1)),
                 None => break,
             }
         }
@@ -290,12 +287,9 @@ pub(super) fn rejection(error: &postgres::Error) -> Error {
             "another transaction holds a lock that the update needs, perhaps through a trigger or a foreign key: \
              end that transaction",
         ),
-        _ if is_own_timeout(error) => {
-            ours.with_remedy("the update took too long: check the database's load and disks, or lower batch_rows")
-        }
+        // A slow server cancels the update of any row, so a timeout shows no cause.
         _ if error.code() == Some(&SqlState::QUERY_CANCELED) => ours.with_remedy(
-            "the update took too long, and was running a trigger or another function: make that faster, or lower \
-             batch_rows",
+            "the update took too long: check the database's load and any triggers of the table, or lower batch_rows",
         ),
         _ if lacks_partition(error) => {
             ours.with_remedy("create the missing partition, or a default partition")
@@ -305,12 +299,6 @@ pub(super) fn rejection(error: &postgres::Error) -> Error {
          trigger, the constraint or the row",
         ),
     }
-}
-
-/// Returns true if a write was canceled outside any trigger. A slow server does that to any row, so it shows nothing
-/// about the row.
-fn is_own_timeout(error: &postgres::Error) -> bool {
-    error.as_db_error().is_some_and(|it| *it.code() == SqlState::QUERY_CANCELED && !is_inside(it))
 }
 
 /// Returns true if the error would hit any row, as a full disk does, so that bisecting would blame an innocent row.

@@ -49,8 +49,8 @@ pub struct Unsettled {
     pub settlement: Settlement,
     /// The reason why the write failed.
     pub error: Error,
-    /// True if this row is known to be at fault. False if the row was only part of a group whose update failed, and the
-    /// settle ran out of time before it found which row caused the failure. Also false if the update merely timed out.
+    /// True if an update of only this row has failed. False if the row was only part of a group whose update failed, and the
+    /// settle ran out of time before it found which row caused the failure.
     pub alone: bool,
 }
 

@@ -38,8 +38,7 @@ pub(crate) enum FailureKind {
     ConfirmRejected,
     /// The database rejected the update that records an outcome other than PUBLISHED, such as FAILED or DEAD.
     OutcomeRejected,
-    /// An update timed out, or it had several rows and the relay ran out of time before it found the row that caused
-    /// the error.
+    /// An update of several rows failed or timed out, and the relay had no time left to try them one by one.
     RowsRejected,
 }
 

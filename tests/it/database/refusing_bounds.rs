@@ -179,7 +179,7 @@ mod slow {
         world.sql(&slow.replace("(old.id = 0)", "(true)"));
         let mut relay = world.start(&RUN);
         let line = relay.wait_for_line("does not know whether a row is the cause", DEADLINE);
-        assert!(line.contains(" rows=") && line.contains("was running a trigger"), "{line}");
+        assert!(line.contains(" rows=") && line.contains("took too long"), "{line}");
         assert_eq!(lines(&relay, "a confirmed event's status cannot be written"), 0, "{relay}");
         assert_eq!(world.arrivals(&queue).len() as i64, MANY, "{relay}");
     }
@@ -192,9 +192,12 @@ mod slow {
         // The server reports a timeout in a built-in function as it reports one in the update itself.
         world.sql("alter table event_outbox add constraint slow check (status <> 'PUBLISHED' or pg_sleep(60) is null)");
         let mut relay = world.start(&RUN);
-        let line = relay.wait_for_line("does not know whether a row is the cause", DEADLINE);
+        let line = relay.wait_for_line("cannot be written", DEADLINE);
         assert!(line.contains("57014") && line.contains("the database's load"), "{line}");
-        assert_eq!(lines(&relay, "rejects") + lines(&relay, "cannot be written"), 0, "{relay}");
-        assert_eq!(world.row(id).last_error, None);
+        assert_eq!(lines(&relay, "reject"), 0, "{relay}");
+        assert!(
+            world.row(id).last_error.is_some(),
+            "the next message must be marked as a possible duplicate"
+        );
     }
 }
