@@ -291,6 +291,7 @@ impl Relay {
         }
         let is_woken = self.wait_in_steps(stop, next, |until| stop.wait_for_nudge(until));
         if is_woken {
+            self.walk.nudged();
             self.engine.report.emit(Happening::Woken);
         }
         is_woken

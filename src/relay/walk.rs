@@ -13,7 +13,7 @@
 //!   changed by hand.
 //! - **Keys by name.** When a claim is settled and one of its ordering keys has more events, a claim asks for that key.
 //!   The relay also remembers the keys and rows that another relay is sending, and asks for them as often as for
-//!   due times. So it takes over when the other relay ends.
+//!   due times. So it takes over when the other relay ends. Soon after a nudge, it asks for such keys without a poll.
 //! - **The newest end.** A busy relay claims the newest rows once a second, so that new events need not wait for a
 //!   backlog.
 //!
@@ -69,6 +69,10 @@ const SWEEP_PAUSE_MAX: Duration = Duration::from_secs(10);
 /// The same holds for the rows that other sessions have locked.
 const DUE_TIMES_PAUSE: Duration = Duration::from_millis(500);
 
+/// For this long after a nudge, the relay keeps asking for the keys that another relay is sending. The nudge may be for
+/// the next event of such a key, which the other relay has not seen. The limit spares the database if a row stays locked.
+const NUDGE_LASTS: Duration = Duration::from_secs(5);
+
 /// Claims of the table's newest rows are at least a second apart. After a slow one, the pause is twenty times its
 /// duration.
 const NEWEST_THROTTLE: Throttle = Throttle::new(20, Duration::from_secs(1));
@@ -107,6 +111,8 @@ pub(super) struct Walk {
     sweep_end: i64,
     sweeps: Turn,
     keys: WaitingKeys,
+    /// The time at which the last nudge is [`NUDGE_LASTS`] old.
+    nudge_ends: Instant,
     newest: Throttle,
     claims_since_newest: u32,
     /// The search that had the last turn. The searches take turns, so that none starves another.
@@ -157,6 +163,7 @@ impl Walk {
             sweep_end: START,
             sweeps: turn(),
             keys: WaitingKeys::new(),
+            nudge_ends: clock::now(),
             newest: NEWEST_THROTTLE,
             claims_since_newest: 0,
             last_turn: Place::Sweep,
@@ -166,13 +173,24 @@ impl Walk {
         }
     }
 
+    /// Records that the next drain follows a nudge.
+    pub(super) fn nudged(&mut self) {
+        self.nudge_ends = clock::after(NUDGE_LASTS);
+    }
+
+    fn follows_missed_keys(&self) -> bool {
+        clock::now() < self.nudge_ends && self.keys.has_missed_a_key()
+    }
+
     /// Returns the time at which a paused search may continue, or `None` if no search is waiting.
     pub(super) fn put_off_until(&self) -> Option<Instant> {
         let sweep = (self.sweep.is_some() || self.sweeps.is_wanted).then_some(self.sweeps.not_before);
         let due_times = self.due_times.is_wanted.then_some(self.due_times.not_before);
+        let missed_keys = self.follows_missed_keys().then(|| clock::after(DUE_TIMES_PAUSE));
         sweep
             .into_iter()
             .chain(due_times)
+            .chain(missed_keys)
             .chain(self.new_ids.skipped_until())
             .min()
             .filter(|_| !self.has_lost_writes)
@@ -289,6 +307,9 @@ impl Cursor for Walk {
             self.newest.ran(Duration::ZERO);
         }
         if self.is_between_polls {
+            if self.follows_missed_keys() {
+                self.keys.ask_for_missed();
+            }
             return;
         }
         self.last_turn = Place::Sweep;

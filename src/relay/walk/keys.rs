@@ -80,6 +80,11 @@ impl WaitingKeys {
         add(&mut self.doubtful, heads);
     }
 
+    /// Returns whether a claim could not take the head of a key. A missed row without a key holds up no other event.
+    pub(super) fn has_missed_a_key(&self) -> bool {
+        self.missed.iter().any(|head| matches!(head, Head::OfKey(_)))
+    }
+
     /// Makes the next claims try again for the due events that earlier claims could not lock.
     pub(super) fn ask_for_missed(&mut self) {
         add(&mut self.doubtful, std::mem::take(&mut self.missed));

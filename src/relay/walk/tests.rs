@@ -454,3 +454,28 @@ fn locked_rows_are_asked_for_twice_a_second_however_often_the_relay_wakes_up() {
     }
     assert_eq!(claims, 2);
 }
+
+#[test]
+fn a_locked_key_is_asked_for_between_polls_only_in_the_first_seconds_after_a_nudge() {
+    let key = || Head::OfKey("a".into());
+    for (is_nudged, head, expected) in [(true, key(), 9), (false, key(), 0), (true, Head::Row(1), 0)] {
+        let mut walk = Model::beside(0).walk;
+        if is_nudged {
+            walk.nudged();
+        }
+        let locked = || Batch { missed: vec![head.clone()], ..Batch::default() };
+        walk.keys.met(&locked());
+        walk.is_between_polls = true;
+        let mut claims = 0;
+        while let Some(at) = walk.put_off_until().filter(|_| claims < 100) {
+            set_clock(Some(at));
+            walk.begin();
+            while let Some(scope) = walk.next(ROWS_MAX, &HashSet::new) {
+                assert_eq!(scope, ClaimScope::Heads(vec![key()]));
+                walk.claimed(&scope, &locked(), Duration::ZERO);
+                claims += 1;
+            }
+        }
+        assert_eq!(claims, expected, "{is_nudged} {head:?}");
+    }
+}

@@ -1,4 +1,4 @@
-//! Plays the incidents that a random run is too small or too short for. Each has one relay with the default timeout and
+//! Plays the incidents that a random run is too small or too short for. Most have one relay, with the default timeout and
 //! back-offs. The seed decides the moment of each fault, the broker's distance, and the order of all steps.
 
 use std::ops::Range;
@@ -216,5 +216,28 @@ fn the_event_behind_a_skipped_one_does_not_wait_for_the_first_pass_to_end() {
         pass_time(world, 30 * SECOND);
         assert_sent(world, |row| row.key == Some(FREED_KEY));
         assert!(first_waiting(world, |row| row.event_type == WELL).is_some(), "the backlog is too short");
+    });
+}
+
+#[test]
+fn an_event_does_not_wait_for_a_poll_if_its_nudge_finds_the_key_with_another_replica() {
+    play(Routing::ByType, |world| {
+        world.relays[0].config.interval = Settings::defaults().interval;
+        world.start_replica();
+        world.servers.hub.borrow_mut().broker.confirm_time = SECOND / 5;
+        pass_time(world, 2 * SECOND);
+        for _ in 0..20 {
+            // The nudges come at any step of the other relay's claim, or just after it.
+            for _ in 0..3 {
+                write(world, 1, WELL, |row| row.key = Some("a"));
+                let relay = usize::from(world.chance.one_in(2));
+                world.nudge(relay);
+                for _ in 0..world.chance.below(30) {
+                    world.step();
+                }
+            }
+            pass_time(world, 2 * SECOND);
+            assert_sent(world, |_| true);
+        }
     });
 }

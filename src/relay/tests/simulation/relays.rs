@@ -87,7 +87,7 @@ fn serve(engine: &mut ModelEngine<'_>, inbox: Receiver<Request>, stop: &Stop, pa
     }
 }
 
-/// Polls in a loop like `Relay::run`, but without logging, purging, or waking early when events are committed.
+/// Polls in a loop like `Relay::run`, but without logging or purging.
 fn run(engine: &mut ModelEngine<'_>, stop: &Stop, pause: &Pause<'_>) {
     let mut walk = Walk::new();
     let mut next_poll = clock::now();
@@ -99,11 +99,16 @@ fn run(engine: &mut ModelEngine<'_>, stop: &Stop, pause: &Pause<'_>) {
         while !(engine.maintain_broker()
             || engine.watch_probes()
             || stop.requested()
+            || stop.nudged()
             || clock::now() >= until)
         {
             pause(Wish::Time(IDLE_WAKE_UP.min(until - clock::now())));
         }
-        walk.is_between_polls = put_off.is_some() && clock::now() < next;
+        let is_woken = stop.nudged() && stop.wait_for_nudge(Instant::now());
+        if is_woken {
+            walk.nudged();
+        }
+        walk.is_between_polls = put_off.is_some() && !is_woken && clock::now() < next;
     }
 }
 

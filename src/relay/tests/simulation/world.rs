@@ -168,6 +168,17 @@ impl World {
         self.relays.push(RelayProcess::new(Role::Stage1(inbox), config, pace));
     }
 
+    /// Adds a relay with the settings of the first one.
+    pub(super) fn start_replica(&mut self) {
+        let (config, pace) = (self.relays[0].config.clone(), self.chance.between(900, 1_100));
+        self.relays.push(RelayProcess::new(Role::Run, config, pace));
+    }
+
+    pub(super) fn nudge(&mut self, relay: usize) {
+        self.relays[relay].stop.nudge();
+        self.relays[relay].wakes_at = self.now;
+    }
+
     /// Draws the broker's speed. A confirm takes from 1 ms to half of the shortest `publish_timeout`.
     fn draw_broker(&mut self) {
         let longest = self.relays.iter().map(|it| micros(it.config.publish_timeout)).min().unwrap() / 2;

@@ -44,6 +44,32 @@ fn wait_for_claim(world: &mut World) {
     });
 }
 
+/// The test's lock stands for another replica, which has claimed the first event before the second was committed.
+#[test]
+fn a_nudge_sends_an_event_whose_predecessor_another_relay_is_still_sending() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let (seen, ticks) = mpsc::channel();
+    let relay = Relay::new(config(&world)).observed_by(move |happening| {
+        if matches!(happening, Happening::Ticked { .. }) {
+            let _ = seen.send(());
+        }
+    });
+    let handle = relay.spawn().unwrap();
+    ticks.recv_timeout(DEADLINE).unwrap();
+    let [first, _] = [(); 2].map(|()| {
+        world.insert_with(&queue, "{}", "ordering_key, created_at", "'k', now() - interval '1 hour'")
+    });
+    let mut replica = world.database.connect();
+    replica
+        .batch_execute(&format!("begin; update event_outbox set status = 'PUBLISHED' where id = {first}"))
+        .unwrap();
+    handle.nudge();
+    ticks.recv_timeout(DEADLINE).unwrap();
+    replica.batch_execute("commit").unwrap();
+    world.wait_for_published(2);
+}
+
 #[test]
 fn a_nudge_sends_an_event_before_the_next_poll() {
     let mut world = World::new();
