@@ -85,17 +85,15 @@ groups:
           description: "Its events wait. The relay's log says whether other events wait too. See: rabbitmq-queues quorum_status QUEUE"
 
       # The second part is for a new relay, because increase() misses what was counted before the first scrape.
-      # The third is for `outboxd once`. It also watches the table's count, because a run's file may be replaced before a scrape.
+      # The third is for `outboxd once`, and also watches the table's count: a run's file may be replaced before a scrape, and
+      # no counter has the events that stage 1 makes DEAD.
       - alert: OutboxdDeadEvents
         expr: >-
           increase(outboxd_events_dead_total[15m]) > 0
           or (outboxd_events_dead_total > 0 and ignoring (reason) time() - process_start_time_seconds < 900)
-          or max without (outcome, status) (
+          or ignoring (reason) max without (outcome, status) (
             max_over_time(outboxd_last_run_events{outcome="dead"}[15m]) > 0
-            or (
-              outboxd_events{status="dead"} - min_over_time(outboxd_events{status="dead"}[15m]) > 0
-              and ignoring (status) outboxd_last_run_timestamp_seconds
-            )
+            or outboxd_events{status="dead"} - min_over_time(outboxd_events{status="dead"}[15m]) > 0
           )
         labels:
           severity: page
@@ -111,6 +109,19 @@ groups:
         annotations:
           summary: "{{ $value }} dead events wait for a person"
           description: "Fix the cause, then: outboxd retry --status dead; or give them up: outboxd skip --status dead"
+
+      # The three parts are as in OutboxdDeadEvents. No gauge has the table's expired events, so this alert misses those of
+      # stage 1, and a run of `outboxd once` whose file is replaced before a scrape. If your events expire on purpose, drop it.
+      - alert: OutboxdEventsExpired
+        expr: >-
+          increase(outboxd_events_expired_total[1h]) > 0
+          or (outboxd_events_expired_total > 0 and time() - process_start_time_seconds < 3600)
+          or max_over_time(outboxd_last_run_events{outcome="expired"}[1h]) > 0
+        labels:
+          severity: ticket
+        annotations:
+          summary: "Events have expired unsent"
+          description: "An outage outlasted their deadline, or the writer sets a wrong one. See: outboxd list --status expired"
 
       - alert: OutboxdNotWritten
         expr: >-

@@ -7,7 +7,7 @@ use super::{get, promtool, shown};
 use crate::world::{World, temp_path};
 
 pub(super) const ALERTS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/alerts.yml");
-const DASHBOARD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/grafana-dashboard.json");
+pub(super) const DASHBOARD: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/packaging/grafana-dashboard.json");
 
 /// Returns every word of `text` that begins with `outboxd_` or `process_`.
 pub(super) fn named(text: &str) -> BTreeSet<String> {
@@ -103,6 +103,7 @@ mod slow {
             - {series: outboxd_oldest_refused_age_seconds, values: '60+0x90'}\n      \
             - {series: outboxd_unmarked_events, values: '0+0x90'}\n      \
             - {series: outboxd_events_unwritten_total, values: '3+0x90'}\n      \
+            - {series: outboxd_events_expired_total, values: '3+0x90'}\n      \
             - {series: outboxd_events_gone_total, values: '3+0x90'}\n      \
             - {series: outboxd_last_success_timestamp_seconds, values: '0+60x90'}\n      \
             - {series: outboxd_backlog_timestamp_seconds, values: '0+60x90'}\n      \
@@ -120,6 +121,7 @@ mod slow {
             ("OutboxdLagging", "outboxd_oldest_due_age_seconds", "400+0x90", ""),
             ("OutboxdRefused", "outboxd_oldest_refused_age_seconds", "0+60x90", ""),
             ("OutboxdNotWritten", "outboxd_unmarked_events", "2+0x90", ""),
+            ("OutboxdEventsExpired", "outboxd_events_expired_total", "0+1x90", ""),
             ("OutboxdEventsGone", "outboxd_events_gone_total", "0+1x90", ""),
             ("OutboxdNoSuccess", "outboxd_last_success_timestamp_seconds", "0+0x90", ""),
             ("OutboxdServerDown", "outboxd_up{server=\"broker\"}", "0+0x90", "server: broker"),

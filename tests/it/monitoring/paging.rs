@@ -90,8 +90,11 @@ fn assert_pages(targets: &[&Target], expected: &[&str]) {
 
 /// Returns the samples of a relay that has polled and has counted its backlog.
 fn healthy_relay() -> Samples {
-    let world = World::new();
-    let (_relay, addr) = shown(&world, &[]);
+    samples_of_relay(&World::new())
+}
+
+fn samples_of_relay(world: &World) -> Samples {
+    let (_relay, addr) = shown(world, &[]);
     let awaited = ["outboxd_last_success_timestamp_seconds", "outboxd_backlog_timestamp_seconds"];
     wait_until("the relay has polled and counted", DEADLINE, || {
         Some(metrics(addr)).filter(|all| awaited.iter().all(|name| all.contains_key(*name)))
@@ -183,6 +186,43 @@ fn an_event_that_becomes_dead_before_a_new_relay_is_first_scraped_pages() {
 
     let started_yesterday = pod.with(1..END, "process_start_time_seconds", -86_400.0);
     assert_pages(&[&started_yesterday], &[]);
+}
+
+#[test]
+fn an_event_that_stage_1_makes_dead_pages_although_no_counter_has_it() {
+    let relay = Target::new("outboxd", "a").serves(0..END, &healthy_relay());
+    assert_pages(&[&relay.with(5..END, "outboxd_events{status=\"dead\"}", 1.0)], &["OutboxdDeadEvents"]);
+}
+
+#[test]
+fn a_restart_beside_old_dead_events_pages_nobody() {
+    let mut world = World::new();
+    world.insert_with("old", "{}", "status", "'DEAD'");
+    // A relay that has not counted the table yet has the samples of one that cannot read it.
+    let (_relay, addr) = shown(&world, &["--table", "nowhere"]);
+    let (starting, running) = (metrics(addr), samples_of_relay(&world));
+    assert_eq!(running["outboxd_events{status=\"dead\"}"], 1.0);
+
+    let before = Target::new("outboxd", "vm").serves(0..5, &running).down(5..6);
+    let restarted = before.serves(6..7, &starting).serves(7..END, &running);
+    let new_pod = Target::new("outboxd", "pod").serves(6..7, &starting).serves(7..END, &running);
+    assert_pages(&[&restarted, &new_pod], &[]);
+}
+
+#[test]
+fn an_expired_event_opens_a_ticket_for_run_and_for_once() {
+    let expired = "outboxd_events_expired_total";
+    let relay = |minutes| Target::new("outboxd", "a").serves(minutes, &healthy_relay());
+    let old = |target: Target| target.with(0..END, "process_start_time_seconds", -86_400.0);
+    assert_alerts("ticket", &[&old(relay(0..END)).with(5..END, expired, 1.0)], &["OutboxdEventsExpired"]);
+    assert_alerts("ticket", &[&old(relay(0..END)).with(0..END, expired, 1.0)], &[]);
+    assert_alerts("ticket", &[&relay(1..END).with(1..END, expired, 1.0)], &["OutboxdEventsExpired"]);
+
+    let mut world = World::new();
+    world.insert_with("late", "{}", "expired_at", "now()");
+    let (during, after) = (once(&world, &[], 0), once(&world, &[], 0));
+    let node = Target::new("node", "vm").serves(0..1, &during).serves(1..END, &after);
+    assert_alerts("ticket", &[&node], &["OutboxdEventsExpired"]);
 }
 
 #[test]
