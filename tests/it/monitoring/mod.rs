@@ -2,6 +2,7 @@
 
 mod alerts;
 mod clients;
+mod dashboard;
 mod embedded;
 mod families;
 mod file;
