@@ -154,7 +154,9 @@ impl TableReader {
 
     /// Reads the table, and starts the pause. Returns whether the database answered.
     fn read(&mut self) -> bool {
-        if let Err(error) = self.outbox.server() {
+        let answer = self.outbox.server();
+        self.shared.lock().answers_monitor = answer.is_ok();
+        if let Err(error) = answer {
             self.shared.lock().not_gathered = Some(error.to_string());
             return false;
         }

@@ -58,6 +58,8 @@ pub(super) struct Numbers {
     /// The RabbitMQ node of the latest connection, if the URL leads to several nodes.
     pub(super) node: Option<String>,
     pub(super) database: ServerRecord,
+    /// True if the database answered at the monitor's last read of the table.
+    pub(super) answers_monitor: bool,
     /// The relay's latest findings for each subject.
     pub(super) findings: BTreeMap<&'static str, Vec<Finding>>,
     /// The exchange and routing key of each destination for which the broker sends no confirms.
@@ -112,6 +114,7 @@ impl Numbers {
             confirm: answer(),
             broker: ServerRecord::default(),
             database: ServerRecord::default(),
+            answers_monitor: false,
             node: None,
             findings: BTreeMap::new(),
             silent: Vec::new(),

@@ -62,7 +62,12 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(&str, Option<f64>)]) -> Stri
 
     let servers = [("database", &numbers.database), ("broker", &numbers.broker)];
     let is_up = |it: &ServerState| matches!(it, ServerState::Usable | ServerState::Blocked(_));
-    let database = is_up(&numbers.database.state) && numbers.errors("table").next().is_none();
+    let answers = match &numbers.database.state {
+        // A relay tries the broker first, so it does not know the database until it has reached the broker.
+        ServerState::Unknown => numbers.answers_monitor,
+        state => is_up(state),
+    };
+    let database = answers && numbers.errors("table").next().is_none();
     out.labelled(
         "outboxd_up",
         "server",

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use super::{get, shown, shown_with, wait_for_samples, wait_for_status};
-use crate::harness::{Postgres, PostgresOptions, Servers, breakable, wait_until};
+use crate::harness::{Postgres, PostgresOptions, Servers, breakable, free_port, wait_until};
 use crate::world::{DEADLINE, World, init};
 
 #[test]
@@ -12,6 +12,23 @@ fn a_relay_with_working_servers_is_ready_and_alive() {
     let (_relay, addr) = shown(&world, &[]);
     assert_eq!(wait_for_status(addr, "/readyz", 200), "ok\n");
     assert_eq!(get(addr, "/healthz").body, "ok\n");
+}
+
+#[test]
+fn a_relay_that_starts_without_its_broker_reports_the_database_as_it_is() {
+    let world = World::new();
+    let [no_broker, no_database] =
+        ["amqp", "postgres"].map(|it| format!("{it}://app@127.0.0.1:{}/app", free_port()));
+    for (database_url, is_up) in [(&world.database.url, 1.0), (&no_database, 0.0)] {
+        let (_relay, addr) = shown(&world, &["--amqp-url", &no_broker, "--database-url", database_url]);
+        wait_until("the broker was tried", DEADLINE, || {
+            get(addr, "/readyz").body.contains("broker").then_some(())
+        });
+        wait_for_samples(
+            addr,
+            &[("outboxd_up{server=\"broker\"}", 0.0), ("outboxd_up{server=\"database\"}", is_up)],
+        );
+    }
 }
 
 #[test]
