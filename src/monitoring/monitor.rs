@@ -95,7 +95,7 @@ impl Monitor {
     /// Returns the metrics in the text format of Prometheus, as `/metrics` does.
     ///
     /// The text includes the usual `process_*` metrics. If you append it to metrics that have those too, remove those
-    /// lines.
+    /// lines. Each monitor needs its own endpoint, because two relays have the same series, of which Prometheus keeps one.
     pub fn metrics(&self) -> String {
         self.view.metrics()
     }

@@ -94,7 +94,8 @@ impl RelayHandle {
     /// attempt.
     ///
     /// The poll finds only events that are due. With `min_age` at its default of 30 s, an event that was just committed
-    /// is not due yet.
+    /// is not due yet. If another relay is sending an earlier event of the same ordering key, this relay keeps asking for
+    /// that key for five seconds.
     pub fn nudge(&self) {
         self.used().stop.nudge();
     }
@@ -114,9 +115,10 @@ impl RelayHandle {
     /// `min_age` to zero.
     ///
     /// # Errors
-    /// The error says what the call last saw left in the outbox, and why. No event is lost. If events were refused, are
-    /// too young, or were not reached in time, its kind is [`Unpublished`](crate::error::Kind::Unpublished). Otherwise
-    /// it has the kind of the relay's outage. The call waits for an unavailable server, but not after a rejected login.
+    /// The error says what the call last saw left in the outbox, and why. No event is lost, and the event may be
+    /// another writer's, so an error is no reason to repeat your transaction. If events were refused, are too young, or
+    /// were not reached in time, its kind is [`Unpublished`](crate::error::Kind::Unpublished). Otherwise it has the
+    /// kind of the relay's outage. The call waits for an unavailable server, but not after a rejected login.
     pub fn flush(&self, limit: Duration) -> Result<()> {
         flush(self.used(), limit)
     }

@@ -78,7 +78,8 @@ pub enum Answer {
     /// leaves the key to the relay at an event that has failed or is not due, in an outage, and when it is dropped.
     ///
     /// Events that are `min_age` old are due for the relay. Stage 1 leaves their key alone if they are 64 or more, or if
-    /// one has such an unknown type. With a `min_age` of zero all events are that old, so give the relay a short `interval`.
+    /// one has such an unknown type. So a key that is written in batches of 64 or more can stay late. With a `min_age` of
+    /// zero all events are that old, so give the relay a short `interval`.
     HeldBack,
     /// The event's `available_at` is in the future.
     NotDue,
