@@ -1,7 +1,7 @@
 # The one place that knows how this repository is built and tested. `make` alone lists the targets.
 
 .POSIX:
-.PHONY: help prepare build check test test-slow lint compat semver chaos chaos-cluster chaos-mutants interop interop-newest fuzz demo servers page matrix bench newest install deb dist dist-check clean
+.PHONY: help prepare build check test test-slow lint compat semver chaos chaos-cluster chaos-mutants interop interop-newest fuzz demo servers page matrix bench newest oldest install deb dist dist-check clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -137,6 +137,18 @@ newest: ## build with every toolchain at hand, check for macOS, then run `make t
 	cd target/newest/copy && CARGO_RESOLVER_INCOMPATIBLE_RUST_VERSIONS=allow $(CARGO) update
 	CARGO_TARGET_DIR="$$PWD/target/newest/build" $(MAKE) -C target/newest/copy test
 	$(MAKE) interop-newest
+
+# An application's lock file may hold any version that Cargo.toml allows. The copy has no dev-dependencies, which would
+# raise some versions. Cargo's flag for the lowest versions is unstable, so only that one command is told to allow it.
+oldest: ## compile with the lowest version of every direct dependency, with and without TLS
+	@sh tests/prerequisites.sh build
+	rm -rf target/oldest/copy
+	mkdir -p target/oldest/copy
+	cp -R src sql build.rs README.md target/oldest/copy
+	sed -e '/^\[dev-dependencies\]/,/^$$/d' -e '/^\[\[/,$$d' Cargo.toml >target/oldest/copy/Cargo.toml
+	cd target/oldest/copy && RUSTC_BOOTSTRAP=1 $(CARGO) generate-lockfile -Z direct-minimal-versions
+	cd target/oldest/copy && $(CARGO) check --locked --target-dir ../build
+	cd target/oldest/copy && $(CARGO) check --locked --target-dir ../build --no-default-features
 
 install: build ## install the binary; PREFIX and DESTDIR say where
 	install -d "$(DESTDIR)$(PREFIX)/bin"
