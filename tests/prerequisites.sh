@@ -76,8 +76,12 @@ if [ "${1:-}" = interop ]; then
     has sql-migrate || need "sql-migrate" sql-migrate
     dpkg -s libpq-dev >/dev/null 2>&1 || need "libpq, which Diesel links to" libpq-dev
     has javac || need "a Java compiler" default-jdk-headless
-    for package in librabbitmq-client-java libpostgresql-jdbc-java; do
-        dpkg -s "$package" >/dev/null 2>&1 || need "a client library for Java" "$package"
+    for package in rabbitmq-client postgresql-jdbc hikaricp spring-jdbc spring-transaction eclipselink hibernate3 javassist; do
+        dpkg -s "lib$package-java" >/dev/null 2>&1 || need "a library for Java" "lib$package-java"
+    done
+    dpkg -s golang-go >/dev/null 2>&1 || need "a Go compiler" golang-go
+    for package in lib-pq jackc-pgx-v4 jinzhu-gorm; do
+        dpkg -s "golang-github-$package-dev" >/dev/null 2>&1 || need "a library for Go" "golang-github-$package-dev"
     done
 fi
 

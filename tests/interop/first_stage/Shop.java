@@ -1,73 +1,101 @@
 import com.rabbitmq.client.AMQP;
 import com.rabbitmq.client.ConnectionFactory;
 import com.rabbitmq.client.impl.ChannelN;
+import com.zaxxer.hikari.HikariDataSource;
 import java.io.IOException;
 import java.lang.reflect.InvocationHandler;
 import java.lang.reflect.Proxy;
 import java.nio.charset.StandardCharsets;
-import java.sql.Connection;
-import java.sql.DriverManager;
 import java.sql.SQLException;
 import java.util.NavigableSet;
+import java.util.concurrent.ArrayBlockingQueue;
 import java.util.concurrent.CompletableFuture;
 import java.util.concurrent.ConcurrentSkipListSet;
+import java.util.concurrent.Executor;
+import java.util.concurrent.ThreadPoolExecutor;
 import java.util.concurrent.TimeUnit;
 import java.util.concurrent.locks.LockSupport;
+import javax.sql.DataSource;
 
-/** This application commits one event, and publishes it with the method of docs/first-stage.md. */
+/** This application commits one event, or the given number, and publishes with the method of docs/first-stage.md. */
 public class Shop {
     static final String TYPE = "order.paid";
     static final String PAYLOAD = "{\"note\": \"gr\u00f6\u00dfer\"}";
 
     // block 2
 
+    // block 3
+
     public static void main(String[] arguments) throws Exception {
         var factory = new ConnectionFactory();
         factory.setUri(System.getenv("AMQP_URL"));
         // Automatic recovery would wrap the channels whose field withSlowConfirms replaces.
         factory.setAutomaticRecoveryEnabled(false);
-        try (var broker = factory.newConnection();
-                var database = DriverManager.getConnection(System.getenv("JDBC_URL"))) {
-            database.setAutoCommit(false);
-            var eventId = append(database);
-            database.commit();
-            database.setAutoCommit(true);
-
-            pauseBefore("publish", database);
+        try (var broker = factory.newConnection(); var pool = new HikariDataSource()) {
+            pool.setJdbcUrl(System.getenv("JDBC_URL"));
+            pool.setAutoCommit(false);
+            // The pool has fewer connections than the executor has threads.
+            pool.setMaximumPoolSize(2);
+            if (arguments.length > 0) {
+                takeOrders(broker, pool, Integer.parseInt(arguments[0]));
+                return;
+            }
+            var eventId = commitEvent(pool);
+            pauseBefore("publish", pool);
             try {
-                publish(withSlowConfirms(broker), pausingBeforeMark(database), eventId, TYPE, PAYLOAD);
+                publish(withSlowConfirms(broker), pausingBeforeMark(pool), eventId, TYPE, PAYLOAD);
             } catch (Exception error) {
                 System.out.println("stage 1 failed: " + error);
             }
         }
     }
 
-    static String append(Connection database) throws SQLException {
-        try (var append = database.prepareStatement("select outbox_append(?, ?)")) {
+    /** Commits the events as a service does, and then runs until the test kills it. */
+    static void takeOrders(com.rabbitmq.client.Connection broker, DataSource pool, int count) throws Exception {
+        for (var order = 0; order < count; order++) {
+            var eventId = commitEvent(pool);
+            STAGE_1.execute(() -> {
+                try {
+                    publish(broker, pool, eventId, TYPE, PAYLOAD);
+                } catch (Exception error) {
+                    System.out.println("stage 1 failed: " + error);
+                }
+            });
+        }
+        System.out.println("all committed, and " + ((ThreadPoolExecutor) STAGE_1).getQueue().size() + " queued");
+        Thread.currentThread().join();
+    }
+
+    static String commitEvent(DataSource pool) throws SQLException {
+        try (var database = pool.getConnection(); var append = database.prepareStatement("select outbox_append(?, ?)")) {
             append.setString(1, TYPE);
             append.setString(2, PAYLOAD);
             var row = append.executeQuery();
             row.next();
-            return row.getString(1);
+            var eventId = row.getString(1);
+            database.commit();
+            return eventId;
         }
     }
 
     /** Waits for an advisory lock that the test holds, if the test has asked for a pause before this step. */
-    static void pauseBefore(String step, Connection database) throws SQLException {
+    static void pauseBefore(String step, DataSource pool) throws SQLException {
         if (step.equals(System.getenv("PAUSE_BEFORE"))) {
-            System.out.println("paused");
-            database.createStatement().execute("select pg_advisory_xact_lock(1)");
+            try (var database = pool.getConnection()) {
+                System.out.println("paused");
+                database.createStatement().execute("select pg_advisory_xact_lock(1)");
+            }
         }
     }
 
-    /** Wraps the connection, so that the test can stop the recipe before its update without changing its text. */
-    static Connection pausingBeforeMark(Connection database) {
+    /** Wraps the pool, so that the test can stop the recipe before its update without changing its text. */
+    static DataSource pausingBeforeMark(DataSource pool) {
         InvocationHandler pausing = (proxy, method, arguments) -> {
-            pauseBefore("mark", database);
-            return method.invoke(database, arguments);
+            pauseBefore("mark", pool);
+            return method.invoke(pool, arguments);
         };
-        Class<?>[] interfaces = {Connection.class};
-        return (Connection) Proxy.newProxyInstance(Shop.class.getClassLoader(), interfaces, pausing);
+        Class<?>[] interfaces = {DataSource.class};
+        return (DataSource) Proxy.newProxyInstance(Shop.class.getClassLoader(), interfaces, pausing);
     }
 
     /** Wraps the connection, so that each new channel keeps its unconfirmed messages in a SlowSet. */

@@ -1,12 +1,14 @@
 //! The recipe of `docs/first-stage.md` runs as it is printed, inside `Shop.java` and beside a relay. The roles, the relay's
 //! configuration, the queue and the inbox are those of the manual's other pages.
 
+use std::collections::BTreeSet;
 use std::fs;
 
 use tempfile::TempDir;
 
 use crate::harness::{
-    AmqpValue, ExchangeType, Message, Postgres, PostgresOptions, Proc, rabbit, unique, wait_until,
+    AmqpValue, ExchangeType, Message, Postgres, PostgresOptions, Proc, Rabbit, breakable, rabbit, unique,
+    wait_until,
 };
 use crate::recipes::{code_blocks, code_blocks_in, declare_recommended_queue};
 use crate::world::{DEADLINE, OUTBOXD, World, init, servers_env};
@@ -15,8 +17,7 @@ const PAGE: &str = include_str!("../../../docs/first-stage.md");
 const DEPLOY: &str = include_str!("../../../docs/deploy.md");
 const PRIVILEGES: &str = include_str!("../../../docs/privileges.md");
 
-const CLASSPATH: &str =
-    "/usr/share/java/amqp-client.jar:/usr/share/java/slf4j-api.jar:/usr/share/java/postgresql.jar";
+const JARS: [&str; 4] = ["amqp-client", "slf4j-api", "postgresql", "HikariCP"];
 const EXCHANGE: &str = "orders";
 const QUEUE: &str = "billing";
 
@@ -40,20 +41,24 @@ impl Shop {
     }
 
     fn without_queue() -> Shop {
-        let [grant, method] = code_blocks_in(PAGE, "Publish, then mark")[..] else {
-            panic!("the recipe must have two code blocks");
+        Shop::on(rabbit())
+    }
+
+    fn on(rabbit: &Rabbit) -> Shop {
+        let [grant, method, executor] = code_blocks_in(PAGE, "Publish, then mark")[..] else {
+            panic!("the recipe must have three code blocks");
         };
         let folder = TempDir::new().unwrap();
-        fs::write(folder.path().join("Shop.java"), include_str!("Shop.java").replace("// block 2", method))
-            .unwrap();
+        let source = include_str!("Shop.java").replace("// block 2", method).replace("// block 3", executor);
+        fs::write(folder.path().join("Shop.java"), source).unwrap();
 
         let (vhost, user) = (unique("shop"), unique("publisher"));
         let permissions = code_blocks_in(PRIVILEGES, "RabbitMQ")[0].split('\'').skip(1).step_by(2);
-        rabbit().add_vhost(&vhost);
-        rabbit().add_user(&user, &user);
-        rabbit().set_permissions(&vhost, &user, Vec::from_iter(permissions).try_into().unwrap());
-        rabbit().set_permissions(&vhost, "guest", [".*"; 3]);
-        let url_as = |user: &str| format!("amqp://{user}:{user}@127.0.0.1:{}/{vhost}", rabbit().port());
+        rabbit.add_vhost(&vhost);
+        rabbit.add_user(&user, &user);
+        rabbit.set_permissions(&vhost, &user, Vec::from_iter(permissions).try_into().unwrap());
+        rabbit.set_permissions(&vhost, "guest", [".*"; 3]);
+        let url_as = |user: &str| format!("amqp://{user}:{user}@127.0.0.1:{}/{vhost}", rabbit.port());
 
         let postgres = Postgres::start(&PostgresOptions::default());
         let mut world = World::on(postgres.database_from("outbox", init), &url_as("guest"));
@@ -98,17 +103,21 @@ impl Shop {
     /// Starts the application, and waits until it has paused before the step `publish` or `mark`.
     fn run_until(&mut self, step: &str) -> Proc {
         self.world.sql("select pg_advisory_lock(1)");
+        let mut application = self.start_application(step, &[]);
+        application.wait_for_line("paused", DEADLINE);
+        application
+    }
+
+    fn start_application(&self, pause_before: &str, arguments: &[&str]) -> Proc {
         let (port, database) = (self.postgres.port(), &self.world.database.name);
         let environment = [
             ("JDBC_URL", &*format!("jdbc:postgresql://127.0.0.1:{port}/{database}?user=outbox_writer")),
             ("AMQP_URL", &self.publisher_url),
-            ("CLASSPATH", CLASSPATH),
-            ("PAUSE_BEFORE", step),
+            ("CLASSPATH", &JARS.map(|jar| format!("/usr/share/java/{jar}.jar")).join(":")),
+            ("PAUSE_BEFORE", pause_before),
         ];
         let source = self.folder.path().join("Shop.java");
-        let mut application = Proc::spawn("java", &[source.to_str().unwrap()], &environment);
-        application.wait_for_line("paused", DEADLINE);
-        application
+        Proc::spawn("java", &[&[source.to_str().unwrap()], arguments].concat(), &environment)
     }
 
     /// Lets the paused application finish. Returns the exception of the recipe's method as the error.
@@ -238,4 +247,24 @@ fn a_retention_of_zero_deletes_an_event_that_the_application_has_marked() {
     assert_eq!(shop.world.published(), 1);
     let _relay = shop.start_relay(&["--retention=0s"]);
     wait_until("the event is deleted", DEADLINE, || (shop.world.published() == 0).then_some(()));
+}
+
+#[test]
+fn orders_commit_while_the_broker_blocks_stage_1_and_their_events_arrive_afterwards() {
+    const ORDERS: usize = 300;
+    let rabbit = breakable();
+    let mut shop = Shop::on(&rabbit);
+    shop.declare_queue();
+    rabbit.memory_alarm(true);
+    let mut application = shop.start_application("", &[&ORDERS.to_string()]);
+    let line = application.wait_for_line("all committed", DEADLINE);
+    let queued: usize = line.split(' ').find_map(|word| word.parse().ok()).unwrap();
+    assert!(queued <= 100, "{line}");
+    assert_eq!(shop.world.count("WAITING"), ORDERS as i64);
+
+    rabbit.memory_alarm(false);
+    let relay = shop.start_relay(&[]);
+    shop.make_event_due();
+    shop.world.wait_for_published_by(&relay, ORDERS as i64);
+    assert_eq!(BTreeSet::from_iter(shop.world.arrivals(QUEUE)).len(), ORDERS);
 }
