@@ -63,18 +63,18 @@ chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=ki
 	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --test chaos -- mutants
 
 # The manual names these versions, so change both together. Diesel's is in tests/interop/stacks/diesel/Cargo.toml.
-# Rails, Symfony and sql-migrate come from Debian, and the manual names their versions in Debian 12.
+# Rails, Symfony, sql-migrate and the libraries for Java and Go come from Debian, and the manual names their versions in Debian 12.
 PYPI_PACKAGES = celery~=5.7.0 cloudevents~=2.2.0 'faststream[rabbit]~=0.7.0' pika~=1.5.0 \
 	alembic~=1.20.0 asyncpg~=0.32.0 django~=5.2.0 'psycopg[binary]~=3.3.0' 'sqlalchemy[asyncio]~=2.1.0'
 NPM_PACKAGES = @nestjs/common@12 @nestjs/core@12 @nestjs/microservices@12 amqp-connection-manager@5 amqplib@2 \
-	reflect-metadata@0.2 rxjs@7 drizzle-kit@0.31 drizzle-orm@0.45 knex@3.3 pg@8
+	reflect-metadata@0.2 rxjs@7 drizzle-kit@0.31 drizzle-orm@0.45 knex@3.3 pg@8 typeorm@1.1 liquibase@4.28
 PRISMA_PACKAGES = prisma@7.10 @prisma/adapter-pg@7.10 @prisma/client@7.10
 PRISMA_8_VERSION = 8.0
 DRIZZLE_1_PACKAGES = drizzle-kit@1.0.0-rc.6 drizzle-orm@1.0.0-rc.6 pg@8
 DIESEL_CLI_VERSION = ~2.3
 NPM_INSTALL = CHECKPOINT_DISABLE=1 npm install --loglevel error --no-audit --no-fund --prefix
 
-# This installs packages of Python, Node.js, PHP, Ruby, Java and Rust. CI does not run it.
+# This installs packages of Python, Node.js, PHP, Ruby, Java, Go and Rust. CI does not run it.
 interop: prepare ## run the recipes of docs/stacks.md, rust.md, consumers.md and first-stage.md with the real tools, which it installs
 	@sh tests/prerequisites.sh interop
 	python3 -m venv target/interop

@@ -80,6 +80,56 @@ fn sqlalchemy(driver: &'static str) -> Project {
     Project::new("SQLAlchemy and Alembic", "sqlalchemy").with("DRIVER", driver)
 }
 
+fn go(client: &'static str) -> Project {
+    let project = Project::of_recipes(&["Plain SQL migrations", "database/sql", "pgx", "GORM"], "go");
+    // lib/pq demands TLS by default, and the tests' server has none.
+    project.with("CLIENT", client).with("PGSSLMODE", "disable")
+}
+
+#[test]
+fn the_spring_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&Project::new("Spring", "spring"), "event_outbox");
+}
+
+#[test]
+fn the_jpa_recipe_takes_an_event_to_the_broker_on_eclipselink() {
+    takes_an_event_to_the_broker(&Project::new("JPA", "jpa").with("PROVIDER", "eclipselink"), "event_outbox");
+}
+
+#[test]
+fn the_jpa_recipe_takes_an_event_to_the_broker_on_hibernate() {
+    takes_an_event_to_the_broker(&Project::new("JPA", "jpa").with("PROVIDER", "hibernate"), "event_outbox");
+}
+
+#[test]
+fn the_database_sql_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&go("pq"), "event_outbox");
+}
+
+#[test]
+fn the_database_sql_recipe_delays_an_event_by_its_duration() {
+    let mut world = World::new();
+    go("pq").run("remind", &world.database);
+    let sql = "select round(extract(epoch from available_at - created_at) / 60)::bigint from event_outbox";
+    assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 15);
+}
+
+#[test]
+fn the_pgx_recipe_takes_an_event_to_the_broker_in_both_protocols() {
+    takes_an_event_to_the_broker(&go("pgx"), "event_outbox");
+    takes_an_event_to_the_broker(&go("pgx").with("SIMPLE_PROTOCOL", "yes"), "event_outbox");
+}
+
+#[test]
+fn the_gorm_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&go("gorm"), "event_outbox");
+}
+
+#[test]
+fn the_typeorm_recipe_takes_an_event_to_the_broker() {
+    takes_an_event_to_the_broker(&Project::new("TypeORM", "typeorm"), "event_outbox");
+}
+
 #[test]
 fn the_django_recipe_takes_an_event_to_the_broker() {
     takes_an_event_to_the_broker(&Project::new("Django", "django"), "event_outbox");

@@ -30,7 +30,12 @@ pub struct Project {
 impl Project {
     /// Copies the folder, and fills in the recipe under `heading`. Every block of the recipe must be used.
     pub fn new(heading: &str, folder: &str) -> Project {
-        let blocks = code_blocks_in(PAGE, heading);
+        Project::of_recipes(&[heading], folder)
+    }
+
+    /// Works like [`Project::new`], and numbers the blocks through all these recipes.
+    pub fn of_recipes(headings: &[&str], folder: &str) -> Project {
+        let blocks = Vec::from_iter(headings.iter().flat_map(|heading| code_blocks_in(PAGE, heading)));
         let (copy, mut used) = (TempDir::new().unwrap(), BTreeSet::new());
         let original = Path::new(ROOT).join("tests/interop/stacks").join(folder);
         copy_folder(&original, copy.path(), &mut |line| fill_in(line, &blocks, &mut used));
@@ -89,6 +94,7 @@ impl Project {
             ("DATABASE_URL", url),
             ("TEST_DATABASE_URL", &self.test_database.url),
             ("PAYLOAD", PAYLOAD),
+            ("GOCACHE", &format!("{ROOT}/target/interop/go")),
             // Prisma and npm must not report usage, look for updates or fetch a package.
             ("CHECKPOINT_DISABLE", "1"),
             ("PRISMA_DISABLE_TELEMETRY", "1"),

@@ -1,0 +1,2 @@
+-- +migrate Up
+create table orders (id integer primary key, status text);
