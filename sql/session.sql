@@ -31,8 +31,8 @@ set transaction read write
 set local enable_seqscan = off;
 set local enable_bitmapscan = off;
 set local enable_sort = off;
--- The parameters of `operate::page` choose its index, which a generic plan cannot do.
-set local plan_cache_mode = force_custom_plan
+-- The parameters of `operate::page` choose its index, which a database's force_generic_plan would prevent.
+set local plan_cache_mode = auto
 
 -- name: facts
 -- Runs once for each new session. Returns whether the server is a standby, whether transactions are read-only by

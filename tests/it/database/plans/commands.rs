@@ -83,6 +83,18 @@ fn an_operator_needs_no_other_column_and_scans_a_table_without_indexes_only_a_fe
 }
 
 #[test]
+fn a_list_reads_one_page_although_the_database_asks_for_generic_plans() {
+    let other_indexes = OtherIndexes::None;
+    let mut world = backlog(Case { table: Table::Ours, statistics: Statistics::Idle, other_indexes });
+    world.sql(&format!("alter database {} set plan_cache_mode = force_generic_plan", world.database.name));
+    assert_eq!(world.outboxd(&["list", "--status", "dead"]).code, Some(0));
+    wait_for_statistics(&mut world);
+    let sql = "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'event_outbox'";
+    let rows: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+    assert!(rows < BACKLOG as i64 / 2, "{rows} rows");
+}
+
+#[test]
 fn check_names_the_indexes_that_a_statement_cannot_avoid() {
     let mut world = World::new();
     let named = |url: &str| {
