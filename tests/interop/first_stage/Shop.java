@@ -40,6 +40,8 @@ public class Shop {
                 takeOrders(broker, pool, Integer.parseInt(arguments[0]));
                 return;
             }
+            // The executor's thread must not keep the program from ending.
+            STAGE_1.execute(() -> {});
             var eventId = commitEvent(pool);
             pauseBefore("publish", pool);
             try {
