@@ -80,6 +80,10 @@ fn sqlalchemy(driver: &'static str) -> Project {
     Project::new("SQLAlchemy and Alembic", "sqlalchemy").with("DRIVER", driver)
 }
 
+fn java(client: &'static str) -> Project {
+    Project::of_recipes(&["Liquibase", "Spring", "JPA"], "java").with("CLIENT", client)
+}
+
 fn go(client: &'static str) -> Project {
     let project = Project::of_recipes(&["Plain SQL migrations", "database/sql", "pgx", "GORM"], "go");
     // lib/pq demands TLS by default, and the tests' server has none.
@@ -88,17 +92,17 @@ fn go(client: &'static str) -> Project {
 
 #[test]
 fn the_spring_recipe_takes_an_event_to_the_broker() {
-    takes_an_event_to_the_broker(&Project::new("Spring", "spring"), "event_outbox");
+    takes_an_event_to_the_broker(&java("spring"), "event_outbox");
 }
 
 #[test]
 fn the_jpa_recipe_takes_an_event_to_the_broker_on_eclipselink() {
-    takes_an_event_to_the_broker(&Project::new("JPA", "jpa").with("PROVIDER", "eclipselink"), "event_outbox");
+    takes_an_event_to_the_broker(&java("eclipselink"), "event_outbox");
 }
 
 #[test]
 fn the_jpa_recipe_takes_an_event_to_the_broker_on_hibernate() {
-    takes_an_event_to_the_broker(&Project::new("JPA", "jpa").with("PROVIDER", "hibernate"), "event_outbox");
+    takes_an_event_to_the_broker(&java("hibernate"), "event_outbox");
 }
 
 #[test]

@@ -1,1 +1,0 @@
-create table if not exists orders (id integer primary key, status text);
