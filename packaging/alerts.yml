@@ -86,14 +86,18 @@ groups:
 
       # The second part is for a new relay, because increase() misses what was counted before the first scrape.
       # The third is for `outboxd once`, and also watches the table's count: a run's file may be replaced before a scrape, and
-      # no counter has the events that stage 1 makes DEAD.
+      # no counter has the events that stage 1 makes DEAD. That count can be ten minutes late, and all replicas report it,
+      # so it is ignored while the first part pages for the job, and ten minutes longer.
       - alert: OutboxdDeadEvents
         expr: >-
           increase(outboxd_events_dead_total[15m]) > 0
           or (outboxd_events_dead_total > 0 and ignoring (reason) time() - process_start_time_seconds < 900)
           or ignoring (reason) max without (outcome, status) (
             max_over_time(outboxd_last_run_events{outcome="dead"}[15m]) > 0
-            or outboxd_events{status="dead"} - min_over_time(outboxd_events{status="dead"}[15m]) > 0
+            or (
+              outboxd_events{status="dead"} - min_over_time(outboxd_events{status="dead"}[15m]) > 0
+              unless on (job) increase(outboxd_events_dead_total[25m]) > 0
+            )
           )
         labels:
           severity: page
@@ -111,7 +115,7 @@ groups:
           description: "Fix the cause, then: outboxd retry --status dead; or give them up: outboxd skip --status dead"
 
       # The three parts are as in OutboxdDeadEvents. No gauge has the table's expired events, so this alert misses those of
-      # stage 1, and a run of `outboxd once` whose file is replaced before a scrape. If your events expire on purpose, drop it.
+      # stage 1, and a run of `outboxd once` whose file is replaced before a scrape.
       - alert: OutboxdEventsExpired
         expr: >-
           increase(outboxd_events_expired_total[1h]) > 0
@@ -121,7 +125,7 @@ groups:
           severity: ticket
         annotations:
           summary: "Events have expired unsent"
-          description: "An outage outlasted their deadline, or the writer sets a wrong one. See: outboxd list --status expired"
+          description: "An outage outlasted their deadline or max_age, or the writer sets a wrong deadline. See: outboxd list --status expired. If events expire on purpose, remove this rule"
 
       - alert: OutboxdNotWritten
         expr: >-

@@ -68,13 +68,19 @@ impl Target {
 
 /// Asserts that exactly the `expected` alerts of this severity fire at some time.
 fn assert_alerts(severity: &str, targets: &[&Target], expected: &[&str]) {
+    let expected = Vec::from_iter(expected.iter().map(|alert| format!("alertname={alert:?}")));
+    assert_alerts_by("alertname", severity, targets, &expected);
+}
+
+/// Works like [`assert_alerts`], and tells the alerts apart by these `labels`.
+fn assert_alerts_by(labels: &str, severity: &str, targets: &[&Target], expected: &[String]) {
     let firing = format!("ALERTS{{severity={severity:?},alertstate=\"firing\"}}");
-    let sample = |alert| json!({"labels": format!("{{alertname={alert:?}}}"), "value": 1});
+    let sample = |values| json!({"labels": format!("{{{values}}}"), "value": 1});
     let test = json!({
         "interval": "1m",
         "input_series": targets.iter().flat_map(|it| it.input_series()).collect::<Value>(),
         "promql_expr_test": [{
-            "expr": format!("group by (alertname) (count_over_time({firing}[{END}m]))"),
+            "expr": format!("group by ({labels}) (count_over_time({firing}[{END}m]))"),
             "eval_time": format!("{}m", END - 1),
             "exp_samples": expected.iter().map(sample).collect::<Value>(),
         }],
@@ -192,6 +198,21 @@ fn an_event_that_becomes_dead_before_a_new_relay_is_first_scraped_pages() {
 fn an_event_that_stage_1_makes_dead_pages_although_no_counter_has_it() {
     let relay = Target::new("outboxd", "a").serves(0..END, &healthy_relay());
     assert_pages(&[&relay.with(5..END, "outboxd_events{status=\"dead\"}", 1.0)], &["OutboxdDeadEvents"]);
+}
+
+#[test]
+fn an_event_that_a_relay_makes_dead_raises_one_page_although_all_replicas_count_it() {
+    let (healthy, counted) = (healthy_relay(), "outboxd_events{status=\"dead\"}");
+    let [a, b] =
+        ["a", "b"].map(|it| Target::new("outboxd", it).serves(0..END, &healthy).with(9..END, counted, 1.0));
+    let dead = "outboxd_events_dead_total{reason=\"unroutable\"}";
+    let a = a.with(0..5, dead, 0.0).with(5..END, dead, 1.0);
+    assert_alerts_by(
+        "alertname, instance, reason",
+        "page",
+        &[&a, &b],
+        &["alertname=\"OutboxdDeadEvents\",instance=\"a\",reason=\"unroutable\"".into()],
+    );
 }
 
 #[test]
