@@ -13,12 +13,16 @@ fn panels() -> Vec<Value> {
     dashboard["panels"].as_array().unwrap().clone()
 }
 
+fn tiles() -> Vec<Value> {
+    let tiles = Vec::from_iter(panels().into_iter().filter(|panel| panel["type"] == "stat"));
+    assert!(tiles.len() >= 5);
+    tiles
+}
+
 /// A tile with a query over the dashboard's time range shows the last value that it finds, however old that is.
 #[test]
 fn the_tiles_show_the_present_and_are_not_green_without_a_value() {
-    let tiles = Vec::from_iter(panels().into_iter().filter(|panel| panel["type"] == "stat"));
-    assert!(tiles.len() >= 5);
-    for tile in tiles {
+    for tile in tiles() {
         assert!(
             tile["targets"].as_array().unwrap().iter().all(|it| it["instant"] == true),
             "{}",
@@ -44,18 +48,42 @@ fn the_panels_for_memory_and_cpu_leave_out_other_programs() {
             |name| json!({"series": format!("{name}{{job={job:?},instance=\"vm\"}}"), "values": "1+1x9"});
         series.extend(process.iter().chain(further).map(sample));
     }
-    let shows_only_the_relay = |title: &str| {
+    let only_the_relay = json!([{"labels": "{job=\"outboxd\"}", "value": 1}]);
+    for title in ["Memory", "CPU"] {
         let panel = panels().into_iter().find(|panel| panel["title"] == title).unwrap();
-        let query = panel["targets"][0]["expr"].as_str().unwrap();
-        let query = query.replace("$job", ".*").replace("$instance", ".*").replace("$__rate_interval", "5m");
-        json!({
-            "expr": format!("group by (job) ({query})"),
-            "eval_time": "8m",
-            "exp_samples": [{"labels": "{job=\"outboxd\"}", "value": 1}],
-        })
-    };
-    let queries = ["Memory", "CPU"].map(shows_only_the_relay);
-    let test = json!({"interval": "1m", "input_series": series, "promql_expr_test": queries});
+        assert_result(&series, &format!("group by (job) ({})", query(&panel)), "8m", &only_the_relay);
+    }
+}
+
+/// An exporter goes on serving the metrics file of a relay that has died.
+#[test]
+fn the_tiles_ignore_a_metrics_file_that_is_no_longer_written() {
+    let names = [
+        "outboxd_up",
+        "outboxd_broker_blocked",
+        "outboxd_oldest_due_age_seconds",
+        "outboxd_events",
+        "outboxd_blocked_keys",
+        "outboxd_backlog_timestamp_seconds",
+    ];
+    let labels = "job=\"node\",instance=\"vm\",status=\"dead\"";
+    let series = names.map(|name| json!({"series": format!("{name}{{{labels}}}"), "values": "1+0x20"}));
+    for tile in tiles() {
+        let count = format!("count({})", query(&tile));
+        assert_result(&series, &count, "10m", &json!([{"labels": "{}", "value": 1}]));
+        assert_result(&series, &count, "20m", &json!([]));
+    }
+}
+
+/// Returns the panel's query, with the dashboard's variables at their defaults.
+fn query(panel: &Value) -> String {
+    let query = panel["targets"][0]["expr"].as_str().unwrap();
+    query.replace("$job", ".*").replace("$instance", ".*").replace("$__rate_interval", "5m")
+}
+
+fn assert_result(series: &[Value], query: &str, time: &str, expected: &Value) {
+    let query = json!({"expr": query, "eval_time": time, "exp_samples": expected});
+    let test = json!({"interval": "1m", "input_series": series, "promql_expr_test": [query]});
     let file = temp_path();
     fs::write(&file, json!({"tests": [test]}).to_string()).unwrap();
     promtool(&["test", "rules", file.to_str().unwrap()], "");
