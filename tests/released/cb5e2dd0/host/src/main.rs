@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 use outboxd::config::OnDead;
 use outboxd::error::Kind;
 use outboxd::postgres::{Client, NoTls};
+use outboxd::relay::Stopped;
 use outboxd::{Monitor, NewEvent, Relay, Settings};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
@@ -50,13 +51,13 @@ fn main() -> Result<()> {
     append(&mut client, NewEvent::new("unknown").payload("{}"))?;
     assert_eq!(relay.flush(PATIENCE).map_err(|error| error.kind()), Err(Kind::Unpublished));
 
-    relay.stop(PATIENCE);
+    assert!(matches!(relay.stop(PATIENCE), Stopped::Ended(_)));
     wait_until(|| monitor.health().is_err());
     println!("the host of cb5e2dd0 works");
     Ok(())
 }
 
-fn settings(database_url: &str, amqp_url: &str) -> outboxd::Result<Settings> {
+fn settings(database_url: &str, amqp_url: &str) -> Result<Settings> {
     let builder = Settings::builder(database_url, amqp_url)
         .table("event_outbox")
         .exchange("")
