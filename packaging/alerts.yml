@@ -2,6 +2,7 @@
 # See docs/monitoring.md, and docs/incident.md for what to do. Each alert says where to look first. A relay that runs reports its interval,
 # and gets the time of two polls more. Runs of cron do not: where they are more than some minutes apart, raise the limits
 # of OutboxdLagging, OutboxdRefused and OutboxdNoSuccess above that, and also the `for` of OutboxdRunFailed.
+# The dashboard's tiles have such a limit too, of 900 seconds.
 groups:
   - name: outboxd
     rules:
