@@ -30,6 +30,7 @@ pub fn check(parts: &Parts) -> Report {
 }
 
 /// One suggested improvement to the outbox table.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[doc(hidden)]
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Suggestion {

@@ -36,6 +36,7 @@ pub enum Scope {
 }
 
 /// The result of a claim: the events that it took, and those that it had to leave.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug)]
 pub struct Look<C = Claim> {
     /// The claimed events, or `None` if the claim took no event.
@@ -52,6 +53,7 @@ pub struct Look<C = Claim> {
 }
 
 /// An open claim with the events that it has locked.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug)]
 pub struct Claimed<C = Claim> {
     /// The open claim, which the caller must settle.
@@ -65,6 +67,7 @@ pub struct Claimed<C = Claim> {
 }
 
 /// A confirm from the broker that has not yet been written to the table.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Confirmed {
     /// The id of the event's row.
@@ -78,6 +81,7 @@ pub struct Confirmed {
 }
 
 /// A claim whose settlements could not be written. Its rows are unchanged, and other relays may send them.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug)]
 pub struct LostClaim {
     /// The error that ended the claim.

@@ -25,6 +25,7 @@ impl Condition {
 }
 
 /// The known state of the servers and the table. A field that keeps its default value reports no problem.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Default)]
 pub struct Observed<'a> {
     /// The condition of RabbitMQ.

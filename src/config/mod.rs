@@ -7,7 +7,7 @@
 // url/       parses the database's and the broker's URL
 // secret/    reads a URL's file and runs its password command before each login
 //
-// `Config` and its parts are hidden, and stay for existing programs. They must never gain a field.
+// `Config` and its parts are hidden, and stay for existing programs.
 
 mod libpq;
 pub(crate) mod read;
@@ -43,6 +43,7 @@ pub use table_name::TableName;
 
 /// The whole configuration of a relay. The constructors validate all values. A field that you set afterwards is not
 /// validated, so keep its value within the limits listed in [`SETTINGS`].
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
 pub struct Config {
@@ -73,6 +74,7 @@ pub struct Config {
 }
 
 /// The settings for connecting to PostgreSQL and finding the outbox table.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
 pub struct Database {
@@ -91,6 +93,7 @@ pub struct Database {
 }
 
 /// The rules for which events are due, and the size limits of a claim (one batch of rows that a relay has locked).
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
 pub struct Claim {
@@ -125,6 +128,7 @@ pub enum OnDead {
 }
 
 /// The settings for connecting to RabbitMQ, and the limits on unconfirmed messages.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
 pub struct Broker {
@@ -144,6 +148,7 @@ pub struct Broker {
 }
 
 /// The rules that give each event its exchange and routing key.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
 pub struct Routing {
@@ -156,6 +161,7 @@ pub struct Routing {
 }
 
 /// The retry policy for events whose publish attempt has failed.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 #[doc(hidden)]
 pub struct Retry {
@@ -168,6 +174,7 @@ pub struct Retry {
 }
 
 /// The places where the `outboxd` program exposes its metrics.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Metrics {
@@ -189,6 +196,7 @@ pub enum LogFormat {
 }
 
 /// The configuration of `list`, `show`, `retry`, `skip` and `purge`, which need no broker.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Operator {
@@ -200,6 +208,7 @@ pub struct Operator {
 
 /// The valid parts of a configuration. An invalid part is `None`, so that `outboxd check` can still test the other
 /// parts.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[doc(hidden)]
 #[derive(Debug, Clone)]
 pub struct Parts {

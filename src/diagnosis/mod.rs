@@ -53,6 +53,7 @@ impl Subject {
 }
 
 /// The result of all checks.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Report {
     /// The findings, in the order in which the checks ran.

@@ -43,6 +43,7 @@ pub enum There {
 }
 
 /// The route and destination that the events of one type would get.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Routed {
     /// The event type, or the pattern of a route.

@@ -17,6 +17,7 @@ pub enum State {
 }
 
 /// The result of checking one item, such as the database or the routes.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// The name of the checked item, such as `database`. These names do not change between releases.

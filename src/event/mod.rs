@@ -19,6 +19,7 @@ pub(crate) use row::{Identity, Row, Version};
 ///
 /// If a text column is too long for AMQP, the claim truncates it to just over AMQP's limit, so that one oversized row
 /// cannot fill the memory.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Event {
     /// The row's id. Events with the same ordering key are published in the order of this id.
@@ -120,6 +121,7 @@ pub enum Outcome {
 }
 
 /// The number of events with each result, in one tick or one run of a relay.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Tally {
     /// The number of claimed events, whatever their result.

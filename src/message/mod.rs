@@ -27,6 +27,7 @@ pub const APP_ID: &str = "outboxd";
 pub const POSSIBLE_DUPLICATE: &str = "x-outboxd-possible-duplicate";
 
 /// An AMQP message that is ready to be published.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Message {
     /// The name of the exchange. It is empty for the default exchange.

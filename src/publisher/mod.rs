@@ -67,6 +67,7 @@ pub const CLOSE_MAX: Duration = Duration::from_secs(2);
 
 /// Identifies a job, which is one message to publish. The id names the event's outbox row, and the claim (the batch of
 /// rows that the relay took from the table) that the row belongs to.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct JobId {
     /// The number of the claim. A relay numbers its claims in rising order.

@@ -114,6 +114,7 @@ const AWAITED_BEFORE_EXIT: [DestinationState; 3] =
     [DestinationState::Doubted, DestinationState::Untried, DestinationState::Undecided];
 
 /// The result of [`Relay::tick`] or [`Relay::drain`].
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Tick {
     /// The number of events with each kind of outcome.

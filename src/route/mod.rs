@@ -17,6 +17,7 @@ use std::fmt;
 pub const CONTENT_TYPE: &str = "application/json";
 
 /// One `[[route]]` of the configuration.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Route {
     /// The pattern that selects the event types of this route.
@@ -26,6 +27,7 @@ pub struct Route {
 }
 
 /// The exchange and the routing key of a message, and the options for publishing it.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Destination {
     /// The name of the exchange. An empty name means the default exchange, which delivers to the queue that the routing

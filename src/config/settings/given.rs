@@ -18,6 +18,7 @@ pub(crate) const SHOWN_CHARS_MAX: usize = 80;
 const PROBLEMS_MAX: usize = 50;
 
 /// One unparsed value that the user gave, under the name that its origin uses for the setting.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Given {
     /// The name as it was written: `--batch-rows`, `OUTBOXD_BATCH_ROWS`, or `batch_rows` in a file and in
@@ -78,6 +79,7 @@ impl Origin {
 }
 
 /// One `[[route]]` as the user gave it, with its values not yet parsed.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct GivenRoute {
     /// The route's keys with their values.

@@ -4,6 +4,7 @@
 use super::form::{DATABASE_URL, Parse, SWITCH};
 
 /// The description of one setting: its name, its default and its help text.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Copy)]
 pub struct Setting {
     /// The setting's key in the configuration file. The flag and the environment variable are derived from this name.
@@ -100,6 +101,7 @@ impl Setting {
 }
 
 /// The description of one key of a `[[route]]` in the configuration file. Routes have neither flags nor variables.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Copy)]
 pub struct RouteKey {
     /// The key's name in the configuration file.

@@ -203,6 +203,7 @@ pub(crate) struct Batch {
 }
 
 /// The events of one ordering key that a claim may send. Each is sent after the confirm of the event before it.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "KeyQueue")]
 pub struct Chain {

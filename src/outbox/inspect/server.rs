@@ -21,6 +21,7 @@ use crate::outbox::sql::{self, Run, from_row, limits_begin, quoted_table, values
 const CLOCK_LOOKS: usize = 3;
 
 /// Facts about the server and our session.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ServerFacts {
     /// The server's version, such as `15.18`.

@@ -23,6 +23,7 @@ const WRITTEN: &[&str] =
     &["status", "fail_count", "available_at", "last_retried_at", "published_at", "last_error"];
 
 /// A role's privileges on one table.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Grants {
     /// The schema that contains the table.
@@ -51,6 +52,7 @@ pub enum Sees {
 }
 
 /// The query plan of a claim.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Plan {
     /// The index that a claim should use.
@@ -72,6 +74,7 @@ pub enum Onlooker {
 }
 
 /// A group of unfinished events with the same type, exchange and routing key.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Kind {
     /// The event type, truncated to 256 characters.

@@ -10,6 +10,7 @@ use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
 
 /// The number of events that have one status.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct StatusCount {
     /// The status as it is stored, or `(null)` for events without a status.
@@ -19,6 +20,7 @@ pub struct StatusCount {
 }
 
 /// The numbers of WAITING, FAILED and DEAD events.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Unfinished {
     /// The number of WAITING events.
@@ -30,6 +32,7 @@ pub struct Unfinished {
 }
 
 /// The unfinished events, counted by the reason why they are still waiting.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Backlog {
     /// The number of events that may be sent now, including the events that a relay is sending.
@@ -81,6 +84,7 @@ const HEAD_BEFORE_ROWS: i64 = 250_000;
 const HEAD_AFTER_ROWS: i64 = 10_000;
 
 /// The version of the PostgreSQL server, and whether it accepts writes.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ServerInfo {
     /// The server's version, such as `15.18`.

@@ -20,6 +20,7 @@ const DESCRIBED: i64 = 20;
 pub const DEPTH_MAX: u64 = 1_000;
 
 /// The ordering keys that are blocked, because their first event is DEAD, backing off or scheduled.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BlockedKeys {
     /// The number of blocked keys that were found within the limit of [`KEYS_MAX`].
@@ -32,6 +33,7 @@ pub struct BlockedKeys {
 }
 
 /// A blocked key, and the event that blocks it.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BlockedKey {
     /// The ordering key.

@@ -36,6 +36,7 @@ pub enum Deadline {
 }
 
 /// The arguments of [`Outbox::retry`], which makes events due again.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Retry {
     /// Selects the events to retry. A filter without a status selects DEAD events, and FAILED events that are backing
@@ -57,6 +58,7 @@ pub struct Retry {
 pub const SKIPPABLE: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dead];
 
 /// The arguments of [`Outbox::skip`], which marks events as SKIPPED so that they are not sent.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Skip {
     /// Selects the events to skip. Only events with a status in [`SKIPPABLE`] can match. If the filter lists no status,
@@ -79,6 +81,7 @@ pub struct Skip {
 pub const PURGEABLE: [Status; 4] = [Status::Published, Status::Expired, Status::Skipped, Status::Dead];
 
 /// The arguments of [`Outbox::purge`], which deletes old events.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Purge {
     /// Selects the events to delete. A filter without a status selects PUBLISHED, EXPIRED and SKIPPED events. DEAD
@@ -96,6 +99,7 @@ pub struct Purge {
 }
 
 /// The result of a retry, skip or purge. After a dry run, it describes the changes that would be made.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Changes {
     /// The number of events that match the filter and that the command applies to.

@@ -18,6 +18,7 @@ use crate::outbox::sql::{self, quoted_table, values};
 use crate::route::RouteTable;
 
 /// The arguments of [`Outbox::show`].
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Show {
     /// The event to show.
@@ -27,6 +28,7 @@ pub struct Show {
 }
 
 /// All details of one event, as [`Outbox::show`] returns them.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Shown {
     /// The fields that [`Outbox::list`] also returns.
@@ -53,6 +55,7 @@ pub struct Shown {
 }
 
 /// The destination of a message in RabbitMQ.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(hidden)]
 pub struct Way {

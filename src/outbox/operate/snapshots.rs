@@ -12,6 +12,7 @@ use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Run, bigint, from_row, seconds, values};
 
 /// A session, standby, prepared transaction or replication slot that keeps vacuum from removing dead rows.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OldSnapshot {
     /// The kind of the snapshot's holder: `session`, `standby`, `prepared transaction` or `replication slot`.

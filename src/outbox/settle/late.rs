@@ -29,6 +29,7 @@ pub(crate) struct LateConfirm {
 }
 
 /// The result of marking events as published after their claim has ended.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Default)]
 #[doc(alias = "PendingConfirmsResult")]
 pub struct Late {

@@ -27,6 +27,7 @@ use early::Attempts;
 const WHAT: &str = "settling events";
 
 /// The result of a settle: how many outcomes it wrote, and which rows it could not write.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Default)]
 #[doc(alias = "SettleResult")]
 pub struct Settled {
@@ -40,6 +41,7 @@ pub struct Settled {
 }
 
 /// A row whose outcome the table rejected.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[doc(alias = "RejectedRow")]
 pub struct Unsettled {

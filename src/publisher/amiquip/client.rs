@@ -28,6 +28,7 @@ const MISSING_QUEUE_LIMIT: Duration = Duration::from_secs(2);
 const REASON_LIMIT: Duration = Duration::from_millis(500);
 
 /// The product name and version that the broker reports at login.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct BrokerInfo {
     /// The broker's product name, such as `RabbitMQ`.

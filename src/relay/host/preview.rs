@@ -20,6 +20,7 @@ use crate::relay::walk::START;
 const LOOKS_MAX: usize = 200;
 
 /// The result of a dry run: the first due events, and what the relay would do with each of them.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Preview {
     /// The first due events. The outbox's events come first, in id order, followed by the pending rows of any source
@@ -32,6 +33,7 @@ pub struct Preview {
 }
 
 /// One due event in a preview, and what the relay would do with it.
+// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Previewed {
     /// The `id` of the event's row in the outbox table. This is 0 for a row that is still in a source table.

@@ -3,6 +3,8 @@
 //!
 //! `tests/compat` includes `cargo`, `messages`, `operating`, `releases` and `scene` too, so they hold no tests.
 
+#[path = "../../released/cb5e2dd0/api.rs"]
+mod api;
 pub mod cargo;
 mod command_line;
 mod messages;
