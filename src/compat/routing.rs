@@ -21,11 +21,24 @@ impl From<config::Routing> for RouteTable {
 
 impl From<RouteTable> for config::Routing {
     fn from(RouteTable { routes, fallback, payload_max }: RouteTable) -> Self {
-        let of =
-            |RouteEntry { event_type, exchange, routing_key, content_type, unroutable, .. }| route::Route {
+        let of = |entry| {
+            // Every field is named, so that a new key of a route cannot be dropped unnoticed. `Config::from_given` has
+            // to refuse each key that is dropped here.
+            let RouteEntry {
+                event_type,
+                exchange,
+                routing_key,
+                content_type,
+                unroutable,
+                headers: _,
+                body: _,
+                declare: _,
+            } = entry;
+            route::Route {
                 event_type,
                 destination: Destination { exchange, routing_key, content_type, unroutable },
-            };
+            }
+        };
         Self { routes: routes.into_iter().map(of).collect(), fallback: of(fallback).destination, payload_max }
     }
 }

@@ -147,7 +147,7 @@ impl Numbers {
                 Some(Became::Failed) => *self.failed.entry(reason).or_default() += 1,
                 Some(Became::Dead) => *self.dead.entry(reason).or_default() += 1,
                 Some(Became::Unconfirmed) => *self.possible_duplicates.entry(reason).or_default() += 1,
-                _ => {}
+                Some(Became::Expired | Became::Published | Became::Skipped | Became::Deleted) | None => {}
             },
             Happening::Claimed { events, took } => {
                 self.claimed += events;
@@ -177,7 +177,8 @@ impl Numbers {
             Happening::Findings { about, findings } => drop(self.findings.insert(about, findings.into())),
             Happening::SilentDestinations(addresses) => self.silent = addresses.into(),
             Happening::Woken => self.wakeups += 1,
-            _ => {}
+            // These are named, so that the compiler asks whether a new notification changes a metric.
+            Happening::Alive | Happening::TroubleBegan(_) | Happening::TroubleEnded => {}
         }
     }
 
