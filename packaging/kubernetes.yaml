@@ -52,7 +52,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: outboxd
-          image: registry.example.com/outboxd:0.1.9
+          image: registry.example.com/outboxd:VERSION
           # A `command` would replace the image's init process.
           args: ["run"]
           env:

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use outboxd::config::SETTINGS;
+use outboxd::config::{ROUTE_KEYS, SETTINGS};
 
 /// A file under `src`, without its tests.
 struct Source {
@@ -186,6 +186,35 @@ fn the_manual_shows_every_setting_with_its_default() {
         })
         .collect();
     assert_eq!(shown, expected);
+}
+
+#[test]
+fn the_manual_shows_every_key_of_a_route_with_its_default() {
+    let page = fs::read_to_string(root().join("docs/routes.md")).unwrap();
+    let table = page.lines().skip_while(|line| !line.starts_with("| a route's key |"));
+    let mut shown = BTreeMap::new();
+    for row in table.skip(2).take_while(|line| line.starts_with('|')) {
+        let cells: Vec<&str> = row.split('|').map(str::trim).collect();
+        // A row may describe several keys.
+        shown.extend(cells[1].split(", ").map(|name| (name.trim_matches('`'), cells[2].trim_matches('`'))));
+    }
+    let expected: BTreeMap<&str, &str> = ROUTE_KEYS
+        .iter()
+        .map(|key| match key.default {
+            None => (key.name, "required"),
+            Some("{}") => (key.name, "none"),
+            Some(default) => (key.name, default),
+        })
+        .collect();
+    assert_eq!(shown, expected);
+}
+
+/// Cargo keeps the main lock file up to date with each build, but hardly anything builds the fuzz targets.
+#[test]
+fn the_lock_file_of_the_fuzz_targets_has_our_version() {
+    let lock = fs::read_to_string(root().join("fuzz/Cargo.lock")).unwrap();
+    let entry = concat!("name = \"outboxd\"\nversion = \"", env!("CARGO_PKG_VERSION"), "\"");
+    assert!(lock.contains(entry), "run: cargo update --workspace --manifest-path fuzz/Cargo.toml");
 }
 
 /// The package ships the same pages and files, so this also covers the links in the installed manual.

@@ -100,6 +100,8 @@ fn once() -> String {
 fn the_metrics_text_matches_the_golden_files() {
     for (file, text) in [("run.golden", run()), ("once.golden", once())] {
         assert!(!text.contains("untyped"), "a metric is not in metrics.txt: {text}");
+        let text =
+            text.replace(concat!("version=\"", env!("CARGO_PKG_VERSION"), "\""), "version=\"VERSION\"");
         let path = format!("{}/src/monitoring/text/{file}", env!("CARGO_MANIFEST_DIR"));
         if std::env::var_os("OUTBOXD_WRITE_GOLDEN").is_some() {
             std::fs::write(&path, &text).unwrap();

@@ -15,6 +15,7 @@ pub struct Release {
     pub table: &'static str,
 }
 
+/// The newest release comes last, and `make semver` takes its commit as the baseline.
 pub const RELEASES: [Release; 9] = [
     Release {
         commit: "b8339dc",
