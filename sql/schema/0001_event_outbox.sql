@@ -1,3 +1,5 @@
+-- Nothing loads this file. It shows the table of the first release; 0014_event_outbox.sql has the current one.
+--
 -- The outbox table. Idempotent: applying it again, or to a table that has only its first nine columns, adds what
 -- is missing and changes nothing that is there.
 --
