@@ -12,7 +12,7 @@ use amiquip::{
 };
 use postgres::{Client, NoTls};
 
-use crate::harness::{Database, Nodes, Postgres, PostgresOptions, Proc, Proxy, Rabbit};
+use crate::harness::{Database, Nodes, Postgres, PostgresOptions, Proc, Proxy, Rabbit, manual};
 use crate::inbox::Inbox;
 use crate::setting::{self, BRITTLE, BROKER_PASSWORD, BROKER_USER, DATABASE_PASSWORD, DIRECT, FULL, KEPT};
 use crate::setting::{RELAYS, STALLING, Table, VOLATILE};
@@ -183,8 +183,7 @@ pub fn init(database: &Database, flags: &[&str]) {
 fn prepare(database: &Database, table: Table) {
     let mut client = database.connect();
     if table == Table::Partitioned {
-        let mut blocks = include_str!("../../docs/database.md").split("```");
-        let layout = blocks.find_map(|it| it.strip_prefix("sql\n")).expect("a layout in the manual");
+        let layout = manual::block(include_str!("../../docs/database.md"), "sql");
         client.batch_execute(layout).expect("the manual's layout");
     }
     init(database, &["--notify"]);

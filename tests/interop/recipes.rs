@@ -2,7 +2,7 @@
 
 use serde_json::{Map, Value};
 
-use crate::harness::{AmqpValue, Broker};
+use crate::harness::{AmqpValue, Broker, manual};
 
 /// Each tested recipe's heading, with the consumer that runs its lines.
 pub const CONSUMERS: [(&str, &str); 5] = [
@@ -15,14 +15,7 @@ pub const CONSUMERS: [(&str, &str); 5] = [
 
 /// Returns the code blocks under a heading. A recipe's first block is its route, and the others are for its consumer.
 pub fn code_blocks(heading: &str) -> Vec<&'static str> {
-    code_blocks_in(include_str!("../../docs/consumers.md"), heading)
-}
-
-/// Returns the code blocks under a heading of any page of the manual.
-pub fn code_blocks_in(page: &'static str, heading: &str) -> Vec<&'static str> {
-    let (_, rest) = page.split_once(&format!("## {heading}\n")).unwrap();
-    let section = rest.split("\n##").next().unwrap();
-    section.split("```").skip(1).step_by(2).map(|block| block.split_once('\n').unwrap().1).collect()
+    manual::blocks_under(include_str!("../../docs/consumers.md"), heading)
 }
 
 /// Declares a queue with the arguments that the page recommends.

@@ -5,7 +5,7 @@ use std::fs;
 
 use tempfile::TempDir;
 
-use crate::harness::Proc;
+use crate::harness::{Proc, manual};
 use crate::world::{DEADLINE, World};
 use crate::{cargo, world_with_own_vhost};
 
@@ -28,7 +28,7 @@ fn build_application() -> TempDir {
         warnings = 'deny'",
         env!("CARGO_MANIFEST_DIR")
     );
-    let source: String = PAGE.split("```").filter_map(|block| block.strip_prefix("rust\n")).collect();
+    let source = manual::blocks(PAGE, "rust").concat();
     let update = PAGE.split('`').find(|code| code.starts_with("cargo update")).unwrap();
 
     let application = TempDir::new().unwrap();

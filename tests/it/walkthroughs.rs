@@ -5,7 +5,7 @@
 
 use std::path::Path;
 
-use crate::harness::{Proc, Servers, rabbit, unique, wait_until};
+use crate::harness::{Proc, Servers, manual, rabbit, unique, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 struct Step {
@@ -15,8 +15,8 @@ struct Step {
 
 fn steps(page: &'static str) -> Vec<Step> {
     let mut steps = Vec::new();
-    for block in page.split("```console\n").skip(1) {
-        for line in block.lines().take_while(|line| *line != "```") {
+    for block in manual::blocks(page, "console") {
+        for line in block.lines() {
             match line.strip_prefix("$ ") {
                 Some(command) => steps.push(Step { command, output: Vec::new() }),
                 None => steps.last_mut().expect("a block begins with a command").output.push(line),
@@ -92,7 +92,7 @@ fn own_virtual_host() -> String {
 fn the_dry_run_example_in_the_routes_manual_prints_the_documented_output() {
     let page = include_str!("../../docs/routes.md");
     let mut world = World::new();
-    world.configure(page.split_once("```toml").unwrap().1.split_once("```").unwrap().0);
+    world.configure(manual::block(page, "toml"));
     world.sql("select outbox_append('order.paid', '{}')");
     follow(&world, page);
 }

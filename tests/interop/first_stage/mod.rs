@@ -7,10 +7,10 @@ use std::fs;
 use tempfile::TempDir;
 
 use crate::harness::{
-    AmqpValue, ExchangeType, Message, Postgres, PostgresOptions, Proc, Rabbit, breakable, rabbit, unique,
-    wait_until,
+    AmqpValue, ExchangeType, Message, Postgres, PostgresOptions, Proc, Rabbit, breakable, manual, rabbit,
+    unique, wait_until,
 };
-use crate::recipes::{code_blocks, code_blocks_in, declare_recommended_queue};
+use crate::recipes::{code_blocks, declare_recommended_queue};
 use crate::world::{DEADLINE, OUTBOXD, World, init, servers_env};
 
 const PAGE: &str = include_str!("../../../docs/first-stage.md");
@@ -45,7 +45,7 @@ impl Shop {
     }
 
     fn on(rabbit: &Rabbit) -> Shop {
-        let [grant, method, executor] = code_blocks_in(PAGE, "Publish, then mark")[..] else {
+        let [grant, method, executor] = manual::blocks_under(PAGE, "Publish, then mark")[..] else {
             panic!("the recipe must have three code blocks");
         };
         let folder = TempDir::new().unwrap();
@@ -53,7 +53,7 @@ impl Shop {
         fs::write(folder.path().join("Shop.java"), source).unwrap();
 
         let (vhost, user) = (unique("shop"), unique("publisher"));
-        let permissions = code_blocks_in(PRIVILEGES, "RabbitMQ")[0].split('\'').skip(1).step_by(2);
+        let permissions = manual::blocks_under(PRIVILEGES, "RabbitMQ")[0].split('\'').skip(1).step_by(2);
         rabbit.add_vhost(&vhost);
         rabbit.add_user(&user, &user);
         rabbit.set_permissions(&vhost, &user, Vec::from_iter(permissions).try_into().unwrap());
@@ -63,10 +63,10 @@ impl Shop {
         let postgres = Postgres::start(&PostgresOptions::default());
         let mut world = World::on(postgres.database_from("outbox", init), &url_as("guest"));
         world.sql(&world.outboxd(&["replay", "--print-schema"]).stdout);
-        world.sql(code_blocks_in(PRIVILEGES, "PostgreSQL")[0]);
+        world.sql(manual::blocks_under(PRIVILEGES, "PostgreSQL")[0]);
         world.sql("grant outbox_purger to outbox_relay");
         world.sql(grant);
-        world.configure(code_blocks_in(DEPLOY, "Checklist for production")[0]);
+        world.configure(manual::blocks_under(DEPLOY, "Checklist for production")[0]);
         world.broker.declare_exchange(EXCHANGE, ExchangeType::Topic);
         Shop { world, postgres, publisher_url: url_as(&user), folder }
     }
@@ -176,7 +176,7 @@ fn the_inbox_drops_the_duplicate_after_a_crash_before_the_mark() {
     assert_eq!(format!("{:?}", messages[0]), format!("{expected:?}"));
 
     assert_eq!(shop.world.outboxd(&["init", "--inbox"]).code, Some(0));
-    shop.world.sql(code_blocks_in(PRIVILEGES, "PostgreSQL")[1]);
+    shop.world.sql(manual::blocks_under(PRIVILEGES, "PostgreSQL")[1]);
     shop.world.sql("set role outbox_consumer");
     for message in &messages {
         shop.world.sql(

@@ -6,8 +6,7 @@ mod order;
 mod project;
 mod roles;
 
-use crate::harness::{Database, Servers};
-use crate::recipes::code_blocks_in;
+use crate::harness::{Database, Servers, manual};
 use crate::world::World;
 use project::{PAGE, PAYLOAD, Project};
 
@@ -179,7 +178,7 @@ fn the_drizzle_recipe_takes_an_event_to_the_broker_on_drizzle_1() {
 /// Gives the outbox the manual's roles, and moves it into its own schema.
 fn move_outbox(world: &mut World) {
     roles::create(world, "event_outbox");
-    world.sql(&roles::rename(code_blocks_in(PAGE, "Move an existing outbox")[0], &world.database));
+    world.sql(&roles::rename(manual::blocks_under(PAGE, "Move an existing outbox")[0], &world.database));
 
     let sql = "select array(select proname::text from pg_proc where pronamespace = 'public'::regnamespace)";
     let left: Vec<String> = world.client.query_one(sql, &[]).unwrap().get(0);
@@ -210,7 +209,7 @@ fn an_outbox_that_is_moved_for_drizzle_keeps_its_privileges_and_its_replays() {
 /// The partitions stay in `public`, where only the recipe's filter keeps `push` from dropping them.
 #[test]
 fn an_outbox_that_is_moved_for_drizzle_keeps_its_partitions() {
-    let layout = code_blocks_in(include_str!("../../../docs/database.md"), "Partition the table")[0];
+    let layout = manual::blocks_under(include_str!("../../../docs/database.md"), "Partition the table")[0];
     let drizzle = || Project::new("Drizzle", "drizzle");
     for project in [drizzle(), drizzle().with_packages("drizzle-1")] {
         let mut world = empty_world();

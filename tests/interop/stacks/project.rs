@@ -10,8 +10,7 @@ use std::path::Path;
 use tempfile::TempDir;
 
 use crate::cargo;
-use crate::harness::{Database, Proc, Servers};
-use crate::recipes::code_blocks_in;
+use crate::harness::{Database, Proc, Servers, manual};
 use crate::world::{DEADLINE, OUTBOXD};
 
 pub const PAGE: &str = include_str!("../../../docs/stacks.md");
@@ -35,7 +34,7 @@ impl Project {
 
     /// Works like [`Project::new`], and numbers the blocks through all these recipes.
     pub fn of_recipes(headings: &[&str], folder: &str) -> Project {
-        let blocks = Vec::from_iter(headings.iter().flat_map(|heading| code_blocks_in(PAGE, heading)));
+        let blocks = Vec::from_iter(headings.iter().flat_map(|heading| manual::blocks_under(PAGE, heading)));
         let (copy, mut used) = (TempDir::new().unwrap(), BTreeSet::new());
         let original = Path::new(ROOT).join("tests/interop/stacks").join(folder);
         copy_folder(&original, copy.path(), &mut |line| fill_in(line, &blocks, &mut used));

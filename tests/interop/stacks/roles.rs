@@ -1,7 +1,6 @@
 //! The roles of `docs/privileges.md`. The tests share a server, so each role's name ends with that of its database.
 
-use crate::harness::Database;
-use crate::recipes::code_blocks_in;
+use crate::harness::{Database, manual};
 use crate::world::World;
 
 const PAGE: &str = include_str!("../../../docs/privileges.md");
@@ -21,7 +20,8 @@ pub fn url(role: &str, database: &Database) -> String {
 pub fn create(world: &mut World, table: &str) {
     let schema = table.split_once('.').map_or("public", |(schema, _)| schema);
     let replays = world.outboxd(&["replay", "--print-schema", "--table", table]).stdout;
-    let grants = code_blocks_in(PAGE, "PostgreSQL")[0].replace("schema public", &format!("schema {schema}"));
+    let grants =
+        manual::blocks_under(PAGE, "PostgreSQL")[0].replace("schema public", &format!("schema {schema}"));
     let grants = rename(&grants, &world.database);
     world.sql(&format!("{replays} set search_path = {schema}; {grants} reset search_path"));
 }

@@ -1,26 +1,23 @@
 //! The privileges that the manual grants to each role are enough for its work, and allow nothing more.
 
-use std::fs;
-
 use postgres::{Client, NoTls};
 
 use super::{Told, run};
-use crate::harness::{Broker, ExchangeType, Postgres, PostgresOptions, Servers, rabbit};
+use crate::harness::{Broker, ExchangeType, Postgres, PostgresOptions, Servers, manual, rabbit};
 use crate::world::{World, database_env, init, servers_env};
 
-/// Returns the text between two marks in the manual, without its code fence.
-fn block(name: &str) -> String {
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/privileges.md")).unwrap();
-    let (_, rest) = page.split_once(&format!("<!-- {name} -->")).unwrap();
-    let (block, _) = rest.split_once(&format!("<!-- /{name} -->")).unwrap();
-    block.lines().filter(|line| !line.starts_with("```")).collect::<Vec<_>>().join("\n")
+/// Returns the code block after this mark in the manual.
+fn block(mark: &str, language: &str) -> &'static str {
+    let (_, rest) =
+        include_str!("../../../docs/privileges.md").split_once(&format!("<!-- {mark} -->")).unwrap();
+    manual::block(rest, language)
 }
 
 /// Creates the manual's database roles.
 pub fn grant_as_documented(world: &mut World) {
     let replays = world.outboxd(&["replay", "--print-schema"]).stdout;
     world.sql(&replays);
-    world.sql(&block("database grants"));
+    world.sql(block("database grants", "sql"));
 }
 
 /// Runs a statement that must fail, and returns its SQLSTATE.
@@ -37,7 +34,7 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     // The whole block must work in a database that has no inbox.
     grant_as_documented(&mut world);
     assert_eq!(run(&["init", "--inbox"], &database_env(&url)).code, Some(0));
-    world.sql(&block("consumer grants"));
+    world.sql(block("consumer grants", "sql"));
     let url_of = |role: &str| url.replace("postgres@", &format!("{role}@"));
     let session = |role: &str| Client::connect(&url_of(role), NoTls).unwrap();
     let queue = world.queue();
@@ -138,7 +135,7 @@ mod slow {
     #[test]
     fn the_documented_permissions_let_the_broker_user_publish_to_its_exchanges_only() {
         let rabbit = rabbit();
-        for line in block("broker grants").lines().filter(|line| !line.trim().is_empty()) {
+        for line in block("broker grants", "sh").lines().filter(|line| !line.trim().is_empty()) {
             let words: Vec<&str> = line.split_whitespace().map(|word| word.trim_matches('\'')).collect();
             assert_eq!(words[0], "rabbitmqctl", "{line}");
             rabbit.ctl(&words[1..]);

@@ -4,7 +4,7 @@ use super::Told;
 use super::grants::grant_as_documented;
 use crate::harness::{
     AmqpValue, ExchangeDeclareOptions, ExchangeType, FieldTable, Pooler, Postgres, PostgresOptions, Servers,
-    unique,
+    manual, unique,
 };
 use crate::world::{DEADLINE, World, init};
 
@@ -65,7 +65,7 @@ fn check_warns_of_an_unlogged_outbox_or_source() {
 #[test]
 fn check_warns_of_unlogged_partitions_at_any_level_and_names_only_the_first() {
     let page = include_str!("../../../docs/database.md");
-    let layout = page.split("```sql\n").nth(1).unwrap().split("```").next().unwrap();
+    let layout = manual::block(page, "sql");
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     world.sql(layout);
     init(&world.database.url);
@@ -117,15 +117,7 @@ fn check_warns_of_an_asynchronous_role_only_if_it_may_write_events() {
         grant insert on event_outbox to outbox_relay;
         create role other login; alter role other set synchronous_commit = off",
     );
-    world.configure(
-        include_str!("../../../docs/sources.md")
-            .split("```toml")
-            .nth(1)
-            .unwrap()
-            .split("```")
-            .next()
-            .unwrap(),
-    );
+    world.configure(manual::block(include_str!("../../../docs/sources.md"), "toml"));
     Told::of(&world, &[]).is("durability", "ok", &["found no"]);
 
     for (role, grant) in [

@@ -2,14 +2,13 @@
 
 use super::rotation::Guarded;
 use super::{Folder, PASSWORD, changed, ends};
-use crate::harness::Proc;
+use crate::harness::{Proc, manual};
 use crate::world::{OUTBOXD, World};
 
 /// Writes the first TOML block below this heading to a file, and returns its path.
 fn recipe(folder: &Folder, heading: &str) -> String {
-    let (_, section) =
-        include_str!("../../../docs/connections.md").split_once(&format!("### {heading}")).unwrap();
-    folder.write("o.toml", section.split_once("```toml").unwrap().1.split_once("```").unwrap().0)
+    let section = manual::section(include_str!("../../../docs/connections.md"), heading);
+    folder.write("o.toml", manual::block(section, "toml"))
 }
 
 /// Writes a mock program into the folder. The folder is the whole PATH, so no real tool can run.
@@ -21,7 +20,7 @@ fn mock(folder: &Folder, name: &str, script: &str) {
 #[test]
 fn the_documented_oauth_password_command_lets_the_relay_log_in_to_the_broker() {
     let (mut world, folder) = (World::new(), Folder::new());
-    let (file, path) = (recipe(&folder, "RabbitMQ"), folder.path(""));
+    let (file, path) = (recipe(&folder, "RabbitMQ with OAuth 2"), folder.path(""));
     let right = url::Url::parse(&world.amqp_url).unwrap().password().unwrap().to_owned();
     mock(&folder, "curl", &format!(r#"echo '{{"access_token":"{right}"}}'"#));
     mock(&folder, "jq", r#"IFS='"' read -r _ key _ value _ && [ "$2" = ".$key" ] && echo "$value""#);
@@ -51,9 +50,9 @@ mod slow {
         // Like the clouds' servers, this one asks for the token as a cleartext password.
         let mut guarded = Guarded::new("password");
         for (heading, tool, arguments) in [
-            ("Amazon RDS", "aws", "'rds generate-db-auth-token '*--hostname*--port*--username*"),
+            ("Amazon RDS and Aurora", "aws", "'rds generate-db-auth-token '*--hostname*--port*--username*"),
             ("Google Cloud SQL", "gcloud", "'sql generate-login-token'"),
-            ("Azure", "az", "'account get-access-token '*oss-rdbms*accessToken*tsv"),
+            ("Azure Database for PostgreSQL", "az", "'account get-access-token '*oss-rdbms*accessToken*tsv"),
         ] {
             let folder = Folder::new();
             let (file, path) = (recipe(&folder, heading), folder.path(""));

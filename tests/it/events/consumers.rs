@@ -10,7 +10,7 @@ use outboxd::config::{Config, Given, Origin, parse_toml};
 use outboxd::relay::Stage1;
 use serde_json::{Value, json};
 
-use crate::harness::{AmqpValue, unique, wait_until};
+use crate::harness::{AmqpValue, manual, unique, wait_until};
 use crate::world::{DEADLINE, World};
 
 const ID: &str = "01ARZ3NDEKTSV4RRFFQ69G5FAV";
@@ -157,9 +157,9 @@ fn every_toml_example_on_the_consumers_page_is_a_valid_configuration() {
         include_str!("../../../docs/routes.md"),
         include_str!("../../../docs/sources.md"),
     ];
-    for block in pages.iter().flat_map(|page| page.split("```toml").skip(1)) {
+    for block in pages.iter().flat_map(|page| manual::blocks(page, "toml")) {
         let builder = Config::new("postgres://h/d", "amqp://h").unwrap().builder();
-        builder.toml(block.split("```").next().unwrap()).unwrap().build().unwrap();
+        builder.toml(block).unwrap().build().unwrap();
     }
 }
 

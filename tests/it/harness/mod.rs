@@ -14,6 +14,7 @@ mod certificates;
 mod database;
 mod guard;
 mod hostile;
+pub mod manual;
 mod nodes;
 mod pooler;
 mod postgres;

@@ -6,7 +6,7 @@ use std::path::Path;
 use serde_json::Value;
 
 use crate::check::grants::grant_as_documented;
-use crate::harness::{Output, Postgres, Proc, Servers, wait_until};
+use crate::harness::{Output, Postgres, Proc, Servers, manual, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
 
 const FAQ: &str = include_str!("../../../docs/faq.md");
@@ -18,11 +18,6 @@ fn code(part: &str) -> &'static str {
         .flat_map(|text| text.split('`').skip(1).step_by(2))
         .find(|it| it.contains(part))
         .expect(part)
-}
-
-/// Returns the page's first code block in this language.
-fn block(page: &'static str, language: &str) -> &'static str {
-    page.split("```").find_map(|it| it.strip_prefix(language)).unwrap()
 }
 
 /// Runs a command line with only these variables.
@@ -55,14 +50,14 @@ fn bodies(world: &World, queue: &str) -> Vec<String> {
 fn with_each_layout(test: impl Fn(&mut World)) {
     let (_, partitions) =
         include_str!("../../../docs/database.md").split_once("## Partition the table").unwrap();
-    for layout in ["", block(partitions, "sql")] {
+    for layout in ["", manual::block(partitions, "sql")] {
         let server = Postgres::start(&Default::default());
         let mut world = World::on(server.database(), Servers::shared().amqp_url());
         world.sql(layout);
         assert_eq!(world.outboxd(&["init", "--notify"]).code, Some(0));
         grant_as_documented(&mut world);
         world.sql("create table outbox_messages (id int, type text, content text, processed_at timestamptz)");
-        world.configure(block(include_str!("../../../docs/sources.md"), "toml"));
+        world.configure(manual::block(include_str!("../../../docs/sources.md"), "toml"));
         test(&mut world);
     }
 }
@@ -142,7 +137,8 @@ fn removing_outboxd_beside_a_writer_leaves_each_row_of_a_source_pending_or_publi
     world.sql("create table outbox_messages (id serial, type text, content text, processed_at timestamptz)");
     // An event waits in the outbox for a second, so that the next step finds it there.
     let settings = "min_age = '1s'\n";
-    world.configure(&format!("{settings}{}", block(include_str!("../../../docs/sources.md"), "toml")));
+    world
+        .configure(&format!("{settings}{}", manual::block(include_str!("../../../docs/sources.md"), "toml")));
     let mut relay = Some(world.start(&["--interval", "50ms"]));
     for (number, step) in steps.into_iter().enumerate() {
         world.sql(&format!("insert into outbox_messages (type, content) values ('{queue}', '{number}')"));
@@ -165,7 +161,7 @@ fn removing_outboxd_beside_a_writer_leaves_each_row_of_a_source_pending_or_publi
                     serde_json::from_str(&world.outboxd(&["status", "--json"]).stdout).unwrap();
                 ["WAITING", "FAILED", "DEAD"].iter().all(|it| status["counts"][it] == 0).then_some(())
             }),
-            _ => world.sql(block(answer, "sql")),
+            _ => world.sql(manual::block(answer, "sql")),
         }
     }
     let done =
@@ -235,7 +231,7 @@ mod slow {
             assert_eq!(world.outboxd(&["init", "--inbox"]).code, Some(0));
             world.sql("alter table outbox_messages owner to outbox_writer");
 
-            world.sql(block(FAQ, "sql"));
+            world.sql(manual::block(FAQ, "sql"));
             // A consumer may share the database, and still need its inbox.
             world.sql("select from event_inbox, event_inbox_purged");
             world.sql(code("event_inbox"));

@@ -3,11 +3,12 @@
 use serde_json::{Value, json};
 
 use super::App;
+use crate::harness::manual;
 
 /// Returns a world whose source has the keys of the first TOML block under this heading of the page.
 fn app_with_recipe(heading: &str) -> App {
     let (_, section) = include_str!("../../../docs/migrating.md").split_once(heading).unwrap();
-    let recipe = section.split("```").nth(1).unwrap().strip_prefix("toml\n").unwrap();
+    let recipe = manual::block(section, "toml");
     let mut app = App::new(&[]);
     app.sql(
         "create table outbox (id serial primary key, type text, payload text, \

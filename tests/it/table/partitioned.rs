@@ -7,7 +7,7 @@ use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
 
 use super::shapes::{complaints, init};
-use crate::harness::{Proc, Servers, wait_until};
+use crate::harness::{Proc, Servers, manual, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, database_env, outboxd_on, servers_env};
 
 const COMPLETED: &str = "table event_outbox has what it lacked\n";
@@ -20,7 +20,7 @@ const HASH: &str = "hash (id); alter table event_outbox add primary key (id);
 /// Returns the SQL of the partitioned table in the manual.
 pub fn layout() -> &'static str {
     let page = include_str!("../../../docs/database.md");
-    page.split_once("```sql").unwrap().1.split_once("```").unwrap().0
+    manual::block(page, "sql")
 }
 
 /// Returns SQL for the manual's columns with `rest` as the partitioning.

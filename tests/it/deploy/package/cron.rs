@@ -2,6 +2,8 @@
 
 use std::fs;
 
+use crate::harness::manual;
+
 const DEPLOY: &str = include_str!("../../../../docs/deploy.md");
 
 #[derive(Debug, PartialEq)]
@@ -18,8 +20,8 @@ impl Recipe<'_> {
     fn of_manual() -> Recipe<'static> {
         let (_, section) = DEPLOY.split_once("## From cron").unwrap();
         Recipe {
-            setup: code_block(section, "sh").lines().collect(),
-            crontab: code_block(section, "text").lines().collect(),
+            setup: manual::block(section, "sh").lines().collect(),
+            crontab: manual::block(section, "text").lines().collect(),
             grant: grant_in(section),
         }
     }
@@ -31,10 +33,6 @@ impl Recipe<'_> {
             grant: grant_in(file),
         }
     }
-}
-
-fn code_block<'a>(text: &'a str, language: &str) -> &'a str {
-    text.split_once(&format!("```{language}\n")).unwrap().1.split_once("```").unwrap().0
 }
 
 fn grant_in(text: &str) -> &str {
@@ -102,7 +100,7 @@ mod slow {
         let (queue, exchange) = (world.queue(), unique("orders"));
         world.broker.declare_exchange(&exchange, ExchangeType::Topic);
         world.broker.bind(&queue, &exchange, "order.#");
-        fs::write(below_root(CONFIGURATION), code_block(DEPLOY, "toml").replace("orders", &exchange))
+        fs::write(below_root(CONFIGURATION), manual::block(DEPLOY, "toml").replace("orders", &exchange))
             .unwrap();
 
         let [_, group] = unprivileged_ids();

@@ -3,16 +3,10 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::harness::{Message, Output, Proc};
+use crate::harness::{Message, Output, Proc, manual};
 use crate::released::releases;
 use crate::rust::compile::compile;
 use crate::world::{DEADLINE, World, init, servers_env};
-
-/// Returns the page's code blocks whose first line begins with `language`.
-fn blocks<'a>(page: &'a str, language: &str) -> Vec<&'a str> {
-    let blocks = page.split("```").skip(1).step_by(2).filter(|block| block.starts_with(language));
-    blocks.map(|block| block.split_once('\n').unwrap().1).collect()
-}
 
 /// Compiles a first program, with its two URLs taken from the environment.
 fn first_program(name: &str, source: &str) -> PathBuf {
@@ -40,7 +34,7 @@ fn assert_publishes(program: &Path, queue: &str) -> World {
 
 #[test]
 fn the_program_of_the_readme_publishes_its_event_or_fails_in_words() {
-    let program = first_program("readme", blocks(include_str!("../../../../README.md"), "rust")[0]);
+    let program = first_program("readme", manual::blocks(include_str!("../../../../README.md"), "rust")[0]);
     let world = assert_publishes(&program, "order.created");
     world.broker.delete_queue("order.created");
     for (amqp_url, words) in [
@@ -57,7 +51,7 @@ fn the_program_of_the_readme_publishes_its_event_or_fails_in_words() {
 #[test]
 fn the_first_program_of_the_rustdoc_publishes_its_event() {
     let page = include_str!("../../../../src/lib.rs").replace("//!", "");
-    assert_publishes(&first_program("rustdoc", blocks(&page, "no_run")[0]), "order.paid");
+    assert_publishes(&first_program("rustdoc", manual::blocks(&page, "no_run")[0]), "order.paid");
 }
 
 /// The page's `main` needs a pool, which is not among our dependencies. `make interop` runs that block too.
@@ -70,7 +64,7 @@ fn the_service_of_the_manual_and_its_test_publish_their_events() {
             Ok(relay.flush(Duration::MAX)?)
         }
     "#;
-    let printed = blocks(include_str!("../../../../docs/rust.md"), "rust").into_iter();
+    let printed = manual::blocks(include_str!("../../../../docs/rust.md"), "rust").into_iter();
     let source: String = printed.map(|block| if block.contains("r2d2") { main } else { block }).collect();
     let source = source.replace(":9790", ":0");
     assert_publishes(&compile("manual", &source, &[]), "order.paid");

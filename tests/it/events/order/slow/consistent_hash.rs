@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-use crate::harness::{AmqpValue, ExchangeType, Rabbit, RabbitOptions};
+use crate::harness::{AmqpValue, ExchangeType, Rabbit, RabbitOptions, manual};
 use crate::world::World;
 
 #[test]
@@ -21,7 +21,7 @@ fn a_consistent_hash_exchange_keeps_each_key_in_one_queue_and_in_order() {
         world.broker.bind(queue, "orders", "1");
     }
     let page = include_str!("../../../../../docs/scaling.md");
-    world.configure(page.split_once("```toml").unwrap().1.split_once("```").unwrap().0);
+    world.configure(manual::block(page, "toml"));
     let append = "select outbox_append('order.' || n % 7, n::text, 'key-' || n % 50) from generate_series(0, 499) as n";
     world.sql(append);
 
