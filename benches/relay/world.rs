@@ -206,13 +206,11 @@ pub fn delayed(url: &str, round_trip_ms: u64) -> (String, Option<Proxy>) {
     if round_trip_ms == 0 {
         return (url.into(), None);
     }
-    let mut url = url::Url::parse(url).unwrap();
-    let proxy = Proxy::to(url.port().unwrap());
+    let (proxy, url) = Proxy::in_front_of(url);
     for direction in [Direction::ToServer, Direction::ToClient] {
         proxy.delay(direction, Duration::from_millis(round_trip_ms) / 2);
     }
-    url.set_port(Some(proxy.port())).unwrap();
-    (url.into(), Some(proxy))
+    (url, Some(proxy))
 }
 
 /// Hex text, which hardly compresses. Events can share it, since neither server compresses across them.

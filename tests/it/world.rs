@@ -221,19 +221,15 @@ impl World {
 
     /// Routes this world's relays to the broker through a proxy. The test's own connection bypasses it.
     pub fn proxy_broker(&mut self) -> Proxy {
-        let mut url = url::Url::parse(&self.amqp_url).unwrap();
-        let proxy = Proxy::to(url.port().unwrap_or(5672));
-        url.set_port(Some(proxy.port())).unwrap();
-        self.amqp_url = url.into();
+        let (proxy, url) = Proxy::in_front_of(&self.amqp_url);
+        self.amqp_url = url;
         proxy
     }
 
     /// Routes this world's relays to the database through a proxy. The test's own session bypasses it.
     pub fn proxy_database(&mut self) -> Proxy {
-        let mut url = url::Url::parse(&self.database.url).unwrap();
-        let proxy = Proxy::to(url.port().unwrap_or(5432));
-        url.set_port(Some(proxy.port())).unwrap();
-        self.database.url = url.into();
+        let (proxy, url) = Proxy::in_front_of(&self.database.url);
+        self.database.url = url;
         proxy
     }
 

@@ -17,13 +17,6 @@ fn with_window(shop: &Shop, window: usize) -> Config {
     config
 }
 
-fn proxied(shop: &Shop) -> (Proxy, String) {
-    let mut url = url::Url::parse(&shop.world.amqp_url).unwrap();
-    let proxy = Proxy::to(url.port().unwrap());
-    url.set_port(Some(proxy.port())).unwrap();
-    (proxy, url.into())
-}
-
 #[test]
 fn a_refused_event_blocks_its_ordering_key_also_in_a_resumed_replay() {
     let mut shop = Shop::with(8);
@@ -52,7 +45,8 @@ fn replay_limits_each_window_to_window_bytes() {
 #[test]
 fn a_replay_fails_without_skipping_events_if_the_broker_or_the_queue_or_the_lock_is_lost() {
     let mut shop = Shop::with(10);
-    let ((proxy, url), mut config) = (proxied(&shop), with_window(&shop, 2));
+    let (proxy, url) = Proxy::in_front_of(&shop.world.amqp_url);
+    let mut config = with_window(&shop, 2);
     config.broker.url = Secret::new(url);
     config.routing.fallback.unroutable = Unroutable::Accept;
     let replay = Replay::to(&shop.queue);
@@ -151,7 +145,9 @@ fn a_replay_reports_events_that_are_purged_while_it_runs_as_gone() {
 #[test]
 fn a_reconnecting_replay_tries_the_lost_node_last() {
     let shop = Shop::with(12);
-    let ((one, url), (other, _), mut config) = (proxied(&shop), proxied(&shop), with_window(&shop, 1));
+    let (one, url) = Proxy::in_front_of(&shop.world.amqp_url);
+    let (other, _) = Proxy::in_front_of(&shop.world.amqp_url);
+    let mut config = with_window(&shop, 1);
     let port = format!(":{}", one.port());
     config.broker.url = Secret::new(url.replace(&port, &format!("{port},127.0.0.1:{}", other.port())));
     let replayed = Replay::to(&shop.queue).run(&config, |_| {
@@ -218,7 +214,7 @@ mod slow {
         shop.handled("id <= 300");
         let pooler = Pooler::to(url::Url::parse(&shop.world.database.url).unwrap().port().unwrap(), &[]);
         shop.world.database.url = pooler.url(&shop.world.database.name);
-        let (proxy, url) = proxied(&shop);
+        let (proxy, url) = Proxy::in_front_of(&shop.world.amqp_url);
         let flags = "--window 10 --rate 100 --publish-timeout 5m";
         let replay = shop.start(&format!("AMQP_URL={url} exec {REPLAY} {flags} --ids <({AUDIT} --json)"));
         let first = shop.world.broker.drain(&shop.queue, 20, DEADLINE);

@@ -4,7 +4,7 @@
 use std::fs;
 use std::time::{Duration, Instant};
 
-use crate::harness::{Direction, Output, Postgres, PostgresOptions, Proc, Proxy, Servers, wait_until};
+use crate::harness::{Direction, Output, Postgres, PostgresOptions, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
 
 /// This is far less than the 20 s that a call to a silent database may otherwise take.
@@ -14,13 +14,6 @@ const SOON: Duration = Duration::from_secs(13);
 const LINGER: &str = "create function linger() returns trigger language plpgsql as $$
     begin perform pg_sleep(60); return new;
     exception when query_canceled then perform pg_sleep(60); return new; end $$";
-
-/// Routes the world's broker connection through a proxy, which the test can silence.
-fn way(world: &mut World) -> Proxy {
-    let proxy = Proxy::to(url::Url::parse(&world.amqp_url).unwrap().port().unwrap());
-    world.amqp_url = format!("amqp://guest:guest@127.0.0.1:{}/%2F?heartbeat=60", proxy.port());
-    proxy
-}
 
 fn start(world: &World, arguments: &[&str]) -> Proc {
     let environment = world.env();
@@ -96,7 +89,8 @@ mod slow {
     #[test]
     fn once_gives_up_on_a_silent_broker_after_max_duration_plus_grace() {
         let mut world = World::new();
-        let (queue, proxy) = (world.queue(), way(&mut world));
+        let (queue, proxy) = (world.queue(), world.proxy_broker());
+        world.amqp_url += "?heartbeat=60";
         world.insert_many(&queue, 1000);
         // The proxy drops the confirms only after the connection is open and has published.
         let slowly = ["--batch-rows", "1", "--window", "1", "--json"];

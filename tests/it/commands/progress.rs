@@ -56,8 +56,7 @@ fn once_shows_a_progress_line_on_a_terminal_and_erases_it_at_the_end() {
     world.insert_many(&queue, 30);
     slow_down(&mut world, "update");
     // The broker is silent until the total is drawn: an event that is settled during the count may be counted twice.
-    let proxy = Proxy::to(url::Url::parse(&world.amqp_url).unwrap().port().unwrap());
-    world.amqp_url = super::changed(&world.amqp_url, |url| url.set_port(Some(proxy.port())).unwrap());
+    let proxy = world.proxy_broker();
     proxy.stall(Direction::ToClient);
     let (told, took) = on_a_terminal(&world, "once --batch-rows 5 --open-timeout 1m", 75, |terminal| {
         wait_for_drawing(terminal, " of about 61, ");

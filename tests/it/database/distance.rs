@@ -7,8 +7,8 @@ use std::time::Duration;
 use outboxd::config::Config;
 use outboxd::relay::{Happening, Relay, Stop};
 
-use super::{TERMINATE_CLAIMS, behind_a_proxy, port, with_port};
-use crate::harness::{Direction, Proxy, wait_until};
+use super::{TERMINATE_CLAIMS, behind_a_proxy};
+use crate::harness::{Direction, wait_until};
 use crate::world::{DEADLINE, World};
 
 #[test]
@@ -122,8 +122,7 @@ mod slow {
     fn the_publish_window_grows_for_a_distant_broker_unless_the_window_flag_is_given() {
         for (options, expected) in [(&[][..], 257..=2000), (&["--window", "256"], 1..=256)] {
             let mut world = World::new();
-            let (queue, proxy) = (world.queue(), Proxy::to(port(&world.amqp_url)));
-            world.amqp_url = with_port(&world.amqp_url, proxy.port());
+            let (queue, proxy) = (world.queue(), world.proxy_broker());
             proxy.delay(Direction::ToClient, Duration::from_millis(400));
             world.insert_many(&queue, 12_000);
             let _relay = world.start(&[&["--workers", "1", "--publish-timeout", "5s"], options].concat());

@@ -70,8 +70,7 @@ impl Batch {
     }
 
     fn held(mut world: World, options: &[&str], held: Direction) -> Batch {
-        let broker = Proxy::to(port(&world.amqp_url));
-        world.amqp_url = with_port(&world.amqp_url, broker.port());
+        let broker = world.proxy_broker();
         let queue = world.queue();
         world.insert(&queue, "{}");
         let relay = world.start(&[&RUN[..], options].concat());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use outboxd::config::Config;
 use outboxd::relay::{Answer, Relay, Stage1, Stop};
 
-use crate::harness::{Direction, Proxy, wait_until};
+use crate::harness::{Direction, wait_until};
 use crate::world::{DEADLINE, World};
 
 const REFUSE: &str =
@@ -61,10 +61,7 @@ fn stage_1_sends_a_new_event_with_a_reused_row_id_but_does_not_resend_the_old_on
 fn a_confirm_from_a_lost_claim_does_not_mark_a_new_event_with_the_same_row_id() {
     let mut world = World::new();
     let queue = world.queue();
-    let mut url = url::Url::parse(&world.amqp_url).unwrap();
-    let road = Proxy::to(url.port().unwrap());
-    url.set_port(Some(road.port())).unwrap();
-    world.amqp_url = url.into();
+    let road = world.proxy_broker();
     let relay = Relay::start(Config { interval: Duration::from_millis(100), ..config(&world) }).unwrap();
     let published = |world: &mut World| {
         world.wait_for_published(1);

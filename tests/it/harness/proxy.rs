@@ -92,6 +92,15 @@ impl Proxy {
         Proxy::start(port, false)
     }
 
+    /// Returns a proxy for the server of this URL, and the URL that reaches the server through that proxy.
+    pub fn in_front_of(url: &str) -> (Proxy, String) {
+        let mut url = url::Url::parse(url).unwrap();
+        let default_port = if url.scheme() == "amqp" { 5672 } else { 5432 };
+        let proxy = Proxy::to(url.port().unwrap_or(default_port));
+        url.set_port(Some(proxy.port())).unwrap();
+        (proxy, url.into())
+    }
+
     /// A proxy for a broker without TLS. It forwards its clients' frames only when they are complete, and can `mute`.
     pub fn to_broker(port: u16) -> Proxy {
         Proxy::start(port, true)

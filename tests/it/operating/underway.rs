@@ -1,20 +1,16 @@
 //! Commands that run while a relay has events in flight.
 
 use serde_json::json;
-use url::Url;
 
 use super::{json, says, write_keyed};
 use crate::harness::Direction::ToClient;
-use crate::harness::{Proxy, wait_until};
+use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
 #[test]
 fn retry_and_skip_neither_wait_for_nor_change_an_event_in_flight() {
     let mut world = World::new();
-    let mut url = Url::parse(&world.amqp_url).unwrap();
-    let proxy = Proxy::to(url.port().unwrap());
-    url.set_port(Some(proxy.port())).unwrap();
-    world.amqp_url = url.into();
+    let proxy = world.proxy_broker();
     let queue = world.queue();
     let mut relay = world.start(&["--interval", "100ms", "--publish-timeout", "60s"]);
     let first = world.insert(&queue, "{}");

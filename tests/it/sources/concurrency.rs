@@ -1,7 +1,7 @@
 //! Sources that other relays, the application and its migrations use at the same time.
 
 use super::{App, DEADLINE, RUN, TABLE};
-use crate::harness::{Direction, Postgres, PostgresOptions, Proxy, Servers, wait_until};
+use crate::harness::{Direction, Postgres, PostgresOptions, Servers, wait_until};
 use crate::world::{World, init};
 
 #[test]
@@ -67,10 +67,7 @@ fn a_vacuum_full_between_two_batches_reorders_nothing() {
     // The vacuum removes the rows that were rolled back, and so gives each later row the ctid of another.
     app.sql("begin; insert into app (id) select generate_series(1, 5); rollback");
     app.sql("insert into app (key) select 'k' from generate_series(1, 30)");
-    let mut url = url::Url::parse(&app.database.url).unwrap();
-    let proxy = Proxy::to(url.port().unwrap());
-    url.set_port(Some(proxy.port())).unwrap();
-    app.database.url = url.into();
+    let proxy = app.proxy_database();
     let relay = app.start(&["--interval", "50ms", "--batch-rows", "10"]);
     wait_until("the first batch has begun", DEADLINE, || {
         is_asleep_with_lock_on(&mut app, "app").then_some(())

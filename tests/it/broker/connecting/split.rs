@@ -3,7 +3,7 @@
 use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
 
-use super::{address_of, with_port};
+use super::address_of;
 use crate::harness::{Pooler, Proxy, rabbit, unique, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::{DEADLINE, World};
@@ -47,8 +47,8 @@ fn an_error_is_reported_if_relays_of_one_table_use_different_virtual_hosts() {
 #[test]
 fn relays_on_two_addresses_of_the_same_broker_cause_no_warning() {
     let mut world = World::new();
-    let proxy = Proxy::to(address_of(&world.amqp_url).port());
-    let _other = resting(&world.database.url, &with_port(&world.amqp_url, proxy.port()));
+    let (_proxy, other_address) = Proxy::in_front_of(&world.amqp_url);
+    let _other = resting(&world.database.url, &other_address);
     assert!(locks(&mut world) > 0);
     assert!(world.outboxd(&["check"]).stdout.contains("0 errors, 0 warnings"));
 }

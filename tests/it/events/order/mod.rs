@@ -15,7 +15,7 @@ use std::collections::HashMap;
 
 use postgres::Client;
 
-use crate::harness::{Broker, ExchangeType, Proxy, Servers, unique};
+use crate::harness::{Broker, ExchangeType, Proxy, unique};
 use crate::world::World;
 
 /// Writes `count` due events with the same key, or with none, in one statement. Returns their ids in order.
@@ -85,10 +85,7 @@ impl Road {
 /// bypasses the proxy.
 fn behind_proxy() -> (World, Proxy, String) {
     let mut world = World::new();
-    let mut url = url::Url::parse(Servers::shared().amqp_url()).unwrap();
-    let proxy = Proxy::to(url.port().unwrap_or(5672));
-    url.set_port(Some(proxy.port())).unwrap();
-    world.amqp_url = url.into();
+    let proxy = world.proxy_broker();
     let queue = world.queue();
     (world, proxy, queue)
 }

@@ -29,8 +29,7 @@ fn full() -> (UnixStream, Stdio) {
 fn an_unread_log_does_not_block_publishing_and_dropped_lines_are_counted() {
     const EVENTS: i64 = 4000;
     let mut world = World::new();
-    let proxy = Proxy::to(url::Url::parse(&world.amqp_url).unwrap().port().unwrap());
-    let amqp_url = format!("amqp://guest:guest@127.0.0.1:{}/%2F", proxy.port());
+    let (proxy, amqp_url) = Proxy::in_front_of(&world.amqp_url);
     let queue = world.queue();
     let (mut reader, stderr) = full();
     let urls = Urls { amqp: amqp_url, ..Urls::of(&world) };

@@ -54,10 +54,8 @@ struct Ship {
 
 impl Ship {
     fn new(world: &World, number: usize) -> Ship {
-        let mut url = url::Url::parse(Servers::shared().amqp_url()).unwrap();
-        let proxy = Proxy::to(url.port().unwrap_or(5672));
-        url.set_port(Some(proxy.port())).unwrap();
-        let (amqp_url, batch) = (String::from(url), ["20", "35", "50"][number % 3]);
+        let (proxy, amqp_url) = Proxy::in_front_of(Servers::shared().amqp_url());
+        let batch = ["20", "35", "50"][number % 3];
         let process = Ship::launch(world, &amqp_url, batch);
         Ship { proxy, amqp_url, process, batch }
     }
