@@ -3,10 +3,8 @@
 //! In such a block, a line that begins with `$ ` is a command, and the lines below it are its output. A line `...` stands
 //! for any number of lines. Event ids, times and ages may differ.
 
-use std::path::Path;
-
-use crate::harness::{Proc, Servers, manual, rabbit, unique, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::harness::{Servers, manual, rabbit, unique, wait_until};
+use crate::world::{DEADLINE, World, run_in_shell};
 
 struct Step {
     command: &'static str,
@@ -34,9 +32,7 @@ fn follow(world: &World, page: &'static str) {
 
 /// Works like [`follow`], with further `variables`. These win over those of `world`.
 fn follow_with(world: &World, page: &'static str, variables: &[(&str, &str)]) {
-    let folder = Path::new(OUTBOXD).parent().unwrap().display();
-    let path = format!("{folder}:{}", std::env::var("PATH").unwrap());
-    let environment = [&world.env()[..], &[("PATH", &path)], variables].concat();
+    let environment = [&world.env()[..], variables].concat();
     let mut exports = String::new();
     for Step { command, output } in steps(page) {
         if command.starts_with("export ") {
@@ -45,7 +41,7 @@ fn follow_with(world: &World, page: &'static str, variables: &[(&str, &str)]) {
         }
         let command = command.replace("outboxd.toml", world.config_path());
         let script = format!("{exports}{command} 2>&1");
-        let run = || Proc::spawn("/bin/sh", &["-c", &script], &environment).wait(DEADLINE).stdout;
+        let run = || run_in_shell(&script, &environment).stdout;
         let printed = run();
         if !matches(&output, &Vec::from_iter(printed.lines())) {
             // `status` changes nothing, so a reader repeats it until a running relay has caught up.

@@ -1,7 +1,8 @@
 //! What most tests start from: an outbox in a database of its own, a broker, and the relay as a process.
 
-use std::fs;
+use std::path::Path;
 use std::time::Duration;
+use std::{env, fs};
 
 use postgres::Client;
 use tempfile::{NamedTempFile, TempPath};
@@ -60,6 +61,19 @@ pub fn servers_env<'a>(database_url: &'a str, amqp_url: &'a str) -> [(&'a str, &
 /// Runs a command of the binary on this database, without a broker.
 pub fn outboxd_on(database_url: &str, arguments: &[&str]) -> Output {
     Proc::run(OUTBOXD, arguments, &database_env(database_url), DEADLINE)
+}
+
+/// Starts a program that runs command lines, such as `sh` or `script`. In those lines, `outboxd` is the binary under
+/// test. A line must never hold the binary's path, which may have spaces or quotes.
+pub fn start_shell(program: &str, arguments: &[&str], environment: &[(&str, &str)]) -> Proc {
+    let folder = Path::new(OUTBOXD).parent().unwrap().display();
+    let path = format!("{folder}:{}", env::var("PATH").unwrap());
+    Proc::spawn(program, arguments, &[&[("PATH", path.as_str())], environment].concat())
+}
+
+/// Runs a command line with `sh`, as [`start_shell`] does.
+pub fn run_in_shell(line: &str, environment: &[(&str, &str)]) -> Output {
+    start_shell("/bin/sh", &["-c", line], environment).wait(DEADLINE)
 }
 
 /// Makes an empty outbox.

@@ -5,7 +5,7 @@ use outboxd::inbox;
 use serde_json::Value;
 
 use crate::harness::{Message, Output, Proc};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, World, start_shell};
 
 pub const AUDIT: &str = "outboxd audit --consumer billing --grace 0s";
 pub const REPLAY: &str = "outboxd replay --to $QUEUE";
@@ -86,7 +86,7 @@ impl Shop {
             ("OUTBOXD_CONFIG", self.world.config_path()),
             ("QUEUE", &self.queue),
         ];
-        Proc::spawn("bash", &["-c", &line.replace("outboxd ", &format!("'{OUTBOXD}' "))], &environment)
+        start_shell("bash", &["-c", line], &environment)
     }
 
     #[track_caller]

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::ends;
 use crate::harness::{Output, Proc, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World, database_env};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env, run_in_shell};
 
 #[test]
 fn enqueue_warns_if_the_event_type_looks_like_a_payload() {
@@ -112,11 +112,9 @@ fn enqueue_rejects_a_payload_that_is_not_utf8() {
     assert_eq!(world.count("WAITING"), 0);
 }
 
-/// Runs a shell command in which `$OUTBOXD` is the binary.
-fn shell(world: &World, script: &str) -> Output {
-    let environment =
-        [("DATABASE_URL", world.database.url.as_str()), ("OUTBOXD", OUTBOXD), ("SHELL", "/bin/sh")];
-    Proc::run("sh", &["-c", script], &environment, DEADLINE)
+/// Runs a command line. `script` takes its shell from `SHELL`.
+fn shell(world: &World, line: &str) -> Output {
+    run_in_shell(line, &[("DATABASE_URL", &world.database.url), ("SHELL", "/bin/sh")])
 }
 
 #[test]
@@ -152,11 +150,11 @@ fn enqueue_rejects_a_non_json_payload_at_a_prompt_or_with_a_json_content_type() 
     let mut world = World::new();
     // Each line runs on a terminal. `set -m` turns on job control, as in an interactive shell.
     for (line, code) in [
-        ("set -m; $OUTBOXD enqueue t {order:7}; exit", 64),
-        ("set -m; echo hello | $OUTBOXD enqueue t -; exit", 0),
-        ("$OUTBOXD enqueue t {order:7}; exit", 0),
-        ("exec $OUTBOXD enqueue t {order:7}", 0),
-        ("$OUTBOXD enqueue t {order:7} --content-type \"application/x+JSON; v=1\"", 64),
+        ("set -m; outboxd enqueue t {order:7}; exit", 64),
+        ("set -m; echo hello | outboxd enqueue t -; exit", 0),
+        ("outboxd enqueue t {order:7}; exit", 0),
+        ("exec outboxd enqueue t {order:7}", 0),
+        ("outboxd enqueue t {order:7} --content-type \"application/x+JSON; v=1\"", 64),
     ] {
         let it = shell(&world, &format!("script -qec '{line}' /dev/null"));
         assert!(it.code == Some(code) && it.stdout.contains("is not JSON"), "{line}: {it:?}");
@@ -169,7 +167,7 @@ fn a_compressed_payload_arrives_from_a_bytea_table_with_its_properties() {
     let mut world = World::new();
     let queue = world.queue();
     let script = format!(
-        "gzip -n < Cargo.toml | $OUTBOXD enqueue {queue} - --content-encoding gzip --priority 3 --correlation-id c \
+        "gzip -n < Cargo.toml | outboxd enqueue {queue} - --content-encoding gzip --priority 3 --correlation-id c \
          --reply-to r --headers '{{\"a\": 1, \"x-outboxd-priority\": 9}}'"
     );
     let refused = shell(&world, &script);

@@ -6,7 +6,7 @@ use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
 
 use crate::harness::{Output, Proc};
-use crate::world::{DEADLINE, OUTBOXD, World, outboxd_on};
+use crate::world::{DEADLINE, OUTBOXD, World, outboxd_on, start_shell};
 
 const URLS: [(&str, &str); 3] = [
     ("DATABASE_URL", "postgres://app:hunter2@127.0.0.1:1/app"),
@@ -113,8 +113,7 @@ fn a_no_break_space_in_the_config_file_is_named_in_the_error() {
 
 /// Runs the binary in a shell; `line` has its arguments and redirections.
 fn shell(world: &World, line: &str) -> Output {
-    let environment = world.env();
-    Proc::run("bash", &["-o", "pipefail", "-c", &format!("\"$0\" {line}"), OUTBOXD], &environment, DEADLINE)
+    start_shell("bash", &["-o", "pipefail", "-c", &format!("outboxd {line}")], &world.env()).wait(DEADLINE)
 }
 
 #[test]

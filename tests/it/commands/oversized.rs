@@ -1,7 +1,6 @@
 //! Too much input is refused at a stated limit, with little memory and a short error.
 
-use crate::harness::Proc;
-use crate::world::{DEADLINE, OUTBOXD, World, database_env};
+use crate::world::{World, database_env, run_in_shell};
 
 #[test]
 fn enqueue_reads_no_more_than_payload_max() {
@@ -14,9 +13,9 @@ fn enqueue_reads_no_more_than_payload_max() {
         ("1", &deep, 64, "recursion limit"),
     ] {
         let script = format!(
-            "ulimit -c 0; ulimit -v 524288; yes | head -c {bytes} | {OUTBOXD} enqueue t - --raw {flags}"
+            "ulimit -c 0; ulimit -v 524288; yes | head -c {bytes} | outboxd enqueue t - --raw {flags}"
         );
-        let output = Proc::run("sh", &["-c", &script], &database_env(&world.database.url), DEADLINE);
+        let output = run_in_shell(&script, &database_env(&world.database.url));
         assert!(output.code == Some(code) && output.stderr.contains(words), "{bytes}: {output:?}");
     }
     assert_eq!(world.count("WAITING"), 1);

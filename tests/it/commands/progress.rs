@@ -2,8 +2,8 @@
 
 use std::time::{Duration, Instant};
 
-use crate::harness::{Direction, Proc, Proxy, unique, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::harness::{Direction, Proc, unique, wait_until};
+use crate::world::{DEADLINE, World, start_shell};
 
 /// Runs a command with standard error on a terminal. Returns what it wrote there, and how long it took.
 fn on_a_terminal(
@@ -12,10 +12,10 @@ fn on_a_terminal(
     code: i32,
     meanwhile: impl FnOnce(&Proc),
 ) -> (String, Duration) {
-    let command = format!("{OUTBOXD} {arguments} >/dev/null");
+    let command = format!("outboxd {arguments} >/dev/null");
     let environment = world.env();
     let began = Instant::now();
-    let terminal = Proc::spawn("script", &["-qec", &command, "/dev/null"], &environment);
+    let terminal = start_shell("script", &["-qec", &command, "/dev/null"], &environment);
     meanwhile(&terminal);
     let output = terminal.wait(DEADLINE);
     assert_eq!(output.code, Some(code), "{output:?}");

@@ -2,14 +2,13 @@
 //!
 //! No container engine runs here. The files are read line by line, so they have to write a command as a JSON array.
 
-use std::path::Path;
-use std::{env, fs};
+use std::fs;
 
 use serde_json::Value;
 
 use crate::harness::{Proc, Servers, wait_until};
 use crate::monitoring::{address, get};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, start_shell};
 
 /// A container has its port to itself. The tests share the machine's ports.
 const FREE_PORT: (&str, &str) = ("OUTBOXD_METRICS_ADDR", "127.0.0.1:0");
@@ -43,8 +42,7 @@ fn start(entrypoint: &str, arguments: &str, environment: &[(&str, &str)]) -> Pro
     let ["tini", "--", program, arguments @ ..] = &command[..] else {
         panic!("no init process: {command:?}")
     };
-    let path = format!("{}:{}", Path::new(OUTBOXD).parent().unwrap().display(), env::var("PATH").unwrap());
-    Proc::spawn(program, arguments, &[environment, &[("PATH", &path), FREE_PORT]].concat())
+    start_shell(program, arguments, &[environment, &[FREE_PORT]].concat())
 }
 
 /// Expects valid settings, a relay that others can reach at `port` over IPv4 and IPv6, and one that stops before it is killed.

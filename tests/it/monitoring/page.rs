@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use super::{get, shown, wait_for_samples};
 use crate::harness::{unique, wait_until};
-use crate::world::{DEADLINE, World, database_env};
+use crate::world::{DEADLINE, World, database_env, run_in_shell};
 
 /// A text that would be a script, were it not escaped.
 const EVIL: &str = "<script>alert('x')</script>";
@@ -95,11 +95,8 @@ fn the_skip_command_on_the_page_unblocks_its_key_when_pasted_into_a_shell() {
     });
     let command = page.split("class=\"command\">").find(|it| it.starts_with("outboxd skip")).unwrap();
     let command = command.split("</code>").next().unwrap().replace("&amp;", "&");
-    let binary = crate::world::OUTBOXD;
-    let script = command.replacen("outboxd", binary, 1);
-    let environment = database_env(&world.database.url);
-    let done = crate::harness::Proc::run("/bin/sh", &["-c", &script], &environment, DEADLINE);
-    assert_eq!(done.code, Some(0), "{script}: {done:?}");
+    let done = run_in_shell(&command, &database_env(&world.database.url));
+    assert_eq!(done.code, Some(0), "{command}: {done:?}");
     wait_until("what was behind it is published", DEADLINE, || {
         (world.row(behind).status == "PUBLISHED").then_some(())
     });

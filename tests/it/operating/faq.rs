@@ -1,13 +1,12 @@
 //! Runs the commands and statements of `docs/faq.md`, as they are read from the page.
 
 use std::fs;
-use std::path::Path;
 
 use serde_json::Value;
 
 use crate::check::grants::grant_as_documented;
-use crate::harness::{Output, Postgres, Proc, Servers, manual, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World, init, temp_path};
+use crate::harness::{Postgres, Servers, manual, wait_until};
+use crate::world::{DEADLINE, World, init, run_in_shell, temp_path};
 
 const FAQ: &str = include_str!("../../../docs/faq.md");
 
@@ -20,15 +19,9 @@ fn code(part: &str) -> &'static str {
         .expect(part)
 }
 
-/// Runs a command line with only these variables.
-fn try_shell(command: &str, variables: &[(&str, &str)]) -> Output {
-    let folder = Path::new(OUTBOXD).parent().unwrap().to_str().unwrap();
-    Proc::run("/bin/sh", &["-c", command], &[variables, &[("PATH", folder)]].concat(), DEADLINE)
-}
-
 /// Runs a command line that must succeed, and returns its output. The command gets no broker.
 fn shell(command: &str, variables: &[(&str, &str)]) -> String {
-    let output = try_shell(command, variables);
+    let output = run_in_shell(command, variables);
     assert_eq!(output.code, Some(0), "{output:?}");
     output.stdout
 }
@@ -114,7 +107,7 @@ fn the_staging_command_leaves_production_alone_if_its_variable_is_empty() {
         ("DATABASE_URL_FILE", file.to_str().unwrap()),
         ("OUTBOXD_CONFIG", &config),
     ] {
-        let output = try_shell(code("skip --all"), &[variable]);
+        let output = run_in_shell(code("skip --all"), &[variable]);
         assert_eq!(production.count("WAITING"), 1, "{variable:?}: {output:?}");
         assert_ne!(output.code, Some(0), "{output:?}");
     }

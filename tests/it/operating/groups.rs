@@ -3,8 +3,7 @@
 use serde_json::json;
 
 use super::{DEAD, json, says, write};
-use crate::harness::Proc;
-use crate::world::{DEADLINE, OUTBOXD, World, database_env};
+use crate::world::{World, database_env, run_in_shell};
 
 /// Writes events that have failed, each under a key of its own, and returns their ids.
 fn refused(world: &mut World, status: &str, event_type: &str, errors: &[Option<&str>]) -> Vec<i64> {
@@ -25,8 +24,8 @@ fn retried_by_printed_commands(world: &mut World) -> Vec<Vec<i64>> {
     let mut groups = Vec::new();
     for pair in lines.windows(2) {
         let Some(arguments) = pair[1].strip_prefix("    outboxd retry ") else { continue };
-        let script = format!("{OUTBOXD} retry {arguments}");
-        let output = Proc::run("sh", &["-c", &script], &database_env(&world.database.url), DEADLINE);
+        let script = format!("outboxd retry {arguments}");
+        let output = run_in_shell(&script, &database_env(&world.database.url));
         assert_eq!(output.code, Some(0), "{script}: {output:?}");
         // The retry is undone, so that the next command finds the table as `status` saw it.
         let undo =

@@ -1,13 +1,12 @@
 //! Printed commands are pasted into a shell, and payloads are printed to a terminal.
 
-use crate::harness::Proc;
-use crate::world::{DEADLINE, OUTBOXD, World, database_env};
+use crate::world::{DEADLINE, World, database_env, run_in_shell, start_shell};
 
 /// Finds the first command in `text` that starts with `beginning`, and runs it in a shell without outboxd's variables.
 fn paste(text: &str, beginning: &str, end: &str) -> String {
     let (_, rest) = text.split_once(&format!("outboxd {beginning}")).unwrap_or_else(|| panic!("{text}"));
-    let command = format!("cd / && {OUTBOXD} {beginning}{}", rest.split(end).next().unwrap());
-    let output = Proc::run("sh", &["-c", &command], &[], DEADLINE);
+    let command = format!("cd / && outboxd {beginning}{}", rest.split(end).next().unwrap());
+    let output = run_in_shell(&command, &[]);
     assert_eq!(output.code, Some(0), "{command}: {output:?}");
     output.stdout
 }
@@ -18,9 +17,10 @@ fn a_payload_is_escaped_for_a_terminal_and_not_for_a_pipe() {
     world.insert("t", "\u{1b}[31mred\n\t\u{9b}0m");
     assert!(world.outboxd(&["show", "1", "--payload"]).stdout.ends_with("\u{1b}[31mred\n\t\u{9b}0m\n"));
     for (flag, expected) in [("", "\\u{1b}[31mred\r\n\t\\u{9b}0m"), ("--json", "\\u009b0m")] {
-        let command = format!("{OUTBOXD} show 1 --payload {flag}");
+        let command = format!("outboxd show 1 --payload {flag}");
         let environment = database_env(&world.database.url);
-        let shown = Proc::run("script", &["-qec", &command, "/dev/null"], &environment, DEADLINE).stdout;
+        let shown =
+            start_shell("script", &["-qec", &command, "/dev/null"], &environment).wait(DEADLINE).stdout;
         assert!(shown.contains(expected) && !shown.contains(['\u{1b}', '\u{9b}']), "{shown:?}");
     }
 }

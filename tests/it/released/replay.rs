@@ -6,8 +6,7 @@ use serde_json::Value;
 
 use super::command_line::fields;
 use super::releases::{frozen, world};
-use crate::harness::Proc;
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{World, run_in_shell};
 
 fn restored() -> World {
     let world = world();
@@ -19,9 +18,7 @@ fn restored() -> World {
 
 /// Runs a line of the shell, and returns the JSON that it prints.
 fn json(world: &World, line: &str, code: i32) -> Value {
-    let environment = world.env();
-    let output =
-        Proc::run("sh", &["-c", &line.replace("outboxd ", "\"$0\" "), OUTBOXD], &environment, DEADLINE);
+    let output = run_in_shell(line, &world.env());
     assert_eq!(output.code, Some(code), "{line}: {output:?}");
     serde_json::from_str(&output.stdout).unwrap()
 }

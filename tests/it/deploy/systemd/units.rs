@@ -1,6 +1,7 @@
 //! The units in the package.
 
 use std::fs;
+use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
@@ -31,11 +32,13 @@ fn analyze(arguments: &[&str]) -> String {
 /// Expects the units in a folder to pass `systemd-analyze verify` and `security`, when they start this binary.
 pub fn verify(units: &Path, binary: &Path) {
     let folder = tempfile::tempdir().unwrap();
+    // The binary may not exist where the package installs it, and a unit would split its real path at a space.
+    let link = folder.path().join("outboxd");
+    symlink(binary, &link).unwrap();
     let paths = UNITS.map(|name| {
         let unit = fs::read_to_string(units.join(name)).unwrap();
         let path = folder.path().join(name);
-        // The binary may not exist at the path where the package installs it.
-        fs::write(&path, unit.replace("/usr/bin/outboxd", binary.to_str().unwrap())).unwrap();
+        fs::write(&path, unit.replace("/usr/bin/outboxd", link.to_str().unwrap())).unwrap();
         path.to_str().unwrap().replace("@.", "@shop.")
     });
     let said = analyze(&[&["verify", "--man=no"][..], &paths.each_ref().map(String::as_str)].concat());
