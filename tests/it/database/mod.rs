@@ -8,6 +8,7 @@ mod full_disk;
 mod hosts;
 mod migrations;
 mod ordinary_day;
+mod overwriting;
 mod phases;
 mod plans;
 mod pooler;
