@@ -6,6 +6,7 @@ mod faq;
 mod filters;
 mod groups;
 mod lag;
+mod library;
 mod names;
 pub mod odd;
 mod printed;

@@ -54,6 +54,7 @@ fn purge_counts_age_from_when_an_event_ended_and_not_from_its_creation() {
         ("'PUBLISHED', null, null, now(), null", false),
         ("'EXPIRED', null, now() - interval '2 days', null, null", true),
         ("'EXPIRED', now(), now() - interval '2 days', null, null", false),
+        ("'EXPIRED', null, now(), null, null", false),
         ("'SKIPPED', now() - interval '2 days', null, null, null", true),
         ("'SKIPPED', now(), null, null, null", false),
         ("'SKIPPED', now() - interval '2 days', null, now(), null", false),
