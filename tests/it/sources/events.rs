@@ -40,7 +40,7 @@ fn an_empty_list_or_json_null_in_source_headers_means_no_headers() {
 }
 
 #[test]
-fn rows_of_one_transaction_that_tie_in_order_by_arrive_in_the_order_of_their_statements() {
+fn rows_that_tie_in_order_by_arrive_in_the_order_of_their_transactions_and_statements() {
     let mut app = App::new(&[("order_by", "key")]);
     // The partitions put the later row at an earlier place than the row before it, as a gap on a page does.
     app.sql(
@@ -54,8 +54,9 @@ fn rows_of_one_transaction_that_tie_in_order_by_arrive_in_the_order_of_their_sta
         insert into app values ('k', 'c');
         commit",
     );
+    app.sql("insert into app values ('k', 'd')");
     app.once(&[], 0);
-    assert_eq!(app.bodies(), ["a", "b", "c"]);
+    assert_eq!(app.bodies(), ["a", "b", "c", "d"]);
 }
 
 #[test]

@@ -4,6 +4,7 @@ mod adopt;
 mod backlog;
 mod concurrency;
 mod events;
+mod marking;
 mod migrating;
 mod prepared;
 mod reports;
