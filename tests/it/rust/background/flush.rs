@@ -141,16 +141,83 @@ fn a_flush_fails_before_its_limit_on_a_wrong_password() {
     assert_eq!(early_error(&relay).kind(), Kind::Denied(Server::Broker));
 }
 
+/// The event is older than the relay, so only the time of its last attempt shows that it has died since the start.
+#[test]
+fn a_flush_reports_an_old_event_that_fails_or_dies_alone() {
+    for (max_failures, words) in [(3, "1 waiting for a retry"), (1, "1 DEAD")] {
+        let mut world = World::new();
+        world.insert(&unique("nobody"), "{}");
+        let relay = start(builder(&world).max_failures(max_failures).backoff_base(NEVER).backoff_max(NEVER));
+        let error = early_error(&relay);
+        assert!(error.what().contains(words), "{error}");
+    }
+}
+
+/// Creates the table `mails`, and starts a relay that has it as a source.
+fn start_with_source(world: &mut World) -> RelayHandle {
+    world.sql("create table mails (kind text)");
+    let source = Source::new("mails").set("pending", "true").set("done", "delete");
+    start(builder(world).source(source.set("event_type", "kind").set("payload", "'{}'")))
+}
+
 #[test]
 fn a_flush_covers_the_pending_rows_of_a_source() {
     let mut world = World::new();
-    let queue = world.queue();
-    world.sql("create table mails (kind text)");
-    let source = Source::new("mails").set("pending", "true").set("done", "delete");
-    let relay = start(builder(&world).source(source.set("event_type", "kind").set("payload", "'{}'")));
+    let (queue, relay) = (world.queue(), start_with_source(&mut world));
     for count in 1..=3 {
         world.sql(&format!("insert into mails values ('{queue}')"));
         relay.flush(DEADLINE).unwrap();
         assert_eq!(world.published(), count);
     }
+}
+
+const BREAK_SOURCE: &str = "alter table mails rename kind to renamed";
+
+/// A flush that must fail waits for this long, which leaves it time to succeed wrongly.
+const SEVERAL_POLLS: Duration = Duration::from_millis(700);
+
+/// The outbox is empty, so it does not show that events are left.
+#[test]
+fn a_flush_fails_while_a_source_is_broken_or_locked() {
+    for obstacle in [BREAK_SOURCE, "begin; lock table mails"] {
+        let mut world = World::new();
+        let relay = start_with_source(&mut world);
+        relay.flush(DEADLINE).unwrap();
+        world.sql(&format!("insert into mails values ('paid'); {obstacle}"));
+        assert!(relay.flush(SEVERAL_POLLS).is_err(), "{obstacle}");
+    }
+}
+
+#[test]
+fn a_flush_fails_while_an_outage_of_the_broker_keeps_rows_in_their_source() {
+    let mut world = World::new();
+    let broker = world.proxy_broker();
+    let relay = start_with_source(&mut world);
+    relay.flush(DEADLINE).unwrap();
+    broker.refuse(true);
+    broker.reset();
+    wait_until("the relay reports the outage", DEADLINE, || {
+        relay.nudge();
+        relay.status().trouble
+    });
+    world.sql("insert into mails values ('paid')");
+    // The relay pauses between its polls in an outage.
+    assert!(relay.flush(3 * SEVERAL_POLLS).is_err());
+}
+
+#[test]
+fn a_flush_does_not_count_a_poll_that_read_the_source_before_the_call() {
+    let mut world = World::new();
+    let (queue, relay) = (world.queue(), start_with_source(&mut world));
+    world.hold_settles();
+    world.sql(&format!("insert into mails values ('{queue}')"));
+    relay.nudge();
+    world.wait_for_held_settle();
+    // The held poll has passed the source, and no later poll can move this row.
+    world.sql(&format!("insert into mails values ('{queue}'); {BREAK_SOURCE}"));
+    thread::scope(|scope| {
+        let flush = scope.spawn(|| relay.flush(SEVERAL_POLLS));
+        world.release_settles();
+        assert!(flush.join().unwrap().is_err());
+    });
 }
