@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use outboxd::inbox;
 use outboxd::outbox::{Audit, Outbox};
+use outboxd::{Settings, inbox};
 use serde_json::json;
 
 use super::shop::{AUDIT, Shop, missing, named, pipe};
@@ -192,4 +192,17 @@ fn the_documented_grants_are_enough_for_audit_and_replay() {
     shop.sql(&format!("grant delete, update on event_inbox to {role}; set role {role}"));
     assert_eq!(inbox::purge(&mut shop.world.client, Duration::ZERO, 9), Ok(1));
     shop.sql(&format!("reset role; drop owned by {role}; drop role {role}"));
+}
+
+#[test]
+fn audit_does_not_report_an_event_as_missing_if_the_inbox_is_purged_between_two_pages() {
+    let mut shop = Shop::with(1001);
+    shop.handled("true");
+    let mut outbox =
+        Outbox::with(&Settings::builder(&shop.world.database.url, "amqp://localhost").build().unwrap());
+    let audited = outbox.audit(&Audit::new("billing"), |_, _| {
+        inbox::purge(&mut shop.world.client, Duration::ZERO, u64::MAX).unwrap();
+        true
+    });
+    assert_eq!(audited.map(|it| (it.handled, it.not_known, it.missing)), Ok((1000, 1, 0)));
 }

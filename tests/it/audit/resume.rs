@@ -102,6 +102,23 @@ fn replay_discards_all_checkpoints_of_a_queue_that_is_missing() {
 }
 
 #[test]
+fn a_checkpoint_is_neither_used_nor_deleted_by_a_replay_of_other_events_or_to_another_queue() {
+    let mut shop = Shop::with(10);
+    interrupt(&shop, None);
+    let other_queue = format!("outboxd replay --to {}", shop.world.queue());
+    shop.json(0, &other_queue, json!({ "sent": 10, "resumed": false }));
+    shop.run(78, "outboxd replay --to missing");
+    shop.json(
+        0,
+        &format!("{REPLAY} --allow-nonempty --type 'order.*'"),
+        json!({ "sent": 10, "resumed": false }),
+    );
+    shop.json(0, &format!("{REPLAY} --dry-run"), json!({ "sent": 6, "resumed": true }));
+    shop.sql("update event_outbox_replays set vhost = 'another'");
+    shop.json(0, &format!("{REPLAY} --allow-nonempty"), json!({ "sent": 10, "resumed": false }));
+}
+
+#[test]
 fn a_resumed_replay_continues_after_the_checkpoint_and_includes_newer_events() {
     let mut shop = Shop::with(10);
     interrupt(&shop, None);
@@ -131,15 +148,16 @@ fn a_resumed_replay_reports_lost_messages_as_unaccounted_and_the_next_replay_sen
 }
 
 #[test]
-fn a_replay_reports_events_that_are_purged_while_it_runs_as_gone() {
+fn a_replay_reports_events_that_are_purged_or_retried_while_it_runs_as_gone() {
     let mut shop = Shop::with(6);
     let mut replay = Replay::to(&shop.queue);
     replay.rows = audited(1..=7);
     let replayed = replay.run(&with_window(&shop, 4), |_| {
         shop.sql("delete from event_outbox where id = 6");
+        shop.set("status = 'FAILED', published_at = null where id = 5");
         true
     });
-    assert_eq!(replayed.map(|it| (it.sent, it.gone)), Ok((5, 2)));
+    assert_eq!(replayed.map(|it| (it.sent, it.gone)), Ok((4, 3)));
 }
 
 #[test]
@@ -174,6 +192,12 @@ mod slow {
             75,
             &format!("{REPLAY} --publish-timeout 5s"),
             json!({ "sent": 5, "stopped": "queue_full" }),
+        );
+        // A resumed replay keeps its checkpoint even if it can send nothing.
+        shop.json(
+            75,
+            &format!("{REPLAY} --publish-timeout 5s"),
+            json!({ "sent": 0, "stopped": "queue_full" }),
         );
         let mut connection = amiquip::Connection::insecure_open(&shop.world.amqp_url).unwrap();
         let channel = connection.open_channel(None).unwrap();
