@@ -7,6 +7,7 @@ use super::*;
 use crate::config::Settings;
 use crate::confirm::{Ledger, Receipt, Verdict};
 use crate::event::Event;
+use crate::event::Version;
 use crate::event::last_error;
 use crate::outbox::Late;
 use crate::publisher::JobId;
@@ -204,4 +205,33 @@ fn stage_1_skips_a_key_that_a_lost_claim_is_still_sending() {
     let mut batch = Batch { events: vec![event(1, "a"), event(2, "a"), event(3, "b")], ..Batch::default() };
     with_pending_confirms(0).leave_out_sent(&mut batch, |row| row == 1);
     assert_eq!((batch.events[0].id, batch.left.len()), (3, 2));
+}
+
+#[test]
+fn a_confirm_is_kept_if_its_settle_could_not_lock_the_row_again() {
+    let mut pending = with_pending_confirms(0);
+    pending
+        .keep_unwritten(&claim(7), Settled { confirmed: vec![(7, receipt())], ..Settled::default() })
+        .unwrap();
+    assert_eq!(due(&pending, false), [7]);
+}
+
+/// An operator may have retried the event at any time after that moment, and the confirm must not undo the retry.
+#[test]
+fn the_confirm_of_a_lost_claim_dates_from_the_moment_when_its_row_was_locked() {
+    let mut pending = with_pending_confirms(0);
+    let mut rows = claim(7);
+    rows.remember_outcomes(&[(7, Settlement::Published(receipt()))]);
+    wait(SECOND);
+    pending.confirms.keep_all_of(&rows);
+    assert_eq!(pending.due(false)[0].since, rows.locked_at);
+}
+
+#[test]
+fn a_confirm_inherits_nothing_from_the_confirm_of_another_event_in_the_same_row() {
+    let mut pending = with_pending_confirms(0);
+    lose(&mut pending, &batch(7, 1, Some(last_error::RETRIED)));
+    lose(&mut pending, &batch(7, 2, None));
+    let Version { identity, retried } = &pending.due(false)[0].version;
+    assert_eq!((*identity, retried), (2, &None));
 }

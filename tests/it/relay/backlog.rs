@@ -2,8 +2,9 @@
 
 use std::collections::HashSet;
 use std::thread;
+use std::time::Duration;
 
-use crate::harness::{Output, Proc, unique};
+use crate::harness::{Direction, Output, Proc, unique, wait_until};
 use crate::world::{DEADLINE, World, servers_env};
 
 /// The number of events that two relays share. They fill a hundred claims.
@@ -126,6 +127,24 @@ fn rows_that_a_trigger_deletes_on_publishing_are_counted_as_gone_and_cause_no_er
     assert_eq!(summed(&output, "gone meanwhile"), 20, "{output:?}");
     assert_eq!((world.arrivals(&queue).len(), world.arrivals(&kept).len()), (20, 30));
     assert_eq!((world.published(), world.count("WAITING")), (30, 0));
+}
+
+/// A relay that has been busy for a second also claims the newest rows, with a statement of their own.
+#[test]
+fn new_events_that_overtake_a_backlog_do_not_include_one_that_another_relay_is_sending() {
+    let mut world = World::new();
+    let (backlog, queue, broker) = (world.queue(), world.queue(), world.proxy_broker());
+    // With this delay, the backlog takes longer than the deadline.
+    broker.delay(Direction::ToClient, Duration::from_millis(100));
+    world.insert_many(&backlog, 4000);
+    let [free, locked] = [(); 2].map(|()| world.insert(&queue, "{}"));
+    let mut other_relay = world.database.connect();
+    other_relay
+        .batch_execute(&format!("begin; select from event_outbox where id = {locked} for update"))
+        .unwrap();
+    let _relay = world.start(&["--batch-rows", "1"]);
+    wait_until("a new event is published", DEADLINE, || world.row(free).published.then_some(()));
+    assert_eq!(world.arrivals(&queue), [world.row(free).event_id]);
 }
 
 /// These tests take several seconds each.

@@ -1,5 +1,6 @@
 //! With many scheduled or backing-off events in the table, a poll reads few pages and misses no due event.
 
+use outboxd::Settings;
 use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
 
@@ -96,6 +97,18 @@ fn the_relay_publishes_from_a_table_that_lacks_the_indexes_for_due_events() {
     assert_eq!(world.once(&[], 0).stdout.trim(), "0 due; 600 scheduled for later");
     assert_eq!(world.outboxd(&["init"]).code, Some(0));
     assert!(world.once(&[], 0).stdout.starts_with("0 due; many scheduled"));
+}
+
+/// A relay that has found few events locks a range of ids at its next poll, without searching for the due ones.
+#[test]
+fn an_idle_relay_does_not_send_a_scheduled_event_together_with_a_due_one() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let mut relay = Relay::with(Settings::builder(&world.database.url, &world.amqp_url).build().unwrap());
+    assert_eq!(relay.tick(&Stop::new()).tally.published, 0);
+    world.insert_with(&queue, "{}", "created_at, available_at", "'2020-01-01', now() + interval '1 day'");
+    world.insert(&queue, "{}");
+    assert_eq!(relay.tick(&Stop::new()).tally.published, 1);
 }
 
 /// These tests need large tables.
