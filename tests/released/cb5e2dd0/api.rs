@@ -6,6 +6,8 @@
 
 #![allow(dead_code, unused_imports, clippy::needless_match)]
 
+use std::fmt::{Debug, Display};
+use std::hash::Hash;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -15,7 +17,8 @@ use std::time::{Duration, Instant, SystemTime};
 
 use clap::Command;
 use outboxd::{
-    Config, Error, NewEvent, Result, config, confirm, error, event, message, outbox, policy, publisher, route,
+    Config, Error, NewEvent, Result, Settings, check, config, confirm, error, event, message, outbox, policy,
+    problem, publisher, route,
 };
 use serde_json::{Map, Value};
 
@@ -86,6 +89,7 @@ fn config() {
     let _: Vec<&'static Setting> = exposed_flags(any::<&[Given]>());
     let _: Vec<String> = origins(any::<&[Given]>());
     let _: Option<Duration> = parse_duration(any::<&str>());
+    let _ = Problems(any::<Vec<Problem>>());
     let _ = Setting {
         name: any::<&'static str>(),
         default: any::<Option<&'static str>>(),
@@ -731,4 +735,74 @@ fn problem() {
     };
     let _: bool = Problem::is_urgent(any::<&Problem>());
     let _: &'static str = Problem::command(any::<&Problem>());
+}
+
+/// The compiler checks these bounds, although nothing calls the function.
+fn traits()
+where
+    config::Fallback: Send + Sync + Debug + Clone,
+    config::InEffect: Send + Sync + Debug + Clone,
+    config::Secret: Send + Sync + Clone + Default + Debug + Display,
+    config::Given: Send + Sync + Debug + Clone + PartialEq + Eq,
+    config::GivenRoute: Send + Sync + Debug + Clone + PartialEq + Eq,
+    config::Origin: Send + Sync + Debug + Clone + PartialEq + Eq,
+    config::RouteKey: Send + Sync + Debug + Clone + Copy,
+    Settings: From<Config>,
+    Config: Send + Sync + Debug + Clone,
+    config::Database: Send + Sync + Debug + Clone,
+    config::Claim: Send + Sync + Debug + Clone,
+    config::Broker: Send + Sync + Debug + Clone,
+    config::Routing: Send + Sync + Debug + Clone,
+    config::Retry: Send + Sync + Debug + Clone,
+    config::Metrics: Send + Sync + Debug + Clone + Default + PartialEq + Eq,
+    config::LogFormat: Send + Sync + Debug + Clone + Copy + PartialEq + Eq + Default,
+    config::Operator: Send + Sync + Debug + Clone,
+    config::Parts: Send + Sync + From<Config> + Debug + Clone,
+    confirm::Receipt: Send + Sync + Debug + Clone + PartialEq + Eq,
+    confirm::Verdict: Send + Sync + Debug + Clone + PartialEq + Eq,
+    confirm::Ledger<u8>: Send + Sync + Debug + Default,
+    event::Payload: Send + Sync + Debug + Clone + PartialEq + Eq,
+    event::Outcome: Send + Sync + Debug + Clone + PartialEq + Eq,
+    message::Message: Send + Sync + Debug + Clone + PartialEq,
+    outbox::Way: Send + Sync + Debug + Clone + PartialEq + Eq,
+    outbox::Suggestion: Send + Sync + Debug + Clone + PartialEq + Eq + Display,
+    outbox::Claimed<u8>: Send + Sync + Debug,
+    outbox::Confirmed: Send + Sync + Debug + Clone + PartialEq + Eq,
+    outbox::Look<u8>: Send + Sync + Debug,
+    outbox::LostClaim: Send + Sync + Debug,
+    outbox::Scope: Send + Sync + Debug + Clone + PartialEq + Eq,
+    outbox::Chain: Send + Sync + Debug + Clone + PartialEq + Eq,
+    outbox::Left: Send + Sync + Debug + Clone + PartialEq + Eq,
+    outbox::Claim: Send + Sync + Debug,
+    outbox::Grants: Send + Sync + Debug + Clone + PartialEq + Eq,
+    outbox::Inspector: Send + Sync,
+    outbox::EventKind: Send + Sync + Debug + Clone + PartialEq + Eq,
+    outbox::Onlooker: Send + Sync + Debug + Clone + PartialEq + Eq,
+    outbox::Plan: Send + Sync + Debug + Clone + PartialEq + Eq,
+    outbox::Sees: Send + Sync + Debug + Clone + PartialEq + Eq,
+    outbox::ServerFacts: Send + Sync + Debug + Clone + PartialEq,
+    outbox::Listener: Send + Sync,
+    outbox::Late: Send + Sync + Debug + Default,
+    outbox::Settled: Send + Sync + Debug + Default,
+    outbox::Unsettled: Send + Sync + Debug + Clone + PartialEq + Eq,
+    publisher::BrokerInfo: Send + Sync + Debug + Clone + PartialEq + Eq,
+    publisher::Session: Send + Sync + Debug,
+    publisher::Alarms: Send + Sync + Debug + Clone + Copy + PartialEq + Eq,
+    publisher::State: Send + Sync + Debug + Clone + PartialEq + Eq,
+    publisher::JobId: Send + Sync + Debug + Clone + Copy + PartialEq + Eq + Hash + PartialOrd + Ord,
+    publisher::Job: Send + Sync + Debug,
+    publisher::News: Send + Sync + Debug,
+    route::Route: Send + Sync + Debug + Clone + PartialEq + Eq,
+    route::Destination: Send + Sync + Debug + Clone + PartialEq + Eq,
+    route::Unroutable: Send + Sync + Debug + Clone + Copy + PartialEq + Eq + Default,
+    route::Pattern: Send + Sync + Debug + Clone + PartialEq + Eq + Display,
+    route::Template: Send + Sync + Debug + Clone + PartialEq + Eq + Default,
+    check::Report: Send + Sync + Debug + Clone + PartialEq + Eq + Default,
+    check::Routed: Send + Sync + Debug + Clone + PartialEq + Eq,
+    check::Seen: Send + Sync + Debug + Clone + Copy + PartialEq + Eq,
+    problem::Condition:
+        Send + Sync + Debug + Clone + Default + PartialEq + Eq + From<&'static publisher::State>,
+    problem::Observed<'static>: Send + Sync + Debug + Default,
+    problem::Problem: Send + Sync + Debug + Clone + PartialEq + Eq,
+{
 }
