@@ -1,6 +1,6 @@
 //! Cuts code blocks out of the manual, so that tests run them as they are printed.
 
-/// Returns the text under this heading, up to the next heading of any level.
+/// Returns the text under this heading, up to the next heading. Neither may be the page's title.
 #[track_caller]
 pub fn section<'a>(page: &'a str, heading: &str) -> &'a str {
     let (_, rest) = page.split_once(&format!("## {heading}\n")).expect(heading);

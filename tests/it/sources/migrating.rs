@@ -7,7 +7,7 @@ use crate::harness::manual;
 
 /// Returns a world whose source has the keys of the first TOML block under this heading of the page.
 fn app_with_recipe(heading: &str) -> App {
-    let (_, section) = include_str!("../../../docs/migrating.md").split_once(heading).unwrap();
+    let section = manual::section(include_str!("../../../docs/migrating.md"), heading);
     let recipe = manual::block(section, "toml");
     let mut app = App::new(&[]);
     app.sql(
@@ -20,7 +20,7 @@ fn app_with_recipe(heading: &str) -> App {
 
 #[test]
 fn the_manuals_recipe_builds_a_json_body_from_columns() {
-    let mut app = app_with_recipe("### A body made of columns");
+    let mut app = app_with_recipe("A body made of columns");
     app.sql(r#"insert into outbox (type, payload, created_at) values ('paid', '{"order": 7}', '2026-01-02 04:04:05+01')"#);
     app.once(&[], 0);
     let body: Value = serde_json::from_str(&app.bodies().concat()).unwrap();
@@ -32,7 +32,7 @@ fn the_manuals_recipe_builds_a_json_body_from_columns() {
 
 #[test]
 fn young_rows_are_left_to_an_application_that_publishes_by_itself() {
-    let mut app = app_with_recipe("### An application that also publishes by itself");
+    let mut app = app_with_recipe("An application that also publishes by itself");
     app.sql(
         "insert into outbox (type, payload, created_at) \
          values ('paid', 'missed', now() - interval '1 hour'), ('paid', 'young', now())",
@@ -44,7 +44,7 @@ fn young_rows_are_left_to_an_application_that_publishes_by_itself() {
 
 #[test]
 fn check_warns_of_an_age_on_a_zoneless_column_until_time_zone_is_set() {
-    let mut app = app_with_recipe("### An application that also publishes by itself");
+    let mut app = app_with_recipe("An application that also publishes by itself");
     let warns = |app: &App, flags: &[&str]| {
         let output = app.outboxd(&[&["check", "--config", app.config_path()], flags].concat());
         assert_eq!(output.code, Some(0), "{output:?}");

@@ -170,7 +170,7 @@ fn thousands_of_customers_beside_a_silent_one_are_sent_and_the_log_never_calls_i
 }
 
 #[test]
-fn a_burst_behind_many_paused_rows_is_sent_while_the_probes_of_new_customers_keep_being_answered() {
+fn a_burst_behind_many_paused_rows_is_reached_while_the_probes_of_new_customers_keep_being_answered() {
     /// A claim of the newest rows cannot reach the first events of these keys, so only a whole pass finds them.
     const BURST: i64 = 6000;
     let mut scene = Scene::new();

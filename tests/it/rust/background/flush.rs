@@ -183,7 +183,8 @@ fn a_flush_fails_while_a_source_is_broken_or_locked() {
         let mut world = World::new();
         let relay = start_with_source(&mut world);
         relay.flush(DEADLINE).unwrap();
-        world.sql(&format!("insert into mails values ('paid'); {obstacle}"));
+        world.sql("insert into mails values ('paid')");
+        world.sql(obstacle);
         assert!(relay.flush(SEVERAL_POLLS).is_err(), "{obstacle}");
     }
 }
