@@ -6,7 +6,8 @@ use super::{
     DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, WAITING, contents, holds, json, says, sending, write,
     write_keyed,
 };
-use crate::world::World;
+use crate::harness::{Proc, wait_until};
+use crate::world::{DEADLINE, OUTBOXD, World};
 
 #[test]
 fn skip_all_changes_waiting_failed_and_dead_events_and_no_others() {
@@ -141,4 +142,20 @@ fn commands_report_that_the_table_kept_an_event_if_a_trigger_cancels_their_chang
         let document = json(&world, command);
         assert_eq!((&document["kept"], &document["being_sent"]), (&json!(1), &json!(0)), "{document}");
     }
+}
+
+/// The lock on the table lets the command read the key's first event, and makes its update wait.
+#[test]
+fn skip_head_leaves_a_dead_event_that_is_retried_while_the_command_runs() {
+    let mut world = World::new();
+    let head = write_keyed(&mut world, "k", DEAD);
+    world.sql("begin; lock table event_outbox in share mode");
+    let mut skip = Proc::spawn(OUTBOXD, &["skip", "--key", "k", "--head"], &world.env());
+    let waiting = "select from pg_locks where not granted and pg_backend_pid() = any(pg_blocking_pids(pid))";
+    wait_until("the command waits or has given up", DEADLINE, || {
+        (world.client.execute(waiting, &[]).unwrap() > 0 || !skip.is_running()).then_some(())
+    });
+    world.sql("update event_outbox set status = 'FAILED', fail_count = 0; commit");
+    let output = skip.wait(DEADLINE);
+    assert_eq!(world.row(head).status, "FAILED", "{output:?}");
 }
