@@ -177,7 +177,7 @@ impl Numbers {
             Happening::Findings { about, findings } => drop(self.findings.insert(about, findings.into())),
             Happening::SilentDestinations(addresses) => self.silent = addresses.into(),
             Happening::Woken => self.wakeups += 1,
-            // These are named, so that the compiler asks whether a new notification changes a metric.
+            // This match has no wildcard, so a new notification does not compile until it is counted or listed here.
             Happening::Alive | Happening::TroubleBegan(_) | Happening::TroubleEnded => {}
         }
     }

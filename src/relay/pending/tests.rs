@@ -216,7 +216,8 @@ fn a_confirm_is_kept_if_its_settle_could_not_lock_the_row_again() {
     assert_eq!(due(&pending, false), [7]);
 }
 
-/// An operator may have retried the event at any time after that moment, and the confirm must not undo the retry.
+/// A claim may lose its lock right after taking it. An operator can then retry the event, and the old confirm must not
+/// undo that retry.
 #[test]
 fn the_confirm_of_a_lost_claim_dates_from_the_moment_when_its_row_was_locked() {
     let mut pending = with_pending_confirms(0);

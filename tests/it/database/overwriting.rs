@@ -50,10 +50,9 @@ fn write(world: &mut World, table: &str, ids: &str, status: &str) {
     ));
 }
 
-/// Returns the whole content of the rows that this end of a query selects.
-fn contents(world: &mut World, from: &str) -> Vec<String> {
-    let rows =
-        world.client.query(&format!("select it::text from (select * from {from}) as it order by 1"), &[]);
+/// Returns each row of the table as text.
+fn contents(world: &mut World, table: &str) -> Vec<String> {
+    let rows = world.client.query(&format!("select it::text from {table} as it order by 1"), &[]);
     rows.unwrap().iter().map(|row| row.get(0)).collect()
 }
 
@@ -83,7 +82,7 @@ fn no_outcome_changes_a_finished_row() {
     }
 }
 
-/// Each child table or partition counts its ctids from the start.
+/// A ctid is unique only within one child table or partition.
 #[test]
 fn no_outcome_changes_a_row_with_the_same_ctid_in_another_partition() {
     for (ids, status) in [("1, 5", "SKIPPED"), ("11, 15", "WAITING")] {
@@ -114,7 +113,8 @@ fn a_confirm_neither_marks_nor_deletes_an_unsent_row_that_got_its_id_after_the_c
     }
 }
 
-/// One unwritten outcome makes the settle look at all its rows, so each outcome is settled alone here.
+/// Once a settle notices one unwritten outcome, it checks all its rows again. That would hide a missing check for another
+/// outcome, so each case settles only one.
 #[test]
 fn a_single_outcome_that_a_trigger_undoes_is_reported_as_not_written() {
     for (row, column) in [(2, "status"), (2, "available_at"), (3, "status"), (4, "status")] {

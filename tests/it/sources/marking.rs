@@ -2,7 +2,7 @@
 
 use super::{App, says};
 
-/// With the first, a batch is moved in one statement. A table with a rule is moved step by step.
+/// SQL that decides how a batch is moved. A plain table is moved in one statement, and a table with a rule step by step.
 const WAYS: [&str; 2] = ["", "create rule noted as on insert to app do also notify app"];
 
 /// Returns a source with the pending row `a`, which is moved in one of the [`WAYS`].

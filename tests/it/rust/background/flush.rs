@@ -173,7 +173,7 @@ fn a_flush_covers_the_pending_rows_of_a_source() {
 
 const BREAK_SOURCE: &str = "alter table mails rename kind to renamed";
 
-/// A flush that must fail waits for this long, which leaves it time to succeed wrongly.
+/// The limit for a flush that is expected to fail. It is long enough for a faulty flush to return `Ok`.
 const SEVERAL_POLLS: Duration = Duration::from_millis(700);
 
 /// The outbox is empty, so it does not show that events are left.
