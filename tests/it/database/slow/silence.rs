@@ -3,8 +3,8 @@
 
 use std::thread;
 
-use crate::database::{Batch, EVENTS, amqp_url, behind_a_proxy, goes_on, signal, wait_for_free_rows};
-use crate::harness::{Direction, Postgres, PostgresOptions, wait_until};
+use crate::database::{Batch, EVENTS, amqp_url, behind_a_proxy, goes_on, lines, signal, wait_for_free_rows};
+use crate::harness::{Direction, Postgres, PostgresOptions, Proc, wait_until};
 use crate::world::{DEADLINE, World, init};
 
 /// These cases mostly wait, so they run in parallel.
@@ -65,13 +65,23 @@ fn a_commit_whose_answer_is_lost_is_no_lost_event_and_no_second_one() {
     batch.recovers(0);
 }
 
+/// Starts a relay, and returns it when it has published two events and waits for its next poll. One poll is not enough,
+/// because the relay checks the set-up and the table right after its first one.
+fn at_rest(world: &mut World, queue: &str, interval: &str) -> Proc {
+    const POLLED: &str = "claimed=1 published=1 took=";
+    world.insert(queue, "{}");
+    let mut relay = world.start(&["--interval", interval, "--min-age", "0s"]);
+    relay.wait_for_line(POLLED, DEADLINE);
+    world.insert(queue, "{}");
+    wait_until("the second event is published", DEADLINE, || (lines(&relay, POLLED) == 2).then_some(()));
+    relay
+}
+
 fn a_session_at_rest_behind_a_black_hole_is_replaced() {
     let (mut world, database) = behind_a_proxy();
     let queue = world.queue();
-    world.insert(&queue, "{}");
     // The poll interval is long, so that the session is idle when the network fails.
-    let mut relay = world.start(&["--interval", "10s", "--min-age", "0s"]);
-    relay.wait_for_line("claimed=1 published=1 took=", DEADLINE);
+    let mut relay = at_rest(&mut world, &queue, "10s");
     database.swallow(Direction::ToServer, true);
     database.swallow(Direction::ToClient, true);
     let line = relay.wait_for_line("sending is paused until it ends", DEADLINE);
@@ -79,7 +89,7 @@ fn a_session_at_rest_behind_a_black_hole_is_replaced() {
     database.heal();
     database.reset();
     goes_on(&mut world, &queue, &relay);
-    assert_eq!(world.arrivals(&queue).len(), 2);
+    assert_eq!(world.arrivals(&queue).len(), 3);
 }
 
 /// A server of the test's own, because a frozen backend must not outlive it.
@@ -92,17 +102,15 @@ fn own() -> (Postgres, World) {
 fn a_backend_frozen_at_rest_is_left_and_another_one_used() {
     let (_server, mut world) = own();
     let queue = world.queue();
-    world.insert(&queue, "{}");
     // The poll interval is long, so that the session is idle when the test freezes it.
-    let mut relay = world.start(&["--interval", "3s", "--min-age", "0s"]);
-    relay.wait_for_line("claimed=1 published=1", DEADLINE);
+    let relay = at_rest(&mut world, &queue, "3s");
     let idle = "select pid from pg_stat_activity where application_name = 'outboxd' and state = 'idle'";
     let frozen =
         wait_until("an idle session", DEADLINE, || world.client.query(idle, &[]).unwrap().pop()).get(0);
     signal(frozen, "STOP");
     goes_on(&mut world, &queue, &relay);
     signal(frozen, "CONT");
-    assert_eq!(world.arrivals(&queue).len(), 2);
+    assert_eq!(world.arrivals(&queue).len(), 3);
 }
 
 fn a_backend_frozen_in_a_claim_holds_its_rows_and_nothing_else() {
