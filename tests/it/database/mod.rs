@@ -14,6 +14,7 @@ mod plans;
 mod pooler;
 mod prepared;
 mod probe;
+mod races;
 mod refusing;
 mod refusing_bounds;
 mod repeated_hosts;
