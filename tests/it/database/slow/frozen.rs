@@ -1,8 +1,15 @@
 //! A relay that is frozen in the middle of a batch loses the batch to another relay. When it resumes, it overwrites
 //! nothing that was written meanwhile.
 
-use crate::database::{Batch, EVENTS, RUN, goes_on, wait_for_free_rows};
-use crate::harness::{Proc, Servers, wait_until};
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use outboxd::relay::{Happening, Stop};
+use outboxd::{Relay, Settings};
+
+use crate::database::{Batch, EVENTS, RUN, behind_a_proxy, goes_on, wait_for_free_rows};
+use crate::harness::{Direction, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 /// Returns every row of the outbox as text.
@@ -58,4 +65,34 @@ fn a_relay_frozen_before_it_sends_does_not_send_what_others_have_sent_meanwhile(
     // The relay notices the lost claim at its next keep-alive statement, which it runs once a second.
     assert!(late < 300, "{late} were sent late:\n{relay}");
     assert_eq!(world.published(), MANY + 1);
+}
+
+/// The observer freezes the relay between its claim and its first message, until a keep-alive is due. No answer to that
+/// arrives, so the relay cannot know whether another one has its events by now.
+#[test]
+fn a_resumed_relay_sends_nothing_while_the_database_does_not_answer() {
+    let (mut world, database) = behind_a_proxy();
+    let queue = world.queue();
+    world.insert(&queue, "{}");
+    let settings = Settings::builder(&world.database.url, &world.amqp_url).build().unwrap();
+    let database = Arc::new(database);
+    let network = Arc::clone(&database);
+    let mut relay = Relay::with(settings).observed_by(move |happening| {
+        if matches!(happening, Happening::Claimed { events: 1, .. }) {
+            network.stall(Direction::ToClient);
+            thread::sleep(Duration::from_millis(1100));
+        }
+    });
+    let ticking = thread::spawn(move || relay.tick(&Stop::new()));
+    let keep_alive = "select from pg_stat_activity where datname = current_database()
+        and state = 'idle in transaction' and query like '%has_table_privilege%pg_locks%'";
+    wait_until("the relay has sent a keep-alive", DEADLINE, || {
+        world.client.query(keep_alive, &[]).unwrap().pop()
+    });
+    // A faulty relay would send the event within this time.
+    thread::sleep(Duration::from_millis(500));
+    database.refuse(true);
+    database.reset();
+    assert!(ticking.join().unwrap().trouble.is_some());
+    assert_eq!(world.arrivals(&queue), [""; 0]);
 }
