@@ -93,13 +93,22 @@ mod slow {
         );
         let proxy = app.proxy_broker();
         proxy.delay(Direction::ToClient, Duration::from_millis(2));
-        let relay = app.start(&["--interval", "5s", "--batch-rows", "200"]);
+        let relay = app.start(&["--interval", "1h", "--batch-rows", "200"]);
         wait_until(&format!("the other key's row is moved:\n{relay}"), DEADLINE, || {
             (app.number("select count(*) from app where key = 'two' and sent") == 1).then_some(())
         });
         // The first 12,000 rows fill the drain. The other key must not wait for much more of the backlog than those.
         let pending = app.pending();
         assert!(pending > 10_000, "only {pending} rows were left");
+
+        // The rest of the busy key follows without another poll. The test shortens that rest, to save time.
+        app.sql(
+            "delete from app where id in (select id from app where id < 29990 for update skip locked);
+             delete from event_outbox where id in (select id from event_outbox for update skip locked)",
+        );
+        wait_until(&format!("the busy key's rows are moved:\n{relay}"), DEADLINE, || {
+            (app.pending() == 0).then_some(())
+        });
     }
 
     #[test]

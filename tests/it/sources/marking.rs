@@ -128,3 +128,27 @@ fn once_says_that_rows_are_left_if_it_reaches_its_limit_beside_a_locked_row() {
     says(&app.once(&["--max-events", "2"], 75).stdout, &["more events are due"]);
     assert_eq!(app.bodies(), ["a", "b"]);
 }
+
+#[test]
+fn once_says_that_rows_are_left_if_it_reaches_its_limit_before_the_turn_of_another_source() {
+    let mut app = App::new(&[]);
+    app.configure(&(app.source(&[]) + &app.source(&[("table", "other")])));
+    app.sql(&format!("create table other {}", super::TABLE));
+    app.sql("insert into app (body) values ('a'), ('b'); insert into other (body) values ('c')");
+    says(&app.once(&["--max-events", "2"], 75).stdout, &["more events are due"]);
+    assert_eq!(app.bodies(), ["a", "b"]);
+}
+
+/// The trigger changes the second row after the relay has listed it.
+#[test]
+fn once_moves_a_row_that_changes_before_its_batch() {
+    let mut app = App::new(&[]);
+    app.sql(
+        "insert into app (body) values ('a'), ('b');
+         create function change_next() returns trigger language plpgsql as
+             $$ begin update app set body = 'changed' where id = 2; return null; end $$;
+         create trigger change_next after update on app for each row when (new.id = 1) execute function change_next()",
+    );
+    app.once(&["--batch-rows", "1"], 0);
+    assert_eq!(app.bodies(), ["a", "changed"]);
+}
