@@ -81,6 +81,27 @@ fn audit_does_not_report_an_event_as_missing_if_its_inbox_row_was_purged() {
     }
 }
 
+/// The inbox's database gets a `clock_timestamp` of its own, which is six hours behind.
+#[test]
+fn audit_allows_for_the_clock_of_an_inbox_in_another_database() {
+    let (mut shop, theirs) = (Shop::with(3), super::consumer());
+    shop.set("created_at = now(), published_at = now() where id = 3");
+    let set_clock_back = format!(
+        "create function public.clock_timestamp() returns timestamptz language sql
+             as $$ select pg_catalog.clock_timestamp() - interval '6 hours' $$;
+         alter database {} set search_path = public, pg_catalog",
+        theirs.name
+    );
+    theirs.connect().batch_execute(&set_clock_back).unwrap();
+    let mut inbox = theirs.connect();
+    let handled = "insert into event_inbox
+        values ('billing', 'e1', clock_timestamp()), ('billing', 'e2', clock_timestamp() - interval '1 hour')";
+    inbox.batch_execute(handled).unwrap();
+    assert_eq!(inbox::purge(&mut inbox, Duration::from_secs(30 * 60), 9), Ok(1));
+    let audit = format!("INBOX_URL={} {AUDIT}", theirs.url);
+    assert_eq!(missing(shop.json(75, &audit, json!({ "not_known": 1 }))), named([3]));
+}
+
 #[test]
 fn audit_reports_manually_deleted_inbox_rows_as_missing_only_with_the_since_flag() {
     let mut shop = Shop::with(1000);
