@@ -164,6 +164,10 @@ mod tests {
                 }
             }));
         }
+        assert_eq!(
+            (ledger.outstanding().count(), ledger.is_empty()),
+            (ledger.len(), seen.len() == published as usize)
+        );
         (seen.join(" "), ledger.len())
     }
 

@@ -263,6 +263,117 @@ mod tests {
     }
 
     #[test]
+    fn the_first_of_two_handled_events_is_the_one_published_first_unless_it_was_replayed() {
+        let first = |(id, published, received)| First { id, published, received };
+        for (case, old, new, expected) in [
+            ("handled in order", (1, 100.0, 110.0), (2, 200.0, 210.0), (1, 110.0)),
+            ("handled together", (1, 100.0, 210.0), (2, 200.0, 210.0), (1, 210.0)),
+            ("replayed", (1, 100.0, 900.0), (2, 200.0, 210.0), (2, 210.0)),
+            ("overtaken within a minute", (1, 140.0, 900.0), (2, 200.0, 210.0), (1, 210.0)),
+            ("the other was scheduled", (2, 100.0, 900.0), (1, 200.0, 210.0), (2, 210.0)),
+        ] {
+            for earlier in [first(old).earlier(first(new)), first(new).earlier(first(old))] {
+                assert_eq!((earlier.id, earlier.received), expected, "{case}");
+            }
+        }
+    }
+
+    /// Returns an event that was published as soon as it was created.
+    fn typed(event_type: &str, id: i64, published: f64) -> Publication {
+        Publication { event_type: event_type.into(), ..event(id, published, published) }
+    }
+
+    /// Returns evidence without a handled event. Each filter that is switched on matches every event.
+    fn filtered(by_type: bool, by_routing_key: bool) -> Evidence {
+        let types = Vec::from_iter(by_type.then(|| Pattern::parse("*").unwrap()));
+        let routing_keys = Vec::from_iter(by_routing_key.then(|| String::from("#")));
+        Evidence { oldest: 300.0, ..Evidence::new(&types, &routing_keys, Some(0.0)) }
+    }
+
+    #[test]
+    fn what_the_operator_has_not_named_of_a_route_is_taken_from_the_handled_events() {
+        let sent_to = |exchange: &str, event_type| Publication {
+            destination: (exchange.into(), format!("eu.{event_type}")),
+            ..typed(event_type, 1, 500.0)
+        };
+        let events = [
+            sent_to("shop", "paid"),
+            sent_to("shop", "refunded"),
+            sent_to("other", "paid"),
+            Publication { is_routed_by_type: true, ..sent_to("other", "made") },
+        ];
+        for (by_type, by_routing_key, expected) in [
+            (false, false, [true, false, false, false]),
+            (false, true, [true, true, false, false]),
+            (true, false, [true, true, false, true]),
+            (true, true, [true; 4]),
+        ] {
+            let mut evidence = filtered(by_type, by_routing_key);
+            assert_eq!(evidence.handled_types(), None);
+            assert!(evidence.add(&events[0], 500.0));
+            assert_eq!(evidence.handled_types(), Some(BTreeSet::from(["paid".into()])));
+            let routed = events.each_ref().map(|event| evidence.is_routed_here(event));
+            assert_eq!(routed, expected, "by type: {by_type}, by routing key: {by_routing_key}");
+        }
+    }
+
+    #[test]
+    fn an_event_with_a_new_routing_key_may_be_for_a_consumer_that_has_handled_many_keys() {
+        let with_keys = |count| {
+            let mut evidence = filtered(false, false);
+            // Each key is handled twice, and counts once.
+            for key in (0..count).chain(0..count) {
+                let destination = (String::new(), format!("{key}"));
+                evidence.add(&Publication { destination, ..typed("a", 10, 500.0) }, 500.0);
+            }
+            evidence
+        };
+        let many = || with_keys(MANY_KEYS);
+        let routing_keys = filtered(false, true).routing_keys;
+        for (case, evidence, published, expected) in [
+            ("many keys", many(), 600.0, true),
+            ("too few keys", with_keys(MANY_KEYS - 1), 600.0, false),
+            ("the operator has named the keys", Evidence { routing_keys, ..many() }, 600.0, false),
+            ("before a purge", Evidence { purged: Some(700.0), ..many() }, 600.0, false),
+            ("after the oldest inbox row", many(), 400.0, true),
+            ("before the oldest inbox row", many(), 200.0, false),
+            ("after the first handled event", Evidence { oldest: 700.0, ..many() }, 600.0, true),
+            ("the operator has named the start", Evidence { kept_since: None, ..many() }, 200.0, true),
+        ] {
+            assert_eq!(evidence.may_be_routed_here(&typed("a", 5, published)), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn the_binding_of_each_type_needs_its_own_proof_unless_the_operator_has_given_a_filter() {
+        let with_handled = |mut evidence: Evidence| {
+            for (event_type, id, published) in
+                [("first", 10, 500.0), ("soon", 12, 550.0), ("late", 20, 800.0)]
+            {
+                evidence.add(&typed(event_type, id, published), published);
+            }
+            evidence
+        };
+        let all = [filtered(false, false), filtered(true, false), filtered(false, true)].map(with_handled);
+        for (event, without_filter, with_filter) in [
+            (typed("late", 21, 810.0), true, true),
+            (typed("late", 19, 800.0), true, true),
+            (typed("late", 15, 600.0), false, true),
+            (typed("never", 30, 900.0), false, true),
+            (typed("soon", 11, 520.0), false, true),
+            // These events are older than the first handled one, but not older than the inbox's oldest row.
+            (typed("first", 5, 400.0), true, true),
+            (typed("soon", 5, 400.0), true, true),
+            (typed("late", 5, 400.0), false, true),
+            // This event is older than both.
+            (typed("first", 5, 200.0), false, false),
+        ] {
+            let bound = all.each_ref().map(|evidence| evidence.was_bound(&event));
+            assert_eq!(bound, [without_filter, with_filter, with_filter], "{event:?}");
+        }
+    }
+
+    #[test]
     fn a_hash_wildcard_in_a_routing_key_matches_only_whole_words() {
         let event =
             Publication { destination: (String::new(), "eu.order.paid".into()), ..Publication::default() };

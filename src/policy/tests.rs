@@ -52,6 +52,7 @@ fn a_confirmed_event_is_settled_as_published_with_its_receipt() {
     let (_, verdict) = ledger.ack(1, false).remove(0);
     let Verdict::Confirmed(receipt) = verdict else { panic!("{verdict:?}") };
     let published = settlement(&event(2, None), Outcome::Confirmed(receipt.clone()), &RETRY);
+    assert_eq!((published.receipt(), dead(1).receipt()), (Some(&receipt), None));
     assert_eq!(published, Settlement::Published(receipt));
 }
 

@@ -139,6 +139,7 @@ mod tests {
     #[test]
     fn the_events_of_a_key_become_ready_one_by_one() {
         let mut all = key_queues();
+        assert!(!all.is_empty() && all.keys().eq(["k"]));
         let next =
             [4, 1, 2, 3].map(|row| all.next_after(row, &FINISHED, OnDead::Block).map(|event| event.id));
         assert_eq!(next, [None, Some(2), Some(3), None]);

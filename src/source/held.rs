@@ -123,6 +123,21 @@ mod tests {
     use crate::source::fault::problem;
 
     #[test]
+    fn starting_over_asks_for_another_turn_only_if_a_held_row_can_probably_be_moved() {
+        let (mut held, row) = (Held::default(), PendingRow { version: "1".into(), key: Some(7) });
+        held.hold(&row);
+        assert!(held.keys.contains(&7));
+        assert!(!held.start_over() && held.keys.is_empty());
+        held.hold_briefly(&row);
+        assert!(held.start_over());
+        held.hold_stuck(&row, Some(problem("payload is null", "fix it")));
+        assert!(!held.start_over());
+        // This stuck row was not tried, and no row that was tried is still stuck.
+        held.hold_stuck(&row, None);
+        assert!(held.start_over());
+    }
+
+    #[test]
     fn stuck_rows_take_turns_so_that_each_is_retried_within_five_polls() {
         let rows = Vec::from_iter((0..500).map(|n| PendingRow { version: n.to_string(), key: None }));
         let (mut held, mut last_tried) = (Held::default(), [0; 500]);
