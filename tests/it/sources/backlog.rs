@@ -85,7 +85,7 @@ mod slow {
 
     /// With small batches the drain makes room again and again, so the mover never waits long enough to give up.
     #[test]
-    fn a_row_of_another_key_is_moved_before_the_backlog_of_a_busy_key_is_finished() {
+    fn a_row_of_another_key_overtakes_the_backlog_of_a_busy_key_and_neither_waits_for_a_poll() {
         let mut app = App::new(&[]);
         app.sql(
             "insert into app (key, body) select 'one', '' from generate_series(1, 30000);
@@ -101,11 +101,10 @@ mod slow {
         let pending = app.pending();
         assert!(pending > 10_000, "only {pending} rows were left");
 
-        // The rest of the busy key follows without another poll. The test shortens that rest, to save time.
-        app.sql(
-            "delete from app where id in (select id from app where id < 29990 for update skip locked);
-             delete from event_outbox where id in (select id from event_outbox for update skip locked)",
-        );
+        // The rest of the busy key follows without another poll. The test shortens that rest, to save time. It leaves
+        // the next rows alone, because a row that the relay finds locked does wait for a poll.
+        app.sql("delete from app where id > (select min(id) + 2000 from app where not sent)");
+        app.sql("delete from event_outbox where id in (select id from event_outbox for update skip locked)");
         wait_until(&format!("the busy key's rows are moved:\n{relay}"), DEADLINE, || {
             (app.pending() == 0).then_some(())
         });

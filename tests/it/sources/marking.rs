@@ -126,7 +126,7 @@ fn once_says_that_rows_are_left_if_it_reaches_its_limit_beside_a_locked_row() {
     app.sql("insert into app (body) values ('locked'), ('a'), ('b'), ('c')");
     app.sql("begin; select from app where id = 1 for update");
     says(&app.once(&["--max-events", "2"], 75).stdout, &["more events are due"]);
-    assert_eq!(app.bodies(), ["a", "b"]);
+    assert_eq!(app.sorted_bodies(), ["a", "b"]);
 }
 
 #[test]
@@ -136,7 +136,7 @@ fn once_says_that_rows_are_left_if_it_reaches_its_limit_before_the_turn_of_anoth
     app.sql(&format!("create table other {}", super::TABLE));
     app.sql("insert into app (body) values ('a'), ('b'); insert into other (body) values ('c')");
     says(&app.once(&["--max-events", "2"], 75).stdout, &["more events are due"]);
-    assert_eq!(app.bodies(), ["a", "b"]);
+    assert_eq!(app.sorted_bodies(), ["a", "b"]);
 }
 
 /// The trigger changes the second row after the relay has listed it.
@@ -150,5 +150,5 @@ fn once_moves_a_row_that_changes_before_its_batch() {
          create trigger change_next after update on app for each row when (new.id = 1) execute function change_next()",
     );
     app.once(&["--batch-rows", "1"], 0);
-    assert_eq!(app.bodies(), ["a", "changed"]);
+    assert_eq!(app.sorted_bodies(), ["a", "changed"]);
 }
