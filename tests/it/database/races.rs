@@ -52,9 +52,9 @@ fn ids(world: &mut World, sql: &str) -> Vec<i64> {
     world.client.query(sql, &[]).unwrap().iter().map(|row| row.get("id")).collect()
 }
 
-/// A cursor takes its snapshot when it is declared, and locks a row only when that is fetched.
+/// A cursor takes its snapshot when it is declared, and locks a row only when the row is fetched.
 #[test]
-fn a_claim_leaves_the_rows_that_another_relay_has_settled_since_the_claims_statement_began() {
+fn a_claim_skips_the_rows_that_another_relay_has_settled_since_the_claims_statement_began() {
     let mut world = World::new();
     let mut other_relay = world.database.connect();
     for name in ["claim::lock_wanted", "claim::newest", "claim::keys", "claim::events"] {
@@ -70,7 +70,7 @@ fn a_claim_leaves_the_rows_that_another_relay_has_settled_since_the_claims_state
 
 /// A row that this relay has in flight is no longer locked if its claim is lost. The relay lists such rows in `skipped`.
 #[test]
-fn a_claim_leaves_an_unlocked_row_that_its_relay_still_has_in_flight() {
+fn a_claim_skips_an_unlocked_row_that_its_relay_still_has_in_flight() {
     let mut world = World::new();
     write(&mut world, 4);
     world.sql("delete from event_outbox where id < 3");

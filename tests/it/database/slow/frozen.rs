@@ -67,8 +67,8 @@ fn a_relay_frozen_before_it_sends_does_not_send_what_others_have_sent_meanwhile(
     assert_eq!(world.published(), MANY + 1);
 }
 
-/// The observer freezes the relay between its claim and its first message, until a keep-alive is due. No answer to that
-/// arrives, so the relay cannot know whether another one has its events by now.
+/// The observer freezes the relay between its claim and its first message, until a keep-alive is due. The keep-alive
+/// gets no answer, so the relay cannot know whether another relay has its events by now.
 #[test]
 fn a_resumed_relay_sends_nothing_while_the_database_does_not_answer() {
     let (mut world, database) = behind_a_proxy();
