@@ -283,7 +283,8 @@ mod tests {
         Publication { event_type: event_type.into(), ..event(id, published, published) }
     }
 
-    /// Returns evidence without a handled event. Each filter that is switched on matches every event.
+    /// Returns evidence without a handled event. The arguments add the operator's filters `--type '*'` and
+    /// `--routing-key '#'`, which match every event.
     fn filtered(by_type: bool, by_routing_key: bool) -> Evidence {
         let types = Vec::from_iter(by_type.then(|| Pattern::parse("*").unwrap()));
         let routing_keys = Vec::from_iter(by_routing_key.then(|| String::from("#")));
@@ -321,8 +322,8 @@ mod tests {
     fn an_event_with_a_new_routing_key_may_be_for_a_consumer_that_has_handled_many_keys() {
         let with_keys = |count| {
             let mut evidence = filtered(false, false);
-            // Each key is handled twice, and counts once.
-            for key in (0..count).chain(0..count) {
+            // The consumer handles two events with the routing key 0, which must count as one key.
+            for key in (0..count).chain([0]) {
                 let destination = (String::new(), format!("{key}"));
                 evidence.add(&Publication { destination, ..typed("a", 10, 500.0) }, 500.0);
             }
@@ -365,7 +366,7 @@ mod tests {
             (typed("first", 5, 400.0), true, true),
             (typed("soon", 5, 400.0), true, true),
             (typed("late", 5, 400.0), false, true),
-            // This event is older than both.
+            // This event is older than the first handled one, and also older than the inbox's oldest row.
             (typed("first", 5, 200.0), false, false),
         ] {
             let bound = all.each_ref().map(|evidence| evidence.was_bound(&event));

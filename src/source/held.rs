@@ -132,7 +132,7 @@ mod tests {
         assert!(held.start_over());
         held.hold_stuck(&row, Some(problem("payload is null", "fix it")));
         assert!(!held.start_over());
-        // This stuck row was not tried, and no row that was tried is still stuck.
+        // The row is held without a retry. No retry has failed, so the cause has probably been fixed.
         held.hold_stuck(&row, None);
         assert!(held.start_over());
     }
