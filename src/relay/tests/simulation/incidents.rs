@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::config::{Config, Settings};
 use crate::outbox::SPAN_MAX;
-use crate::outbox::tests::rows::{ModelRow, micros};
+use crate::outbox::tests::rows::{ModelRow, ModelStatus, micros};
 
 use super::faults::{FaultMix, lose_connections};
 use super::traffic::{FREED_KEY, QUEUES, Routing, Stream, Writers};
@@ -199,6 +199,48 @@ fn two_lost_connections_after_a_long_silence_make_no_event_back_off() {
         world.servers.hub.borrow_mut().broker.resume(SILENT);
         pass_time(world, 10 * SECOND);
         assert_sent(world, |_| true);
+    });
+}
+
+#[test]
+fn an_event_does_not_become_expired_while_its_probe_waits_for_the_confirm() {
+    play(Routing::ByType, |world| {
+        write(world, 1, SILENT, |_| ());
+        keep_silent(world, 100..200);
+        // The next message that is sent again is a new probe, which waits for much longer than the rest of this test.
+        let repeats = world.repeats;
+        while world.repeats == repeats {
+            world.step();
+        }
+        world.servers.rows.borrow_mut().rows[0].expired_at = Some(world.now + SECOND);
+        pass_time(world, 10 * SECOND);
+        world.servers.hub.borrow_mut().broker.resume(SILENT);
+        pass_time(world, 5 * SECOND);
+        let status = world.servers.rows.borrow().rows[0].status;
+        assert_eq!(status, ModelStatus::Published, "with SIM_SEED={}", world.seed);
+    });
+}
+
+#[test]
+fn events_that_a_lost_connection_left_unconfirmed_do_not_wait_for_the_backlog_behind_them() {
+    play(Routing::ByType, |world| {
+        world.servers.rows.borrow_mut().weight = SPAN_MAX / 5;
+        world.servers.hub.borrow_mut().broker.confirm_time = SECOND / 2;
+        world.relays[0].config.batch_rows = 5;
+        // The blocked rows fill forty spans, for which a sweep needs eighty seconds.
+        world.writers.write_blocked(200, &mut world.chance);
+        write(world, 1000, WELL, |_| ());
+        pass_time(world, 5 * SECOND);
+        lose_connections(world, false);
+        let sent = world.sent.clone();
+        // The broker stays away for a second, because a relay's simulated clock may be 10% fast. A drain that began at
+        // once could then conclude that it had tried these events itself.
+        world.servers.hub.borrow_mut().broker.is_up = false;
+        pass_time(world, SECOND);
+        world.servers.hub.borrow_mut().broker.is_up = true;
+        pass_time(world, 15 * SECOND);
+        assert_sent(world, |row| sent.contains(&row.event_id()));
+        assert!(first_waiting(world, |row| row.event_type == WELL).is_some(), "the backlog is too short");
     });
 }
 
