@@ -78,7 +78,9 @@ fn the_background_example_sends_each_input_line_and_exits_at_end_of_input() {
     let events = events(&mut world);
     assert!(events.iter().all(|(_, status)| status == "PUBLISHED"), "{output:?}");
     let messages = arrived(&world, "note.written", &events);
-    let bodies: Vec<&str> = messages.iter().map(Message::text).collect();
+    // The events have no ordering key, so they may arrive in any order.
+    let mut bodies: Vec<&str> = messages.iter().map(Message::text).collect();
+    bodies.sort_unstable();
     assert_eq!(bodies, [r#"{"text":"first"}"#, r#"{"text":"second"}"#]);
     assert!(output.stdout.ends_with("ended; claimed 2: published 2\n"), "{output:?}");
 }
