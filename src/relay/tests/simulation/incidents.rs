@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::config::{Config, Settings};
 use crate::outbox::SPAN_MAX;
-use crate::outbox::tests::rows::{ModelRow, ModelStatus, micros};
+use crate::outbox::tests::rows::{ModelRow, ModelStatus, event_id, micros};
 
 use super::faults::{FaultMix, lose_connections};
 use super::traffic::{FREED_KEY, QUEUES, Routing, Stream, Writers};
@@ -230,11 +230,14 @@ fn events_that_a_lost_connection_left_unconfirmed_do_not_wait_for_the_backlog_be
         // The blocked rows fill forty spans, for which a sweep needs eighty seconds.
         world.writers.write_blocked(200, &mut world.chance);
         write(world, 1000, WELL, |_| ());
-        pass_time(world, 5 * SECOND);
+        // The connection is lost just after an early event of the backlog was sent, so its confirm cannot have come.
+        while !world.sent.contains(&event_id(250)) {
+            world.step();
+        }
         lose_connections(world, false);
         let sent = world.sent.clone();
-        // The broker stays away for a second, because a relay's simulated clock may be 10% fast. A drain that began at
-        // once could then conclude that it had tried these events itself.
+        // The broker stays away for a second. A relay's simulated clock may be 10% fast, so a drain that began at once
+        // could take the previous drain's attempts for its own, and skip the unconfirmed events.
         world.servers.hub.borrow_mut().broker.is_up = false;
         pass_time(world, SECOND);
         world.servers.hub.borrow_mut().broker.is_up = true;
