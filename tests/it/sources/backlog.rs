@@ -101,8 +101,8 @@ mod slow {
         let pending = app.pending();
         assert!(pending > 10_000, "only {pending} rows were left");
 
-        // The rest of the busy key follows without another poll. The test shortens that rest, to save time. It leaves
-        // the next rows alone, because a row that the relay finds locked does wait for a poll.
+        // The rest of the busy key follows without another poll. The test shortens that rest, to save time. It
+        // deletes the last rows, because the rows behind a locked row of their key do wait for a poll.
         app.sql("delete from app where id > (select min(id) + 2000 from app where not sent)");
         app.sql("delete from event_outbox where id in (select id from event_outbox for update skip locked)");
         wait_until(&format!("the busy key's rows are moved:\n{relay}"), DEADLINE, || {

@@ -19,7 +19,7 @@ fn a_locked_row_is_not_overtaken_and_holds_back_no_other_key() {
         )
         .unwrap();
     app.once(&[], 0);
-    assert_eq!(app.bodies(), ["a1", "b1"]);
+    assert_eq!(app.sorted_bodies(), ["a1", "b1"]);
     other.batch_execute("commit").unwrap();
     app.once(&[], 0);
     assert_eq!(app.bodies(), ["a2", "a3", "a4"]);

@@ -154,7 +154,7 @@ fn under_row_security_rows_are_marked_without_a_sequential_scan() {
     ));
     app.database.url = role.url;
     app.once(&[], 75);
-    assert_eq!(app.bodies(), ["a", "b"]);
+    assert_eq!(app.sorted_bodies(), ["a", "b"]);
     assert!(app.number("select max(extra::int8) from app") < 5000);
 }
 
