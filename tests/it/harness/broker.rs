@@ -8,8 +8,9 @@ use amiquip::{
     ExchangeType, FieldTable, QueueDeclareOptions, QueueDeleteOptions,
 };
 
-/// How many unacknowledged messages a consumer may hold; the protocol's limit is 65,535.
-const ROUND: usize = 50_000;
+/// How many unacknowledged messages a consumer may hold. The client sends no heartbeat while it has data to read, so the
+/// broker would close the connection if one round took too long.
+const ROUND: usize = 200;
 
 /// A connection with one channel. Every failure is a panic.
 pub struct Broker {
