@@ -14,6 +14,10 @@ use crate::world::{DEADLINE, World, temp_path};
 
 const TIMEOUT: [&str; 2] = ["--publish-timeout", "2s"];
 
+/// This timeout is for the tests that count connections beside a backlog. A connection is reset unless the relay gets
+/// past the backlog to a healthy event in time. That takes about half a second, but far longer on a busy machine.
+const LONG_TIMEOUT: [&str; 2] = ["--publish-timeout", "6s"];
+
 /// The backlog exceeds a channel's window, and the number of messages after which RabbitMQ blocks the connection.
 const BACKLOG: i64 = 3000;
 
@@ -72,7 +76,7 @@ fn others_go_on(mut scene: Scene, flags: &[&str], labels: &str, write: impl Fn(&
     const ROUNDS: i64 = 20;
     write(&mut scene, BACKLOG, 10);
     let shown = ["--interval", "100ms", "--metrics-addr", "127.0.0.1:0"];
-    let mut relay = scene.world.start(&[&TIMEOUT[..], &shown, flags].concat());
+    let mut relay = scene.world.start(&[&LONG_TIMEOUT[..], &shown, flags].concat());
     let address = address(&mut relay);
     scene.world.wait_for_published_by(&relay, 10);
     let marked = scene.count("last_error is not null");
@@ -274,7 +278,7 @@ fn once_remembers_a_silent_queue_from_the_previous_run() {
     let mut scene = Scene::new();
     scene.world.insert_many(&scene.silent, BACKLOG);
     let file = temp_path();
-    let flags = [&TIMEOUT[..], &["--metrics-file", file.to_str().unwrap()]].concat();
+    let flags = [&LONG_TIMEOUT[..], &["--metrics-file", file.to_str().unwrap()]].concat();
     for (run, connections) in [(1, 2), (2, 3)] {
         scene.world.insert_many(&scene.healthy, 10);
         let output = scene.world.once(&flags, 75);
