@@ -133,7 +133,8 @@ impl Demo {
         // A thread reads all of the demo's output, because the demo would fail on a closed pipe.
         let (tell, told) = mpsc::channel();
         thread::spawn(move || output.lines().for_each(|line| drop(tell.send(line.unwrap()))));
-        let mut lines = std::iter::from_fn(|| told.recv_timeout(DEADLINE).ok());
+        // The demo's servers get as long to start as those of the tests.
+        let mut lines = std::iter::from_fn(|| told.recv_timeout(DEADLINE * 2).ok());
         let line = lines.find(|line| line.starts_with("export ")).expect("the line with both URLs");
         let value = |name: &str| {
             let (_, rest) = line.split_once(name).unwrap();
