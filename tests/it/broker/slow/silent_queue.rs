@@ -80,14 +80,17 @@ fn others_go_on(mut scene: Scene, flags: &[&str], labels: &str, write: impl Fn(&
     let address = address(&mut relay);
     scene.world.wait_for_published_by(&relay, 10);
     let marked = scene.count("last_error is not null");
+    let sample = format!("outboxd_silent_destination{{{labels}}} 1");
     for round in 1..=ROUNDS {
         write(&mut scene, 1, 1);
         scene.world.wait_for_published_by(&relay, 10 + round);
+        // The later rounds must run after the relay has found that the queue is silent.
+        if round == ROUNDS / 2 {
+            wait_until(&format!("{sample}\n{relay}"), DEADLINE, || {
+                get(address, "/metrics").body.contains(&sample).then_some(())
+            });
+        }
     }
-    let sample = format!("outboxd_silent_destination{{{labels}}} 1");
-    wait_until(&format!("{sample}\n{relay}"), DEADLINE, || {
-        get(address, "/metrics").body.contains(&sample).then_some(())
-    });
     assert_eq!(get(address, "/").body.matches("confirms nothing").count(), 1);
     assert_eq!(get(address, "/readyz").status, 200);
     assert_eq!(scene.proxy.accepted(), 2, "{relay}");
