@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn the_parts_of_a_route_without_a_filter_are_inferred_from_the_handled_events() {
+    fn unfiltered_parts_of_a_route_are_inferred_from_the_handled_events() {
         let sent_to = |exchange: &str, event_type| Publication {
             destination: (exchange.into(), format!("eu.{event_type}")),
             ..typed(event_type, 1, 500.0)
