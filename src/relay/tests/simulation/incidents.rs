@@ -75,6 +75,16 @@ fn keep_silent(world: &mut World, seconds: Range<u64>) {
     pass_time(world, time);
 }
 
+/// Writes `blocked` rows that wait behind DEAD events, and then a backlog that the relay can only send slowly.
+/// The sweep, which is the relay's slow search of older rows, needs two seconds for every five blocked rows.
+fn write_backlog_behind_blocked_rows(world: &mut World, blocked: u64) {
+    world.servers.rows.borrow_mut().weight = SPAN_MAX / 5;
+    world.servers.hub.borrow_mut().broker.confirm_time = SECOND / 2;
+    world.relays[0].config.batch_rows = 5;
+    world.writers.write_blocked(blocked, &mut world.chance);
+    write(world, 1000, WELL, |_| ());
+}
+
 fn first_waiting(world: &World, is_meant: impl Fn(&ModelRow) -> bool) -> Option<ModelRow> {
     world.servers.rows.borrow().rows.iter().find(|row| row.is_unfinished() && is_meant(row)).cloned()
 }
@@ -224,12 +234,7 @@ fn an_event_does_not_become_expired_while_its_probe_waits_for_the_confirm() {
 #[test]
 fn events_that_a_lost_connection_left_unconfirmed_do_not_wait_for_the_backlog_behind_them() {
     play(Routing::ByType, |world| {
-        world.servers.rows.borrow_mut().weight = SPAN_MAX / 5;
-        world.servers.hub.borrow_mut().broker.confirm_time = SECOND / 2;
-        world.relays[0].config.batch_rows = 5;
-        // The blocked rows fill forty spans, for which a sweep needs eighty seconds.
-        world.writers.write_blocked(200, &mut world.chance);
-        write(world, 1000, WELL, |_| ());
+        write_backlog_behind_blocked_rows(world, 200);
         // The connection is lost just after an early event of the backlog was sent, so its confirm cannot have come.
         while !world.sent.contains(&event_id(250)) {
             world.step();
@@ -250,12 +255,7 @@ fn events_that_a_lost_connection_left_unconfirmed_do_not_wait_for_the_backlog_be
 #[test]
 fn the_event_behind_a_skipped_one_does_not_wait_for_the_first_pass_to_end() {
     play(Routing::ByType, |world| {
-        world.servers.rows.borrow_mut().weight = SPAN_MAX / 5;
-        world.servers.hub.borrow_mut().broker.confirm_time = SECOND / 2;
-        world.relays[0].config.batch_rows = 5;
-        // The blocked rows fill six spans, for which a sweep needs twelve seconds.
-        world.writers.write_blocked(30, &mut world.chance);
-        write(world, 1000, WELL, |_| ());
+        write_backlog_behind_blocked_rows(world, 30);
         pass_time(world, 5 * SECOND);
         search::free_a_key(world);
         pass_time(world, 30 * SECOND);
