@@ -322,7 +322,7 @@ mod tests {
     fn an_event_with_a_new_routing_key_may_be_for_a_consumer_that_has_handled_many_keys() {
         let with_keys = |count| {
             let mut evidence = filtered(false, false);
-            // The consumer handles two events with the routing key 0, which must count as one key.
+            // The routing key 0 is added twice, to show that the audit counts distinct keys and not events.
             for key in (0..count).chain([0]) {
                 let destination = (String::new(), format!("{key}"));
                 evidence.add(&Publication { destination, ..typed("a", 10, 500.0) }, 500.0);
@@ -362,11 +362,12 @@ mod tests {
             (typed("late", 15, 600.0), false, true),
             (typed("never", 30, 900.0), false, true),
             (typed("soon", 11, 520.0), false, true),
-            // These events are older than the first handled one, but not older than the inbox's oldest row.
+            // The next three events were published before the first handled event (at 500), but after the inbox's
+            // oldest row was written (at 300).
             (typed("first", 5, 400.0), true, true),
             (typed("soon", 5, 400.0), true, true),
             (typed("late", 5, 400.0), false, true),
-            // This event is older than the first handled one, and also older than the inbox's oldest row.
+            // This event was published before the inbox's oldest row was written.
             (typed("first", 5, 200.0), false, false),
         ] {
             let bound = all.each_ref().map(|evidence| evidence.was_bound(&event));

@@ -132,7 +132,8 @@ mod tests {
         assert!(held.start_over());
         held.hold_stuck(&row, Some(problem("payload is null", "fix it")));
         assert!(!held.start_over());
-        // The row is held without a retry. No retry has failed, so the cause has probably been fixed.
+        // `None` means that the stuck row was not tried this time. No other row has failed either, so the row's
+        // problem has probably been fixed.
         held.hold_stuck(&row, None);
         assert!(held.start_over());
     }

@@ -101,9 +101,9 @@ mod slow {
         let pending = app.pending();
         assert!(pending > 10_000, "only {pending} rows were left");
 
-        // The rest of the busy key follows without another poll. The test shortens that rest, to save time. It
-        // deletes only the last rows, because a delete locks its rows, and the rows behind a locked row of their key do
-        // wait for a poll.
+        // The rest of the busy key follows without another poll. To save time, the test deletes most of those rows.
+        // It keeps the next 2,000, so that the relay meets no row that the delete has locked. A locked row would make
+        // its key wait for a poll.
         app.sql("delete from app where id > (select min(id) + 2000 from app where not sent)");
         app.sql("delete from event_outbox where id in (select id from event_outbox for update skip locked)");
         wait_until(&format!("the busy key's rows are moved:\n{relay}"), DEADLINE, || {

@@ -217,7 +217,8 @@ fn an_event_does_not_become_expired_while_its_probe_waits_for_the_confirm() {
     play(Routing::ByType, |world| {
         write(world, 1, SILENT, |_| ());
         keep_silent(world, 100..200);
-        // The next message that is sent again is a new probe, which waits for much longer than the rest of this test.
+        // The relay now and then sends the event again, as a probe. The test waits until such a probe begins. The
+        // relay then waits a minute for the confirm, so the event's `expired_at` passes during that wait.
         let repeats = world.repeats;
         while world.repeats == repeats {
             world.step();
@@ -235,7 +236,7 @@ fn an_event_does_not_become_expired_while_its_probe_waits_for_the_confirm() {
 fn events_that_a_lost_connection_left_unconfirmed_do_not_wait_for_the_backlog_behind_them() {
     play(Routing::ByType, |world| {
         write_backlog_behind_blocked_rows(world, 200);
-        // The connection is lost just after an early event of the backlog was sent, so its confirm cannot have come.
+        // Row 250 is near the start of the backlog. The connection is lost between its message and its confirm.
         while !world.sent.contains(&event_id(250)) {
             world.step();
         }
