@@ -94,6 +94,27 @@ fn a_list_reads_one_page_although_the_database_asks_for_generic_plans() {
     assert!(rows < BACKLOG as i64 / 2, "{rows} rows");
 }
 
+/// PostgreSQL calls an immutable function without arguments when it plans a query, so `count_plan` counts the plans.
+#[test]
+fn a_purge_does_not_plan_the_query_of_a_trigger_again_for_each_row() {
+    let mut world = World::new();
+    world.insert_many("t", 100);
+    world.sql(
+        "update event_outbox set status = 'PUBLISHED', published_at = '2020-01-01';
+         create table notes (event bigint);
+         create sequence plans;
+         create function count_plan() returns boolean immutable language plpgsql as
+             $$ begin return nextval('plans') > 0; end $$;
+         create function delete_notes() returns trigger language plpgsql as
+             $$ begin delete from notes where event = old.id and count_plan(); return null; end $$;
+         create trigger delete_notes after delete on event_outbox for each row execute function delete_notes()",
+    );
+    assert_eq!(world.outboxd(&["purge", "--older-than", "0s"]).code, Some(0));
+    assert_eq!(world.published(), 0);
+    let plans: i64 = world.client.query_one("select last_value from plans", &[]).unwrap().get(0);
+    assert!(plans < 50, "{plans} plans");
+}
+
 #[test]
 fn check_names_the_indexes_that_a_statement_cannot_avoid() {
     let mut world = World::new();
