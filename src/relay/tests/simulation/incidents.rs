@@ -76,7 +76,8 @@ fn keep_silent(world: &mut World, seconds: Range<u64>) {
 }
 
 /// Writes `blocked` rows that wait behind DEAD events, and then a backlog that the relay can only send slowly.
-/// The sweep, which is the relay's slow search of older rows, needs two seconds for every five blocked rows.
+/// Each blocked row counts as 1,000 real ones. So the sweep, which is the relay's slow search of older rows, needs two
+/// seconds for every five of them.
 fn write_backlog_behind_blocked_rows(world: &mut World, blocked: u64) {
     world.servers.rows.borrow_mut().weight = SPAN_MAX / 5;
     world.servers.hub.borrow_mut().broker.confirm_time = SECOND / 2;
