@@ -16,7 +16,7 @@ pub struct Release {
 }
 
 /// The newest release comes last, and `make semver` takes its commit as the baseline.
-pub const RELEASES: [Release; 9] = [
+pub const RELEASES: [Release; 10] = [
     Release {
         commit: "b8339dc",
         version: "0.1.0",
@@ -68,6 +68,12 @@ pub const RELEASES: [Release; 9] = [
     Release {
         commit: "cb5e2dd0",
         version: "0.1.8",
+        surface: "b2641053/surface.json",
+        table: "bc84988/table-v3.sql",
+    },
+    Release {
+        commit: "45875126",
+        version: "0.1.9",
         surface: "b2641053/surface.json",
         table: "bc84988/table-v3.sql",
     },
