@@ -27,6 +27,7 @@ set local tcp_keepalives_count = 3;
 set local tcp_user_timeout = '10s';
 set local time zone {time_zone};
 set local enable_sort = off;
+set local enable_incremental_sort = off;
 set local enable_bitmapscan = off;
 set local enable_hashjoin = off;
 set local enable_mergejoin = off;

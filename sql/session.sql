@@ -31,6 +31,7 @@ set transaction read write
 set local enable_seqscan = off;
 set local enable_bitmapscan = off;
 set local enable_sort = off;
+set local enable_incremental_sort = off;
 -- The parameters of `operate::page` choose its index, which a database's force_generic_plan would prevent.
 set local plan_cache_mode = auto
 
