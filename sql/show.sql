@@ -14,18 +14,13 @@ coalesce(fail_count, 0)::bigint as fail_count,
 {text last_error} as last_error
 
 -- name: list
--- Returns the given rows for `outboxd list`, in the order of $ids.
+-- Returns the given rows for `outboxd list`, in the order of their ids.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
 select {listed}
-from unnest($ids) with ordinality as wanted (id, place)
-join (
-    select id, event_id, event_type, ordering_key, status, fail_count, created_at, available_at, last_error
-    from {table}
-    where id = any($ids)
-    order by id
-) as outbox using (id)
-order by wanted.place
+from {table} as outbox
+where id = any($ids)
+order by outbox.id
 
 -- name: statuses
 -- Returns the status of each given row that still exists.

@@ -1,5 +1,6 @@
 //! Lists events, without their payloads. This file only reads.
 
+use std::cmp::Reverse;
 use std::collections::HashMap;
 use std::time::{Duration, Instant};
 
@@ -82,6 +83,9 @@ pub(super) fn list(outbox: &mut Outbox, list: &List) -> Result<Listing> {
     while let Some(rows) = cursor.next(outbox)? {
         events.extend(listed(outbox, &rows)?);
     }
+    if newest {
+        events.sort_by_key(|event| Reverse(event.id));
+    }
     Ok(Listing { events, next_after: cursor.after.filter(|_| cursor.left == 0) })
 }
 
@@ -108,7 +112,7 @@ pub(crate) fn newest_match(outbox: &mut Outbox, filter: Filter, until: Instant) 
     Ok(None)
 }
 
-/// Reads the events with the ids `rows`, in the given order.
+/// Reads the events with the ids `rows`. If those ids ascend, the events come in the same order.
 pub(crate) fn listed(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Listed>> {
     let query = |ids, unreadable| Query::new("listing events", sql::show::LIST, values![ids, unreadable]);
     let partly = |outbox: &mut Outbox, row, _| {
