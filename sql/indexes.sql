@@ -5,7 +5,7 @@
 -- index reads the whole backlog, to find a few rows.
 --
 -- So every query on the outbox has an ORDER BY with the columns of its index, even if nobody needs the order. The
--- transaction has disabled sorts (`session::by_index`, `claim::begin`), and no other index returns that order.
+-- transaction has disabled all sorts (`session::by_index`, `claim::begin`), and no other index returns that order.
 --   * The query compares those columns with BETWEEN or ANY. After `=`, the planner would drop the column from the ORDER BY.
 --     A lookup of ids does not compare the status with `=` either, because an index on (status, id) then has the order too.
 --   * The ORDER BY names the table's column, as in `outbox.id`, if the result has a cast of that column.
@@ -21,15 +21,17 @@ outbox.id between {column} and {column}
 
 -- part: rows_by_id
 -- True if a row of `outbox` has one of the given ids, and its status meets the condition {column}. An UPDATE or DELETE
--- writes `{changed_rows CONDITION}`, for which `Shape::fit` chooses this part or one of the next two.
+-- writes `{changed_rows CONDITION}`, for which `Shape::fit` chooses this part or one of the next two. A statement that may
+-- change PUBLISHED rows always gets this part (`sql::by_id`).
 -- No index fits a condition that is wrapped in IS TRUE, which leaves the primary key.
 -- $ids int8[]
 outbox.id = any($ids) and ({column}) is true
 
 -- part: rows_by_ctid
--- Replaces `rows_by_id` if the table may have no index on id but our partial ones, or has partitions by status, or has
--- an index that could be mistaken for the primary key. A query with ORDER BY finds the rows, which costs a tenth more.
--- A ctid repeats among partitions, so it costs a page in each that may have the status, and the row is tested again.
+-- Replaces `rows_by_id` if the table has no index on id but our partial ones, or has partitions by status, or has an
+-- index that could be mistaken for the primary key. A query with ORDER BY finds the rows, which costs a tenth more.
+-- The server reads each ctid in every partition that may have the status, so this part must not be used where those
+-- partitions hold the history. Another row may have the same ctid there, which is why the id is tested again.
 -- Index: the partial index on the ids of unfinished rows, or any other on id.
 -- $ids int8[]
 outbox.ctid = any(array(select ctid from {table} as found where id = any($ids) and {column} order by found.id))
@@ -40,7 +42,8 @@ outbox.ctid = any(array(select ctid from {table} as found where id = any($ids) a
     and ({column} or status = all(array_fill(case when false then status end, array[101])))
 
 -- part: rows_by_status
--- Replaces `rows_by_ctid` if the role may read only some columns, and so no ctid.
+-- Replaces `rows_by_ctid` if the role may read only some columns, and so no ctid. It also does so if any partition or child
+-- table may hold unfinished rows.
 -- This part does not keep the planner from other indexes, and `outboxd check` says so.
 -- $ids int8[]
 outbox.id = any($ids) and {column}

@@ -79,6 +79,10 @@ case
     )
 end
 
+-- name: without_loops
+-- Makes `named` join by a hash. If the statistics promise few rows, a nested loop would compare each name with all rows.
+set local enable_nestloop = off
+
 -- name: named
 -- Finds the rows of the events that an operator has named by event id or by row id. Each result also has the event's
 -- position in the arrays, counted from 1.
@@ -119,7 +123,6 @@ order by id
 -- Due times grow with the id, so no event of a key is due before its predecessor.
 -- The new last_error says whether the event may have been delivered before. That is assumed for every SKIPPED event,
 -- because `skip` has overwritten the old last_error, which would have shown an earlier send.
--- $ids int8[]
 -- $statuses text[]: a row is changed only if it still has one of these statuses
 -- $reads_last_error bool: whether last_error can be read
 -- $began float8: when the command began, in seconds since 1970
@@ -132,11 +135,9 @@ order by id
 -- $drops_deadline bool
 with free as materialized (
     select id
-    from {table}
-    where id = any($ids)
-        and status::text = any($statuses)
+    from {table} as outbox
+    where {changed_rows status::text = any($statuses)}
         and {retryable}
-    order by id
     for no key update skip locked
 ),
 spread as materialized (
@@ -188,6 +189,8 @@ spread.due_times[array_position(spread.row_ids, outbox.id)]
 
 -- part: is_free
 -- True if the statement has locked a row of `outbox`. IS TRUE keeps the planner from making a join of this.
+-- `free` must find its rows in the same way as the change does. If another session has just updated a row, a search by
+-- ctid misses the new version. That row must then not count as locked, or the table would seem to have ignored the change.
 (outbox.id in (select id from free)) is true
 
 -- part: retryable
@@ -209,17 +212,14 @@ end
 -- The retention counts from that time.
 -- Index: primary key, or the partial index on the ids of unfinished rows or of FAILED and DEAD rows.
 -- Locks: the rows. A row that a relay is sending is skipped.
--- $ids int8[]
 -- $statuses text[]: a row is changed only if it still has one of these statuses
 -- $reads_last_error bool: whether last_error can be read
 -- $reason text: the reason that the operator gave, or null
 -- $skipped text: the beginning of the new last_error if the operator gave no reason
 with free as materialized (
     select id
-    from {table}
-    where id = any($ids)
-        and status::text = any($statuses)
-    order by id
+    from {table} as outbox
+    where {changed_rows status::text = any($statuses)}
     for no key update skip locked
 ),
 changed as (
@@ -246,18 +246,15 @@ set constraints all immediate
 -- name: purge
 -- Deletes old rows that are finished or DEAD.
 -- Index: primary key. Locks: the rows. A locked row is skipped.
--- $ids int8[]
 -- $statuses text[]: a row is changed only if it still has one of these statuses
 --
 -- There is deliberately no index for finding old rows, because it would slow down the writing of every event. A purge
 -- reads the table from the lowest id upwards, and stops at a page of recent rows.
 with free as materialized (
     select id
-    from {table}
-    where id = any($ids)
-        and status::text = any($statuses)
+    from {table} as outbox
+    where {changed_rows status::text = any($statuses)}
         and {finished_before}
-    order by id
     for update skip locked
 ),
 changed as (

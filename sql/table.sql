@@ -30,8 +30,15 @@ select
         where attname = 'id' and inhparent = attrelid and not relispartition
     ) as child,
     attname = 'id' and exists (
+        select
+        from pg_index
+        where indrelid = attrelid and indisvalid and indkey[0] = attnum and pg_get_indexdef(indexrelid) like '% USING btree %'
+            and indpred is null
+    ) as is_first_in_index,
+    attname = 'id' and exists (
         select from pg_index where indrelid = attrelid and indpred is null and attnum = any(indkey[1:indnkeyatts - 1])
     ) as is_later_in_index,
+    case when attname = 'id' then pg_get_partkeydef(attrelid) end as partition_key,
     -- A ctid has the column number -1.
     coalesce(has_column_privilege(attrelid, -1::int2, 'select'), false) as may_read_ctid,
     attname = 'available_at' and coalesce((
@@ -147,6 +154,17 @@ from pg_index, substring(pg_get_indexdef(indexrelid) from ' USING (.*)$') as def
 where indrelid = to_regclass($table)
     and definition ~ '[( ]status[), ]'
     and not exists (select from unnest($ours) as name where to_regclass(name) = indexrelid)
+order by name
+
+-- name: indexes_with_later_id
+-- Lists the table's indexes of all rows that have id after another column. A unique index is left out, because the
+-- application cannot do without it.
+-- Reads the catalog only.
+-- $table text: the table's quoted name
+select indexrelid::regclass::text as name
+from pg_index
+join pg_attribute on attrelid = indrelid and attname = 'id'
+where indrelid = to_regclass($table) and indpred is null and not indisunique and attnum = any(indkey[1:indnkeyatts - 1])
 order by name
 
 -- name: index_event_id

@@ -304,7 +304,9 @@ impl Edit {
         ]
         .or(&values![reads_last_error, began, changed = bigint(changed)])
         .or(&self.selection.own);
-        let query = Query::new(self.selection.what, self.statement, parameters).writing();
+        let has_history = self.selection.filter.statuses.contains(&Status::Published);
+        let statement = if has_history { sql::by_id(self.statement) } else { self.statement.into() };
+        let query = Query::new(self.selection.what, statement, parameters).writing();
         if self.statement == sql::operate::PURGE { query.deleting() } else { query }
     }
 }

@@ -33,7 +33,8 @@ pub(crate) fn rows_of(outbox: &mut Outbox, events: &[Reference]) -> Result<Vec<V
     let (event_ids, ids): (Vec<_>, Vec<_>) = events.iter().map(split).unzip();
     let parameters = values![event_ids, ids];
     let mut rows = vec![Vec::new(); events.len()];
-    for found in Query::new("looking for events", sql::operate::NAMED, parameters).rows(outbox)? {
+    let query = Query::new("looking for events", sql::operate::NAMED, parameters);
+    for found in query.after(sql::operate::WITHOUT_LOOPS).rows(outbox)? {
         if let Some(rows) = rows.get_mut(found.count("place")? as usize - 1) {
             rows.push(found.get("id")?);
         }

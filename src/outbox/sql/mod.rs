@@ -139,6 +139,12 @@ impl Statements {
     }
 }
 
+/// Makes an UPDATE or DELETE find its rows by id, whatever the table's indexes are. That is the way to PUBLISHED rows,
+/// because no partial index has them, and a ctid would be read in every partition of the history.
+pub(super) fn by_id(statement: &str) -> String {
+    statement.replace("{changed_rows ", "{rows_by_id ")
+}
+
 /// Returns the statement with its shared parts filled in. Other placeholders are left as they are.
 pub(super) fn with_parts(statement: &str) -> String {
     replaced(statement, |placeholder| {

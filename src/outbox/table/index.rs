@@ -3,7 +3,7 @@
 use postgres::Client;
 
 use super::ddl::{INDEX_SUFFIXES, quoted_index};
-use super::shape::Shape;
+use super::shape::{Column, Shape};
 use super::{Queried, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
@@ -99,11 +99,15 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -
 pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> {
     let table = quoted_table(&shape.table);
     let ours = Vec::from(INDEX_SUFFIXES.map(|suffix| quoted_index(&shape.table, suffix)));
+    let goes_by_status = shape.fit().changed_rows == ChangedRows::Status;
+    let is_spread = shape.column("id").is_some_and(Column::spreads_unfinished_rows);
     let mut flaws = Vec::new();
     for row in client.rows(sql::table::INDEXES_ON_STATUS, values![table = &table, ours])? {
         let name: &str = row.try_get("name")?;
-        let drop = format!("drop the index, unless another program needs it: drop index {name}");
-        let (reads, remedy) = if shape.fit().changed_rows == ChangedRows::Status {
+        let drop = drop_index(name);
+        let (reads, remedy) = if goes_by_status && is_spread {
+            ("each update may read all of it, because any partition or child table may hold the row", drop)
+        } else if goes_by_status {
             let grant = format!("grant select (ctid) on {table} to the relay's role");
             (
                 "each update may read all of it, because the role may not read the table's ctid",
@@ -120,7 +124,21 @@ pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> Queried<Vec<Findi
             remedy,
         ));
     }
+    // The partition of unpublished events is usually empty when it is analysed, and then any index with id seems free.
+    if shape.column("id").is_some_and(Column::is_partitioned_by_status) {
+        for row in client.rows(sql::table::INDEXES_WITH_LATER_ID, values![table])? {
+            let name: &str = row.try_get("name")?;
+            let what = format!(
+                "the index {name} can slow down a purge during a backlog: the server may take it for the primary key"
+            );
+            flaws.push(Finding::warning("indexes", what, drop_index(name)));
+        }
+    }
     Ok(flaws)
+}
+
+fn drop_index(name: &str) -> String {
+    format!("drop the index, unless another program needs it: drop index {name}")
 }
 
 /// Returns true if an index's `definition` contains all of `pieces`, and no other fragment that distinguishes outboxd's

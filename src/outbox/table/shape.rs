@@ -88,8 +88,12 @@ pub(super) struct Column {
     /// `id`. It names an inheriting table, whose rows the unique index does not cover.
     pub(super) is_unique: bool,
     pub(super) child: Option<String>,
+    /// This is true if the column is `id`, and an index of all rows begins with it.
+    is_first_in_index: bool,
     /// This is true if the column is `id`, and an index has it after another column.
     is_later_in_index: bool,
+    /// The table's partitioning, such as `RANGE (created_at)`. It is set only for the column `id`.
+    partition_key: Option<String>,
     /// This is true if the role may read the table's ctid, which a grant on single columns does not allow.
     may_read_ctid: bool,
     /// This is true if the column is `available_at` and the table has the indexes that let a poll skip scheduled
@@ -105,7 +109,8 @@ impl Column {
         let length = row.try_get::<_, Option<i32>>("length")?.and_then(|it| usize::try_from(it).ok());
         Ok(from_row!(row => Self {
             name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
-            is_later_in_index, may_read_ctid, has_due_indexes, default, unlisted, precision; length
+            is_first_in_index, is_later_in_index, partition_key, may_read_ctid, has_due_indexes, default, unlisted,
+            precision; length
         }))
     }
 
@@ -113,16 +118,27 @@ impl Column {
         !self.is_unique || !self.is_not_null || self.child.is_some()
     }
 
-    /// Chooses, for the column `id`, the cheapest way to find rows that no other index can disturb.
+    /// Chooses, for the column `id`, the cheapest way to find unfinished rows that no other index can disturb.
     fn changed_rows(&self) -> ChangedRows {
         // If the table was empty when it was analysed, an index such as (status, id) seems as good as the primary key.
-        if self.is_unique && self.child.is_none() && !self.is_later_in_index {
+        let has_safe_index = self.is_first_in_index && !self.is_later_in_index && self.child.is_none();
+        // A search by id alone would also look in the partitions of other statuses.
+        if has_safe_index && !self.is_partitioned_by_status() {
             ChangedRows::Id
-        } else if self.may_read_ctid {
+        } else if self.may_read_ctid && !self.spreads_unfinished_rows() {
             ChangedRows::Ctid
         } else {
             ChangedRows::Status
         }
+    }
+
+    pub(super) fn is_partitioned_by_status(&self) -> bool {
+        self.partition_key.as_deref() == Some("LIST (status)")
+    }
+
+    /// Returns true, for the column `id`, if any partition or child table may hold an unfinished row.
+    pub(super) fn spreads_unfinished_rows(&self) -> bool {
+        self.child.is_some() || (self.partition_key.is_some() && !self.is_partitioned_by_status())
     }
 
     pub(super) fn is_time(&self) -> bool {

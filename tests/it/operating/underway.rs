@@ -4,8 +4,8 @@ use serde_json::json;
 
 use super::{json, says, write_keyed};
 use crate::harness::Direction::ToClient;
-use crate::harness::wait_until;
-use crate::world::{DEADLINE, World};
+use crate::harness::{Proc, wait_until};
+use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 #[test]
 fn retry_and_skip_neither_wait_for_nor_change_an_event_in_flight() {
@@ -42,4 +42,35 @@ fn retry_and_skip_neither_wait_for_nor_change_an_event_in_flight() {
     assert_eq!(json(&world, &["skip", "--id", &text])["matched"], 0);
     relay.signal("TERM");
     assert_eq!(relay.wait(DEADLINE).code, Some(0));
+}
+
+/// A policy holds the command's statement after it has taken its snapshot, and before it locks the row. Beside an index on
+/// (status, id), the statement finds the row by a ctid that is then out of date.
+#[test]
+fn retry_and_skip_do_not_blame_the_table_for_a_row_that_another_session_has_just_updated() {
+    let mut world = World::new();
+    let role = world.create_role("select, update");
+    world.sql(
+        "create index on event_outbox (status, id);
+         create function wait_before_locking(bigint) returns boolean language sql as $$
+             select pg_advisory_xact_lock_shared(1) where current_query() like '%with free as%';
+             select true
+         $$;
+         alter table event_outbox enable row level security;
+         create policy waits on event_outbox using (wait_before_locking(id))",
+    );
+    let waits = "select count(*) > 0 from pg_locks join pg_database on oid = database
+        where not granted and datname = current_database()";
+    for command in ["retry", "skip"] {
+        let id = world.insert_with("t", "{}", "status, fail_count", "'DEAD', 3").to_string();
+        world.sql("select pg_advisory_lock(1)");
+        let mut running = Proc::spawn(OUTBOXD, &[command, &id, "--json"], &database_env(&role.url));
+        wait_until("the command to wait", DEADLINE, || {
+            world.client.query_one(waits, &[]).unwrap().get::<_, bool>(0).then_some(())
+        });
+        world.sql("update event_outbox set fail_count = 4");
+        world.sql("select pg_advisory_unlock(1)");
+        let report: serde_json::Value = serde_json::from_str(&running.wait(DEADLINE).stdout).unwrap();
+        assert_eq!((&report["matched"], &report["kept"]), (&json!(1), &json!(0)), "{report}");
+    }
 }
