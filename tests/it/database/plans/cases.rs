@@ -8,9 +8,12 @@ use crate::world::init;
 pub const HISTORY: u64 = 4_000;
 pub const BACKLOG: u64 = 4_000;
 
+/// The history is spread over this many days. A partitioned table has a partition for each.
+pub const DAYS: u64 = 8;
+
 /// The indexes that pollers and administrators create. A statement that uses none of them when all are there uses none of
 /// them alone either, so a case creates all at once.
-const OTHER_INDEXES: [&str; 11] = [
+const OTHER_INDEXES: [&str; 12] = [
     "(status)",
     "(status, created_at)",
     "(event_type, status)",
@@ -22,6 +25,7 @@ const OTHER_INDEXES: [&str; 11] = [
     "(available_at) where status in ('WAITING', 'FAILED')",
     "(event_type) where status <> 'PUBLISHED'",
     "(id) where status <> 'PUBLISHED'",
+    "((ordering_key collate \"C\")) where status <> 'PUBLISHED'",
 ];
 
 /// Beside these indexes, the statements that write have another form.
@@ -38,7 +42,9 @@ pub enum Table {
     Ours,
     Original,
     WithoutPrimaryKey,
+    /// The layout of the manual, which is partitioned by status.
     Partitioned,
+    PartitionedByCreation,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,14 +88,16 @@ impl Case {
             Table::WithoutPrimaryKey => {
                 sql(&ORIGINAL.replace("integer generated", "bigint generated").replace(" primary key", ""))
             }
-            Table::Partitioned => sql(layout()),
+            Table::Partitioned => sql(&format!("{}; {}", layout(), days_of("event_outbox_published"))),
+            Table::PartitionedByCreation => sql(&by_creation("id, created_at")),
         }
         // Some of the other indexes need columns that `init` adds, so `init` runs first in any case.
         init(&database.url);
         if self.other_indexes != OtherIndexes::None {
             let with_id = if self.other_indexes == OtherIndexes::WithId { &INDEXES_WITH_ID[..] } else { &[] };
             for definition in OTHER_INDEXES.iter().chain(with_id) {
-                sql(&format!("create index \"{definition}\" on event_outbox {definition}"));
+                let name = definition.replace('"', "");
+                sql(&format!("create index \"{name}\" on event_outbox {definition}"));
             }
         }
         if self.other_indexes == OtherIndexes::BeforeInit {
@@ -143,6 +151,30 @@ impl Case {
     }
 }
 
+/// Returns the SQL for a table with the manual's columns and this primary key, which is partitioned by `created_at`.
+pub fn by_creation(primary_key: &str) -> String {
+    format!(
+        "{} partition by range (created_at);
+        alter table event_outbox add primary key ({primary_key});
+        create table event_outbox_default partition of event_outbox default;
+        {}",
+        layout().split_once("partition by").unwrap().0,
+        days_of("event_outbox")
+    )
+}
+
+/// Returns the SQL for a partition for each day of the history. The low fill factor gives each of them more pages than
+/// the backlog has, so that a ctid of the backlog exists in all of them.
+fn days_of(parent: &str) -> String {
+    let day = |age| {
+        format!(
+            "create table event_outbox_day_{age} partition of {parent}
+            for values from (current_date - {age}) to (current_date - {age} + 1) with (fillfactor = 10)"
+        )
+    };
+    Vec::from_iter((2..DAYS + 2).map(day)).join(";")
+}
+
 /// The last events of the history are published by an update, which leaves empty pages in the partial indexes, and in the
 /// partition for unpublished events.
 fn history() -> String {
@@ -153,12 +185,14 @@ fn history() -> String {
         select
             'event-' || n, 'mail', '{{}}',
             case when is_old then 'PUBLISHED' else 'WAITING' end,
-            case when is_old then now() end,
+            case when is_old then day end,
             0,
             case when n % 3 > 0 then 'key-' || n % 1000 end,
-            now() - interval '2 days',
+            day,
             now() - interval '1 day'
-        from generate_series(1, {HISTORY}) as n, lateral (select n <= {HISTORY} - 200) as row (is_old);
+        from generate_series(1, {HISTORY}) as n, lateral (
+            select n <= {HISTORY} - 200, current_date - 2 - ({HISTORY} - n) * {DAYS} / {HISTORY}
+        ) as row (is_old, day);
         update event_outbox set status = 'PUBLISHED', published_at = now() where status = 'WAITING'"
     )
 }

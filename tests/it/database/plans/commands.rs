@@ -1,8 +1,9 @@
 //! The commands choose the form of a statement and the planner's settings themselves, so they run on some cases too.
 
-use super::cases::{BACKLOG, Case, HISTORY, OtherIndexes, Statistics, Table};
+use super::cases::{BACKLOG, Case, HISTORY, OtherIndexes, Statistics, Table, by_creation};
 use crate::harness::{Servers, wait_until};
-use crate::world::{DEADLINE, World, outboxd_on};
+use crate::table::partitioned::layout;
+use crate::world::{DEADLINE, World, init, outboxd_on};
 
 /// Lists the application's indexes that were scanned. The two that are left out may stand in for one of ours on id.
 const SCANNED: &str = "select array(
@@ -21,6 +22,7 @@ fn commands_use_no_index_of_the_application() {
         (Table::Original, Statistics::Idle, OtherIndexes::BeforeInit),
         (Table::Ours, Statistics::Empty, OtherIndexes::WithId),
         (Table::Partitioned, Statistics::Idle, OtherIndexes::AfterInit),
+        (Table::PartitionedByCreation, Statistics::Idle, OtherIndexes::AfterInit),
     ] {
         let case = Case { table, statistics, other_indexes };
         let mut world = backlog(case);
@@ -34,6 +36,39 @@ fn commands_use_no_index_of_the_application() {
         let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
         assert_eq!(scanned, [""; 0], "{case:?}");
         assert!(world.count("EXPIRED") > BACKLOG as i64 / 3, "{case:?}");
+    }
+}
+
+#[test]
+fn a_drain_reads_no_old_partition_for_each_event() {
+    for other_indexes in [OtherIndexes::None, OtherIndexes::WithId] {
+        let mut world = backlog(Case {
+            table: Table::PartitionedByCreation,
+            statistics: Statistics::Idle,
+            other_indexes,
+        });
+        drain(&world, &world.database.url);
+        wait_for_statistics(&mut world);
+        let pages = pages_of_recent_days(&mut world);
+        assert!(pages < BACKLOG as i64, "{other_indexes:?}: {pages} pages");
+        assert!(world.published() > (HISTORY + BACKLOG / 3) as i64, "{other_indexes:?}");
+    }
+}
+
+#[test]
+fn a_purge_or_retry_of_the_oldest_day_reads_no_other_day_for_each_event() {
+    let case =
+        Case { table: Table::Partitioned, statistics: Statistics::Idle, other_indexes: OtherIndexes::None };
+    for command in
+        [&["purge", "--older-than", "1d"][..], &["retry", "--status", "published", "--no-deadline"]]
+    {
+        let mut world = backlog(case);
+        let ids = Vec::from_iter((1..=300).flat_map(|id| ["--id".to_owned(), id.to_string()]));
+        let output = world.outboxd(&[command, &Vec::from_iter(ids.iter().map(String::as_str))].concat());
+        assert!(output.stdout.contains("ed 300 events"), "{output:?}");
+        wait_for_statistics(&mut world);
+        let pages = pages_of_recent_days(&mut world);
+        assert!(pages < 300, "{command:?}: {pages} pages");
     }
 }
 
@@ -118,12 +153,6 @@ fn a_purge_does_not_plan_the_query_of_a_trigger_again_for_each_row() {
 #[test]
 fn check_names_the_indexes_that_a_statement_cannot_avoid() {
     let mut world = World::new();
-    let named = |url: &str| {
-        let said = outboxd_on(url, &["check"]).stdout;
-        let name =
-            |line: &str| Some(line.split_once("the index ")?.1.split_once(" can slow down")?.0.to_owned());
-        Vec::from_iter(said.lines().filter_map(name))
-    };
     let role = world.create_role("update");
     world.sql(&format!(
         "create index by_status on event_outbox (status, created_at);
@@ -143,6 +172,41 @@ fn check_names_the_indexes_that_a_statement_cannot_avoid() {
     assert_eq!(named(&role.url), ["by_status"]);
     world.sql(&format!("grant select (ctid) on event_outbox to {}", role.name));
     assert_eq!(named(&role.url), [""; 0]);
+}
+
+#[test]
+fn check_names_an_index_on_status_only_if_partitions_by_creation_cannot_be_searched_by_id() {
+    for (primary_key, expected) in [("id, created_at", &[][..]), ("created_at, id", &["by_status"])] {
+        let database = Servers::shared().database();
+        let sql = format!("{}; create index by_status on event_outbox (status)", by_creation(primary_key));
+        database.connect().batch_execute(&sql).unwrap();
+        init(&database.url);
+        assert_eq!(named(&database.url), expected, "{primary_key}");
+    }
+}
+
+#[test]
+fn check_names_an_index_that_a_purge_of_the_manuals_partitions_may_take_for_the_primary_key() {
+    let database = Servers::shared().database();
+    let indexes = "create index by_status on event_outbox (status, created_at);
+        create index by_id on event_outbox (event_type, id)";
+    database.connect().batch_execute(&format!("{}; {indexes}", layout())).unwrap();
+    init(&database.url);
+    assert_eq!(named(&database.url), ["by_id"]);
+}
+
+/// Returns the indexes of which `check` says that they can slow down a statement.
+fn named(database_url: &str) -> Vec<String> {
+    let said = outboxd_on(database_url, &["check"]).stdout;
+    let name = |line: &str| Some(line.split_once("the index ")?.1.split_once(" can slow down")?.0.to_owned());
+    said.lines().filter_map(name).collect()
+}
+
+/// Counts the reads of pages in the daily partitions of the history, apart from the oldest.
+fn pages_of_recent_days(world: &mut World) -> i64 {
+    let sql = "select sum(heap_blks_read + heap_blks_hit)::bigint from pg_statio_user_tables
+        where relname between 'event_outbox_day_2' and 'event_outbox_day_8'";
+    world.client.query_one(sql, &[]).unwrap().get(0)
 }
 
 fn backlog(case: Case) -> World {

@@ -43,6 +43,9 @@ const SAMPLES: Texts = &[
     ("statement", "select"),
 ];
 
+const BY_ID: (&str, &str) = ("changed_rows", "{rows_by_id {column}}");
+const PUBLISHED_IDS: &str = "'{2001,2002,2003,2004,2005,2006,2007,2008,2009,2010,2011,2012}'";
+
 /// The forms of the statements that have several, each as its samples. A sample whose name begins with `$` is the value of
 /// a parameter.
 const FORMS: &[(&str, Texts)] = &[
@@ -67,7 +70,8 @@ const FORMS: &[(&str, Texts)] = &[
     ("operate::page", &[("$index", "'refused'"), ("$ids", "null")]),
     ("operate::page", &[("$index", "'keys'"), ("$ids", "null")]),
     ("operate::page", &[("$index", "'keys'"), ("$ids", "null"), ("beyond", "<"), ("direction", "desc")]),
-    ("operate::purge", &[("$statuses", "'{PUBLISHED,EXPIRED,SKIPPED}'"), ("$ids", "'{2001,2002,2003}'")]),
+    ("operate::purge", &[("$statuses", "'{PUBLISHED,EXPIRED,SKIPPED}'"), ("$ids", PUBLISHED_IDS), BY_ID]),
+    ("operate::retry", &[("$statuses", "'{PUBLISHED}'"), ("$ids", PUBLISHED_IDS), BY_ID]),
     ("operate::retry", &[("$statuses", "'{FAILED,DEAD}'"), ("$ids", "'{6071,6072,6171}'")]),
     ("status::backlog", &[("$rows_max", "20")]),
     ("status::backlog", &[("$rows_max", "null")]),
@@ -77,7 +81,7 @@ const FORMS: &[(&str, Texts)] = &[
 const PARAMETERS: Texts = &[
     ("$after", "6000"),
     ("$due_ids", "'{6001,6002,6003}'"),
-    ("$event_ids", "'{event-6001,event-6002,event-6003}'"),
+    ("$event_ids", "'{event-6001,event-6002,event-6003,event-6004,event-6005,event-6006,event-6007}'"),
     ("$first_id", "6001"),
     ("$head", "6001"),
     ("$id", "6001"),
@@ -143,6 +147,10 @@ impl Form {
         statement.text.split(";\n").filter(|command| command.contains("event_outbox")).map(form).collect()
     }
 
+    pub fn changes_the_history(&self) -> bool {
+        self.samples.contains(&BY_ID)
+    }
+
     /// Only a claim's transaction has generic plans, which a session keeps.
     pub fn may_be_prepared(&self) -> bool {
         self.begin.contains("force_generic_plan")
@@ -159,8 +167,9 @@ impl fmt::Display for Form {
 fn samples_of(case: Case) -> Texts {
     match case.table {
         Table::WithoutPrimaryKey | Table::Partitioned => &[],
+        Table::PartitionedByCreation => &[BY_ID],
         _ if case.other_indexes == OtherIndexes::WithId => &[("loose_ids", "false")],
-        _ => &[("loose_ids", "false"), ("changed_rows", "{rows_by_id {column}}")],
+        _ => &[("loose_ids", "false"), BY_ID],
     }
 }
 
@@ -180,6 +189,9 @@ fn begin(name: &str) -> String {
         "claim" | "order" | "scheduled" | "settle" => "{claim_settings}".into(),
         "source" if name != "source::busy_keys" => {
             [text("session::begin"), text("source::by_ctid")].join(";")
+        }
+        "operate" if name == "operate::named" => {
+            [text("session::begin"), text("session::by_index"), text("operate::without_loops")].join(";")
         }
         "sequence" => text("session::begin").into(),
         _ => [text("session::begin"), text("session::by_index")].join(";"),

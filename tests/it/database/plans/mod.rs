@@ -9,10 +9,10 @@ mod scans;
 
 use std::collections::BTreeSet;
 
-use cases::{BACKLOG, Case, HISTORY, OtherIndexes, Statistics, Table};
+use cases::{BACKLOG, Case, DAYS, HISTORY, OtherIndexes, Statistics, Table};
 use forms::Form;
 use headers::PRIMARY_KEY;
-use scans::{Planning, Scan, Session};
+use scans::{Planning, Scan, Session, Work};
 
 /// These statements are meant to read the whole backlog, or more of it than a case has. All others may read a tenth.
 const READ_THE_BACKLOG: [&str; 10] = [
@@ -48,6 +48,11 @@ fn statements_keep_to_their_indexes_on_the_partitions_of_the_manual() {
     assert_plans(Table::Partitioned, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
 }
 
+#[test]
+fn statements_keep_to_their_indexes_on_partitions_by_creation() {
+    assert_plans(Table::PartitionedByCreation, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
+}
+
 /// Runs every statement in each combination of these statistics and indexes.
 pub fn assert_plans(table: Table, statistics: &[Statistics], other_indexes: &[OtherIndexes]) {
     let mut faults = BTreeSet::new();
@@ -66,6 +71,10 @@ fn faults_of(case: Case) -> Vec<String> {
         // `outboxd check` asks for a unique index on id, which some commands of an operator need.
         forms.retain(|form| !form.needs_primary_key);
     }
+    if (case.table, case.other_indexes) == (Table::Partitioned, OtherIndexes::WithId) {
+        // `outboxd check` names these indexes, because a change of PUBLISHED rows may read them.
+        forms.retain(|form| !form.changes_the_history());
+    }
     let database = case.before_the_backlog();
     let mut session = Session::open(&database);
     for form in forms.iter().filter(|form| form.may_be_prepared()) {
@@ -77,15 +86,16 @@ fn faults_of(case: Case) -> Vec<String> {
     for form in &forms {
         for planning in [Planning::ForEachCall, Planning::Prepared] {
             if planning == Planning::ForEachCall || form.may_be_prepared() {
-                let scans = session.scans(form, planning);
-                faults.extend(fault(form, &scans).map(|fault| format!("{form}, {planning:?}, {fault}")));
+                let work = session.work(form, planning);
+                let found = [index_fault(form, &work.scans), page_fault(&work), join_fault(&work)];
+                faults.extend(found.iter().flatten().map(|fault| format!("{form}, {planning:?}, {fault}")));
             }
         }
     }
     faults
 }
 
-fn fault(form: &Form, scans: &[Scan]) -> Option<String> {
+fn index_fault(form: &Form, scans: &[Scan]) -> Option<String> {
     let rows: u64 = scans.iter().map(|scan| scan.rows).sum();
     let rows_max = if READ_THE_BACKLOG.contains(&form.name) { 2 * (HISTORY + BACKLOG) } else { BACKLOG / 10 };
     // One index on id can stand in for another. If it is worse, the number of rows shows that.
@@ -93,4 +103,18 @@ fn fault(form: &Form, scans: &[Scan]) -> Option<String> {
     let is_named = |scan: &Scan| form.indexes.contains(scan.index.as_str()) || goes_by_id && scan.is_by_id;
     let is_right = rows <= rows_max && scans.iter().all(is_named);
     (!is_right).then(|| format!("may read {rows_max} rows of {:?}, and read {scans:?}", form.indexes))
+}
+
+/// A real server has to read the history from disk. A statement may look at the first rows of each partition, but must not
+/// read a page there for each of its events.
+fn page_fault(work: &Work) -> Option<String> {
+    let pages: u64 = work.needless_pages.values().sum();
+    (pages > 4 * DAYS).then(|| format!("read {pages} pages of partitions in which it found no row"))
+}
+
+/// A join that rejects more rows than the statement has read compares all pairs, and so takes quadratic time.
+fn join_fault(Work { scans, rejected_by_joins, .. }: &Work) -> Option<String> {
+    let rows: u64 = scans.iter().map(|scan| scan.rows).sum();
+    (*rejected_by_joins > 2 * rows + 1)
+        .then(|| format!("read {rows} rows, and its joins rejected {rejected_by_joins}"))
 }

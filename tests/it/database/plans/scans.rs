@@ -1,4 +1,4 @@
-//! Runs a statement under EXPLAIN ANALYZE, rolls it back, and reads from its plan how it has scanned the outbox.
+//! Runs a statement under EXPLAIN ANALYZE, rolls it back, and reads from its plan and the statistics what it has done.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -17,12 +17,28 @@ const INDEX_NAMES: &str = "select relname::text, case
     end
     from pg_index join pg_class on oid = indexrelid";
 
+/// Counts the reads of pages in each daily partition of the history, without its indexes. A count includes the session's
+/// earlier transactions until the server publishes its statistics, which it never does within a transaction.
+const PAGES_READ: &str =
+    "select coalesce(json_object_agg(relname, pg_stat_get_xact_blocks_fetched(oid)), '{}')
+    from pg_class where relkind = 'r' and relname like 'event_outbox_day%'";
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Planning {
     /// The statement was planned before the backlog came.
     Prepared,
     /// The statement is planned now, as it is behind a pooler.
     ForEachCall,
+}
+
+/// The work that one run of a statement has done.
+#[derive(Debug, Default)]
+pub struct Work {
+    pub scans: Vec<Scan>,
+    /// The number of pages that were read in each daily partition of the history in which the statement found no row.
+    pub needless_pages: HashMap<String, u64>,
+    /// The number of rows that joins have compared and rejected.
+    pub rejected_by_joins: u64,
 }
 
 pub struct Scan {
@@ -65,32 +81,46 @@ impl Session {
         self.prepared.insert(form.sql.clone(), name);
     }
 
-    pub fn scans(&mut self, form: &Form, planning: Planning) -> Vec<Scan> {
-        let explain = |name| format!("explain (analyze, timing off, format json) {}", execute(form, name));
+    pub fn work(&mut self, form: &Form, planning: Planning) -> Work {
+        let explain = |name| {
+            let plan = format!("explain (format json) {}", execute(form, name));
+            let run = format!("explain (analyze, timing off, format json) {}", execute(form, name));
+            format!("{PAGES_READ}; {plan}; {PAGES_READ}; {run}; {PAGES_READ}")
+        };
         let statements = match planning {
             Planning::Prepared => explain(&self.prepared[&form.sql]),
             Planning::ForEachCall => {
                 format!("{}; {}; deallocate fresh", prepare(form, "fresh"), explain("fresh"))
             }
         };
-        let plan: Value = serde_json::from_str(&self.run(form, &statements)).unwrap();
-        let mut scans = Vec::new();
-        self.collect(&plan[0]["Plan"], &mut scans);
-        scans
+        let [.., before, _, planned, plan, after] = &self.run(form, &statements)[..] else {
+            panic!("{form} has no plan")
+        };
+        let [before, planned, after] =
+            [before, planned, after].map(|it| serde_json::from_str::<HashMap<String, u64>>(it).unwrap());
+        let mut work = Work::default();
+        for (partition, pages) in planned {
+            // The planner looks at the first and the last row of a partition, however many events the statement has.
+            let by_planner = pages - before[&partition];
+            let by_statement = (after[&partition] - pages).saturating_sub(by_planner);
+            work.needless_pages.insert(partition, by_statement);
+        }
+        self.collect(&serde_json::from_str::<Value>(plan).unwrap()[0]["Plan"], &mut work);
+        work
     }
 
-    /// Runs the statements in a transaction as the form's own, and returns the last value that they select.
-    fn run(&mut self, form: &Form, statements: &str) -> String {
+    /// Runs the statements in a transaction as the form's own, and returns the first value of each row.
+    fn run(&mut self, form: &Form, statements: &str) -> Vec<String> {
         let answers = self.client.simple_query(&format!("{}; {statements}; rollback", form.begin));
         let answers = answers.unwrap_or_else(|error| panic!("{form}: {}", describe(&error)));
         let value = |answer: &SimpleQueryMessage| match answer {
             SimpleQueryMessage::Row(row) => row.get(0).map(String::from),
             _ => None,
         };
-        answers.iter().rev().find_map(value).unwrap()
+        answers.iter().filter_map(value).collect()
     }
 
-    fn collect(&self, node: &Value, scans: &mut Vec<Scan>) {
+    fn collect(&self, node: &Value, work: &mut Work) {
         let text = |key: &str| node[key].as_str().unwrap_or_default();
         let number = |key: &str| node[key].as_f64().unwrap_or_default();
         let is_on_outbox = text("Relation Name").starts_with("event_outbox")
@@ -108,10 +138,14 @@ impl Session {
                 }
                 _ => false,
             };
-            scans.push(Scan { index: index.into(), rows: rows as u64, is_by_id });
+            work.scans.push(Scan { index: index.into(), rows: rows as u64, is_by_id });
+            if number("Actual Rows") > 0.0 {
+                work.needless_pages.remove(text("Relation Name"));
+            }
         }
+        work.rejected_by_joins += (number("Rows Removed by Join Filter") * number("Actual Loops")) as u64;
         for child in node["Plans"].as_array().into_iter().flatten() {
-            self.collect(child, scans);
+            self.collect(child, work);
         }
     }
 }

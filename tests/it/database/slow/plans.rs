@@ -30,3 +30,13 @@ fn no_plan_on_a_table_without_a_primary_key_depends_on_statistics_or_other_index
 fn no_plan_on_the_partitions_of_the_manual_depends_on_statistics_or_other_indexes() {
     assert_all_plans(Table::Partitioned);
 }
+
+/// Beside an index that has the id after another column, this table's updates cannot be guarded, and `check` says so.
+#[test]
+fn no_plan_on_partitions_by_creation_depends_on_statistics_or_on_indexes_without_the_id() {
+    assert_plans(
+        Table::PartitionedByCreation,
+        &[Statistics::None, Statistics::Idle, Statistics::Empty, Statistics::Backlog],
+        &[OtherIndexes::None, OtherIndexes::BeforeInit, OtherIndexes::AfterInit],
+    );
+}
