@@ -64,7 +64,7 @@ fn retry_and_skip_do_not_blame_the_table_for_a_row_that_another_session_has_just
     for command in ["retry", "skip"] {
         let id = world.insert_with("t", "{}", "status, fail_count", "'DEAD', 3").to_string();
         world.sql("select pg_advisory_lock(1)");
-        let mut running = Proc::spawn(OUTBOXD, &[command, &id, "--json"], &database_env(&role.url));
+        let running = Proc::spawn(OUTBOXD, &[command, &id, "--json"], &database_env(&role.url));
         wait_until("the command to wait", DEADLINE, || {
             world.client.query_one(waits, &[]).unwrap().get::<_, bool>(0).then_some(())
         });
