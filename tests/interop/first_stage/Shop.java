@@ -36,6 +36,10 @@ public class Shop {
             pool.setAutoCommit(false);
             // The pool has fewer connections than the executor has threads.
             pool.setMaximumPoolSize(2);
+            if (arguments.length > 0 && arguments[0].equals("reuse")) {
+                reuseConnection(broker);
+                return;
+            }
             if (arguments.length > 0) {
                 takeOrders(broker, pool, Integer.parseInt(arguments[0]));
                 return;
@@ -68,15 +72,41 @@ public class Shop {
         Thread.currentThread().join();
     }
 
+    /** Publishes an event, and then rolls another one back on the same connection, which Tomcat's pool does not reset. */
+    static void reuseConnection(com.rabbitmq.client.Connection broker) throws SQLException {
+        var pool = new org.apache.tomcat.jdbc.pool.DataSource();
+        pool.setDriverClassName("org.postgresql.Driver");
+        pool.setUrl(System.getenv("JDBC_URL"));
+        pool.setDefaultAutoCommit(false);
+        pool.setInitialSize(1);
+        pool.setMaxActive(1);
+        var eventId = commitEvent(pool);
+        try {
+            publish(broker, pool, eventId, TYPE, PAYLOAD);
+        } catch (Exception error) {
+            System.out.println("stage 1 failed: " + error);
+        }
+        try (var database = pool.getConnection()) {
+            appendEvent(database);
+            database.rollback();
+        }
+    }
+
     static String commitEvent(DataSource pool) throws SQLException {
-        try (var database = pool.getConnection(); var append = database.prepareStatement("select outbox_append(?, ?)")) {
+        try (var database = pool.getConnection()) {
+            var eventId = appendEvent(database);
+            database.commit();
+            return eventId;
+        }
+    }
+
+    static String appendEvent(java.sql.Connection database) throws SQLException {
+        try (var append = database.prepareStatement("select outbox_append(?, ?)")) {
             append.setString(1, TYPE);
             append.setString(2, PAYLOAD);
             var row = append.executeQuery();
             row.next();
-            var eventId = row.getString(1);
-            database.commit();
-            return eventId;
+            return row.getString(1);
         }
     }
 

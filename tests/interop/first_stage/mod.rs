@@ -17,7 +17,8 @@ const PAGE: &str = include_str!("../../../docs/first-stage.md");
 const DEPLOY: &str = include_str!("../../../docs/deploy.md");
 const PRIVILEGES: &str = include_str!("../../../docs/privileges.md");
 
-const JARS: [&str; 4] = ["amqp-client", "slf4j-api", "postgresql", "HikariCP"];
+const JARS: [&str; 6] =
+    ["amqp-client", "slf4j-api", "postgresql", "HikariCP", "tomcat10-jdbc", "tomcat10-juli"];
 const EXCHANGE: &str = "orders";
 const QUEUE: &str = "billing";
 
@@ -120,12 +121,10 @@ impl Shop {
         Proc::spawn("java", &[&[source.to_str().unwrap()], arguments].concat(), &environment)
     }
 
-    /// Lets the paused application finish. Returns the exception of the recipe's method as the error.
+    /// Lets the paused application finish.
     fn resume(&mut self, application: Proc) -> Result<(), String> {
         self.world.sql("select pg_advisory_unlock(1)");
-        let output = application.wait(DEADLINE);
-        assert_eq!(output.code, Some(0), "{output:?}");
-        output.stdout.split_once("stage 1 failed: ").map_or(Ok(()), |(_, error)| Err(error.into()))
+        outcome_of(application)
     }
 
     fn run(&mut self) -> Result<(), String> {
@@ -137,6 +136,13 @@ impl Shop {
     fn assert_event_arrived_once(&mut self) {
         assert_eq!(self.world.arrivals(QUEUE), [self.world.row(EVENT).event_id]);
     }
+}
+
+/// Waits until the application has ended well. Returns the exception of the recipe's method as the error.
+fn outcome_of(application: Proc) -> Result<(), String> {
+    let output = application.wait(DEADLINE);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    output.stdout.split_once("stage 1 failed: ").map_or(Ok(()), |(_, error)| Err(error.into()))
 }
 
 #[test]
@@ -237,6 +243,23 @@ fn a_late_mark_leaves_the_row_as_the_relay_wrote_it() {
     let before = whole_row(&mut shop);
     shop.resume(application).unwrap();
     assert_eq!(whole_row(&mut shop), before);
+}
+
+#[test]
+fn a_rollback_still_works_on_the_connection_that_marked_an_event() {
+    let mut shop = Shop::new();
+    outcome_of(shop.start_application("", &["reuse"])).unwrap();
+    assert_eq!((shop.world.published(), shop.world.count("WAITING")), (1, 0));
+}
+
+/// A failed update must leave neither auto-commit nor an aborted transaction to the connection's next user.
+#[test]
+fn a_rollback_still_works_on_the_connection_that_failed_to_mark_an_event() {
+    let mut shop = Shop::new();
+    shop.world.sql("revoke update on event_outbox from outbox_writer");
+    let error = outcome_of(shop.start_application("", &["reuse"])).unwrap_err();
+    assert!(error.contains("permission denied"), "{error}");
+    assert_eq!((shop.world.published(), shop.world.count("WAITING")), (0, 1));
 }
 
 /// With this retention, a relay deletes its own events at the confirm. It must also find the rows that stage 1 marks.
