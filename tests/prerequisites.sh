@@ -76,7 +76,7 @@ if [ "${1:-}" = interop ]; then
     has sql-migrate || need "sql-migrate" sql-migrate
     dpkg -s libpq-dev >/dev/null 2>&1 || need "libpq, which Diesel links to" libpq-dev
     has javac || need "a Java compiler" default-jdk-headless
-    for package in rabbitmq-client postgresql-jdbc hikaricp tomcat10 spring-jdbc spring-transaction eclipselink hibernate3 javassist; do
+    for package in rabbitmq-client postgresql-jdbc hikaricp tomcat10 spring-aop spring-jdbc spring-transaction eclipselink hibernate3 javassist; do
         dpkg -s "lib$package-java" >/dev/null 2>&1 || need "a library for Java" "lib$package-java"
     done
     dpkg -s golang-go >/dev/null 2>&1 || need "a Go compiler" golang-go

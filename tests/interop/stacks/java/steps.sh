@@ -15,7 +15,7 @@ create() {
 
 write() {
     case $CLIENT in
-    spring) run SpringShop commons-logging spring3-core spring3-beans spring3-jdbc spring3-transaction ;;
+    spring) run SpringShop commons-logging spring3-core spring3-beans spring3-aop aopalliance spring3-jdbc spring3-transaction ;;
     eclipselink) run JpaShop eclipselink eclipselink-jpa-2.1-spec org.eclipse.persistence.jpa.jpql ;;
     hibernate)
         run JpaShop hibernate-core hibernate-entitymanager hibernate-commons-annotations geronimo-jpa_2.0_spec \
