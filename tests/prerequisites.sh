@@ -67,7 +67,7 @@ fi
 if [ "${1:-}" = interop ]; then
     python3 -c 'import ensurepip' 2>/dev/null || need "Python with venv" python3-venv
     has npm || need "Node.js" npm
-    for package in cli xml amqp symfony-amqp-messenger symfony-serializer symfony-property-access symfony-yaml; do
+    for package in cli xml amqp symfony-amqp-messenger symfony-event-dispatcher symfony-serializer symfony-property-access symfony-yaml; do
         dpkg -s "php-$package" >/dev/null 2>&1 || need "a part of PHP or Symfony" "php-$package"
     done
     for package in activerecord railties pg; do

@@ -8,6 +8,7 @@ import invoices
 app = celery.Celery("billing", broker=os.environ["AMQP_URL"])
 app.conf.task_queues = [kombu.Queue("celery", no_declare=True, queue_arguments={"x-queue-type": "quorum"})]
 app.conf.task_acks_late = True
+app.conf.task_acks_on_failure_or_timeout = False
 app.conf.task_reject_on_worker_lost = True
 
 

@@ -1,6 +1,7 @@
 //! `make interop`: each recipe of `docs/consumers.md`, as it is printed there, delivers an event to a handler of the real
-//! framework, and delivers it again after a crash. The consumers beside this file read the queue that their recipe names.
-//! Each handler prints its process id and what it got, and then sleeps for `WORK_SECONDS`.
+//! framework, and delivers it again after a crash. An exception in the handler must not lose the event either.
+//! The consumers beside this file read the queue that their recipe names. Each handler prints its process id and what it
+//! got, sleeps for `WORK_SECONDS`, and then raises an exception if `WORK_FAILS` is `true`.
 //!
 //! The module `stacks` runs the recipes of `docs/stacks.md`, and `first_stage` runs that of `docs/first-stage.md`.
 //! The module `rust` runs the program of `docs/rust.md`.
@@ -18,8 +19,6 @@ mod stacks;
 #[path = "../it/world.rs"]
 mod world;
 
-use std::time::Duration;
-
 use serde_json::{Value, json};
 
 use harness::{Proc, Servers, rabbit, unique, wait_until};
@@ -28,8 +27,13 @@ use world::{DEADLINE, World};
 const PYTHON: &str = "target/interop/bin/python";
 const HANDLER_GOT: &str = " handler got ";
 
-/// A handler that works this long is still at work when the test kills it.
-const UNTIL_KILLED: Duration = Duration::from_secs(3600);
+/// What a handler does after it has printed the event.
+#[derive(Clone, Copy, PartialEq)]
+enum Work {
+    Succeeds,
+    Fails,
+    LastsUntilKilled,
+}
 
 fn payload() -> Value {
     json!({ "order": 7, "note": "\"größer\" {event_id}" })
@@ -69,10 +73,11 @@ impl Recipe {
     }
 
     /// Starts the consumer, and waits until its handler has the event. Returns the handler's process id too.
-    fn consume(&self, program: &str, work: Duration) -> (Proc, String) {
+    fn consume(&self, program: &str, work: Work) -> (Proc, String) {
         let environment = [
             ("AMQP_URL", &*self.world.amqp_url),
-            ("WORK_SECONDS", &work.as_secs().to_string()),
+            ("WORK_SECONDS", if work == Work::LastsUntilKilled { "3600" } else { "0" }),
+            ("WORK_FAILS", &(work == Work::Fails).to_string()),
             ("NODE_PATH", "target/interop/node_modules"),
             ("PYTHONDONTWRITEBYTECODE", "1"),
         ];
@@ -89,18 +94,35 @@ impl Recipe {
         let rows = channels.lines().filter_map(|line| line.split_once('\t'));
         rows.filter(|(vhost, _)| *vhost == self.vhost).map(|(_, count)| count.parse::<usize>().unwrap()).sum()
     }
+
+    /// Takes this many messages from the queue, and expects each to have the event's id.
+    #[track_caller]
+    fn assert_event_in(&mut self, queue: &str, copies: usize) {
+        let event_id = self.world.row(1).event_id;
+        for message in self.world.broker.drain(queue, copies, DEADLINE) {
+            assert_eq!(message.id(), event_id);
+        }
+    }
 }
 
 fn survives_a_crash(heading: &str, program: &str) {
     let recipe = Recipe::publish(heading);
-    let (consumer, _) = recipe.consume(program, UNTIL_KILLED);
+    let (consumer, _) = recipe.consume(program, Work::LastsUntilKilled);
     assert_eq!(recipe.unacknowledged(), 1, "the message was acknowledged before the work was done");
     consumer.kill();
 
-    let (mut consumer, _) = recipe.consume(program, Duration::ZERO);
+    let (mut consumer, _) = recipe.consume(program, Work::Succeeds);
     wait_until("the message is acknowledged", DEADLINE, || (recipe.unacknowledged() == 0).then_some(()));
     assert!(consumer.is_running(), "{consumer}");
     assert_eq!(recipe.world.broker.queue_len(recipe.queue), 0);
+    assert_eq!(recipe.world.broker.queue_len(&recipes::dead_letter_queue(recipe.queue)), 0);
+}
+
+fn dead_letters_after_an_exception(heading: &str, program: &str, attempts: usize) {
+    let mut recipe = Recipe::publish(heading);
+    let (mut consumer, _) = recipe.consume(program, Work::Fails);
+    recipe.assert_event_in(&recipes::dead_letter_queue(recipe.queue), attempts);
+    assert!(consumer.is_running(), "{consumer}");
 }
 
 #[test]
@@ -132,8 +154,37 @@ fn faststream_gets_the_event_again_after_a_crash() {
 #[test]
 fn celery_gets_the_event_again_when_only_the_tasks_process_is_killed() {
     let recipe = Recipe::publish("Celery");
-    let (worker, child) = recipe.consume(PYTHON, UNTIL_KILLED);
+    let (worker, child) = recipe.consume(PYTHON, Work::LastsUntilKilled);
     assert_eq!(Proc::run("kill", &["-s", "KILL", &child], &[], DEADLINE).code, Some(0));
     let runs = || worker.output().0.matches(HANDLER_GOT).count();
     wait_until("the task runs again", DEADLINE, || (runs() == 2).then_some(()));
+}
+
+#[test]
+fn celery_dead_letters_the_event_after_an_exception() {
+    dead_letters_after_an_exception("Celery", PYTHON, 1);
+}
+
+#[test]
+fn nestjs_dead_letters_the_event_after_an_exception() {
+    dead_letters_after_an_exception("NestJS", "node", 1);
+}
+
+#[test]
+fn symfony_dead_letters_the_event_after_the_exception_of_each_of_four_attempts() {
+    dead_letters_after_an_exception("Symfony Messenger", "php", 4);
+}
+
+#[test]
+fn faststream_dead_letters_the_event_after_an_exception() {
+    dead_letters_after_an_exception("FastStream", PYTHON, 1);
+}
+
+#[test]
+fn the_cloudevents_sdk_leaves_the_event_in_its_queue_after_an_exception() {
+    let mut recipe = Recipe::publish("CloudEvents");
+    let (consumer, _) = recipe.consume(PYTHON, Work::Fails);
+    let output = consumer.wait(DEADLINE);
+    assert!(output.stderr.contains("the invoice was not sent"), "{output:?}");
+    recipe.assert_event_in(recipe.queue, 1);
 }

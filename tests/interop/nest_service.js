@@ -4,11 +4,23 @@ const common = require("@nestjs/common");
 const core = require("@nestjs/core");
 const microservices = require("@nestjs/microservices");
 
+async function sendInvoice(order) {
+  console.log(`${process.pid} handler got ${JSON.stringify(order)}`);
+  await timers.setTimeout(process.env.WORK_SECONDS * 1000);
+  if (process.env.WORK_FAILS === "true") {
+    throw new Error("the invoice was not sent");
+  }
+}
+
 class Invoices {
   async send(order, context) {
-    console.log(`${process.pid} handler got ${JSON.stringify(order)}`);
-    await timers.setTimeout(process.env.WORK_SECONDS * 1000);
-    context.getChannelRef().ack(context.getMessage());
+    try {
+      await sendInvoice(order);
+      context.getChannelRef().ack(context.getMessage());
+    } catch (error) {
+      context.getChannelRef().reject(context.getMessage(), false);
+      throw error;
+    }
   }
 }
 

@@ -18,9 +18,24 @@ pub fn code_blocks(heading: &str) -> Vec<&'static str> {
     manual::blocks_under(include_str!("../../docs/consumers.md"), heading)
 }
 
-/// Declares a queue with the arguments that the page recommends.
+/// Returns the name that the page gives to a queue's dead-letter queue.
+pub fn dead_letter_queue(queue: &str) -> String {
+    format!("{queue}.dead")
+}
+
+/// Declares a queue and its dead-letter queue with the arguments that the page recommends.
 pub fn declare_recommended_queue(broker: &Broker, queue: &str) {
-    let printed: Map<String, Value> = serde_json::from_str(code_blocks("Declare the queue")[0]).unwrap();
+    declare_dead_letter_queue(broker, queue);
+    declare(broker, queue, &code_blocks("Declare the queue")[0].replace("billing", queue));
+}
+
+/// Declares only the dead-letter queue of this queue.
+pub fn declare_dead_letter_queue(broker: &Broker, queue: &str) {
+    declare(broker, &dead_letter_queue(queue), code_blocks("Declare the queue")[1]);
+}
+
+fn declare(broker: &Broker, queue: &str, json: &str) {
+    let printed: Map<String, Value> = serde_json::from_str(json).unwrap();
     let arguments = printed.iter().map(|(name, value)| match value {
         Value::String(text) => (name.as_str(), AmqpValue::LongString(text.clone())),
         number => (name.as_str(), AmqpValue::LongLongInt(number.as_i64().unwrap())),

@@ -146,8 +146,12 @@ impl Rabbit {
     /// # Panics
     /// Panics when the command fails.
     pub fn ctl(&self, arguments: &[&str]) -> String {
-        self.try_tool("rabbitmqctl", arguments)
-            .unwrap_or_else(|text| panic!("rabbitmqctl {arguments:?} failed: {text}"))
+        self.tool("rabbitmqctl", arguments)
+    }
+
+    /// Works like [`Rabbit::ctl`] for any of RabbitMQ's tools, such as `rabbitmq-plugins`.
+    pub fn tool(&self, tool: &str, arguments: &[&str]) -> String {
+        self.try_tool(tool, arguments).unwrap_or_else(|text| panic!("{tool} {arguments:?} failed: {text}"))
     }
 
     /// Runs `rabbitmq-upgrade` with a command such as `drain` or `revive`.
