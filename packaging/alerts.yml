@@ -196,15 +196,14 @@ groups:
           summary: "No row is moved from {{ $value }} tables of sources"
           description: "A table or column is gone, or a privilege. The rows stay pending. See: outboxd check"
 
+      # The relay itself allows a row five minutes and two intervals. With cron, set `interval` to the time between two runs.
       - alert: OutboxdSourceLagging
-        expr: >-
-          outboxd_source_oldest_pending_age_seconds > ignoring (source) group_left () (300 + 2 * outboxd_interval_seconds)
-          or (outboxd_source_oldest_pending_age_seconds > 300 unless ignoring (source) outboxd_interval_seconds)
+        expr: outboxd_source_late_rows > 0
         for: 5m
         labels:
           severity: page
         annotations:
-          summary: "A row of {{ $labels.source }} has been pending for {{ $value | humanizeDuration }}"
+          summary: "Rows of {{ $labels.source }} have been pending for too long"
           description: "Rows are not moved, or more slowly than they are written. See: outboxd status"
 
       - alert: OutboxdSourceRowsStuck

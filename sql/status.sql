@@ -156,8 +156,8 @@ select
 from counted
 
 -- name: heads_due_for
--- Returns the longest time for which the first unfinished event of an ordering key has been due. Only rows with an id
--- of at least $head are considered.
+-- Returns the longest time for which the first unfinished event of an ordering key has been due, and that event's id.
+-- Only rows with an id of at least $head are considered.
 -- The time during which the key was blocked does not count. The last block ended at the latest available_at of the
 -- key's finished events, because that column has the end of a back-off, a scheduled time, or the time of a `retry` or
 -- `skip`. So a key that was never blocked, and is only sent too slowly, still shows its lag.
@@ -194,7 +194,7 @@ released as (
     where ordering_key is not null
         and (due_at is not null or status not in ({holding}) and available_at <= statement_timestamp())
 )
-select greatest({age due_at}, 0) as due_for
+select greatest({age due_at}, 0) as due_for, id::bigint
 from (
     -- Only a key's first due event can be its head, so the head is looked up at most once for each key.
     select *
@@ -277,7 +277,14 @@ blocked as materialized (
         -- A FAILED event is not reported if it is merely waiting for the due time that `outboxd retry` gave it. Such an
         -- event has the state 'scheduled' and a last_error.
         when head.status = 'FAILED' then head.state = 'backing_off' or not head.has_error
-        else (select true from unfinished where key between head.key and head.key order by key, id offset 1 limit 1)
+        -- A scheduled event holds back only the events that are not scheduled for later themselves.
+        else (
+            select true
+            from unfinished
+            where key between head.key and head.key and id > head.id and state <> 'scheduled'
+            order by key, id
+            limit 1
+        )
     end
 )
 select
@@ -326,6 +333,18 @@ from (
 ) as refused
 group by refused.status, refused.event_type, refused.last_error
 order by min(id)
+
+-- name: has_old
+-- Returns whether one of the table's oldest rows could be purged with the given age. DEAD rows do not count.
+-- Index: primary key. Locks: none.
+-- $rows_max int8
+select coalesce(bool_or(is_old), false) as has_old
+from (
+    select status::text in ('PUBLISHED', 'EXPIRED', 'SKIPPED') and {finished_before} as is_old
+    from {table}
+    order by id
+    limit $rows_max
+) as oldest
 
 -- name: old_snapshots
 -- Lists the sessions, standbys, prepared transactions and replication slots whose old snapshot or transaction id keeps

@@ -31,6 +31,26 @@ from (
     where {is_pending}
 ) as counted
 
+-- name: late
+-- Counts the rows, among the first pending ones, that were pending already $late_after seconds ago. The result is null if
+-- none of them has a time of writing. {was_pending} is the condition `pending` with the clock set back by that time.
+-- Index: as in `source::list`.
+-- $late_after float8
+-- $rows_max int8
+select case
+    when count(*) = 0 or count(outboxd_written_at) > 0 then
+        count(*) filter (where outboxd_was_pending and outboxd_written_at < now() - make_interval(secs => $late_after))
+end
+from (
+    select
+        coalesce(({created_at})::timestamptz, {written_at}::timestamptz) as outboxd_written_at,
+        ({was_pending}) as outboxd_was_pending
+    from {source}
+    where {is_pending}
+    order by {order_by}
+    limit $rows_max
+) as first_rows
+
 -- name: grants
 -- Returns the GRANT statements that the role lacks for moving rows. UPDATE on any column counts here, because planning
 -- `done` later shows whether the right columns are granted.

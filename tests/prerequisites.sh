@@ -46,6 +46,7 @@ if [ "${1:-}" != build ] && [ "${1:-}" != dist ]; then
     has pgbouncer || [ -x /usr/sbin/pgbouncer ] || need "the PgBouncer pooler" pgbouncer
     has psql || need "psql" postgresql-client
     has amqp-get || need "the amqp- commands of the tutorial" amqp-tools
+    has curl || need "curl" curl
     has openssl || need "the openssl program" openssl
     has setpriv || need "setpriv" util-linux
     has ip || need "the ip program" iproute2

@@ -8,7 +8,7 @@ use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use super::flags::{all, examples, flag, settings, switch};
 use super::settings::CONFIG;
-use super::{check, config, enqueue, once, operate, tips};
+use super::{alerts, check, config, enqueue, once, operate, tips};
 use crate::config::TableName;
 use crate::config::url::may_be_secret;
 use crate::config::{Group, SETTINGS};
@@ -77,6 +77,7 @@ pub(crate) fn command() -> Command {
             once_command(),
             enqueue::command(),
             status(),
+            alerts::command(),
         ])
         .subcommands(operate::commands())
         .after_help(

@@ -1,8 +1,10 @@
 //! Helpers with which the commands define their flags. The flags for settings are generated from `SETTINGS`.
 
+use std::time::Duration;
+
 use clap::{Arg, ArgAction, Command};
 
-use crate::config::{Group, SETTINGS, Setting};
+use crate::config::{Group, SETTINGS, Setting, parse_duration};
 
 /// Returns a flag that takes no value.
 pub(super) fn switch(name: &'static str, help: &'static str) -> Arg {
@@ -12,6 +14,11 @@ pub(super) fn switch(name: &'static str, help: &'static str) -> Arg {
 /// Returns a flag that takes a value. The value may begin with a hyphen.
 pub(super) fn valued(id: &'static str, long: &'static str, value: &'static str) -> Arg {
     Arg::new(id).long(long).value_name(value).allow_hyphen_values(true)
+}
+
+/// Parses the value of a flag that takes a duration above zero.
+pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
+    parse_duration(text).filter(|time| !time.is_zero()).ok_or("expected a duration, such as 50s or 10m")
 }
 
 /// Returns the names of all settings.

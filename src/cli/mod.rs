@@ -2,6 +2,7 @@
 //! code. This module contains no SQL and no AMQP.
 
 mod adopt;
+mod alerts;
 mod args;
 mod check;
 mod config;
@@ -31,6 +32,7 @@ mod tips;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use clap::ArgMatches;
+use log::LevelFilter;
 
 use crate::config::read::Input;
 use crate::config::{Database, LogFormat, Problems, TableName};
@@ -59,7 +61,7 @@ fn run(environment: &Environment) -> Exit {
                 print::line(error.render().to_string().trim_end());
                 return print::end(Exit::Done);
             }
-            logging::start(0);
+            logging::start(LevelFilter::Info, 0);
             let (text, format) = (error.render().to_string(), settings::log_format(environment));
             logging::use_format(format);
             match format {
@@ -70,7 +72,9 @@ fn run(environment: &Environment) -> Exit {
             return Exit::Usage;
         }
     };
-    logging::start(matches.get_count("verbose"));
+    // Cron sends a mail for any output, so `alerts` must log nothing while all is well.
+    let level = if name == "alerts" { LevelFilter::Error } else { LevelFilter::Info };
+    logging::start(level, matches.get_count("verbose"));
     // If the command panics, the panic hook logs the panic, and the process exits with the code for a bug.
     let exit =
         catch_unwind(AssertUnwindSafe(|| perform(&name, &matches, environment))).unwrap_or_else(|_| {
@@ -120,7 +124,11 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
         }
         "check" => Ok(check::check(matches, environment)),
         "config" => config::show(matches, environment, has("json")),
-        "status" => config().map(|(config, _)| status::status(config, has("json"), !has("no-history"))),
+        "status" => config().map(|(config, ignored_file)| {
+            ignored_file.inspect(|it| it.log());
+            status::status(config, has("json"), !has("no-history"))
+        }),
+        "alerts" => config().map(|(config, _)| alerts::alerts(&config, matches)),
         _ => operate::perform(name, matches, environment),
     };
     done.unwrap_or_else(|problems: Problems| {

@@ -11,14 +11,13 @@ use humantime::format_duration;
 use serde_json::{Value, json};
 
 use super::exit::Exit;
-use super::flags::{switch, valued};
+use super::flags::{duration, switch, valued};
 use super::operate::merged;
 use super::print;
 use super::progress::{Progress, WorkTotal};
 use super::relay::stop_on_signals;
 use super::systemd::Manager;
 use crate::config::Settings;
-use crate::config::parse_duration;
 use crate::diagnosis::events::at_least;
 use crate::error::finding::Finding;
 use crate::event::Tally;
@@ -68,10 +67,6 @@ pub(super) fn read(matches: &ArgMatches, ignored_file: Option<Finding>) -> Once 
         json: matches.get_flag("json"),
         ignored_file,
     }
-}
-
-fn duration(text: &str) -> Result<Duration, &'static str> {
-    parse_duration(text).filter(|time| !time.is_zero()).ok_or("expected a duration, such as 50s or 10m")
 }
 
 /// Publishes the due events, writes the metrics file if one is configured, and prints the summary.

@@ -6,16 +6,16 @@ use super::exit::Exit;
 use super::print;
 use crate::config::Settings;
 use crate::config::TableName;
-use crate::diagnosis::{self, events};
+use crate::diagnosis::{self, alerts, events};
 use crate::error::finding::Finding;
 use crate::error::{Error, Result};
 use crate::outbox::{
-    self, BacklogSample, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, RefusalGroup, Refusals,
-    ServerInfo, SnapshotHolder, StatusCount, Unfinished, with_new_causes,
+    self, AlertFacts, BacklogSample, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, RefusalGroup,
+    Refusals, ServerInfo, SnapshotHolder, StatusCount, Unfinished, with_new_causes,
 };
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
 use crate::shell;
-use crate::source::{Survey, grouped};
+use crate::source::{Counting, Survey, grouped};
 use crate::text;
 
 /// The known statuses, in the order in which they are printed. Any other status in the table is printed after them.
@@ -47,6 +47,10 @@ struct DatabaseView {
     snapshots: Result<Vec<SnapshotHolder>>,
     findings: Result<Vec<Finding>>,
     sources: Result<Vec<Survey>>,
+    /// The warning that events have been due for a few polls. It is not printed if an alert says more.
+    unattended: Option<Finding>,
+    /// The alerts about the events, and about the late rows of sources.
+    alerts: Result<Vec<Finding>>,
 }
 
 /// Prints the status. The exit code comes from the first outage found, in this order: database, broker, sources.
@@ -94,14 +98,33 @@ fn look_at_database(config: &Settings, is_broker_usable: bool, counts_history: b
     let (refusals, blocked) = (outbox::refusals(&mut outbox), outbox.blocked_keys());
     if let Ok(findings) = &mut findings {
         findings.extend(uncounted);
-        findings.extend(
-            events::unattended(&sample.backlog, config).filter(|_| is_broker_usable && !server.read_only),
-        );
+        findings.extend(events::outlived_retention(&mut outbox, config));
     }
+    let could_send = is_broker_usable && !server.read_only;
+    let unattended = events::unattended(&sample.backlog, config).filter(|_| could_send);
     let snapshots = outbox.snapshot_holders(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
-    let sources = diagnosis::sources::survey(&mut outbox);
+    let late_after = alerts::usually_late_after(config);
+    let sources = diagnosis::sources::survey(&mut outbox, Counting::PendingAndLate(late_after));
+    let alerts = AlertFacts::read(&mut outbox).map(|facts| {
+        let late = |survey| alerts::of_late_rows(survey, late_after, &config.database.table);
+        let mut all = alerts::of_events(&facts, late_after, config);
+        all.extend(sources.iter().flatten().filter_map(late));
+        all
+    });
     let backoff_note = events::backoff_note(&mut outbox, &sample.backlog);
-    Ok(DatabaseView { server, counts, sample, backoff_note, refusals, blocked, snapshots, findings, sources })
+    Ok(DatabaseView {
+        server,
+        counts,
+        sample,
+        backoff_note,
+        refusals,
+        blocked,
+        snapshots,
+        findings,
+        sources,
+        unattended,
+        alerts,
+    })
 }
 
 /// Counts the events by status. If the history is not counted, or is too long to be counted in time, the counts of the
@@ -140,6 +163,17 @@ fn warn(finding: &Finding) {
     print::line(format_args!("\nwarning: {}", print::one_line(&finding.to_string())));
 }
 
+fn print_alert(alert: &Finding) {
+    print::line(format_args!("\nalert: {}", print::one_line(&alert.to_string())));
+}
+
+impl DatabaseView {
+    /// Returns the texts of all warnings, or `None` if the table's flaws could not be read.
+    fn warnings(&self) -> Option<Vec<String>> {
+        Some(self.findings.as_ref().ok()?.iter().chain(&self.unattended).map(Finding::to_string).collect())
+    }
+}
+
 impl Overview {
     fn print(&self, min_age: &str) {
         let (database, seen) = &self.database;
@@ -170,6 +204,10 @@ impl Overview {
         print_part("blocked keys", &seen.blocked, print_blocked_keys);
         print_part("old snapshots", &seen.snapshots, |all| all.iter().for_each(|it| warn(&it.finding())));
         print_part("table", &seen.findings, |all| all.iter().for_each(warn));
+        if !seen.alerts.iter().flatten().any(|alert| alert.item == alerts::DUE) {
+            seen.unattended.iter().for_each(warn);
+        }
+        print_part("alerts", &seen.alerts, |all| all.iter().for_each(print_alert));
     }
 
     /// Returns the hint that is printed after the count of a status, or an empty string.
@@ -244,7 +282,7 @@ impl Overview {
             "sources": seen.and_then(|it| list(&it.sources, source_json)),
             "blocked_keys": seen.and_then(|it| it.blocked.as_ref().ok()).map(blocked_keys_json),
             "old_snapshots": seen.and_then(|it| list(&it.snapshots, snapshot)),
-            "warnings": seen.and_then(|it| list(&it.findings, |it| it.to_string().into())),
+            "warnings": seen.and_then(DatabaseView::warnings),
         })
     }
 }
@@ -298,8 +336,8 @@ fn snapshot(holder: &SnapshotHolder) -> Value {
     })
 }
 
-fn print_source(Survey { name, pending, oldest, findings }: &Survey) {
-    let oldest = oldest.map(|age| format!(", the oldest for {}", text::age(age))).unwrap_or_default();
+fn print_source(Survey { name, pending, oldest, findings, .. }: &Survey) {
+    let oldest = oldest.map(|age| format!(", the oldest is {} old", text::age(age))).unwrap_or_default();
     let pending = pending.map_or("pending rows not known".into(), |count| format!("{count} pending"));
     print::line(format_args!("\nsource    {}: {pending}{oldest}", print::one_line(name)));
     for finding in grouped(findings) {
@@ -308,7 +346,7 @@ fn print_source(Survey { name, pending, oldest, findings }: &Survey) {
     }
 }
 
-fn source_json(Survey { name, pending, oldest, findings }: &Survey) -> Value {
+fn source_json(Survey { name, pending, oldest, late, findings }: &Survey) -> Value {
     let findings = grouped(findings);
     let texts =
         |is_error| findings.iter().filter(move |it| it.is_error() == is_error).map(ToString::to_string);
@@ -316,6 +354,7 @@ fn source_json(Survey { name, pending, oldest, findings }: &Survey) -> Value {
         "table": name,
         "pending": pending,
         "oldest_pending_age_seconds": oldest.map(|age| age.as_secs_f64()),
+        "late": late,
         "outages": Vec::from_iter(texts(true)),
         "warnings": Vec::from_iter(texts(false)),
     })

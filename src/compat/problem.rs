@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 pub use crate::diagnosis::ServerState as Condition;
-use crate::diagnosis::events::AGE_MAX;
+use crate::diagnosis::alerts::WAIT_MAX;
 use crate::error::{Result, Server};
 use crate::outbox::Backlog;
 use crate::publisher::Alarms;
@@ -91,7 +91,7 @@ impl Observed<'_> {
             broker,
             database,
             self.tick_error.filter(|_| are_usable).map(|it| Problem::TickFailed(it.into())),
-            backlog.oldest_due.filter(|age| *age > AGE_MAX).map(Problem::Overdue),
+            backlog.oldest_due.filter(|age| *age > WAIT_MAX).map(Problem::Overdue),
             backlog.oldest_refused.map(Problem::Refused),
             any(self.unmarked).map(Problem::Unmarked),
             any(self.dead).map(Problem::Dead),
@@ -111,7 +111,7 @@ impl Problem {
     /// once.
     pub fn is_urgent(&self) -> bool {
         match self {
-            Self::Refused(age) => *age > AGE_MAX,
+            Self::Refused(age) => *age > WAIT_MAX,
             Self::Unmarked(_) | Self::Dead(_) | Self::BackingOff(_) | Self::BlockedKeys(_) => false,
             _ => true,
         }

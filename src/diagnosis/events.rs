@@ -3,11 +3,14 @@
 
 use std::time::Duration;
 
+use super::alerts;
 use crate::config::Settings;
 use crate::config::TableName;
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
-use crate::outbox::{Backlog, BacklogSample, BlockedKeys, Outbox, backoff_end, sample_backlog};
+use crate::outbox::{
+    AlertFacts, Backlog, BacklogSample, BlockedKeys, Outbox, backoff_end, has_finished_before, sample_backlog,
+};
 use crate::{shell, text};
 
 const ITEM: &str = "events";
@@ -15,41 +18,84 @@ const ITEM: &str = "events";
 /// The arguments of the command that ends the back-off of refused events.
 const RETRY_FAILED: &str = "retry --status failed";
 
-/// An event that has been due or refused for longer than this is urgent. `packaging/alerts.yml` has the same limit.
-pub(crate) const AGE_MAX: Duration = Duration::from_secs(300);
+/// The reasons why a running relay may leave an event due.
+pub(super) const OTHER_CAUSES: &str = "the cause may be a backlog, a lock on the row, a trigger that rejects the update, or the database's full disk";
+
+/// `check` looks for rows with an unknown status or a wrong date among this many of the newest.
+const STRAYS_ROWS: i64 = 100_000;
+
+const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Returns the findings of `check` about the events. None is an error, because none keeps a relay from sending.
 /// `could_send` is true if the other checks found nothing that would stop a relay.
 pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
-    let (mut outbox, table) = (Outbox::with(settings), &settings.database.table);
-    let warning = |finding| Finding { state: State::Warning, ..finding };
-    let counted = sample_backlog(&mut outbox).and_then(|sample| {
-        let backlog = &sample.backlog;
-        let mut findings = Vec::from_iter(dead(outbox.unfinished()?.dead, table));
-        if let Some(mut finding) = refused(&sample, table) {
-            if let Ok(Some(end)) = backoff_end(&mut outbox, backlog) {
-                finding.text += &format!("; the next is due {}", end.first);
-            }
-            findings.push(warning(finding));
-        }
-        let keys = outbox.blocked_keys()?;
-        findings.extend(blocked(&keys, table));
-        if findings.is_empty() {
-            let scope =
-                if sample.more || keys.more { ", but only a part of the backlog was checked" } else { "" };
-            findings.push(Finding::ok(ITEM, format!("no event is dead, backing off or blocked{scope}")));
-        }
-        findings.extend(unattended(backlog, settings).filter(|_| could_send));
-        Ok(findings)
-    });
-    let failed = |error| vec![warning(Finding::of(ITEM, &error))];
-    [counted, strays(table, &mut outbox)].into_iter().flat_map(|it| it.unwrap_or_else(failed)).collect()
+    let mut outbox = Outbox::with(settings);
+    let failed = |error| vec![Finding::of(ITEM, &error)];
+    let findings = of_backlog(&mut outbox, settings, could_send).unwrap_or_else(failed);
+    let as_warning = |finding: Finding| match finding.state {
+        State::Ok => finding,
+        _ => Finding { item: ITEM, state: State::Warning, ..finding },
+    };
+    findings.into_iter().map(as_warning).chain(outlived_retention(&mut outbox, settings)).collect()
+}
+
+fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Result<Vec<Finding>> {
+    let table = &settings.database.table;
+    let (sample, keys) = (sample_backlog(outbox)?, outbox.blocked_keys()?);
+    // `check` runs seldom, so it can afford an exact count and a longer search.
+    let (dead, strays) = (outbox.unfinished()?.dead, outbox.strays(STRAYS_ROWS, STRAYS_ROWS)?);
+    let facts = AlertFacts { dead, more_dead: false, strays, ..AlertFacts::read(outbox)? };
+    let alerts = alerts::of_events(&facts, alerts::usually_late_after(settings), settings);
+    let (overdue, mut findings): (Vec<_>, Vec<_>) = alerts.into_iter().partition(|it| it.item == alerts::DUE);
+
+    if !findings.iter().any(|it| it.item == alerts::REFUSED) {
+        findings.extend(refused(&sample, table));
+    }
+    if let Some(finding) = findings.iter_mut().find(|it| it.item == alerts::REFUSED) {
+        let end = backoff_end(outbox, &sample.backlog).unwrap_or_default();
+        finding.text.extend(end.map(|end| format!("; the next is due {}", end.first)));
+    }
+    findings.extend(blocked(&keys, table));
+    if findings.is_empty() {
+        let scope =
+            if sample.more || keys.more { ", but only a part of the backlog was checked" } else { "" };
+        findings.push(Finding::ok(ITEM, format!("no event is dead, backing off or blocked{scope}")));
+    }
+    if could_send {
+        findings.extend(overdue.into_iter().next().or_else(|| unattended(&sample.backlog, settings)));
+    }
+    Ok(findings)
+}
+
+/// Returns a warning if finished events are much older than the retention. A purge that runs each night causes none.
+/// An error of the query is ignored, because the caller's other queries report its cause.
+pub(crate) fn outlived_retention(outbox: &mut Outbox, settings: &Settings) -> Option<Finding> {
+    let retention = settings.retention?;
+    let age = retention.saturating_add(retention.max(2 * DAY));
+    has_finished_before(outbox, age).ok().filter(|has_old| *has_old)?;
+    let text = format!(
+        "events that were finished over {} ago are still in the table, although the retention is {}",
+        text::in_words(age),
+        text::in_words(retention)
+    );
+    let purge =
+        shell::outboxd(&format!("purge --older-than {}", in_one_unit(retention)), &settings.database.table);
+    let remedy =
+        format!("only outboxd run deletes old events; with outboxd once, run this each night: {purge}");
+    Some(Finding::warning("retention", text, remedy))
+}
+
+/// Formats a duration as one word for a command line, such as `30d`.
+fn in_one_unit(time: Duration) -> String {
+    let seconds = time.as_secs();
+    let units = [(DAY.as_secs(), "d"), (60 * 60, "h"), (60, "m")];
+    let (length, unit) = units.into_iter().find(|(length, _)| seconds % length == 0).unwrap_or((1, "s"));
+    format!("{}{unit}", seconds / length)
 }
 
 /// Returns a finding that spells out a retention of less than a day, because the user may have meant `6m` as six
 /// months.
 pub(super) fn short_retention(settings: &Settings) -> Option<Finding> {
-    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
     let age = text::in_words(settings.retention.filter(|it| *it < DAY)?);
     Some(Finding::ok("retention", format!("finished events are deleted after {age}")))
 }
@@ -59,19 +105,13 @@ pub(crate) fn see(text: String, arguments: &str, table: &TableName) -> Finding {
     Finding::warning(ITEM, text, format!("see: {}", shell::outboxd(arguments, table)))
 }
 
-fn counted(count: u64, one: &str, many: &str) -> Option<String> {
+pub(super) fn counted(count: u64, one: &str, many: &str) -> Option<String> {
     (count > 0).then(|| format!("{count} {}", if count == 1 { one } else { many }))
 }
 
 /// Returns "at least " for a figure that is a lower bound, and an empty string otherwise.
 pub(crate) fn at_least(is_lower_bound: bool) -> &'static str {
     if is_lower_bound { "at least " } else { "" }
-}
-
-pub(crate) fn dead(count: u64, table: &TableName) -> Option<Finding> {
-    let text = counted(count, "dead event waits", "dead events wait")? + " for a person";
-    let [list, retry] = ["list --status dead", "retry --status dead"].map(|it| shell::outboxd(it, table));
-    Some(Finding::warning(ITEM, text, format!("see: {list}; fix the cause, then run: {retry}")))
 }
 
 pub(crate) fn blocked(keys: &BlockedKeys, table: &TableName) -> Option<Finding> {
@@ -84,25 +124,22 @@ pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
     Some(see(format!("{events} cannot be marked as published"), "check", table))
 }
 
-/// Returns a finding if events were refused or are backing off. It is the only finding that reveals a full queue,
-/// because rejected events back off and so never count as overdue.
+/// Returns a warning if events were refused or are backing off, for however short a time.
 pub(crate) fn refused(sample: &BacklogSample, table: &TableName) -> Option<Finding> {
-    let (backlog, at_least) = (&sample.backlog, at_least(sample.more));
-    let text = match backlog.oldest_refused.map(text::age) {
-        Some(age) => {
-            format!("events were refused and will be tried again; the oldest is {at_least}{age} old")
-        }
-        None => format!(
-            "{at_least}{}",
-            counted(backlog.backing_off, "event is waiting for a retry", "events are waiting for a retry")?
-        ),
-    };
+    if let Some(age) = sample.backlog.oldest_refused {
+        return Some(refused_since(age, sample.more, table));
+    }
+    let events = counted(sample.backlog.backing_off, "event is", "events are")?;
+    let text = format!("{}{events} waiting for a retry", at_least(sample.more));
+    Some(Finding { item: alerts::REFUSED, ..see(text, "list --status failed", table) })
+}
+
+/// Returns the warning that events were refused, the oldest of which has this `age`.
+pub(super) fn refused_since(age: Duration, is_lower_bound: bool, table: &TableName) -> Finding {
+    let age = format!("{}{}", at_least(is_lower_bound), text::age(age));
+    let text = format!("events were refused and will be tried again; the oldest is {age} old");
     let [list, retry] = ["list --status failed", RETRY_FAILED].map(|it| shell::outboxd(it, table));
-    let remedy = match backlog.oldest_refused {
-        Some(_) => format!("see: {list}; to try them again now, run: {retry}"),
-        None => format!("see: {list}"),
-    };
-    Some(Finding::warning(ITEM, text, remedy).fatal_if(backlog.oldest_refused > Some(AGE_MAX)))
+    Finding::warning(alerts::REFUSED, text, format!("see: {list}; to try them again now, run: {retry}"))
 }
 
 /// Returns the text to append to a count of events that back off: when the next one is due, and the command that ends
@@ -117,43 +154,16 @@ pub(crate) fn backoff_note(outbox: &mut Outbox, backlog: &Backlog) -> String {
     note
 }
 
-/// Returns an error if an event has been due for longer than `AGE_MAX`. A running relay reports this about its own
-/// backlog.
-pub(crate) fn overdue(sample: &BacklogSample, table: &TableName) -> Option<Finding> {
-    let age = text::age(sample.backlog.oldest_due.filter(|age| *age > AGE_MAX)?);
-    let text = format!("the oldest due event has been due for {}{age}", at_least(sample.more));
-    Some(see(text, "status", table).fatal_if(true))
-}
-
 /// Returns a warning if events have been due for several polls, which suggests that no relay is running. Call it only
 /// after both servers were found usable.
 pub(crate) fn unattended(backlog: &Backlog, settings: &Settings) -> Option<Finding> {
     let once = shell::outboxd("once", &settings.database.table);
     let text =
         "events have been due for several poll intervals, although the database and the broker are usable";
-    let remedy = format!("is a relay running? See systemctl status outboxd, or send them now with {once}");
+    let remedy = format!(
+        "is a relay running? See systemctl status outboxd, or send them now with {once}; if one is, {OTHER_CAUSES}"
+    );
     backlog.is_left_lying(settings.interval).then(|| Finding::warning(ITEM, text, remedy))
-}
-
-fn strays(table: &TableName, outbox: &mut Outbox) -> Result<Vec<Finding>> {
-    let strays = outbox.strays()?;
-    let warning = |((count, first), what, remedy): ((i64, Option<i64>), &str, &str)| {
-        let show = shell::outboxd(&format!("show row:{}", first?), table);
-        Some(Finding::warning(ITEM, format!("{what}: {count}"), format!("{remedy}; see: {show}")))
-    };
-    let kinds = [
-        (
-            strays.without_status,
-            "events that are never sent, because their status is null or unknown",
-            "set their status to WAITING if they are to be sent",
-        ),
-        (
-            strays.future,
-            "events dated in the future",
-            "check the clocks of the application and the database, and the setting time_zone",
-        ),
-    ];
-    Ok(kinds.into_iter().filter_map(warning).collect())
 }
 
 #[cfg(test)]

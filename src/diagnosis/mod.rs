@@ -1,9 +1,10 @@
 //! Diagnoses the configuration, the servers, the table and its events, and reports the results as [`Finding`]s.
 //!
 //! The modules `outbox` and `publisher` query the servers, and this module interprets the answers. `check` prints all
-//! findings. `status`, the log, `/readyz` and the status page each show the findings for which they have the data. This
-//! module changes no event and no table.
+//! findings. `status`, the log, `/readyz` and the status page each show the findings for which they have the data.
+//! `alerts.rs` decides which problems are urgent. This module changes no event and no table.
 
+pub(crate) mod alerts;
 pub(crate) mod broker;
 mod database;
 pub(crate) mod durability;
@@ -14,6 +15,7 @@ mod server_state;
 pub(crate) mod sources;
 pub(crate) mod split;
 mod table;
+mod verdict;
 
 use crate::config::read::Input;
 use crate::config::settings::{Settings, part};
@@ -23,6 +25,7 @@ use crate::route;
 
 pub use routing::{Routed, Seen};
 pub use server_state::ServerState;
+pub(crate) use verdict::Verdict;
 
 /// The settings to check. Each `has_` field is true if that part of the settings is valid, so that the valid parts can
 /// be checked even if another part is not.

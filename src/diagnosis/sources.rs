@@ -1,20 +1,21 @@
 //! Reports on the source tables. Each `[[source]]` is reported as one source, even if it covers the tables of many
 //! tenants.
 
+use super::alerts;
 use crate::config::Settings;
 use crate::error::Result;
-use crate::error::finding::Finding;
+use crate::error::finding::{Finding, State};
 use crate::event::Event;
 use crate::outbox::{EventKind, Outbox};
-use crate::source::{self, Survey};
+use crate::source::{self, Counting, Survey, grouped};
 
 /// `check` works out the destinations of at most this many pending rows.
 const ROUTED_MAX: usize = 100;
 
 /// Returns the pending rows, outages and stuck rows of each source. Sources that read the same table are merged,
 /// because the table's name is a metric label and must be unique.
-pub(crate) fn survey(outbox: &mut Outbox) -> Result<Vec<Survey>> {
-    let mut all = source::survey(outbox, &outbox.config.sources.clone())?;
+pub(crate) fn survey(outbox: &mut Outbox, counting: Counting) -> Result<Vec<Survey>> {
+    let mut all = source::survey(outbox, &outbox.config.sources.clone(), counting)?;
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all.dedup_by(|next, first| {
         if next.name == first.name {
@@ -37,5 +38,16 @@ pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Ve
             None => kinds.push(EventKind { event_type, exchange, routing_key, count: 1, keyless }),
         }
     })?;
-    source::check(&mut outbox, &settings.sources)
+    let late_after = alerts::usually_late_after(settings);
+    let mut findings = Vec::new();
+    for survey in source::check(&mut outbox, &settings.sources, Counting::PendingAndLate(late_after))? {
+        if let Some(pending) = survey.pending.filter(|_| !survey.findings.iter().any(Finding::is_error)) {
+            findings.push(Finding::ok("source", format!("source {}: {pending} pending", survey.name)));
+        }
+        findings.extend(grouped(&survey.findings));
+        // An alert is only a warning here, because it does not show that the set-up is wrong.
+        let late = alerts::of_late_rows(&survey, late_after, &settings.database.table);
+        findings.extend(late.map(|alert| Finding { item: "source", state: State::Warning, ..alert }));
+    }
+    Ok(findings)
 }

@@ -10,14 +10,15 @@ use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
 use crate::clock::Throttle;
 use crate::config::Settings;
-use crate::diagnosis::sources;
+use crate::diagnosis::{alerts, sources};
 use crate::error::Result;
+use crate::error::finding::Finding;
 use crate::outbox::{
-    Backlog, BacklogSample, BlockedKeys, Filter, List, OldSnapshot, Outbox, Status, Unfinished, backoff_end,
-    refusals, sample_backlog, statuses,
+    AlertFacts, Backlog, BacklogSample, BlockedKeys, Filter, List, OldSnapshot, Outbox, Status, Unfinished,
+    backoff_end, refusals, sample_backlog, statuses,
 };
 use crate::relay::Stop;
-use crate::source::Survey;
+use crate::source::{Counting, Survey};
 
 /// The table is read this often, unless the pause after a slow read lasts longer.
 const READ_EVERY: Duration = Duration::from_secs(30);
@@ -52,6 +53,8 @@ pub(crate) struct Figures {
     pub(super) sources: Vec<Survey>,
     /// The snapshots that are held now, without a minimum age. The gauges give the age of the oldest.
     pub(super) snapshots: Option<Vec<OldSnapshot>>,
+    /// The alerts for the status page. They are empty in the figures of `outboxd once`, which has no page.
+    pub(super) alerts: Vec<Finding>,
 }
 
 impl Figures {
@@ -77,12 +80,29 @@ impl Figures {
         let sample = sample.unwrap_or_else(|| sample_backlog(outbox));
         let sample = sample.map_err(|error| problem = Some(error.to_string())).ok();
         let blocked = outbox.blocked_keys().map_err(|error| problem = Some(error.to_string())).ok();
-        let sources =
-            sources::survey(outbox).map_err(|error| problem = Some(error.to_string())).unwrap_or_default();
+        let counting = Counting::PendingAndLate(alerts::usually_late_after(&outbox.config));
+        let sources = sources::survey(outbox, counting);
+        let sources = sources.map_err(|error| problem = Some(error.to_string())).unwrap_or_default();
         // A role may be denied the system views. That leaves out two gauges, and is no problem of the table.
         let snapshots = outbox.old_snapshots(Duration::ZERO, 0).ok();
         let (at, looked) = (SystemTime::now(), Instant::now());
-        Ok((Self { at, looked, unfinished, sample, blocked, sources, snapshots }, problem))
+        Ok((
+            Self { at, looked, unfinished, sample, blocked, sources, snapshots, alerts: Vec::new() },
+            problem,
+        ))
+    }
+
+    /// Fills in the alerts. If their facts cannot be read, this adds the alerts that follow from the other figures, and
+    /// returns the error's text.
+    fn add_alerts(&mut self, outbox: &mut Outbox) -> Option<String> {
+        let (settings, facts) = (outbox.config.clone(), AlertFacts::read(outbox));
+        let problem = facts.as_ref().err().map(ToString::to_string);
+        let facts = AlertFacts { dead: self.unfinished.dead, more_dead: false, ..facts.unwrap_or_default() };
+        let (late_after, table) = (alerts::usually_late_after(&settings), &settings.database.table);
+        self.alerts.extend(alerts::of_hidden_rows(&facts, table));
+        self.alerts.extend(alerts::of_events(&facts, late_after, &settings));
+        self.alerts.extend(self.sources.iter().filter_map(|it| alerts::of_late_rows(it, late_after, table)));
+        problem
     }
 }
 
@@ -162,7 +182,8 @@ impl TableReader {
         }
         let (began, mut events) = (Instant::now(), 0);
         match Figures::gather(&mut self.outbox, None) {
-            Ok((figures, why)) => {
+            Ok((mut figures, why)) => {
+                let why = figures.add_alerts(&mut self.outbox).or(why);
                 let Unfinished { waiting, failed, dead } = figures.unfinished;
                 events = waiting + failed + dead;
                 let cause = dead_cause(&mut self.outbox, dead);

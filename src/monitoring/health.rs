@@ -5,10 +5,10 @@ use std::time::{Duration, Instant};
 use super::failures::Became;
 use super::numbers::Numbers;
 use crate::config::TableName;
-use crate::diagnosis::events;
+use crate::diagnosis::{alerts, events};
 use crate::error::Server;
 use crate::error::finding::Finding;
-use crate::source;
+use crate::{shell, source};
 
 /// A healthy relay may go this long without notifying its observer (a "sign of life"), not counting the time to open
 /// sessions. Several database calls in a row may each time out after 20 s.
@@ -63,19 +63,36 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
         None => finding,
     };
     let mut all = outages(numbers, table);
-    for mut findings in numbers.findings.values().map(source::grouped) {
+    let figures = numbers.figures.as_ref().filter(|it| !it.is_stale());
+    let alerts = figures.map_or(&[][..], |it| &it.alerts);
+    for (subject, findings) in &numbers.findings {
+        // The relay's own findings about the sources are newer than those in the figures.
+        let mut findings = match *subject {
+            "sources" => alerts::of_source(findings, table),
+            _ => source::grouped(findings),
+        };
+        findings.retain(|finding| alerts.iter().all(|alert| alert.text != finding.text));
         findings.sort_by_key(|it| !it.is_error());
         let more = findings.len().saturating_sub(SHOWN_MAX);
         all.extend(findings.into_iter().take(SHOWN_MAX));
         all.extend((more > 0).then(|| events::see(format!("and at least {more} more"), "status", table)));
     }
     all.extend(because(events::unmarked(numbers.unmarked, table), numbers.not_marked.as_ref()));
-    if let Some(figures) = numbers.figures.as_ref().filter(|it| !it.is_stale()) {
+    if let Some(figures) = figures {
         let sample = figures.sample.clone().unwrap_or_default();
         let refusal = numbers.failures.groups().find(|it| it.became == Became::Failed).map(|it| &it.reason);
-        all.extend(events::overdue(&sample, table));
-        all.extend(because(events::refused(&sample, table), refusal));
-        all.extend(because(events::dead(figures.unfinished.dead, table), numbers.dead_cause.as_ref()));
+        for alert in alerts.iter().cloned() {
+            all.extend(match alert.item {
+                // The usual advice asks whether a relay is running.
+                alerts::DUE => Some(alert.with_remedy(format!("see: {}", shell::outboxd("status", table)))),
+                alerts::REFUSED => because(Some(alert), refusal),
+                alerts::DEAD => because(Some(alert), numbers.dead_cause.as_ref()),
+                _ => Some(alert),
+            });
+        }
+        if alerts.iter().all(|alert| alert.item != alerts::REFUSED) {
+            all.extend(because(events::refused(&sample, table), refusal));
+        }
         all.extend(figures.blocked.as_ref().and_then(|it| events::blocked(it, table)));
     }
     if let Some(why) = numbers.not_gathered.as_ref().filter(|_| !numbers.database.is_down()) {

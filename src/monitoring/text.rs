@@ -185,6 +185,8 @@ impl Text {
         let dated = sources.iter().filter(|it| it.pending == Some(0) || it.oldest.is_some());
         let ages = dated.map(|it| (&*it.name, it.oldest.unwrap_or_default().as_secs()));
         self.labelled("outboxd_source_oldest_pending_age_seconds", "source", ages);
+        let late = sources.iter().filter_map(|it| Some((&*it.name, it.late?)));
+        self.labelled("outboxd_source_late_rows", "source", late);
         let surveyed =
             (!sources.is_empty()).then(|| sources.iter().flat_map(|it| it.findings.clone()).collect());
         for (metric, is_error) in [("outboxd_source_outages", true), ("outboxd_source_warnings", false)] {

@@ -70,8 +70,11 @@ pub(crate) use claim::batch::{
 };
 pub(crate) use claim::destination::DestinationText;
 pub(crate) use claim::lease::Lease;
-pub(crate) use inspect::Durability;
-pub(crate) use operate::backlog::{BacklogSample, are_many_scheduled, backoff_end, sample_backlog};
+pub(crate) use inspect::{Durability, Strays};
+pub(crate) use operate::alert_facts::AlertFacts;
+pub(crate) use operate::backlog::{
+    BacklogSample, Wait, are_many_scheduled, backoff_end, has_finished_before, sample_backlog,
+};
 pub(crate) use operate::refusals::{RefusalGroup, Refusals, refusals};
 pub(crate) use operate::{
     RETRY_STATUSES, SnapshotHolder, checkpoint, list::statuses, listed, newest_match, published, purge,

@@ -7,8 +7,8 @@ use postgres::Client;
 use super::batch::{SourceBatch, mark};
 use super::batch_size::BatchSize;
 use super::describe::{DescribedTable, describe};
+use super::earlier::earlier;
 use super::fault::{Fault, Tried, problem};
-use super::group::grouped;
 use super::held::{Held, PendingRow};
 use super::table::{SourceTable, are_idle};
 use super::tokens::{joined, sort_items, tokens};
@@ -22,11 +22,14 @@ use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, claim_values, inspect, survey, values};
+use crate::outbox::sql::{Run, Values, claim_values, inspect, seconds, survey, values};
 
 /// A survey examines this many of each table's first pending rows. That is enough to find stuck rows, because they stay
 /// at the front while other rows are moved.
 const TRIED_ROWS: usize = 200;
+
+/// Late rows are looked for among this many of each table's first pending rows, which should have been moved first.
+const LATE_MAX: i64 = 1_000;
 
 const SAMPLE_REMEDY: &str =
     "run this command again when the source has a pending row, or run it on a copy of the database";
@@ -43,17 +46,33 @@ pub(crate) struct Survey {
     /// The age of the oldest pending row. This is `None` if no row is pending, if the table has no column for a row's
     /// age, or if `pending` is `None`.
     pub(crate) oldest: Option<Duration>,
+    /// The number of rows that have been pending for too long, at most [`LATE_MAX`] for each table. This is `None` if a
+    /// table has pending rows but no column for their age, or if its rows could not be read.
+    pub(crate) late: Option<u64>,
     /// The findings of all the source's tables. An outage is reported as an error, and a stuck row as a warning.
     pub(crate) findings: Vec<Finding>,
 }
 
+/// Says which pending rows a survey counts. A row is late if it has been pending for longer than the given time.
+#[derive(Debug, Clone, Copy)]
+pub(crate) enum Counting {
+    /// The survey counts all pending rows, and not the late ones.
+    Pending,
+    /// The survey counts only the late rows, so its cost does not depend on the backlog.
+    Late(Duration),
+    PendingAndLate(Duration),
+}
+
 /// Counts each source's pending rows, and checks whether the first ones could be moved. The role needs only the
 /// privilege to read the rows.
-pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Survey>> {
+pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source], counting: Counting) -> Result<Vec<Survey>> {
     each_table(outbox, sources, false, |pooled, table, survey| {
         let is_idle = survey.pending == Some(0);
-        let (table, rows) =
-            if is_idle { (plan_events(pooled, table)?, Vec::new()) } else { survey.fill(pooled, table)? };
+        let (table, rows) = if is_idle {
+            (plan_events(pooled, table)?, Vec::new())
+        } else {
+            survey.fill(pooled, table, counting)?
+        };
         match table.transact(pooled, Access::Read, plan_done) {
             Err(Fault::Table(error)) if error.kind() == DENIED => {}
             planned => planned?,
@@ -72,7 +91,7 @@ pub(crate) fn preview(
 ) -> Result<Vec<Survey>> {
     let mut left = limit;
     each_table(outbox, sources, false, |pooled, table, survey| {
-        let (table, rows) = survey.fill(pooled, table)?;
+        let (table, rows) = survey.fill(pooled, table, Counting::Pending)?;
         // The rows are read one at a time, because payloads may be large.
         for row in rows.into_iter().take(left) {
             as_event(pooled, &table, row.version, false)?.into_iter().for_each(&mut each);
@@ -139,13 +158,13 @@ fn as_event(
     Ok(fetched.first().map(fetch::reader()).transpose()?)
 }
 
-/// Returns everything that would keep rows from being moved, or would make moving slow.
-pub(crate) fn check(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Finding>> {
-    let surveys = each_table(outbox, sources, true, |pooled, table, survey| {
+/// Works like [`survey`], but finds everything that would keep rows from being moved, or would make moving slow.
+pub(crate) fn check(outbox: &mut Outbox, sources: &[Source], counting: Counting) -> Result<Vec<Survey>> {
+    each_table(outbox, sources, true, |pooled, table, survey| {
         if table.found.exists {
             table.transact(pooled, Access::Scan, privileges)?;
         }
-        let (table, rows) = survey.fill(pooled, table)?;
+        let (table, rows) = survey.fill(pooled, table, counting)?;
         survey.findings.extend(advice(pooled, &table, &rows)?);
         table.transact(pooled, Access::Read, plan_done)?;
         // `done` is tried only on a table without triggers, because a rollback does not undo all that a trigger may do.
@@ -153,13 +172,7 @@ pub(crate) fn check(outbox: &mut Outbox, sources: &[Source]) -> Result<Vec<Findi
             table.transact(pooled, Access::Write, |client, table| try_done(client, table, row))?;
         }
         survey.predict_done(pooled, &table, &rows)
-    })?;
-    let findings = |Survey { name, pending, findings, .. }| {
-        let pending = pending.filter(|_| !findings.iter().any(Finding::is_error));
-        let well = pending.map(|pending| Finding::ok("source", format!("source {name}: {pending} pending")));
-        well.into_iter().chain(grouped(&findings))
-    };
-    Ok(surveys.into_iter().flat_map(findings).collect())
+    })
 }
 
 fn each_table(
@@ -173,7 +186,7 @@ fn each_table(
         let (mut pooled, tables) =
             outbox.take_session(|pooled| SourceTable::all(pooled, &config, source, |_| false))?;
         let name = source.get("table").unwrap_or_default().into();
-        let mut survey = Survey { name, pending: Some(0), ..Survey::default() };
+        let mut survey = Survey { name, pending: Some(0), late: Some(0), ..Survey::default() };
         let idle = are_idle(&mut pooled, &Vec::from_iter(&tables))?;
         for (number, (table, is_idle)) in tables.iter().zip(idle).enumerate() {
             // Tables without pending rows are skipped. The first table is always examined, because that reveals a
@@ -181,7 +194,8 @@ fn each_table(
             if is_idle && !also_idle && number > 0 {
                 continue;
             }
-            let mut of_table = Survey { pending: is_idle.then_some(0), ..Survey::default() };
+            let none = is_idle.then_some(0);
+            let mut of_table = Survey { pending: none, late: none, ..Survey::default() };
             if let Err(fault) = look(&mut pooled, table, &mut of_table) {
                 let fault = expressions::with_key(&mut pooled, table, fault);
                 of_table.findings.extend(fault.outage()?.map(|error| table.outage(error)));
@@ -199,6 +213,7 @@ impl Survey {
     pub(crate) fn merge(&mut self, other: &mut Self) {
         self.pending = self.pending.zip(other.pending).map(|(own, other)| own + other);
         self.oldest = self.pending.and(self.oldest.max(other.oldest));
+        self.late = self.late.zip(other.late).map(|(own, other)| own + other);
         self.findings.append(&mut other.findings);
     }
 
@@ -217,6 +232,7 @@ impl Survey {
         &mut self,
         pooled: &mut PooledSession,
         table: &SourceTable,
+        counting: Counting,
     ) -> Tried<(DescribedTable, Vec<PendingRow>)> {
         let (table, mut held, mut rows) = (describe(pooled, table)?, Held::default(), Vec::new());
         let (batch_size, moved) = (&mut BatchSize::default(), &mut Moved::default());
@@ -224,27 +240,71 @@ impl Survey {
             Turn { pooled, table: &table, held: &mut held, batch_size, moved, dry_run: Some(&mut rows) };
         let limits = TurnLimits { rows: TRIED_ROWS, without_keys: &[] };
         let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
-        // The pending rows are counted even if an expression has failed, because that is when they pile up.
-        let mut count = |further: &'static [(&str, &str)]| {
-            let unlistable = held.unlistable.clone();
-            table.transact(pooled, Access::Scan, move |client, table| {
-                let values = values![order_by = table.expression("order_by")].or(&table.names());
-                let written_at: String = client.value(survey::WRITTEN_AT, values)?;
-                let sql = table.sql_with(survey::COUNT, &[further, &[("written_at", &written_at)]].concat());
-                Ok(client.row(&sql, values![unlistable])?)
-            })
-        };
-        let counted = count(&[]).or_else(|_| count(&[("created_at", "null")]))?;
-        let oldest = counted.try_get::<_, Option<f64>>("oldest")?;
-        // An error among these findings can only mean that row security hides rows, in which case the count would be
-        // wrong.
+        // An error among these findings can only mean that row security hides rows, in which case a count would be wrong.
         let is_hidden =
             findings.as_ref().map_or(table.found.has_row_security, |all| all.iter().any(Finding::is_error));
-        self.pending = (!is_hidden).then_some(counted.try_get::<_, i64>("pending")?.unsigned_abs());
-        self.oldest = oldest.map(|it| Duration::try_from_secs_f64(it).unwrap_or_default());
+        // The pending rows are counted even if an expression has failed, because that is when they pile up.
+        if let Counting::Pending | Counting::PendingAndLate(_) = counting {
+            let counted = count(
+                pooled,
+                &table,
+                survey::COUNT,
+                Vec::new(),
+                values![unlistable = held.unlistable.clone()],
+            )?;
+            let oldest = counted.try_get::<_, Option<f64>>("oldest")?;
+            self.pending = (!is_hidden).then_some(counted.try_get::<_, i64>("pending")?.unsigned_abs());
+            self.oldest = oldest.map(|it| Duration::try_from_secs_f64(it).unwrap_or_default());
+        }
         self.findings.extend(findings?);
+        if let (Counting::Late(after) | Counting::PendingAndLate(after), false) = (counting, is_hidden) {
+            // A failure is only a warning, because it does not keep the relay from moving rows.
+            match count_late(pooled, &table, held.unlistable, after) {
+                Ok(late) => self.late = late,
+                Err(fault) => {
+                    let error = fault.outage().map_err(Fault::Session)?;
+                    self.findings.extend(
+                        error.map(|it| table.warning(it.after("its late rows could not be counted"))),
+                    );
+                }
+            }
+        }
         Ok((table, rows))
     }
+}
+
+fn count_late(
+    pooled: &mut PooledSession,
+    table: &SourceTable,
+    unlistable: Vec<String>,
+    after: Duration,
+) -> Tried<Option<u64>> {
+    let was_pending = vec![("was_pending", earlier(&table.expression("pending"), after))];
+    let values = values![unlistable, late_after = seconds(after), rows_max = LATE_MAX];
+    let late: Option<i64> = count(pooled, table, survey::LATE, was_pending, values)?.try_get(0)?;
+    Ok(late.map(i64::unsigned_abs))
+}
+
+/// Runs a statement that counts pending rows by their age, with the `further` placeholders. If the source's setting
+/// `created_at` fails on a row, the statement is repeated with only the table's own column for the age.
+fn count(
+    pooled: &mut PooledSession,
+    table: &SourceTable,
+    statement: &'static str,
+    further: Vec<(&'static str, String)>,
+    values: Values<'static>,
+) -> Tried<postgres::Row> {
+    let mut run = |created_at: String| {
+        let (further, values) = (further.clone(), values.clone());
+        table.transact(pooled, Access::Scan, move |client, table| {
+            let names = values![order_by = table.expression("order_by")].or(&table.names());
+            let written_at: String = client.value(survey::WRITTEN_AT, names)?;
+            let mut placeholders = vec![("written_at", &*written_at), ("created_at", &created_at)];
+            placeholders.extend(further.iter().map(|(name, sql)| (*name, sql.as_str())));
+            Ok(client.row(&table.sql_with(statement, &placeholders), values)?)
+        })
+    };
+    run(table.expression("created_at")).or_else(|_| run("null".into()))
 }
 
 fn privileges(client: &mut Client, table: &SourceTable) -> Tried<()> {

@@ -17,6 +17,7 @@ use outboxd::event;
 mod harness;
 mod world;
 
+mod alerts;
 mod audit;
 mod broker;
 mod check;

@@ -227,6 +227,14 @@ impl World {
         messages.iter().map(|message| message.id().to_owned()).collect()
     }
 
+    /// Waits until the database's other sessions have ended, because a session may not publish its statistics before.
+    pub fn wait_for_statistics(&mut self) {
+        let sql = "select count(*) = 1 from pg_stat_activity where datname = current_database()";
+        wait_until("the other sessions end", DEADLINE, || {
+            self.client.query_one(sql, &[]).unwrap().get::<_, bool>(0).then_some(())
+        });
+    }
+
     /// Ends the back-off of every failed event.
     pub fn end_backoff(&mut self) {
         let sql = "update event_outbox set available_at = null where status = 'FAILED'";

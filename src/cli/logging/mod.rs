@@ -35,11 +35,11 @@ const FLUSH_MAX: Duration = Duration::from_millis(500);
 static LINES: OnceLock<&'static Queue> = OnceLock::new();
 static AS_JSON: AtomicBool = AtomicBool::new(false);
 
-/// Starts logging. The level is `info` unless `RUST_LOG` sets another. `-v` selects `debug` and `-vv` selects `trace`;
+/// Starts logging. The level is `usual` unless `RUST_LOG` sets another. `-v` selects `debug` and `-vv` selects `trace`;
 /// both override `RUST_LOG`.
-pub(crate) fn start(verbose: u8) {
+pub(crate) fn start(usual: LevelFilter, verbose: u8) {
     let mut builder = Builder::new();
-    builder.filter_level(LevelFilter::Info);
+    builder.filter_level(usual);
     match verbose {
         0 => builder.parse_env(Env::default()),
         1 => builder.filter_level(LevelFilter::Debug),

@@ -4,8 +4,9 @@ use super::super::gather::Figures;
 use super::*;
 use crate::config::Settings;
 use crate::config::TableName;
+use crate::diagnosis::alerts;
 use crate::event::Event;
-use crate::outbox::{Backlog, BacklogSample, BlockedKeys, Unfinished};
+use crate::outbox::{AlertFacts, Backlog, BacklogSample, BlockedKeys, Unfinished, Wait};
 use crate::policy::Settlement;
 use crate::relay::Happening;
 
@@ -18,8 +19,22 @@ fn deployment() -> Deployment {
     Deployment::of(&config)
 }
 
+fn waited(seconds: u64) -> Option<Wait> {
+    Some(Wait { time: Duration::from_secs(seconds), row: 7 })
+}
+
+fn alerts_of(facts: &AlertFacts, settings: &Settings) -> Vec<Finding> {
+    alerts::of_events(facts, alerts::usually_late_after(settings), settings)
+}
+
 fn figures() -> Figures {
+    figures_of(&Settings::defaults())
+}
+
+fn figures_of(settings: &Settings) -> Figures {
+    let facts = AlertFacts { dead: 1, due: waited(400), refused: waited(1500), ..AlertFacts::default() };
     Figures {
+        alerts: alerts_of(&facts, settings),
         at: SystemTime::now(),
         looked: Instant::now(),
         sources: vec![crate::source::Survey { name: EVIL.into(), ..Default::default() }],
@@ -176,6 +191,10 @@ fn a_full_queue_shows_as_a_warning_and_later_as_an_error() {
             unfinished: Unfinished { waiting: 0, failed: 20, dead: 0 },
             sample: Some(BacklogSample { backlog, more: false }),
             blocked: None,
+            alerts: alerts_of(
+                &AlertFacts { refused: waited(age), ..AlertFacts::default() },
+                &Settings::defaults(),
+            ),
             ..figures()
         });
         let page = html(&deployment(), &numbers);
@@ -190,7 +209,7 @@ fn each_suggested_command_names_the_table_unless_it_is_the_default() {
         Settings::from(crate::config::Config::new("postgres://u@db/app", "amqp://u@mq/shop").unwrap());
     config.database.table = TableName::parse("other.it's").unwrap();
     let mut numbers = numbers();
-    numbers.figures = Some(figures());
+    numbers.figures = Some(figures_of(&config));
     let page = html(&Deployment::of(&config), &numbers);
     let commands: Vec<&str> = page.split("class=\"command\">outboxd ").skip(1).collect();
     assert!(commands.len() > 4, "{page}");
@@ -199,6 +218,7 @@ fn each_suggested_command_names_the_table_unless_it_is_the_default() {
         assert!(command.ends_with(" --table 'other.it'\\''s'"), "{command}");
     }
     assert!(commands.iter().any(|it| it.starts_with("skip --id row:7 ")), "{commands:?}");
+    numbers.figures = Some(figures());
     assert!(!html(&deployment(), &numbers).contains("--table"));
 }
 

@@ -41,8 +41,10 @@ fn figures() -> Figures {
             name: "tenant_*.outbox".into(),
             pending: Some(4),
             oldest: Some(Duration::from_secs(7)),
+            late: Some(0),
             findings: Vec::new(),
         }],
+        alerts: Vec::new(),
     }
 }
 

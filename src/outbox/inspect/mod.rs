@@ -21,6 +21,7 @@ use super::table::Queried;
 
 pub(crate) use durability::Durability;
 pub(super) use peers::Peer;
+pub(crate) use rows::Strays;
 pub use server::ServerFacts;
 pub use table::{Grants, Kind, Onlooker, Plan, Sees};
 

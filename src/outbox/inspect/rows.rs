@@ -36,6 +36,7 @@ pub(crate) struct UnreadableRows {
 
 /// The newest rows that have no known status (`without_status`), or that are unfinished and dated over a minute ahead
 /// (`future`). Each pair holds the number of such rows and their lowest id.
+#[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Strays {
     pub(crate) without_status: (i64, Option<i64>),
     pub(crate) future: (i64, Option<i64>),
@@ -127,14 +128,15 @@ impl UnreadableRows {
 }
 
 impl Outbox {
-    /// Counts the newest rows that have no known status or are dated in the future. This is a method of `Outbox` and
-    /// not of `Inspector`, because only an outbox's sessions use the configured time zone.
-    pub(crate) fn strays(&mut self) -> Result<Strays> {
+    /// Counts the rows without a known status among the newest `rows_max`, and the rows that are dated in the future
+    /// among the newest `unfinished_max` unfinished ones. This is a method of `Outbox` and not of `Inspector`, because
+    /// only an outbox's sessions use the configured time zone.
+    pub(crate) fn strays(&mut self, rows_max: i64, unfinished_max: i64) -> Result<Strays> {
         self.with_session(|pooled| {
             let statement = pooled.statements.of(sql::inspect::STRAYS);
             pooled.session.within_limits("looking at the newest events", move |client| {
                 client.batch_execute(sql::session::BY_INDEX)?;
-                let row = client.row(&statement, values![])?;
+                let row = client.row(&statement, values![rows_max, unfinished_max])?;
                 Ok(Strays {
                     without_status: (row.try_get("without_status")?, row.try_get("first_without_status")?),
                     future: (row.try_get("future")?, row.try_get("first_future")?),

@@ -55,7 +55,7 @@ pub struct Backlog {
 /// A running relay without a backlog sends a due event within `POLLS` poll intervals or within `DUE_MIN`, whichever is
 /// longer.
 const POLLS: u32 = 5;
-const DUE_MIN: Duration = Duration::from_secs(60);
+pub(super) const DUE_MIN: Duration = Duration::from_secs(60);
 
 impl Backlog {
     /// Returns true if an event has been due for so long that no relay seems to be sending. The threshold is five times
@@ -82,6 +82,16 @@ const HEAD_BEFORE_ROWS: i64 = 250_000;
 /// The search for another key that has been due for longer covers this many rows after the first unfinished event of
 /// the key that seems oldest.
 const HEAD_AFTER_ROWS: i64 = 10_000;
+
+/// The search for events that have outlived the retention covers this many of the table's oldest rows.
+const OLDEST_ROWS: i64 = 1_000;
+
+/// The time for which the event with the id `row` has waited. Waits are ordered by their time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Wait {
+    pub(crate) time: Duration,
+    pub(crate) row: i64,
+}
 
 /// The version of the PostgreSQL server, and whether it accepts writes.
 // This struct must not gain a field, because released programs may list all of its fields.
@@ -154,24 +164,35 @@ fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<BacklogSam
         backlog.oldest_refused = backlog.oldest_refused.max(group.duration("refused_age")?);
         more = group.get("more")?;
     }
-    if let Some((age, head)) = oldest_head.filter(|(age, _)| Some(*age) > backlog.oldest_due) {
+    if let Some((mut age, head)) = oldest_head.filter(|(age, _)| Some(*age) > backlog.oldest_due) {
         // `age` includes the time for which the key was blocked. Subtracting that time needs a read of finished rows,
         // which is done only if the age is high enough to cause a warning.
-        let age = if age > DUE_MIN { heads_due_for(outbox, head)?.unwrap_or(age) } else { age };
+        if age > DUE_MIN {
+            age =
+                heads_due_for(outbox, head, HEAD_BEFORE_ROWS, HEAD_AFTER_ROWS)?.map_or(age, |wait| wait.time);
+        }
         backlog.oldest_due = backlog.oldest_due.max(Some(age));
     }
     Ok(BacklogSample { backlog, more })
 }
 
 /// Returns the longest time for which the first event of a key has been due, not counting the time for which its key
-/// was blocked. The search starts at the row `head`. Returns `None` if a damaged key makes the query fail.
-fn heads_due_for(outbox: &mut Outbox, head: i64) -> Result<Option<Duration>> {
-    let parameters = values![head, before_max = HEAD_BEFORE_ROWS, after_max = HEAD_AFTER_ROWS];
+/// was blocked. The search reads `before_max` rows before the row `head`, and `after_max` rows from there on. Returns
+/// `None` if a damaged key makes the query fail.
+pub(super) fn heads_due_for(
+    outbox: &mut Outbox,
+    head: i64,
+    before_max: i64,
+    after_max: i64,
+) -> Result<Option<Wait>> {
+    let parameters = values![head, before_max, after_max];
     let query = Query::new("looking at the backlog", sql::status::HEADS_DUE_FOR, parameters);
     match query.after(sql::status::NO_WORKERS).attempt(outbox)?.as_deref() {
-        Ok([row, ..]) => row.duration("due_for"),
+        Ok([row, ..]) => {
+            Ok(Some(Wait { time: row.duration("due_for")?.unwrap_or_default(), row: row.get("id")? }))
+        }
         // A relay has sent these events meanwhile.
-        Ok([]) => Ok(Some(Duration::ZERO)),
+        Ok([]) => Ok(Some(Wait { time: Duration::ZERO, row: head })),
         Err(_) => Ok(None),
     }
 }
@@ -212,4 +233,10 @@ pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
     let query = Query::new("looking for scheduled events", sql::scheduled::ARE_MANY, values![]);
     let is_indexed = outbox.with_session(|pooled| Ok(pooled.statements.fit.has_due_indexes))?;
     Ok(is_indexed && query.row(outbox)?.get("are_many")?)
+}
+
+/// Returns true if one of the table's oldest rows was published, expired or skipped at least `age` ago.
+pub(crate) fn has_finished_before(outbox: &mut Outbox, age: Duration) -> Result<bool> {
+    let parameters = values![age = sql::seconds(age), rows_max = OLDEST_ROWS];
+    Query::new("looking for old events", sql::status::HAS_OLD, parameters).row(outbox)?.get("has_old")
 }

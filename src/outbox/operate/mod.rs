@@ -5,6 +5,7 @@
 //!
 //! `api.rs` lists the public methods.
 
+pub(super) mod alert_facts;
 mod api;
 pub(super) mod backlog;
 mod blocked;

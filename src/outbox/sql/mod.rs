@@ -57,6 +57,8 @@ pub(crate) struct Fit {
     pub(super) last_error_max: usize,
     /// True if the table allows duplicate or null ids.
     pub(super) loose_ids: bool,
+    /// True if the newest rows can be found without reading the whole table.
+    pub(super) has_id_index: bool,
     pub(super) changed_rows: ChangedRows,
     /// True if the table has the indexes that `sql/scheduled.sql` needs.
     pub(super) has_due_indexes: bool,
@@ -80,6 +82,7 @@ impl Default for Fit {
             payload_text: "payload",
             last_error_max: 1 << 30,
             loose_ids: false,
+            has_id_index: true,
             changed_rows: ChangedRows::Id,
             has_due_indexes: false,
             created_at_rounding: Duration::ZERO,
@@ -109,6 +112,7 @@ impl Statements {
             ("payload_text", fit.payload_text.into()),
             ("last_error_max", fit.last_error_max.to_string()),
             ("loose_ids", fit.loose_ids.to_string()),
+            ("has_due_indexes", fit.has_due_indexes.to_string()),
             ("created_at_rounding", seconds(fit.created_at_rounding).to_string()),
             ("last_retried_at_rounding", seconds(fit.last_retried_at_rounding).to_string()),
             ("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string()),

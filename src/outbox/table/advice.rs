@@ -67,9 +67,7 @@ pub(crate) fn flaws(
     let shape = Shape::read(client, begin, table)?;
     within_limits(client, begin, WHAT, |client| {
         let (mut flaws, mut indexes) = (Vec::new(), index::partial());
-        let mut commands = vec!["select", "update"];
-        commands.extend(config.deletes_confirmed().then_some("delete"));
-        flaws.extend(row_security::hidden_from(client, table, &commands)?);
+        flaws.extend(row_security::hidden_from_relay(client, config)?);
         if config.database.time_zone.is_none() {
             flaws.extend(zoneless(client, &shape)?);
         }

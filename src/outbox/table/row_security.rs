@@ -5,7 +5,7 @@ use postgres::{Client, Row};
 
 use super::Queried;
 use super::check::attempt;
-use crate::config::TableName;
+use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Kind, Server};
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
@@ -18,6 +18,13 @@ pub(crate) fn passes(client: &mut Client, table: &TableName, commands: &[&str]) 
 /// Works like [`hidden_from`], for a role that only selects rows.
 pub(crate) fn hidden(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
     hidden_from(client, table, &["select"])
+}
+
+/// Works like [`hidden_from`], for the statements of a relay with these settings.
+pub(crate) fn hidden_from_relay(client: &mut Client, config: &Settings) -> Queried<Option<Finding>> {
+    let mut commands = vec!["select", "update"];
+    commands.extend(config.deletes_confirmed().then_some("delete"));
+    hidden_from(client, &config.database.table, &commands)
 }
 
 /// Returns an error finding if row security hides all rows from the SQL `commands`, and a warning if it may hide some.

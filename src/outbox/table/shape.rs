@@ -212,6 +212,8 @@ impl Shape {
             payload_text: self.payload().as_text,
             last_error_max: self.last_error_max(),
             loose_ids: id.is_some_and(Column::has_loose_ids),
+            // Each partition may have an index of its own. If one lacks it, `check` says so.
+            has_id_index: id.is_some_and(|id| id.is_first_in_index || id.partition_key.is_some()),
             changed_rows: id.map_or(ChangedRows::Id, Column::changed_rows),
             has_due_indexes,
             created_at_rounding: rounding("created_at"),

@@ -21,9 +21,10 @@ fn commands_warn_that_outboxd_toml_in_the_current_folder_is_not_read() {
     };
     assert_eq!(warnings("check", &world.env()), 0);
     let file = folder.write("outboxd.toml", "exchange = 'amq.topic'");
-    for arguments in ["check", "config", "once --dry-run"] {
+    for arguments in ["check", "config", "status", "once --dry-run"] {
         assert_eq!(warnings(arguments, &world.env()), 1, "{arguments}");
     }
+    assert_eq!(warnings("alerts", &world.env()), 0, "cron mails every line");
     assert_eq!(warnings("list", &[]), 1, "the file may hold the missing URL");
     assert_eq!(warnings("config --config outboxd.toml", &world.env()), 0);
     assert_eq!(warnings("config", &[("OUTBOXD_CONFIG", &file)]), 0);

@@ -36,6 +36,8 @@ fn commands_without_settings_use_the_packaged_files_and_name_them() {
         assert!(told.contains("/etc/outboxd/outboxd.toml, /etc/credstore/outboxd.database_url"), "{told}");
     }
     assert_eq!(world.arrivals(&queue).len(), 1);
+    let alerts = ends(&etc, 0, &["alerts"], &[]);
+    assert_eq!(alerts.stdout + &alerts.stderr, "", "cron mails every line");
 
     // An instance of the template unit has its own configuration file and its own credentials.
     etc.write("outboxd/shop.toml", "table = 'packaged'");

@@ -53,14 +53,14 @@ fn status_prints_the_counts_the_backlog_and_the_state_of_both_servers() {
         "too young 1 (min_age 30s)",
         "back-off 1",
         "scheduled 1",
-        "warning: events have been due for several poll intervals, although the database and the broker are usable: is a relay running? See \
-         systemctl status outboxd, or send them now with outboxd once",
     ] {
         assert!(lines.iter().any(|line| line == expected), "{expected:?} in {output:?}");
     }
     let has =
         |start: &str, part: &str| lines.iter().any(|line| line.starts_with(start) && line.contains(part));
     assert!(has("due now 1, the oldest for 30m", ""), "{output:?}");
+    assert!(has("alert: the oldest due event has been due for 30m", "is a relay running?"), "{output:?}");
+    assert_eq!(output.stdout.matches("is a relay running?").count(), 1, "{output:?}");
     assert!(has("database ", &format!("/{} ok, PostgreSQL 1", world.database.name)), "{output:?}");
     assert!(has("broker ", " reachable, takes messages, RabbitMQ "), "{output:?}");
     assert_eq!(output.stderr, "");

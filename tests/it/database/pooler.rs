@@ -25,7 +25,7 @@ fn pooled() -> World {
 }
 
 #[test]
-fn the_commands_once_and_run_and_enqueue_and_status_work_through_a_pooler() {
+fn the_commands_once_run_enqueue_status_and_alerts_work_through_a_pooler() {
     let mut world = pooled();
     let queue = world.queue();
     world.insert_many(&queue, EVENTS);
@@ -37,6 +37,8 @@ fn the_commands_once_and_run_and_enqueue_and_status_work_through_a_pooler() {
     assert_eq!(enqueued.code, Some(0), "{enqueued:?}");
     let status = world.outboxd(&["status", "--min-age", "0s"]);
     assert_eq!(status.code, Some(0), "{status:?}");
+    let alerts = world.outboxd(&["alerts"]);
+    assert_eq!(alerts.code, Some(0), "{alerts:?}");
     let relay = world.start(&RUN);
     world.wait_for_published_by(&relay, EVENTS + 1);
     goes_on(&mut world, &queue, &relay);

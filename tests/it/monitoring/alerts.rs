@@ -65,7 +65,6 @@ mod slow {
             ("OutboxdNoSuccess", "outboxd_last_success_timestamp_seconds", "0+0x300"),
             ("OutboxdLagging", "outboxd_oldest_due_age_seconds", "0+60x300"),
             ("OutboxdRefused", "outboxd_oldest_refused_age_seconds", "0+60x300"),
-            ("OutboxdSourceLagging", "'outboxd_source_oldest_pending_age_seconds{source=\"a\"}'", "0+60x300"),
         ];
         let mut text = format!("rule_files: [{ALERTS}]\nevaluation_interval: 1m\ntests:\n");
         for (alert, name, values) in series {
@@ -114,6 +113,8 @@ mod slow {
             - {series: outboxd_broker_blocked, values: '0+0x90'}\n      \
             - {series: 'outboxd_events_dead_total{reason=\"unroutable\"}', values: '4+0x90'}\n      \
             - {series: 'outboxd_events{status=\"dead\"}', values: '0+0x90'}\n      \
+            - {series: outboxd_source_oldest_pending_age_seconds, values: '604800+0x90'}\n      \
+            - {series: outboxd_source_late_rows, values: '0+0x90'}\n      \
             - {series: outboxd_blocked_keys, values: '0+0x90'}\n    alert_rule_test:\n";
         // Each alert is listed with a series that makes it fire.
         let firing = [
@@ -139,7 +140,7 @@ mod slow {
             ("OutboxdBacklogUnknown", "outboxd_build_info", "1+0x90", ""),
             ("OutboxdSourceDown", "outboxd_source_outages", "1+0x90", ""),
             ("OutboxdSourceRowsStuck", "outboxd_source_warnings", "1+0x90", ""),
-            ("OutboxdSourceLagging", "outboxd_source_oldest_pending_age_seconds", "400+0x90", ""),
+            ("OutboxdSourceLagging", "outboxd_source_late_rows", "1+0x90", ""),
             ("OutboxdRunFailed", "outboxd_last_run_success", "0+0x90", ""),
             ("OutboxdEventsMissing", "outboxd_audit_missing_events{consumer=\"billing\"}", "7+0x90", ""),
             ("OutboxdAuditFailed", "outboxd_audit_success{consumer=\"billing\"}", "0+0x90", ""),

@@ -39,7 +39,7 @@ fn the_page_shows_dead_events_and_blocked_keys_with_escaped_text_and_remedies() 
         response.body.contains("Blocked keys").then_some(response.body)
     });
     for text in [
-        "<title>outboxd: warning</title>",
+        "<title>outboxd: error</title>",
         "1 dead event waits for a person</b><p>Cause: &lt;script&gt;",
         "1 key is blocked by its first event",
         "it's &lt;b&gt;",

@@ -42,7 +42,7 @@ fn the_status_and_check_commands_report_the_backlog_and_the_outages_of_sources()
         &world,
         &["status"],
         0,
-        &["tenant_*.outbox: 2 pending, the oldest for 1h", "warning: source tenant_a"],
+        &["tenant_*.outbox: 2 pending, the oldest is 1h", "warning: source tenant_a"],
     );
     says(&world, &["check"], 0, &["2 pending", "create index"]);
     world.sql("update tenant_b.outbox set type = 'nobody.listens'");
@@ -69,7 +69,7 @@ fn an_outage_of_a_source_fails_readiness_and_a_stuck_row_does_not() {
     );
     assert!(all[OLDEST] >= 3600.0);
     let text = get(addr, "/metrics").body;
-    assert_eq!(text.matches("tenant_").count(), 2, "{text}");
+    assert_eq!(text.matches("tenant_").count(), 3, "{text}");
     promtool(&["check", "metrics"], &text);
     wait_for_status(addr, "/readyz", 200);
 
@@ -77,7 +77,7 @@ fn an_outage_of_a_source_fails_readiness_and_a_stuck_row_does_not() {
     assert!(wait_for_status(addr, "/readyz", 503).contains("tenant_b.outbox"));
     wait_for_samples(addr, &[("outboxd_source_outages", 1.0)]);
     let page = get(addr, "/").body;
-    for part in ["bad\"><b>Source tenant_b.outbox", "warn\"><b>Source tenant_a.outbox", "pending rows"] {
+    for part in ["bad\"><b>Source tenant_b.outbox", "bad\"><b>Source tenant_a.outbox", "pending rows"] {
         assert!(page.contains(part), "{part} in {:?}", page.split("<body>").nth(1));
     }
     world.sql("alter table tenant_b.outbox rename content to body");

@@ -203,7 +203,7 @@ fn status_counts_the_dead_events_even_if_the_history_cannot_be_counted() {
     world.insert_with("t", "{}", "status", "'PUBLISHED'");
     world.insert_with("t", "{}", "status", "'DEAD'");
     world.sql(
-        "insert into event_outbox (event_id, event_type, payload, status) select n, 't', '{}', 'PUBLISHED' from generate_series(1, 5000) as n;
+        "insert into event_outbox (event_id, event_type, payload, status) select n, 't', '{}', 'PUBLISHED' from generate_series(1, 15000) as n;
         analyze event_outbox;
         alter table event_outbox enable row level security;
         create policy slow on event_outbox using (case when id = 2500 then pg_sleep(60) is not null else true end)",

@@ -87,7 +87,7 @@ fn status_does_not_compute_a_source_rows_age_from_an_expiry_column() {
             add stored timestamptz not null default now() - interval '3 hours';
         insert into app (body) values ('x')",
     );
-    says(&app.outboxd(&["status", "--config", app.config_path()]).stdout, &["1 pending, the oldest for 3h"]);
+    says(&app.outboxd(&["status", "--config", app.config_path()]).stdout, &["1 pending, the oldest is 3h"]);
 }
 
 #[test]

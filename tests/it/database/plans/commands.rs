@@ -1,9 +1,9 @@
 //! The commands choose the form of a statement and the planner's settings themselves, so they run on some cases too.
 
 use super::cases::{BACKLOG, Case, HISTORY, OtherIndexes, Statistics, Table, by_creation};
-use crate::harness::{Servers, wait_until};
+use crate::harness::Servers;
 use crate::table::partitioned::layout;
-use crate::world::{DEADLINE, World, init, outboxd_on};
+use crate::world::{World, init, outboxd_on};
 
 /// Lists the application's indexes that were scanned. The two that are left out may stand in for one of ours on id.
 const SCANNED: &str = "select array(
@@ -32,7 +32,7 @@ fn commands_use_no_index_of_the_application() {
             assert_eq!(world.outboxd(arguments).code, Some(0), "{case:?}: {arguments:?}");
         }
         drain(&world, &world.database.url);
-        wait_for_statistics(&mut world);
+        world.wait_for_statistics();
         let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
         assert_eq!(scanned, [""; 0], "{case:?}");
         assert!(world.count("EXPIRED") > BACKLOG as i64 / 3, "{case:?}");
@@ -48,7 +48,7 @@ fn a_drain_reads_no_old_partition_for_each_event() {
             other_indexes,
         });
         drain(&world, &world.database.url);
-        wait_for_statistics(&mut world);
+        world.wait_for_statistics();
         let pages = pages_of_recent_days(&mut world);
         assert!(pages < BACKLOG as i64, "{other_indexes:?}: {pages} pages");
         assert!(world.published() > (HISTORY + BACKLOG / 3) as i64, "{other_indexes:?}");
@@ -66,7 +66,7 @@ fn a_purge_or_retry_of_the_oldest_day_reads_no_other_day_for_each_event() {
         let ids = Vec::from_iter((1..=300).flat_map(|id| ["--id".to_owned(), id.to_string()]));
         let output = world.outboxd(&[command, &Vec::from_iter(ids.iter().map(String::as_str))].concat());
         assert!(output.stdout.contains("ed 300 events"), "{output:?}");
-        wait_for_statistics(&mut world);
+        world.wait_for_statistics();
         let pages = pages_of_recent_days(&mut world);
         assert!(pages < 300, "{command:?}: {pages} pages");
     }
@@ -81,10 +81,10 @@ fn a_drain_does_not_scan_a_table_without_a_primary_key() {
         let mut world =
             backlog(Case { table: Table::WithoutPrimaryKey, statistics: Statistics::Idle, other_indexes });
         let role = world.create_role(&format!("{select}, update"));
-        wait_for_statistics(&mut world);
+        world.wait_for_statistics();
         world.sql("select pg_stat_reset()");
         drain(&world, &role.url);
-        wait_for_statistics(&mut world);
+        world.wait_for_statistics();
         let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
         let sql = "select seq_tup_read from pg_stat_user_tables where relname = 'event_outbox'";
         let rows: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
@@ -106,12 +106,12 @@ fn an_operator_needs_no_other_column_and_scans_a_table_without_indexes_only_a_fe
     assert!(outboxd_on(&role.url, &["check"]).stdout.contains("ok       rows "));
     assert_eq!(outboxd_on(&role.url, &["list"]).code, Some(0));
 
-    wait_for_statistics(&mut world);
+    world.wait_for_statistics();
     world.sql("select pg_stat_reset()");
     let ids = Vec::from_iter((6001..6051).map(|id| id.to_string()));
     let arguments = Vec::from_iter(["skip"].into_iter().chain(ids.iter().map(String::as_str)));
     assert_eq!(outboxd_on(&role.url, &arguments).code, Some(0));
-    wait_for_statistics(&mut world);
+    world.wait_for_statistics();
     let sql = "select seq_scan from pg_stat_user_tables where relname = 'event_outbox'";
     let scans: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
     assert!(scans < 20, "{scans} scans");
@@ -123,7 +123,7 @@ fn a_list_reads_one_page_although_the_database_asks_for_generic_plans() {
     let mut world = backlog(Case { table: Table::Ours, statistics: Statistics::Idle, other_indexes });
     world.sql(&format!("alter database {} set plan_cache_mode = force_generic_plan", world.database.name));
     assert_eq!(world.outboxd(&["list", "--status", "dead"]).code, Some(0));
-    wait_for_statistics(&mut world);
+    world.wait_for_statistics();
     let sql = "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'event_outbox'";
     let rows: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
     assert!(rows < BACKLOG as i64 / 2, "{rows} rows");
@@ -213,7 +213,7 @@ fn backlog(case: Case) -> World {
     let database = case.before_the_backlog();
     case.add_the_backlog(&database);
     let mut world = World::on(database, Servers::shared().amqp_url());
-    wait_for_statistics(&mut world);
+    world.wait_for_statistics();
     world.sql("select pg_stat_reset()");
     world
 }
@@ -222,12 +222,4 @@ fn drain(world: &World, database_url: &str) {
     let flags = ["--database-url", database_url, "--routing-key", &world.queue(), "--batch-rows", "200"];
     let output = world.outboxd(&[&["once"], &flags[..]].concat());
     assert!(output.stdout.contains("published"), "{output:?}");
-}
-
-/// A session may not publish its statistics until it ends.
-fn wait_for_statistics(world: &mut World) {
-    let sql = "select count(*) = 1 from pg_stat_activity where datname = current_database()";
-    wait_until("the other sessions end", DEADLINE, || {
-        world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0).then_some(())
-    });
 }

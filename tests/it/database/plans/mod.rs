@@ -15,12 +15,11 @@ use headers::PRIMARY_KEY;
 use scans::{Planning, Scan, Session, Work};
 
 /// These statements are meant to read the whole backlog, or more of it than a case has. All others may read a tenth.
-const READ_THE_BACKLOG: [&str; 10] = [
+const READ_THE_BACKLOG: [&str; 9] = [
     "claim::newest",
     "flush::unpublished",
     "inspect::overtaking",
     "inspect::page",
-    "inspect::strays",
     "scheduled::are_many",
     "status::backlog",
     "status::backoff_end",
@@ -82,8 +81,12 @@ fn faults_of(case: Case) -> Vec<String> {
     }
     case.add_the_backlog(&database);
 
+    // A session remembers the height of each index until it next scans that index. A command's session is a new one.
+    let mut new_session = Session::open(&database);
+
     let mut faults = Vec::new();
     for form in &forms {
+        let session = if form.may_be_prepared() { &mut session } else { &mut new_session };
         for planning in [Planning::ForEachCall, Planning::Prepared] {
             if planning == Planning::ForEachCall || form.may_be_prepared() {
                 let work = session.work(form, planning);

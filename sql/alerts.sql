@@ -1,0 +1,130 @@
+-- These statements read the facts from which `diagnosis::alerts` judges the outbox. They may run each minute, so each
+-- reads a limited number of rows, however long the history or the backlog is.
+
+-- part: waiting_columns
+-- Lists the values of an unfinished event that `waits` needs.
+-- $reads_texts bool: if false, every event counts as having no ordering key and no last_error
+-- $doubts text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
+id::bigint,
+case when $reads_texts then ordering_key::text end collate "C" as key,
+status = 'WAITING' as is_waiting,
+case when {due} then coalesce({due_since}, created_at) end as due_at,
+-- No column says when an event was first refused, so the time counts from created_at. That overstates the wait of an
+-- event that was scheduled or retried by hand, which is why a first failure is left out. Nacks are not counted in the
+-- row, so a first nack cannot be told from a later one.
+case
+    when fail_count = 1 and not coalesce($reads_texts and (last_error::text collate "C") ^@ any($doubts), false) then null
+    when status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) then created_at
+    when {state} = 'backing_off' then created_at
+end as refused_at
+
+-- name: waits
+-- Returns, for each kind of wait, the event that has waited longest, and for how many seconds:
+--   due        the event can be sent now
+--   head       the same, but the event is WAITING and has a key, so it may have been blocked until recently
+--   held_back  the event is due, but the first event of its key is DEAD, or was scheduled by the application
+--   refused    the event has been attempted, and is still unfinished
+-- An event behind one that backs off is not listed, because the wait of that earlier event is. Nor is an event behind one
+-- that `retry --rate` has scheduled.
+-- The sample has the first rows of each index, so that neither scheduled events nor a backlog hide an overdue event.
+-- Index: the partial indexes on the ids of unfinished rows, on the ids of FAILED and DEAD rows, by due time, and on key
+-- and id. Locks: none.
+-- $rows_max int8: how many rows to read from each place
+with sample as materialized (
+    (select {waiting_columns} from {table} as outbox where status in ('WAITING', 'FAILED') order by outbox.id limit $rows_max)
+    union all
+    (select {waiting_columns} from {table} as outbox where status in ('WAITING', 'FAILED') order by outbox.id desc limit $rows_max)
+    union all
+    select id, key, is_waiting, due_at, refused_at
+    from (
+        select {waiting_columns}, status = 'DEAD' as is_dead
+        from {table} as outbox
+        where status in ('FAILED', 'DEAD')
+        order by outbox.id
+        limit $rows_max
+    ) as refused
+    where not is_dead
+    union all
+    select by_due_time.*
+    from (values (0), (1)) as kinds (outboxd_tried), lateral (
+        (
+            select {waiting_columns}
+            {by_due_time} and {tried} = any(array[outboxd_tried]) and available_at is null
+            order by {tried}, available_at
+            limit $rows_max
+        )
+        union all (
+            select {waiting_columns}
+            {by_due_time} and {tried} = any(array[outboxd_tried]) and available_at <= statement_timestamp()
+            order by {tried}, available_at
+            limit $rows_max
+        )
+    ) as by_due_time
+    where {has_due_indexes}
+),
+waiting as (
+    select
+        case
+            when key is null then 'due'
+            else (
+                select case
+                    when head.id = sample.id then case when sample.is_waiting then 'head' else 'due' end
+                    when status = 'DEAD' or {state} = 'scheduled' and last_error is null then 'held_back'
+                end
+                {head_of sample.key}
+            )
+        end as kind,
+        id,
+        due_at as since
+    from sample
+    where due_at is not null
+    union all
+    select 'refused', id, refused_at from sample
+)
+select distinct on (kind) kind, id, greatest({age since}, 0) as seconds
+from waiting
+where isfinite(since)
+order by kind, since, id
+
+-- name: dead
+-- Counts the DEAD events among the oldest and the newest rows that are FAILED or DEAD. `more` is true if there are rows
+-- between those, so that the count is a lower bound.
+-- Index: the partial index on the ids of FAILED and DEAD rows. Locks: none.
+-- $rows_max int8: how many rows to read at each end
+with oldest as materialized (
+    select id, status from {table} where status in ('FAILED', 'DEAD') order by id limit $rows_max
+),
+newest as materialized (
+    select id, status
+    from {table}
+    where status in ('FAILED', 'DEAD') and id > (select max(id) from oldest having count(*) >= $rows_max)
+    order by id desc
+    limit $rows_max
+)
+select count(*) filter (where status = 'DEAD') as dead, (select count(*) from newest) >= $rows_max as more
+from (table oldest union all table newest) as both_ends
+
+-- name: expired
+-- Counts the events that were published or have expired recently, and the expired ones among them. Recent are the events
+-- of the last hour. So that a quiet outbox can be judged too, its last ten events count for a day.
+-- The relay writes the time of an expiry into available_at.
+-- Index: primary key. Locks: none.
+-- $rows_max int8: how many of the newest rows to read
+select count(*) as recent, count(*) filter (where has_expired) as expired
+from (
+    select has_expired, finished_at, row_number() over (order by id desc) as place
+    from (
+        select
+            id,
+            status::text = 'EXPIRED' as has_expired,
+            case status::text
+                when 'EXPIRED' then coalesce(available_at, created_at)
+                when 'PUBLISHED' then coalesce(published_at, created_at)
+            end as finished_at
+        from {table}
+        order by id desc
+        limit $rows_max
+    ) as newest
+    where finished_at > statement_timestamp() - interval '1 day'
+) as of_the_day
+where place <= 10 or finished_at > statement_timestamp() - interval '1 hour'

@@ -1,0 +1,59 @@
+//! `outboxd alerts`: prints a line for each problem that needs a person now, and nothing if there is none.
+
+use clap::{ArgMatches, Command};
+use serde_json::{Value, json};
+
+use super::exit::Exit;
+use super::flags::{duration, examples, settings, switch, valued};
+use super::print;
+use crate::config::Settings;
+use crate::diagnosis::Verdict;
+use crate::diagnosis::alerts::WAIT_MAX;
+use crate::error::finding::Finding;
+
+const MAX_WAIT: &str = "max_wait";
+
+/// The settings that say where the servers are, and when an event should have been sent.
+const SETTINGS: [&str; 11] = [
+    "database_url",
+    "amqp_url",
+    "table",
+    "time_zone",
+    "open_timeout",
+    "interval",
+    "min_age",
+    "max_age",
+    "max_failures",
+    "on_dead",
+    "retention",
+];
+
+/// Returns the definition of the `alerts` command and its flags.
+pub(super) fn command() -> Command {
+    let max_wait = valued(MAX_WAIT, "max-wait", "TIME").value_parser(duration);
+    settings(Command::new("alerts"), &SETTINGS)
+        .about("Print the problems that need a person now, or nothing (for cron)")
+        .arg(max_wait.help("an event is late after this time plus two poll intervals [5m]"))
+        .arg(switch("json", "print JSON"))
+        .after_help(examples("outboxd alerts", "outboxd alerts --max-wait 1h --config /etc/outboxd.toml"))
+}
+
+/// Prints the alerts. A server that could not be looked at decides the exit code.
+pub(super) fn alerts(config: &Settings, matches: &ArgMatches) -> Exit {
+    let wait_max = matches.get_one(MAX_WAIT).copied().unwrap_or(WAIT_MAX);
+    let Verdict { alerts, failures } = Verdict::of(config, wait_max);
+    if matches.get_flag("json") {
+        print::line(json!({ "alerts": Value::from_iter(alerts.iter().map(as_json)) }));
+    } else {
+        alerts.iter().for_each(|alert| print::line(print::one_line(&alert.to_string())));
+    }
+    match failures.first() {
+        Some(error) => error.kind().into(),
+        None if alerts.is_empty() => Exit::Done,
+        None => Exit::Incomplete,
+    }
+}
+
+fn as_json(alert: &Finding) -> Value {
+    json!({ "item": alert.item, "text": alert.text, "remedy": alert.remedy })
+}

@@ -1,0 +1,183 @@
+//! Decides what is urgent: the problems with the events and the sources that need a person now. `outboxd alerts`,
+//! `status`, `check` and the status page all show these findings. This file does no I/O.
+//!
+//! People switch off an alarm that is often wrong. So a state that passes by itself, such as a first back-off, raises no
+//! alert. The findings are errors, and their items are listed in the man page of `outboxd alerts`.
+
+use std::time::Duration;
+
+use super::events::{self, at_least};
+use crate::config::{Settings, TableName};
+use crate::error::finding::Finding;
+use crate::outbox::{AlertFacts, Wait};
+use crate::source::{Survey, grouped};
+use crate::{shell, text};
+
+/// An event may wait this long, and for two polls. `packaging/alerts.yml` has the same limit.
+pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
+
+/// Fewer expired events than this raise no alert, even if no other event was written.
+const EXPIRED_MIN: u64 = 5;
+
+pub(crate) const DEAD: &str = "dead";
+pub(crate) const DUE: &str = "due";
+pub(crate) const REFUSED: &str = "refused";
+
+/// Returns the time after which a waiting event or a pending row is late.
+pub(crate) fn late_after(wait_max: Duration, interval: Duration) -> Duration {
+    wait_max.saturating_add(interval.saturating_mul(2))
+}
+
+/// Works like [`late_after`], for everything but `outboxd alerts`, whose flag can change the limit.
+pub(crate) fn usually_late_after(settings: &Settings) -> Duration {
+    late_after(WAIT_MAX, settings.interval)
+}
+
+/// Returns the alerts about the outbox's events.
+pub(crate) fn of_events(facts: &AlertFacts, late_after: Duration, settings: &Settings) -> Vec<Finding> {
+    let table = &settings.database.table;
+    let late = |wait: Option<Wait>| wait.filter(|wait| wait.time > late_after);
+    let alerts = [
+        late(facts.due).map(|wait| due(wait, table)),
+        late(facts.refused).map(|wait| refused(wait, table)),
+        dead(facts, table),
+        late(facts.held_back).map(|wait| held_back(wait, table)),
+        // With a retention of 0s, the table has no published events with which to compare the expired ones.
+        expired(facts, table).filter(|_| !settings.deletes_confirmed()),
+        without_status(facts, table),
+        future(facts, table),
+    ];
+    alerts.into_iter().flatten().collect()
+}
+
+/// Returns an alert if row security may hide events, because no relay with this role would ever send them.
+pub(crate) fn of_hidden_rows(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
+    facts.hidden.clone().map(|finding| pointing_to_check("row_security", finding, table))
+}
+
+/// Returns an alert for each of a source's `findings`, which are its outages and stuck rows.
+pub(crate) fn of_source(findings: &[Finding], table: &TableName) -> Vec<Finding> {
+    grouped(findings).into_iter().map(|finding| pointing_to_check("source", finding, table)).collect()
+}
+
+/// Returns an alert if rows of a source have been pending for too long.
+pub(crate) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableName) -> Option<Finding> {
+    survey.late.filter(|count| *count > 0)?;
+    let text =
+        format!("source {} has rows that have been pending for over {}", survey.name, text::age(late_after));
+    let remedy = format!(
+        "is a relay running, and does its configuration have this source? If so, the relay is too slow, or a \
+         transaction has locked a row; see: {}",
+        shell::outboxd("status", table)
+    );
+    Some(alert("source_late", text, remedy))
+}
+
+/// Turns a finding of another module into an alert, and adds the command that explains it.
+pub(crate) fn pointing_to_check(item: &'static str, finding: Finding, table: &TableName) -> Finding {
+    let advice = finding.remedy.map(|remedy| remedy + "; ").unwrap_or_default();
+    alert(item, finding.text, format!("{advice}see: {}", shell::outboxd("check", table)))
+}
+
+fn alert(item: &'static str, text: String, remedy: String) -> Finding {
+    Finding::warning(item, text, remedy).fatal_if(true)
+}
+
+fn show(row: i64, table: &TableName) -> String {
+    shell::outboxd(&format!("show row:{row}"), table)
+}
+
+fn due(wait: Wait, table: &TableName) -> Finding {
+    let text = format!("the oldest due event has been due for {}", text::age(wait.time));
+    let remedy =
+        format!("is a relay running? If so, {}; see: {}", events::OTHER_CAUSES, show(wait.row, table));
+    alert(DUE, text, remedy)
+}
+
+/// This is the only alert that reveals a full queue, because rejected events back off and so are never due for long.
+fn refused(wait: Wait, table: &TableName) -> Finding {
+    events::refused_since(wait.time, false, table).fatal_if(true)
+}
+
+fn dead(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
+    let events = events::counted(facts.dead, "dead event waits", "dead events wait")?;
+    let [list, retry] = ["list --status dead", "retry --status dead"].map(|it| shell::outboxd(it, table));
+    let text = format!("{}{events} for a person", at_least(facts.more_dead));
+    Some(alert(DEAD, text, format!("see: {list}; fix the cause, then run: {retry}")))
+}
+
+fn held_back(wait: Wait, table: &TableName) -> Finding {
+    let text = format!(
+        "an event has been held back for {} by a dead or scheduled event with the same ordering key",
+        text::age(wait.time)
+    );
+    alert("held_back", text, format!("see: {}", show(wait.row, table)))
+}
+
+fn expired(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
+    let AlertFacts { recent, expired, .. } = *facts;
+    let text = format!("{expired} of the last {recent} events have expired unsent");
+    let remedy = format!(
+        "an outage has outlasted their deadline or max_age, or the application sets a wrong deadline; see: {}",
+        shell::outboxd("list --status expired --newest", table)
+    );
+    (expired >= EXPIRED_MIN && expired > recent / 2).then(|| alert("expired", text, remedy))
+}
+
+fn without_status(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
+    let (count, first) = facts.strays.without_status;
+    let text = format!("events that are never sent, because their status is null or unknown: {count}");
+    let remedy = format!(
+        "set their status to WAITING, or to SKIPPED if they are not to be sent; see: {}",
+        show(first?, table)
+    );
+    Some(alert("unknown_status", text, remedy))
+}
+
+fn future(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
+    let (count, first) = facts.strays.future;
+    let remedy = format!(
+        "check the clocks of the application and the database, and the setting time_zone; see: {}",
+        show(first?, table)
+    );
+    Some(alert("future", format!("events dated in the future: {count}"), remedy))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn items(facts: &AlertFacts, settings: &Settings) -> Vec<&'static str> {
+        let alerts = of_events(facts, usually_late_after(settings), settings);
+        alerts.iter().map(|alert| alert.item).collect()
+    }
+
+    #[test]
+    fn a_wait_raises_an_alert_after_five_minutes_and_two_intervals() {
+        for (interval, seconds, is_late) in
+            [(30, 360, false), (30, 361, true), (900, 2100, false), (900, 2101, true)]
+        {
+            let wait = Some(Wait { time: Duration::from_secs(seconds), row: 7 });
+            let facts = AlertFacts { due: wait, held_back: wait, refused: wait, ..AlertFacts::default() };
+            let settings = Settings { interval: Duration::from_secs(interval), ..Settings::defaults() };
+            let expected: &[&str] = if is_late { &[DUE, REFUSED, "held_back"] } else { &[] };
+            assert_eq!(items(&facts, &settings), expected, "{seconds} s at an interval of {interval} s");
+        }
+    }
+
+    #[test]
+    fn expired_events_raise_an_alert_if_they_are_at_least_five_and_most_recent_events() {
+        for (expired, recent, is_alert) in
+            [(4, 4, false), (5, 5, true), (5, 9, true), (5, 10, false), (51, 100, true)]
+        {
+            let facts = AlertFacts { expired, recent, ..AlertFacts::default() };
+            assert_eq!(
+                items(&facts, &Settings::defaults()) == ["expired"],
+                is_alert,
+                "{expired} of {recent}"
+            );
+            let deleting = Settings { retention: Some(Duration::ZERO), ..Settings::defaults() };
+            assert!(items(&facts, &deleting).is_empty(), "{expired} of {recent}");
+        }
+    }
+}

@@ -1,0 +1,98 @@
+//! Reads the facts about the outbox from which `diagnosis::alerts` judges it. This file only reads, and each query reads
+//! a limited number of rows.
+
+use super::backlog::{DUE_MIN, Wait, heads_due_for};
+use super::query::{Fields, Query};
+use crate::error::Result;
+use crate::error::finding::Finding;
+use crate::event::last_error::DOUBTS;
+use crate::outbox::sql::{self, values};
+use crate::outbox::{Outbox, Strays, row_security};
+
+/// This many unfinished events are read from each end of an index.
+const SAMPLE_ROWS: i64 = 1_000;
+
+/// Where no index answers a question, this many rows of the table are read.
+const HISTORY_ROWS: i64 = 10_000;
+
+/// What one short look at the outbox has found.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct AlertFacts {
+    pub(crate) dead: u64,
+    /// This is true if `dead` is only a lower bound.
+    pub(crate) more_dead: bool,
+    /// The event that could be sent, and has been due for the longest time.
+    pub(crate) due: Option<Wait>,
+    /// The event that has been due for the longest time behind a DEAD or scheduled event of its key.
+    pub(crate) held_back: Option<Wait>,
+    /// The oldest event that was nacked, or has failed more than once, and is still unfinished.
+    pub(crate) refused: Option<Wait>,
+    pub(crate) strays: Strays,
+    /// The number of events that were published or have expired recently, and the number of expired ones among them.
+    pub(crate) recent: u64,
+    pub(crate) expired: u64,
+    /// The finding that row security hides rows from the role, or may hide some.
+    pub(crate) hidden: Option<Finding>,
+}
+
+impl AlertFacts {
+    pub(crate) fn read(outbox: &mut Outbox) -> Result<Self> {
+        let mut facts = Self { hidden: hidden(outbox)?, ..Self::default() };
+        // Without an index on id, a search for the newest rows would read the whole table.
+        let has_id_index = outbox.with_session(|pooled| Ok(pooled.statements.fit.has_id_index))?;
+        let history_rows = if has_id_index { HISTORY_ROWS } else { 0 };
+
+        let query = Query::new("counting dead events", sql::alerts::DEAD, values![rows_max = SAMPLE_ROWS]);
+        let row = query.row(outbox)?;
+        (facts.dead, facts.more_dead) = (row.count("dead")?, row.get("more")?);
+
+        let parameters = values![rows_max = history_rows];
+        let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
+        (facts.recent, facts.expired) = (row.count("recent")?, row.count("expired")?);
+
+        facts.strays = outbox.strays(history_rows, SAMPLE_ROWS)?;
+        facts.read_waits(outbox, history_rows)?;
+        Ok(facts)
+    }
+
+    fn read_waits(&mut self, outbox: &mut Outbox, history_rows: i64) -> Result<()> {
+        let query = |reads_texts: bool| {
+            let parameters = values![reads_texts, doubts = DOUBTS.to_vec(), rows_max = SAMPLE_ROWS];
+            Query::new("looking for late events", sql::alerts::WAITS, parameters)
+        };
+        // A damaged ordering key or last_error makes the query fail. It is then repeated without reading those columns.
+        let rows = query(true).attempt(outbox)?.or_else(|_| query(false).rows(outbox))?;
+        let mut head = None;
+        for row in rows {
+            let wait = Some(wait(&row)?);
+            match row.get::<Option<&str>>("kind")? {
+                Some("due") => self.due = wait,
+                Some("head") => head = wait,
+                Some("held_back") => self.held_back = wait,
+                Some("refused") => self.refused = wait,
+                _ => {}
+            }
+        }
+        // The wait of a key's first event includes the time for which the key was blocked. Subtracting that time needs a
+        // read of finished rows, which a short wait is not worth.
+        if let Some(first) = head.filter(|first| first.time > DUE_MIN && history_rows > 0) {
+            head = heads_due_for(outbox, first.row, history_rows, SAMPLE_ROWS)?.or(head);
+        }
+        self.due = self.due.max(head);
+        Ok(())
+    }
+}
+
+fn wait(row: &Fields) -> Result<Wait> {
+    Ok(Wait { time: row.duration("seconds")?.unwrap_or_default(), row: row.get("id")? })
+}
+
+fn hidden(outbox: &mut Outbox) -> Result<Option<Finding>> {
+    let config = outbox.config.clone();
+    outbox.with_session(|pooled| {
+        let config = config.clone();
+        pooled.session.within_limits("reading the table's policies", move |client| {
+            row_security::hidden_from_relay(client, &config)
+        })
+    })
+}

@@ -1,0 +1,51 @@
+//! `outboxd alerts`. Each test has a healthy state, in which the command must print nothing, beside the mishap.
+
+mod events;
+mod readers;
+mod recipe;
+mod servers;
+mod sources;
+
+use serde_json::Value;
+
+use crate::harness::{Output, Proc};
+use crate::world::{DEADLINE, OUTBOXD, World};
+
+fn run(world: &World, flags: &[&str]) -> Output {
+    let arguments = [&["alerts", "--config", world.config_path()], flags].concat();
+    Proc::run(OUTBOXD, &arguments, &world.env(), DEADLINE)
+}
+
+#[track_caller]
+fn assert_quiet(world: &World, flags: &[&str]) {
+    let output = run(world, flags);
+    assert_eq!((output.code, &*output.stdout, &*output.stderr), (Some(0), "", ""));
+}
+
+/// Expects this exit code and the alerts with these items, each on a line that ends with a command. Returns the lines.
+#[track_caller]
+fn assert_alerts(world: &World, flags: &[&str], code: i32, items: &[&str]) -> String {
+    let (text, json) = (run(world, flags), run(world, &[flags, &["--json"]].concat()));
+    let document: Value = serde_json::from_str(&json.stdout).unwrap_or_else(|_| panic!("{json:?}"));
+    let found = Vec::from_iter(document["alerts"].as_array().unwrap().iter().map(|alert| &alert["item"]));
+    assert_eq!(found, items, "{text:?}");
+    assert_eq!((text.code, json.code, text.stdout.lines().count()), (Some(code), Some(code), items.len()));
+    let names_command = |line: &str| line.contains(": outboxd ") || line.contains(": rabbitmq-diagnostics ");
+    assert!(text.stdout.lines().all(names_command), "{text:?}");
+    text.stdout
+}
+
+/// Writes `count` events of the type `t`. `values` is SQL for the further `columns`, in which `n` counts the events.
+fn write(world: &mut World, count: u32, columns: &str, values: &str) {
+    world.sql(&format!(
+        "insert into event_outbox (event_id, event_type, payload, {columns})
+         select gen_random_uuid(), 't', '{{}}', {values} from generate_series(1, {count}) as n"
+    ));
+}
+
+/// Lets time pass for the outbox's rows.
+fn let_pass(world: &mut World, time: &str) {
+    let columns = ["created_at", "available_at", "expired_at", "last_retried_at", "published_at"];
+    let earlier = columns.map(|column| format!("{column} = {column} - interval '{time}'"));
+    world.sql(&format!("update event_outbox set {}", earlier.join(", ")));
+}

@@ -1,0 +1,66 @@
+//! `status`, `check` and the status page show the same alerts as `outboxd alerts`, and keep their exit codes.
+
+use super::{assert_alerts, assert_quiet, write};
+use crate::harness::wait_until;
+use crate::monitoring::{address, get};
+use crate::world::{DEADLINE, World};
+
+const HELD_BACK: &str = "event has been held back for 1h";
+
+fn printed(world: &World, command: &str) -> String {
+    let output = world.outboxd(&[command, "--config", world.config_path()]);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    output.stdout
+}
+
+#[test]
+fn status_check_and_the_page_call_a_held_back_event_urgent() {
+    let mut world = World::new();
+    world.configure("exchange = 'amq.topic'");
+    let times = "now() - interval '61 minutes', now() + interval '1 day'";
+    write(&mut world, 2, "ordering_key, created_at, available_at", &format!("'k', {times}"));
+    assert_quiet(&world, &[]);
+    let status = printed(&world, "status");
+    assert!(!status.contains("alert:") && !status.contains("blocked keys"), "{status}");
+    assert!(printed(&world, "check").contains("no event is dead, backing off or blocked"));
+
+    world.sql("update event_outbox set available_at = null where id = 2");
+    assert!(assert_alerts(&world, &[], 75, &["held_back"]).contains(HELD_BACK));
+    let status = printed(&world, "status");
+    assert!(
+        status.contains(&format!("alert: an {HELD_BACK}")) && status.contains("blocked keys 1"),
+        "{status}"
+    );
+    assert!(printed(&world, "check").contains(HELD_BACK));
+
+    let mut relay = world.start(&["--metrics-addr", "127.0.0.1:0"]);
+    let addr = address(&mut relay);
+    let page = wait_until("the page shows the alert", DEADLINE, || {
+        Some(get(addr, "/").body).filter(|page| page.contains(HELD_BACK))
+    });
+    assert!(page.contains("<title>outboxd: error</title>"), "{page}");
+}
+
+/// A purge that runs each night leaves events that are a day older than the retention.
+#[test]
+fn status_and_check_warn_of_events_that_have_long_outlived_the_retention() {
+    let mut world = World::new();
+    let warning = "still in the table, although the retention is";
+    let says = |world: &World| ["status", "check"].map(|command| printed(world, command).contains(warning));
+    let old = "now() - interval '400 days'";
+    write(&mut world, 1, "status, created_at", &format!("'DEAD', {old}"));
+    write(
+        &mut world,
+        1,
+        "status, created_at, published_at",
+        &format!("'PUBLISHED', {old}, now() - interval '25 hours'"),
+    );
+    world.configure("exchange = 'amq.topic'\nretention = '1h'");
+    assert_eq!(says(&world), [false, false]);
+
+    world.sql(&format!("update event_outbox set published_at = {old} where id = 2"));
+    assert_eq!(says(&world), [true, true]);
+    assert!(printed(&world, "status").contains("each night: outboxd purge --older-than 1h "));
+    world.configure("exchange = 'amq.topic'");
+    assert_eq!(says(&world), [false, false]);
+}
