@@ -22,6 +22,7 @@ mod rounds;
 mod table;
 mod world;
 
+mod alerts;
 mod audit;
 mod backlog;
 mod blocked;
@@ -53,7 +54,7 @@ use world::World;
 type Measure = fn(&World) -> Vec<Table>;
 
 /// Name, heading and code. The manual links to the headings.
-const GROUPS: [(&str, &str, Measure); 19] = [
+const GROUPS: [(&str, &str, Measure); 20] = [
     ("versus", "Beside a hand-written loop", versus::measure),
     ("size", "Memory and size", size::measure),
     ("latency", "Latency", latency::measure),
@@ -61,6 +62,7 @@ const GROUPS: [(&str, &str, Measure); 19] = [
     ("database", "Load on the database", database::measure),
     ("day", "An ordinary day", day::measure),
     ("scheduled", "Events that are not due", scheduled::measure),
+    ("alerts", "The command alerts", alerts::measure),
     ("writers", "Cost to writers", writers::measure),
     ("audit", "Audit and replay", audit::measure),
     ("order", "Ordering keys", order::measure),

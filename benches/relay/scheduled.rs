@@ -6,7 +6,6 @@ use std::time::{Duration, Instant};
 use outboxd::relay::{Relay, Stop};
 
 use crate::floor;
-use crate::harness::wait_until;
 use crate::rounds::Rounds;
 use crate::table::{Table, count, number};
 use crate::world::{Events, SOON, World};
@@ -60,9 +59,9 @@ pub fn measure(world: &World) -> Vec<Table> {
     for (name, events, percent_max) in cases() {
         world.fill(&events);
         let size = world.number("pg_relation_size('event_outbox') / current_setting('block_size')::int");
-        let (once, _) = pages_read(world, || world.once(&["--max-duration", "30s"], 0));
-        let (first, _) = pages_read(world, || polls_ms(Relay::new(world.config.clone()), 0));
-        let (all, ms) = pages_read(world, || polls_ms(Relay::new(world.config.clone()), POLLS));
+        let (once, _) = world.pages_read(|| world.once(&["--max-duration", "30s"], 0));
+        let (first, _) = world.pages_read(|| polls_ms(Relay::new(world.config.clone()), 0));
+        let (all, ms) = world.pages_read(|| polls_ms(Relay::new(world.config.clone()), POLLS));
         let poll = (all - first) / POLLS as f64;
         let percent = poll.max(once) * 100.0 / size;
         let [size, poll, once] = [size, poll, once].map(|pages| count(pages.round() as usize));
@@ -84,19 +83,4 @@ pub fn polls_ms(mut relay: Relay, polls: usize) -> Rounds {
     }
     relay.close();
     Rounds(ms.split_off(1))
-}
-
-fn pages_read<T>(world: &World, work: impl FnOnce() -> T) -> (f64, T) {
-    let so_far = || {
-        // A session may keep its counts to itself until it ends.
-        let sessions = "select count(*) from pg_stat_activity where datname = current_database()";
-        wait_until("the other sessions end", SOON, || (world.number(sessions) == 1.0).then_some(()));
-        world.number(
-            "select heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit
-             from pg_statio_user_tables where relname = 'event_outbox'",
-        )
-    };
-    let before = so_far();
-    let result = work();
-    (so_far() - before, result)
 }

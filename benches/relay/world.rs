@@ -114,6 +114,21 @@ impl<'a> World<'a> {
         self.database.connect().query_one(&format!("select ({sql})::float8"), &[]).unwrap().get(0)
     }
 
+    pub fn pages_read<T>(&self, work: impl FnOnce() -> T) -> (f64, T) {
+        let so_far = || {
+            // A session may keep its counts to itself until it ends.
+            let sessions = "select count(*) from pg_stat_activity where datname = current_database()";
+            wait_until("the other sessions end", SOON, || (self.number(sessions) == 1.0).then_some(()));
+            self.number(
+                "select heap_blks_read + heap_blks_hit + idx_blks_read + idx_blks_hit
+             from pg_statio_user_tables where relname = 'event_outbox'",
+            )
+        };
+        let before = so_far();
+        let result = work();
+        (so_far() - before, result)
+    }
+
     /// Empties the outbox and the queue.
     pub fn empty(&self) {
         self.execute("truncate event_outbox restart identity");

@@ -1,0 +1,45 @@
+//! What does `outboxd alerts` read, and how long does it take, beside a long history or a large backlog?
+
+use crate::floor;
+use crate::process::Run;
+use crate::rounds::{Rounds, scaled};
+use crate::table::{Table, count, number, spread};
+use crate::world::{Events, World};
+
+const ROUNDS: usize = 5;
+const SIZES: [usize; 2] = [100_000, 1_000_000];
+
+type Shape = fn(Events) -> Events;
+
+/// Each case has a label, its events, and the command's exit code.
+const CASES: [(&str, Shape, i32); 4] = [
+    ("published", Events::published, 0),
+    ("scheduled for tomorrow", |events| events.with("available_at", "now() + interval '1 day'"), 0),
+    ("overdue", |events| events, 75),
+    ("overdue, with 10,000 ordering keys", |events| events.keys("'key-' || n % 10000"), 75),
+];
+
+pub fn measure(world: &World) -> Vec<Table> {
+    world.disable_autovacuum();
+    let mut table = Table::new(
+        &format!(
+            "One run of `outboxd alerts`, in {ROUNDS} rounds. The pages are those of the outbox and its indexes, and a page\n\
+             counts each time that it is read."
+        ),
+        &["the table's events are", "events", "pages", "time, ms"],
+    );
+    for (label, shape, code) in CASES {
+        let [fewer, more] = SIZES.map(|size| {
+            let events = shape(Events::new(size));
+            world.fill(&events);
+            let run = || Run::of(world.outboxd(&["alerts"]), code).seconds * 1000.0;
+            let (pages, _) = world.pages_read(run);
+            let times = Rounds((0..scaled(ROUNDS)).map(|_| run()).collect());
+            table.row(label, &[count(events.count), number(pages), spread(&times)]);
+            floor::at_most("the time", times.median(), 1000.0);
+            pages
+        });
+        floor::at_most("the pages at ten times the size, as a ratio", more / fewer, 1.5);
+    }
+    vec![table]
+}
