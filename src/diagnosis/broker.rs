@@ -13,6 +13,7 @@ use crate::route::{ExchangeType, RouteTable};
 use crate::shell;
 use crate::text;
 
+use super::Subject;
 use super::routing::{self, Routed, Seen, There};
 use crate::error::finding::{Finding, State};
 
@@ -40,11 +41,12 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
 /// Returns the findings about the broker, and records in each route's `there` whether its destination exists.
 /// `without_default` is the severity to report if the user may not publish to the default exchange.
 pub(super) fn look(
-    settings: &Settings,
+    subject: &Subject,
     routes: &mut [Routed],
     without_default: State,
     has_table: bool,
 ) -> Vec<Finding> {
+    let settings = &subject.settings;
     let (asked, url) = (Instant::now(), settings.amqp_url.expose());
     // The survey opens a channel for every worker, so that it fails if the broker's channel limit is too low.
     let survey = match Session::survey(settings) {
@@ -53,7 +55,9 @@ pub(super) fn look(
     };
     let mut findings = vec![reached(url, asked.elapsed())];
     findings.extend(nodes(&survey));
-    findings.extend(has_table.then(|| relays(Inspector::with(settings), &survey.session.connected_to)));
+    if has_table {
+        findings.extend(relays(subject, &survey.session.connected_to));
+    }
     let mut session = survey.session;
     findings.push(version(&session.broker()));
     // The exchanges and queues are looked up before the probe is published, because during an alarm the broker stops
@@ -105,14 +109,17 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
     findings
 }
 
-/// Returns a finding that says whether a running relay on this table publishes to a different broker.
-fn relays(mut table: Inspector, connected_to: &ConnectedNode) -> Finding {
-    let peers = match table.peers(split::facts(connected_to, "check")) {
+/// Returns the findings that say whether a running relay on this table has a different broker or different routes.
+fn relays(subject: &Subject, connected_to: &ConnectedNode) -> Vec<Finding> {
+    let routes = subject.has_routing.then(|| split::routes_fact(&subject.settings.routing));
+    let facts = split::facts(connected_to, "check", routes.as_deref());
+    let peers = match Inspector::with(&subject.settings).peers(facts) {
         Ok(peers) => peers,
-        Err(error) => return Finding::ok("relays", format!("not known: {}", error.what())),
+        Err(error) => return vec![Finding::ok("relays", format!("not known: {}", error.what()))],
     };
     let none = "found no relay on this table that uses another broker; relays behind a connection pooler cannot be detected";
-    split::find(connected_to, &peers).unwrap_or_else(|| Finding::ok("relays", none))
+    let of_brokers = split::find(connected_to, &peers).unwrap_or_else(|| Finding::ok("relays", none));
+    [of_brokers].into_iter().chain(split::other_routes(&peers)).collect()
 }
 
 /// Returns the finding that the broker's alarms are unknown, because the user may not publish the probe to the default

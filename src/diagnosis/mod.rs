@@ -102,7 +102,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
         routing.map(|it| routing::routes(it, kinds.as_deref().unwrap_or_default())).unwrap_or_default();
     if *has_broker {
         let without_default = routing::without_default(routing, &routes);
-        findings.extend(broker::look(settings, &mut routes, without_default, kinds.is_some()));
+        findings.extend(broker::look(subject, &mut routes, without_default, kinds.is_some()));
     }
     findings.extend(routes.iter().filter_map(Routed::finding));
     if kinds.is_some() {

@@ -1,5 +1,5 @@
-//! Detects another relay that works on the same table but publishes to a different broker, so that each broker gets
-//! only a part of the events. This file does no I/O.
+//! Detects another relay that works on the same table, but has a different broker or different routes. An event's
+//! destination then depends on which relay claims it. This file does no I/O.
 //!
 //! One cluster may have several addresses, so the relays compare cluster names and virtual hosts. But a cluster that
 //! was never given a name reports a node's name, such as `rabbit@host`. Two different names of that form may belong to
@@ -10,17 +10,29 @@
 
 use std::net::IpAddr;
 
+use serde_json::{Value, json};
+
 use crate::error::finding::Finding;
 use crate::publisher::ConnectedNode;
+use crate::route::{RouteEntry, RouteTable};
 
 /// Returns whether the cluster was given a name, as opposed to reporting a default such as `rabbit@host`.
 pub(crate) fn is_named(connected_to: &ConnectedNode) -> bool {
     !connected_to.cluster.is_empty() && !connected_to.cluster.contains('@')
 }
 
-/// Returns the facts about its broker that a relay shows to the other relays. `relay` is the relay's random id. Other
-/// versions of outboxd read this list too, so its order must not change.
-pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str) -> Vec<String> {
+/// Returns the text by which relays compare their routes. Other versions of outboxd compare it too, so its form must not
+/// change. Headers are left out, because they may name the relay's own host, or hold a secret.
+pub(crate) fn routes_fact(routing: &RouteTable) -> String {
+    let describe = |route: &RouteEntry| {
+        json!([route.event_type.to_string(), route.exchange, route.routing_key.as_str(), route.body])
+    };
+    Value::from_iter(routing.routes.iter().chain([&routing.fallback]).map(describe)).to_string()
+}
+
+/// Returns the facts that a relay shows to the other relays. `relay` is the relay's random id, and `routes` comes from
+/// [`routes_fact`]. Other versions of outboxd read this list too, as far as they know it, so its order must not change.
+pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str, routes: Option<&str>) -> Vec<String> {
     let mut hosts: Vec<_> = connected_to.hosts.iter().map(ToString::to_string).collect();
     hosts.sort();
     // `localhost` means a different broker on each machine. The relay's id replaces it, so that two relays never seem
@@ -31,20 +43,24 @@ pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str) -> Vec<String> {
     } else {
         hosts.join(",")
     };
-    vec![
+    let mut facts = vec![
         relay.into(),
         connected_to.vhost.clone(),
         connected_to.cluster.clone(),
         is_named(connected_to).to_string(),
         hosts,
-    ]
+    ];
+    facts.extend(routes.map(Into::into));
+    facts
 }
 
 /// Returns the most serious finding about the other relays: an error if one certainly uses a different broker, and a
 /// warning if one may. Each entry of `peers` describes a relay's session, and says which of its [`facts`] equal ours.
 pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) -> Option<Finding> {
     let judge = |(who, same): &(String, Vec<bool>)| {
-        let [same_relay, same_vhost, same_cluster, same_naming, same_hosts] = same[..] else { return None };
+        let [same_relay, same_vhost, same_cluster, same_naming, same_hosts, ..] = same[..] else {
+            return None;
+        };
         let (is_certain, what, ours) = if same_relay {
             return None;
         } else if !same_vhost {
@@ -68,6 +84,21 @@ pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) 
     peers.iter().filter_map(judge).max_by_key(Finding::is_error)
 }
 
+/// Returns a warning if another relay has different routes. It is no error, because each rollout of a route causes it for
+/// a short time. A relay that does not show its routes, such as an older one, is not judged.
+pub(crate) fn other_routes(peers: &[(String, Vec<bool>)]) -> Option<Finding> {
+    let (who, _) = peers.iter().find(|(_, same)| {
+        matches!(same[..], [_relay, _vhost, _cluster, _naming, _hosts, same_routes] if !same_routes)
+    })?;
+    let text = format!(
+        "a running relay on this table (database {who}) has different routes than this configuration, and each relay \
+         applies its own routes to any event of the table"
+    );
+    let remedy = "if you have just changed the routes, restart the other relays; otherwise put all sources and routes into \
+        one configuration, or give each relay its own outbox with the setting table";
+    Some(Finding::warning("routes", text, remedy))
+}
+
 const ONE_BROKER: &str =
     "connect all relays of a table to the same broker; to publish to two brokers, see docs/scaling.md";
 const NAME_IT: &str = "connect all relays of a table to the same broker; if these are nodes of one cluster, give the cluster a name with \
@@ -76,6 +107,19 @@ const NAME_IT: &str = "connect all relays of a table to the same broker; if thes
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::config::Settings;
+
+    #[test]
+    fn the_routes_are_shown_in_the_form_that_other_versions_expect() {
+        let mut routing = Settings::defaults().routing;
+        let (exchange, body) = ("orders".into(), Some("[{payload}]".into()));
+        let headers = [("token".into(), "secret".into())].into_iter().collect();
+        routing.routes.push(RouteEntry { exchange, body, headers, ..RouteEntry::default() });
+        assert_eq!(
+            routes_fact(&routing),
+            r#"[["*","orders","","[{payload}]"],["*","","{event_type}",null]]"#
+        );
+    }
 
     #[test]
     fn another_relay_is_reported_only_if_it_may_use_a_different_broker() {
@@ -93,7 +137,10 @@ mod tests {
             let [ours, theirs] =
                 [ours, theirs].map(|(url, cluster)| ConnectedNode::of(&format!("amqp://{url}"), cluster));
             let found = |relay| {
-                let same = facts(&ours, "we").into_iter().zip(facts(&theirs, relay)).map(|(a, b)| a == b);
+                let same = facts(&ours, "we", Some("routes"))
+                    .into_iter()
+                    .zip(facts(&theirs, relay, None))
+                    .map(|(a, b)| a == b);
                 find(&ours, &[(String::new(), same.collect())]).map(|it| it.is_error())
             };
             assert_eq!((found("they"), found("we")), (expected, None), "{ours:?} {theirs:?}");

@@ -54,8 +54,8 @@ pub(crate) trait Store {
     /// `None`.
     fn write_late(&mut self, due: Vec<LateConfirm>, gives_up: &dyn Fn() -> bool) -> Option<Result<Late>>;
 
-    /// Sets the relay's id and the description of its broker, which each new database session makes visible to other
-    /// relays. Relays on one table compare these facts to notice that they publish to different brokers.
+    /// Sets the relay's id and the description of its broker and its routes, which each new database session makes
+    /// visible to other relays. Relays on one table compare these facts to notice that they publish to different places.
     fn show_to_peers(&mut self, _facts: Vec<String>) {}
 
     /// Returns the other relays that work on the same table. Only a newly opened session looks for them, so the result

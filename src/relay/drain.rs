@@ -147,10 +147,13 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             last_claim_number,
             report,
             id,
+            routes_fact,
         } = engine;
         let broker = link.usable(config, stop)?;
         report.connected_to(broker.node());
-        table.show_to_peers(broker.node().map(|node| split::facts(node, id)).unwrap_or_default());
+        // Stage 1 sends only its own application's events, so it need not have the routes of the others.
+        let routes = (mode != DrainMode::OnRequest).then_some(routes_fact.as_str());
+        table.show_to_peers(broker.node().map(|node| split::facts(node, id, routes)).unwrap_or_default());
         report.broker_is(broker.state());
         receive_late_confirms(broker, pending, destinations, LATE_CONFIRMS_MAX);
         pending.write(table, report, stop)?;

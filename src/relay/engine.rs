@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::clock;
 use crate::config::Settings;
+use crate::diagnosis::split;
 use crate::error::Result;
 use crate::event::{Attempt, Outcome};
 use crate::outbox::{Outbox, Store};
@@ -44,6 +45,8 @@ pub(super) struct Engine<T: Store = Outbox, B: Connector = RabbitMq> {
     /// A random id of this relay. To check that all relays use the same broker, each looks at the database sessions of
     /// the others. This id lets the relay recognise its own sessions and skip them.
     pub(super) id: String,
+    /// The routes, in the form in which relays compare them.
+    pub(super) routes_fact: String,
 }
 
 impl Engine {
@@ -82,6 +85,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
             last_claim_number: 0,
             report: Reporter::new(&config.database.table),
             id: ulid::Ulid::generate().to_string(),
+            routes_fact: split::routes_fact(&config.routing),
             config,
         }
     }

@@ -151,6 +151,10 @@ impl Template {
         Ok(placeholders::expand(&self.0, value)?.concat())
     }
 
+    pub(crate) fn as_str(&self) -> &str {
+        &self.0
+    }
+
     /// Returns whether the template has the placeholder with this name.
     pub(crate) fn uses(&self, name: &str) -> bool {
         self.0.contains(&format!("{{{name}}}"))

@@ -110,8 +110,8 @@ pub enum Happening<'a> {
     /// An observer should discard the previous list that had the same `about`.
     Findings {
         /// Says what was checked: `"table"` for the outbox table, `"sources"` for the application's own tables from
-        /// which the relay moves rows into the outbox, `"routes"` for a configuration without a usable destination, and
-        /// `"destinations"` for queues that confirm nothing.
+        /// which the relay moves rows into the outbox, `"routes"` for a configuration without a usable destination,
+        /// `"destinations"` for queues that confirm nothing, and `"other relays"` for a relay with different routes.
         about: &'static str,
         /// The problems that were found. The list is empty if there are none.
         findings: &'a [Finding],

@@ -39,9 +39,9 @@ use line::LogLine;
 /// The log gets at most this many findings of one check.
 const FINDINGS_LOGGED_MAX: usize = 100;
 
-/// The relay warns when another relay on the same table publishes to a different broker. The warning ends once that
-/// relay has not been seen for this long. One check is not enough, because the other relay is invisible while it has no
-/// database session.
+/// The relay warns when another relay on the same table has a different broker or different routes. The warning ends
+/// once that relay has not been seen for this long. One check is not enough, because the other relay is invisible while
+/// it has no database session.
 const SPLIT_GONE_AFTER: Duration = Duration::from_secs(45);
 
 /// The log repeats its warning about a relay with another broker at this interval.
@@ -60,6 +60,8 @@ pub(super) struct Reporter {
     node: Option<ConnectedNode>,
     /// This is set while another relay on the table seems to publish to another broker.
     split: Option<SplitSighting>,
+    /// The last time at which a relay with different routes was seen, while the warning about it lasts.
+    other_routes_seen: Option<Instant>,
     /// The problems that the latest checks found, by what was checked. They are kept so that a lasting problem is
     /// logged only once.
     findings: BTreeMap<&'static str, Vec<Finding>>,
@@ -232,10 +234,26 @@ impl Reporter {
             .log();
     }
 
-    /// Warns if another relay on this table publishes to another broker. `peers` has one entry for each relay that was
-    /// seen: its name, and flags that say whether its virtual host, cluster name and so on equal ours (see
+    /// Warns if another relay on this table has another broker or other routes. `peers` has one entry for each relay
+    /// that was seen: its name, and flags that say whether its virtual host, cluster name and so on equal ours (see
     /// [`split::facts`]).
     pub(super) fn saw_peers(&mut self, peers: &[(String, Vec<bool>)]) {
+        self.compare_brokers(peers);
+        self.compare_routes(peers);
+    }
+
+    fn compare_routes(&mut self, peers: &[(String, Vec<bool>)]) {
+        if let Some(finding) = split::other_routes(peers) {
+            // Only the first finding is reported. Later ones name other sessions, and so would each be logged.
+            if self.other_routes_seen.replace(clock::now()).is_none() {
+                self.found("other relays", vec![finding]);
+            }
+        } else if self.other_routes_seen.take_if(|seen| clock::since(*seen) > SPLIT_GONE_AFTER).is_some() {
+            self.found("other relays", Vec::new());
+        }
+    }
+
+    fn compare_brokers(&mut self, peers: &[(String, Vec<bool>)]) {
         let Some(split) = self.node.as_ref().and_then(|node| split::find(node, peers)) else {
             if self.split.take_if(|last| clock::since(last.seen) > SPLIT_GONE_AFTER).is_some() {
                 LogLine::new(Level::Info, "events no longer appear to be split between two brokers").log();
@@ -365,5 +383,18 @@ mod tests {
         report.split.as_mut().unwrap().seen -= 2 * SPLIT_GONE_AFTER;
         report.saw_peers(&[]);
         assert!(report.split.is_none());
+    }
+
+    #[test]
+    fn different_routes_are_reported_once_and_until_that_relay_is_long_gone() {
+        let mut report = Reporter::default();
+        for session in ["session 1", "session 2"] {
+            report.saw_peers(&[(session.into(), vec![false; 6])]);
+            report.saw_peers(&[]);
+            assert!(report.findings("other relays")[0].text.contains("session 1"));
+        }
+        *report.other_routes_seen.as_mut().unwrap() -= 2 * SPLIT_GONE_AFTER;
+        report.saw_peers(&[]);
+        assert_eq!(report.findings("other relays"), []);
     }
 }

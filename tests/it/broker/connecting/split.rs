@@ -1,7 +1,7 @@
-//! Relays that share a table but publish to different brokers detect each other.
+//! Relays that share a table but have different brokers or routes detect each other.
 
 use outboxd::config::Config;
-use outboxd::relay::{Relay, Stop};
+use outboxd::relay::{Answer, Relay, Stage1, Stop};
 
 use super::address_of;
 use crate::harness::{Pooler, Proxy, rabbit, unique, wait_until};
@@ -69,4 +69,36 @@ fn a_role_that_cannot_read_pg_locks_still_publishes() {
     world.insert(&world.queue(), "{}");
     let _relay = resting(&role.url, &world.amqp_url);
     assert_eq!(world.published(), 1);
+}
+
+const ROUTE: &str = "[[route]]\nevent_type = 'order.*'\nexchange = 'amq.topic'";
+
+/// Returns whether the log and `check` warn of a relay with different routes. No command may fail because of that.
+fn warn_of_routes(world: &World) -> [bool; 2] {
+    let [once, check, _alerts] = ["once", "check", "alerts"].map(|command| {
+        let output = world.outboxd(&[command, "--config", world.config_path()]);
+        assert_eq!(output.code, Some(0), "{output:?}");
+        output
+    });
+    [once.stderr, check.stdout].map(|text| text.contains("has different routes"))
+}
+
+#[test]
+fn the_log_and_check_warn_only_if_a_running_relay_has_different_routes() {
+    let world = World::new();
+    let _other = resting(&world.database.url, &world.amqp_url);
+    assert_eq!(warn_of_routes(&world), [false, false]);
+    world.configure(ROUTE);
+    assert_eq!(warn_of_routes(&world), [true, true]);
+}
+
+#[test]
+fn stage_1_may_lack_the_routes_of_other_applications() {
+    let mut world = World::new();
+    let id = world.insert(&world.queue(), "{}");
+    let stage1 = Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap();
+    assert_eq!(stage1.publish_now(&[world.row(id).event_id], DEADLINE), [Answer::Published]);
+    world.wait_for_published(1);
+    world.configure(ROUTE);
+    assert_eq!(warn_of_routes(&world), [false, false]);
 }
