@@ -106,7 +106,7 @@ fn entry(key: &str, text: &str) -> String {
     format!("{key} = \"{}\"", text::escaped(text, |c| text::is_hidden(c) || matches!(c, '"' | '\\'), escape))
 }
 
-fn explain(table: &TableName, Proposal { guess, counts, is_outbox, .. }: &Proposal) {
+fn explain(table: &TableName, Proposal { guess, counts, is_outbox, outbox, outbox_exists }: &Proposal) {
     match counts {
         Ok(counts) => {
             let bound = if guess.get("pending").is_some() { "" } else { "at most " };
@@ -148,6 +148,13 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, .. }: &Propos
     }
     for (key, hint) in HINTS.iter().filter(|(key, _)| guess.get(key).is_none()) {
         note(format_args!("fill in {key}: {hint}"));
+    }
+    if *outbox_exists {
+        note(format_args!(
+            "the outbox {outbox} exists already: if another relay uses it, add this [[source]] and its routes to that relay's \
+             configuration, or begin this file with table = \"NAME\" for an outbox of its own; otherwise each relay would \
+             apply its routes to the other's events"
+        ));
     }
     note(
         "save this as outboxd.toml, fill in the [[route]] unless your queues are named after event types, and run:",

@@ -178,7 +178,7 @@ impl Shape {
         Err(no_outbox(table, &reasons.join("; "), &remedy))
     }
 
-    pub(super) fn exists(&self) -> bool {
+    pub(crate) fn exists(&self) -> bool {
         !self.columns.is_empty()
     }
 

@@ -42,6 +42,8 @@ pub(crate) struct Proposal {
     pub(crate) guess: Guess,
     /// The name for the relay's own outbox.
     pub(crate) outbox: TableName,
+    /// This is true if that outbox exists, so that another relay may be using it.
+    pub(crate) outbox_exists: bool,
     /// This is true if the table already has the columns of an outbox, so that `init` could complete it.
     pub(crate) is_outbox: bool,
     /// The table's row counts. This is an error if the role lacks a privilege, or if counting took too long.
@@ -64,6 +66,7 @@ pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal>
     let is_taken = name.name == database.table.name || is_foreign(&mut session, &database.table)?;
     let own_name = if is_taken { OTHER_NAME } else { &database.table.name };
     let outbox = TableName { schema: database.table.schema.clone(), name: own_name.into() };
+    let outbox_exists = outbox_shape(&mut session, &outbox)?.is_some_and(|shape| shape.exists());
     let is_outbox = tables.len() == 1 && !is_foreign(&mut session, first)?;
 
     let coverage = rows::sample(session, &tables, &mut columns);
@@ -71,7 +74,7 @@ pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal>
     let counts = rows::count(SessionOpener::default().open(database)?, &tables, &mut columns);
     let has_tenants = name.schema.as_ref().is_some_and(|it| it.contains('*'));
     let guess = guess::guess(&Roles::of(&columns), &coverage, has_tenants);
-    Ok(Proposal { guess, outbox, is_outbox, counts })
+    Ok(Proposal { guess, outbox, outbox_exists, is_outbox, counts })
 }
 
 fn column(row: &Row) -> Queried<SourceColumn> {
@@ -102,9 +105,14 @@ fn not_found(session: &mut DatabaseSession, table: &TableName) -> Result<Error> 
 
 /// Returns whether the table exists and does not have the columns of an outbox.
 fn is_foreign(session: &mut DatabaseSession, table: &TableName) -> Result<bool> {
+    Ok(outbox_shape(session, table)?.is_none())
+}
+
+/// Returns the table's shape, or `None` if its columns are not those of an outbox.
+fn outbox_shape(session: &mut DatabaseSession, table: &TableName) -> Result<Option<Shape>> {
     let (begin, table) = (session.begin(), table.clone());
     match session.call(WHAT, move |client| Shape::read(client, &begin, &table)) {
         Err(error) if error.kind() != Kind::Configuration => Err(error),
-        shape => Ok(shape.is_err()),
+        shape => Ok(shape.ok()),
     }
 }

@@ -51,6 +51,19 @@ fn the_configuration_from_adopt_sends_only_the_pending_rows() {
 }
 
 #[test]
+fn adopt_warns_of_another_relay_only_if_the_outbox_exists() {
+    for (table, outbox) in [("orders", "event_outbox"), ("event_outbox", "outboxd_events")] {
+        let (world, _) = application(&format!("create table {table} (type text, payload text, sent bool)"));
+        assert!(!adopt(&world, table).stderr.contains("exists already"));
+        assert_eq!(world.outboxd(&["init", "--table", outbox]).code, Some(0));
+        says(
+            &adopt(&world, table).stderr,
+            &[&format!("the outbox {outbox} exists already"), "another relay"],
+        );
+    }
+}
+
+#[test]
 fn an_event_keeps_the_applications_id_if_the_offered_id_column_is_chosen() {
     let (mut world, queue) = application(
         "create table outbox (event_id varchar(26), type text, payload text, sent bool);
