@@ -235,3 +235,15 @@ where ours.oid = to_regprocedure($signature)
     and other.pronargs >= ours.pronargs - ours.pronargdefaults
     and other.pronargs - other.pronargdefaults <= ours.pronargs
 limit 1
+
+-- name: in_other_schemas
+-- Lists the schemas outside the search path that have an outbox of the given name. A table counts as an outbox if it has
+-- the column fail_count, which an application's own table of that name is unlikely to have.
+-- Reads the catalog only.
+-- $name text: the table's name without a schema
+select nspname::text as schema
+from pg_class
+join pg_namespace on pg_namespace.oid = relnamespace
+where relname = $name::name and relkind in ('r', 'p') and relpersistence <> 't' and not pg_table_is_visible(pg_class.oid)
+    and exists (select from pg_attribute where attrelid = pg_class.oid and attname = 'fail_count')
+order by nspname

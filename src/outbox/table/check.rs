@@ -9,7 +9,7 @@ use postgres::error::SqlState;
 use postgres::{Client, Row};
 
 use super::shape::{Column, Home, OURS, Shape, column_names};
-use super::{Queried, init_command, missing, no_outbox};
+use super::{Queried, elsewhere, init_command, no_outbox};
 use crate::config::TableName;
 use crate::error::finding::{Finding, State};
 use crate::error::{Error, Kind, Result};
@@ -34,8 +34,10 @@ const VARYING: &str = "id event_id event_type payload created_at expired_at fail
 /// Fails with [`Kind::Configuration`] if the table is unusable. The error says what the table lacks and how to fix
 /// that.
 pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> Result<Shape> {
-    let shape =
-        Some(Shape::read(client, begin, table)?).filter(Shape::exists).ok_or_else(|| missing(table))?;
+    let shape = Shape::read(client, begin, table)?;
+    if !shape.exists() {
+        return Err(elsewhere::not_found(client, begin, table));
+    }
     // The schema check takes many round trips, so a new session runs it only if the table's definition looks
     // incomplete.
     if !shape.is_complete() || shape.unlisted().iter().any(|it| it != "SKIPPED") {

@@ -3,6 +3,7 @@
 pub(super) mod advice;
 pub(super) mod check;
 mod ddl;
+mod elsewhere;
 pub(super) mod function;
 pub(super) mod ids;
 mod index;

@@ -14,7 +14,7 @@ use super::function::{self, Function, FunctionState};
 use super::index::{self, IndexState};
 use super::shape::{Home, PayloadType, Shape};
 use super::wait::{self, PATIENCE, PAUSE};
-use super::{Queried, check, ddl, partition, sequence};
+use super::{Queried, check, ddl, elsewhere, partition, sequence};
 use crate::config::{Database, Settings, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
@@ -111,7 +111,11 @@ fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
     };
     let (begin, database) = (session.begin(), database.clone());
     session.call_for(INIT_MAX, "init", move |client| {
-        Init { client, table: &database.table, notifies }.run(&database, &begin)
+        let done = Init { client, table: &database.table, notifies }.run(&database, &begin)?;
+        if done == Initialised::Created {
+            elsewhere::warn_of_second(client, &begin, &database.table);
+        }
+        Ok(done)
     })
 }
 
