@@ -26,6 +26,9 @@ const TYPE: &str = "type kind operation action";
 /// must match the column's whole name: `target` matches, but `target_id` does not.
 const RECEIVER: &str = "target bus consumer consumergroup subscriber listener listenerid handler";
 
+/// The condition `pending` for a table that keeps no sent rows.
+const EVERY_ROW: &str = "true";
+
 /// A reason to suspect that the poller selects its rows by more than an unset mark such as `published_at`.
 struct Doubt {
     why: String,
@@ -54,15 +57,22 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
         ),
     };
     if doubts.is_empty() {
-        let remark = filter_names(roles)
-            .map(|names| format!("if the poller also filters on {names}, add that condition to `pending`"));
-        return [Line::filled("pending", unset).remarking(remark), done];
+        return [Line::filled("pending", unset).remarking(remark_on_filters(roles)), done];
     }
-    let mut pending = Line { key: "pending", sql: None, remarks: Vec::new(), candidates: Vec::new() };
+    let pending = Line { key: "pending", sql: None, remarks: Vec::new(), candidates: Vec::new() };
+    [with_doubts(pending, doubts).offering([unset]), done]
+}
+
+fn with_doubts(mut pending: Line, doubts: Vec<Doubt>) -> Line {
     for Doubt { why, candidates } in doubts {
         pending = pending.remarking([why]).offering(candidates);
     }
-    [pending.offering([unset]), done]
+    pending
+}
+
+fn remark_on_filters(roles: &Roles<'_>) -> Option<String> {
+    filter_names(roles)
+        .map(|names| format!("if the poller also filters on {names}, add that condition to `pending`"))
 }
 
 /// Returns whether the proposed `done`, or any candidate for it, keeps the row instead of deleting it.
@@ -143,11 +153,12 @@ fn is_named_as_flag(column: &SourceColumn) -> bool {
     rest.is_some_and(|it| it.starts_with(|c: char| c == '_' || c.is_uppercase()))
 }
 
-/// Returns a `Doubt` if the column's values suggest that the poller's query filters on this column.
+/// Returns a `Doubt` if the column's values suggest that the poller's query filters on this column. `unsent` is the
+/// condition for the rows that have not been sent.
 ///
 /// If the poller has no backlog, the only pending rows are those that it skips on purpose. So a flag also raises a
 /// doubt if all pending rows have one value and all sent rows another.
-fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, marks_unset: &str) -> Option<Doubt> {
+fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, unsent: &str) -> Option<Doubt> {
     let (name, pending, done) = (&column.name, column.pending_values(), column.done_values());
     let each_value = || column.all_values().into_iter().filter_map(|it| column.equals(it)).collect();
     let is_set_on_pending = is_ever_set(column, &pending);
@@ -184,7 +195,11 @@ fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, marks_unset: &str) 
         ),
         _ => return None,
     };
-    Some(Doubt { why, candidates: conditions.iter().map(|it| format!("{marks_unset} and {it}")).collect() })
+    let complete = |condition| match unsent {
+        EVERY_ROW => condition,
+        _ => format!("{unsent} and {condition}"),
+    };
+    Some(Doubt { why, candidates: conditions.into_iter().map(complete).collect() })
 }
 
 /// Returns SQL conditions of the form `attempts < limit`, one for each guess at the poller's retry limit. The guesses
@@ -261,9 +276,13 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     if !has_status_for_done {
         done = done.offering(marks.iter().map(|it| it.set()));
     }
-    let conditions =
-        if states.is_empty() { all_rows(&given_up) } else { unmarked_rows(marks, &given_up, &states) };
-    [pending.offering(conditions), done.offering([delete()])]
+    let pending = if states.is_empty() {
+        offering_all_rows(pending, roles, &given_up)
+    } else {
+        // The sample mixes sent and pending rows here, so its values say nothing about the poller's other conditions.
+        pending.remarking(remark_on_filters(roles)).offering(unmarked_rows(marks, &given_up, &states))
+    };
+    [pending, done.offering([delete()])]
 }
 
 fn remark_on_only_value(column: &SourceColumn) -> Option<String> {
@@ -275,11 +294,14 @@ fn remark_on_only_value(column: &SourceColumn) -> Option<String> {
     ))
 }
 
-/// Returns the candidates for `pending` in a table that keeps no sent rows.
-fn all_rows(given_up: &[&SourceColumn]) -> Vec<String> {
+/// Adds the candidates for `pending` in a table that keeps no sent rows. Its poller may still leave rows that are not due,
+/// or that it has given up on.
+fn offering_all_rows(pending: Line, roles: &Roles<'_>, given_up: &[&SourceColumn]) -> Line {
     let in_use = Vec::from_iter(given_up.iter().copied().filter(|it| !it.is_always_null()));
-    let not_given_up = (!in_use.is_empty()).then(|| all_unset(&in_use));
-    not_given_up.into_iter().chain(["true".into()]).collect()
+    let unsent = if in_use.is_empty() { EVERY_ROW.into() } else { all_unset(&in_use) };
+    let doubts = Vec::from_iter(roles.rest.iter().filter_map(|it| doubt_of_column(it, roles, &unsent)));
+    let remark = remark_on_filters(roles).filter(|_| doubts.is_empty());
+    with_doubts(pending, doubts).remarking(remark).offering([unsent, EVERY_ROW.into()])
 }
 
 /// Returns candidates for `pending`: first the condition that all marks (such as `published_at`) are unset, then one

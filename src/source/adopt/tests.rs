@@ -140,6 +140,34 @@ fn adopt_leaves_pending_unset_if_the_old_poller_may_also_filter_on_another_colum
 }
 
 #[test]
+fn adopt_warns_of_due_times_and_attempts_in_a_table_without_a_mark() {
+    for (table, first_candidate, remark) in [
+        (
+            "due_at timestamptz = null future",
+            "(due_at is null or due_at <= now())",
+            "a future time in due_at",
+        ),
+        ("tries number required = 0 5", "tries < 5", "earlier attempts"),
+        (
+            "dead bool required = false true, tries number required = 0 5",
+            "not dead and tries < 5",
+            "earlier attempts",
+        ),
+        ("due_at timestamptz", "true", "also filters on due_at"),
+        (
+            "status text = SENT NEW, due_at timestamptz = past future",
+            "status = 'NEW'",
+            "also filters on due_at",
+        ),
+        ("created_at timestamptz = past", "true", "no column says whether a row was sent"),
+    ] {
+        let pending = find(table, "pending", &Coverage::AllPendingRows).unwrap();
+        assert_eq!(pending.candidates[0], first_candidate, "{table}");
+        assert!(pending.remarks.last().unwrap().contains(remark), "{table}: {:?}", pending.remarks);
+    }
+}
+
+#[test]
 fn adopt_sets_the_pending_condition_if_the_other_columns_only_describe_the_event() {
     for column in [
         "retries number = 0 0 / 4, max_retries number = 5 3 / 5",
