@@ -97,6 +97,14 @@ pub(super) fn opening_failure(
         SqlState::INSUFFICIENT_PRIVILEGE => {
             ours.with_remedy(format!("grant connect on database {} to {}", quoted(database), quoted(role)))
         }
+        // No password helps against these two refusals, although they have the code of a failed login.
+        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if checks_system_user(db.message()) => ours.with_remedy(
+            "the server checks the name of the system user, and no password: run outboxd as the system user that has the \
+             role's name, as with sudo -u, or give the role the method scram-sha-256 in pg_hba.conf",
+        ),
+        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if db.message().contains("pg_hba.conf") => ours.with_remedy(
+            "check user, database and sslmode in DATABASE_URL, or allow this connection in pg_hba.conf",
+        ),
         SqlState::TOO_MANY_CONNECTIONS => ours.with_remedy(
             "close unused connections, or raise the connection limit; a relay uses two to four connections",
         ),
@@ -104,6 +112,11 @@ pub(super) fn opening_failure(
         SqlState::FEATURE_NOT_SUPPORTED if !is_standby(db) => refused_by_pooler(ours),
         _ => ours,
     }
+}
+
+/// Returns true if a failed login has used the method `peer` or `ident`.
+fn checks_system_user(message: &str) -> bool {
+    message.starts_with("Peer") || message.starts_with("Ident")
 }
 
 fn refused_by_pooler(error: Error) -> Error {

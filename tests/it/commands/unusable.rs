@@ -108,6 +108,22 @@ fn a_wrong_database_password_exits_with_77() {
 }
 
 #[test]
+fn a_login_that_no_password_can_fix_points_to_pg_hba_conf() {
+    let hba = ["local all stranger peer", "host all stranger 127.0.0.1/32 reject"].map(String::from);
+    let server = Postgres::start(&PostgresOptions { hba: hba.into(), ..PostgresOptions::default() });
+    let socket = server.folder().display().to_string();
+    for (host, user, advice) in [
+        (&*socket, "stranger", "run outboxd as the system user"),
+        ("127.0.0.1", "stranger", "allow this connection in pg_hba.conf"),
+        ("127.0.0.1", "Peer", "check user and password"),
+    ] {
+        let url = format!("host='{host}' port={} user={user} dbname=postgres", server.port());
+        let output = ends(77, &["status"], &servers_env(&url, Servers::shared().amqp_url()));
+        assert!(output.stdout.contains(advice), "{output:?}");
+    }
+}
+
+#[test]
 fn a_login_method_that_the_client_lacks_is_not_reported_as_a_stopped_server() {
     let hba = ["host all app 127.0.0.1/32 gss".to_owned()];
     let server = Postgres::start(&PostgresOptions { hba: hba.into(), ..PostgresOptions::default() });
