@@ -100,6 +100,9 @@ pub(crate) fn check(subject: &Subject) -> Report {
     }
     let mut routes =
         routing.map(|it| routing::routes(it, kinds.as_deref().unwrap_or_default())).unwrap_or_default();
+    if settings.sources.iter().any(|source| source.get("exchange").is_some()) {
+        routes.retain(|routed| !routed.leaves_exchange_to_rows());
+    }
     if *has_broker {
         let without_default = routing::without_default(routing, &routes);
         findings.extend(broker::look(subject, &mut routes, without_default, kinds.is_some()));

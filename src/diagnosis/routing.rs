@@ -166,6 +166,12 @@ impl Routed {
         self.to().filter(|(exchange, _)| exchange.is_empty()).map(|(_, key)| key).filter(known)
     }
 
+    /// Returns true for a route with neither an exchange nor a routing key. It has no destination that could be checked,
+    /// and only gives an empty routing key to rows that name their own exchange.
+    pub(super) fn leaves_exchange_to_rows(&self) -> bool {
+        self.seen == Seen::Route && self.to() == Some(("", ""))
+    }
+
     /// Returns `State::Ok` if these events can be sent, and otherwise the severity of their problem.
     pub fn state(&self) -> State {
         self.finding().map_or(State::Ok, |it| it.state)

@@ -156,3 +156,20 @@ fn check_reports_a_missing_queue_named_in_a_row_even_if_the_route_accepts_unrout
     world.insert_with("order.paid", "{}", "exchange, routing_key", &format!("'', '{missing}'"));
     Told::of(&world, &[]).ends(78).is("route", "error", &[&missing, "does not exist"]);
 }
+
+#[test]
+fn a_route_without_a_destination_is_no_error_while_the_rows_of_a_source_name_their_exchange() {
+    let mut world = World::new();
+    let route = "[[route]]\nevent_type = '*'\nexchange = ''\nrouting_key = ''";
+    world.configure(route);
+    Told::of(&world, &[]).ends(78).is("route", "error", &[]);
+
+    world.sql("create table app (type text, exchange text); insert into app values ('named', 'amq.direct')");
+    world.configure(&format!(
+        "{route}\n[[source]]\ntable = 'app'\npending = 'true'\ndone = 'delete'\n\
+         event_type = 'type'\npayload = 'type'\nexchange = 'exchange'"
+    ));
+    Told::of(&world, &[]).ends(0).lacks("route");
+    world.sql("insert into app values ('nameless', null)");
+    Told::of(&world, &[]).ends(78).is("route", "error", &["nameless"]);
+}
