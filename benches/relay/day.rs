@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use postgres::Client;
 
 use crate::floor;
-use crate::harness::{Pooler, Proc};
+use crate::harness::{Direction, Pooler, Proc, Proxy};
 use crate::latency::consume;
 use crate::process::{backend_cpu_seconds, cpu_seconds, server_cpu_seconds};
 use crate::rounds::{Rounds, in_turns, scaled};
@@ -82,7 +82,12 @@ struct Cost {
 pub fn measure(world: &World) -> Vec<Table> {
     let pooler = Pooler::to(world.postgres.port(), &[]);
     let pooler_url = pooler.url(&world.database.name);
-    vec![beside_the_loop(world, &pooler_url), idle_in_all(world, &pooler_url), as_deployed(world)]
+    vec![
+        beside_the_loop(world, &pooler_url),
+        idle_in_all(world, &pooler_url),
+        as_deployed(world),
+        transfer(world),
+    ]
 }
 
 fn beside_the_loop(world: &World, pooler_url: &str) -> Table {
@@ -247,6 +252,35 @@ fn as_deployed(world: &World) -> Table {
     measure("no unfinished event");
     world.execute(&format!("select outbox_append('{QUEUE}', '{{}}', available_in => '1 day')"));
     measure("one event scheduled for tomorrow");
+    table
+}
+
+/// Counts bytes, so the relays can run side by side.
+fn transfer(world: &World) -> Table {
+    const MONTH_SECONDS: f64 = 30.0 * 24.0 * 3600.0;
+    let seconds = scaled(2 * SESSION_SECONDS);
+    world.empty();
+    let mut table = Table::new(
+        &format!(
+            "The transfer of an idle relay in 30 days, from its bytes over {seconds} s. The headers of TCP and TLS are not counted."
+        ),
+        &["`interval`", "from PostgreSQL, GB", "to PostgreSQL, GB"],
+    );
+    let relays = ["30s", "1s", "100ms"].map(|interval| {
+        let (proxy, url) = Proxy::in_front_of(&world.database.url);
+        let relay = world.outboxd(&["run", "--min-age=0s", "--interval", interval, "--database-url", &url]);
+        (interval, proxy, relay)
+    });
+    thread::sleep(WARM_UP);
+    let bytes = |proxy: &Proxy| [Direction::ToClient, Direction::ToServer].map(|it| proxy.bytes(it));
+    let before = relays.each_ref().map(|(_, proxy, _)| bytes(proxy));
+    thread::sleep(Duration::from_secs(seconds as u64));
+    for ((interval, proxy, _), before) in relays.iter().zip(before) {
+        let after = bytes(proxy);
+        let gigabytes =
+            [0, 1].map(|it| (after[it] - before[it]) as f64 / seconds as f64 * MONTH_SECONDS / 1e9);
+        table.row(interval, &gigabytes.map(number));
+    }
     table
 }
 
