@@ -21,7 +21,6 @@ use super::table::Queried;
 
 pub(crate) use durability::Durability;
 pub(super) use peers::Peer;
-pub(crate) use rows::Strays;
 pub use server::ServerFacts;
 pub use table::{Grants, Kind, Onlooker, Plan, Sees};
 

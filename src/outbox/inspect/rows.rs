@@ -1,5 +1,5 @@
-//! Inspects the table's rows: which kinds of events are waiting, and which rows are unreadable or have implausible
-//! values. Every search is limited to a number of rows or to a time.
+//! Inspects the table's rows: which kinds of events are waiting, and which rows are unreadable.
+//! Every search is limited to a number of rows or to a time.
 
 use std::time::{Duration, Instant};
 
@@ -7,7 +7,6 @@ use postgres::{Client, Row};
 
 use super::{Inspector, Kind};
 use crate::error::Result;
-use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Run, Statements, values};
 use crate::outbox::table::Queried;
 use crate::outbox::table::check::attempt;
@@ -32,14 +31,6 @@ pub(crate) struct UnreadableRows {
     pub(crate) rows: Vec<(i64, Option<String>)>,
     /// This is true if the search stopped at `SEARCH_TIME` or `UNREADABLE_MAX`, so there may be more such rows.
     pub(crate) is_partial: bool,
-}
-
-/// The newest rows that have no known status (`without_status`), or that are unfinished and dated over a minute ahead
-/// (`future`). Each pair holds the number of such rows and their lowest id.
-#[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct Strays {
-    pub(crate) without_status: (i64, Option<i64>),
-    pub(crate) future: (i64, Option<i64>),
 }
 
 impl Inspector {
@@ -124,25 +115,6 @@ impl UnreadableRows {
             }
         }
         Ok(())
-    }
-}
-
-impl Outbox {
-    /// Counts the rows without a known status among the newest `rows_max`, and the rows that are dated in the future
-    /// among the newest `unfinished_max` unfinished ones. This is a method of `Outbox` and not of `Inspector`, because
-    /// only an outbox's sessions use the configured time zone.
-    pub(crate) fn strays(&mut self, rows_max: i64, unfinished_max: i64) -> Result<Strays> {
-        self.with_session(|pooled| {
-            let statement = pooled.statements.of(sql::inspect::STRAYS);
-            pooled.session.within_limits("looking at the newest events", move |client| {
-                client.batch_execute(sql::session::BY_INDEX)?;
-                let row = client.row(&statement, values![rows_max, unfinished_max])?;
-                Ok(Strays {
-                    without_status: (row.try_get("without_status")?, row.try_get("first_without_status")?),
-                    future: (row.try_get("future")?, row.try_get("first_future")?),
-                })
-            })
-        })
     }
 }
 

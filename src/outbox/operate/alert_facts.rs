@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::event::last_error::DOUBTS;
 use crate::outbox::sql::{self, values};
-use crate::outbox::{Outbox, Strays, row_security};
+use crate::outbox::{Outbox, row_security};
 
 /// This many unfinished events are read from each end of an index.
 const SAMPLE_ROWS: i64 = 1_000;
@@ -33,6 +33,14 @@ pub(crate) struct AlertFacts {
     pub(crate) expired: u64,
     /// The finding that row security hides rows from the role, or may hide some.
     pub(crate) hidden: Option<Finding>,
+}
+
+/// The newest rows that have no known status (`without_status`), or that are unfinished and dated over a minute ahead
+/// (`future`). Each pair holds the number of such rows and their lowest id.
+#[derive(Debug, Clone, Default, PartialEq)]
+pub(crate) struct Strays {
+    pub(crate) without_status: (i64, Option<i64>),
+    pub(crate) future: (i64, Option<i64>),
 }
 
 impl AlertFacts {
@@ -80,6 +88,19 @@ impl AlertFacts {
         }
         self.due = self.due.max(head);
         Ok(())
+    }
+}
+
+impl Outbox {
+    /// Counts the rows without a known status among the newest `rows_max`, and the rows that are dated in the future
+    /// among the newest `unfinished_max` unfinished ones.
+    pub(crate) fn strays(&mut self, rows_max: i64, unfinished_max: i64) -> Result<Strays> {
+        let parameters = values![rows_max, unfinished_max];
+        let row = Query::new("looking at the newest events", sql::inspect::STRAYS, parameters).row(self)?;
+        Ok(Strays {
+            without_status: (row.get("without_status")?, row.get("first_without_status")?),
+            future: (row.get("future")?, row.get("first_future")?),
+        })
     }
 }
 
