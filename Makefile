@@ -1,7 +1,7 @@
 # The one place that knows how this repository is built and tested. `make` alone lists the targets.
 
 .POSIX:
-.PHONY: help prepare build check test test-slow lint compat semver chaos chaos-cluster chaos-mutants interop interop-newest fuzz demo servers page matrix bench newest oldest install deb dist dist-check clean
+.PHONY: help prepare build check test test-slow lint poll-sql compat semver chaos chaos-cluster chaos-mutants interop interop-newest fuzz demo servers page matrix bench newest oldest install deb dist dist-check clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -39,6 +39,9 @@ lint: ## run clippy, and check the documentation and its examples
 	$(CARGO) test --locked --doc
 	$(CLIPPY)
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps --locked
+
+poll-sql: prepare ## write the statements that a poll sends into docs/poll.sql
+	OUTBOXD_TEST_REWRITE=yes $(CARGO) test --locked --test it -- database::poll_file
 
 compat: ## run the tests of what was released, also with the earlier relays; needs the git history
 	@sh tests/prerequisites.sh compat

@@ -11,6 +11,7 @@ mod ordinary_day;
 mod overwriting;
 mod phases;
 mod plans;
+mod poll_file;
 mod pooler;
 mod prepared;
 mod probe;

@@ -14,24 +14,24 @@ use crate::world::{DEADLINE, World};
 const BEGIN: &str = "set local plan_cache_mode";
 const TABLE_LOCK: &str = "explain (costs off)";
 const END_OF_EMPTY: &str = "set local synchronous_commit = off";
-const LIST: &str = "select id::bigint as first_id";
-const SEARCH: &str = "with span as materialized";
-const LOCK: &str = "for no key update skip locked";
+pub const LIST: &str = "select id::bigint as first_id";
+pub const SEARCH: &str = "with span as materialized";
+pub const LOCK: &str = "for no key update skip locked";
 const SETTLE: &str = ": update";
 
 /// A session has prepared its statements after this many polls.
 const POLLS: usize = 40;
 
-struct Day {
-    world: World,
-    queue: String,
-    server: Postgres,
+pub struct Day {
+    pub world: World,
+    pub queue: String,
+    pub server: Postgres,
     /// The length of the server's log when the count began.
     counted_from: u64,
 }
 
 impl Day {
-    fn new() -> Self {
+    pub fn new() -> Self {
         let config =
             vec!["log_statement = 'all'".into(), "shared_preload_libraries = 'pg_stat_statements'".into()];
         let server = Postgres::start(&PostgresOptions { config, ..Default::default() });
@@ -40,22 +40,22 @@ impl Day {
         Self { queue: world.queue(), world, server, counted_from: 0 }
     }
 
-    fn start(&self) -> Proc {
+    pub fn start(&self) -> Proc {
         self.world.start(&["--interval", "10ms", "--min-age", "0s"])
     }
 
     /// Returns the server's log since the count began.
-    fn log(&self) -> String {
+    pub fn log(&self) -> String {
         let mut log = File::open(self.server.log_path()).unwrap();
         log.seek(SeekFrom::Start(self.counted_from)).unwrap();
         read_to_string(log).unwrap()
     }
 
-    fn begin_count(&mut self) {
+    pub fn begin_count(&mut self) {
         self.counted_from = self.server.log_path().metadata().unwrap().len();
     }
 
-    fn count(&self, text: &str) -> usize {
+    pub fn count(&self, text: &str) -> usize {
         self.log().matches(text).count()
     }
 
