@@ -60,6 +60,68 @@ fn run_together(
         .map_err(|error| outdated(WHAT, &error, &sql.prepared).unwrap_or_else(|| failure(WHAT, &error)))
 }
 
+/// Says what a locking statement reads of its rows.
+#[derive(Clone, Copy)]
+pub(super) enum Reads {
+    /// The statement returns the events themselves.
+    Events,
+    /// The statement returns only ids, so that it does not fail on a row that cannot be read.
+    OnlyIds,
+}
+
+impl Reads {
+    /// Returns the statement that selects from the locking query `lock`.
+    fn around(self, lock: &str) -> String {
+        let outer = match self {
+            Self::Events => sql::claim::LOCK_AND_FETCH,
+            Self::OnlyIds => sql::claim::LOCK_IDS,
+        };
+        outer.replace("{lock}", lock)
+    }
+
+    /// Returns the expression by which a search reads a row's ordering key.
+    fn span_key(self) -> &'static str {
+        match self {
+            Self::Events => "ordering_key collate \"C\"",
+            // A damaged key would make the whole span fail. So every due row is locked, and the order of the keys is
+            // checked afterwards.
+            Self::OnlyIds => "null::text",
+        }
+    }
+}
+
+/// The rows that a search reads.
+#[derive(Clone, Copy)]
+enum Span {
+    /// The next unfinished rows, in id order.
+    ById,
+    /// The next of the rows that were found to be due when the claim began, in id order.
+    AmongDue,
+    /// The rows that have recently become due.
+    ByDueTime,
+    /// The given rows, and the first events of the given keys.
+    OfHeads,
+}
+
+impl Span {
+    fn query(self) -> String {
+        match self {
+            Self::ById => sql::claim::SPAN_BY_ID.replace("{among}", "true"),
+            Self::AmongDue => sql::claim::SPAN_BY_ID.replace("{among}", "{among_due}"),
+            Self::ByDueTime => sql::claim::SPAN_BY_DUE_TIME.into(),
+            Self::OfHeads => sql::claim::SPAN_OF_HEADS.into(),
+        }
+    }
+
+    /// Returns the query that finds the first event of a key in this span.
+    fn head_query(self) -> &'static str {
+        match self {
+            Self::ById | Self::AmongDue | Self::ByDueTime => sql::claim::HEAD_IN_TABLE,
+            Self::OfHeads => sql::claim::HEAD_IN_SPAN,
+        }
+    }
+}
+
 /// Implements [`ClaimQueries`] on the client of one PostgreSQL session, for the duration of one claim.
 pub(super) struct PostgresQueries<'a> {
     client: &'a mut Client,
@@ -135,12 +197,11 @@ impl ClaimQueries for PostgresQueries<'_> {
         let share = bigint(self.config.batch_bytes / rows_max.max(1));
         let (mut read_locked, mut read_fetched) = (locked_reader(), fetch::reader());
         let mut fetched = Vec::new();
-        let locked =
-            self.lock_within(sql::claim::LOCK_AND_FETCH, values![share], scope, rows_max, |row| {
-                let locked = read_locked(row)?;
-                fetched.extend((locked.bytes <= share).then(|| read_fetched(row)).transpose()?);
-                Ok(locked)
-            })?;
+        let locked = self.lock_within(Reads::Events, values![share], scope, rows_max, |row| {
+            let locked = read_locked(row)?;
+            fetched.extend((locked.bytes <= share).then(|| read_fetched(row)).transpose()?);
+            Ok(locked)
+        })?;
         self.fetched = fetched;
         Ok(locked)
     }
@@ -218,12 +279,11 @@ impl<'a> PostgresQueries<'a> {
         self.query(sql::claim::DUPLICATE_IDS, values![ids], |row| row.try_get("id"))
     }
 
-    /// Locks up to `rows_max` due rows of `scope`, and converts each result row with `read`. `outer` is the SQL that
-    /// selects from the locked rows, with the parameters `own`; its placeholder `{lock}` is replaced with the locking
-    /// query.
+    /// Locks up to `rows_max` due rows of `scope`, and converts each result row with `read`. `own` has the
+    /// parameters that the statement of `reads` needs.
     pub(super) fn lock_within<T>(
         &mut self,
-        outer: &str,
+        reads: Reads,
         own: Values<'_>,
         scope: &ClaimScope,
         rows_max: usize,
@@ -233,25 +293,21 @@ impl<'a> PostgresQueries<'a> {
         let (lock, values) = match scope {
             ClaimScope::Span { after, rows, .. } => {
                 let (first_due, due_ids) = self.due_rows.clone().unwrap_or((i64::MIN, None));
-                let among = if due_ids.is_some() { "{among_due}" } else { "true" };
+                let span = if due_ids.is_some() { Span::AmongDue } else { Span::ById };
                 let skips_scheduled = due_ids.is_some() || first_due > first_id(*after);
                 let values = values![first_id = first_id(*after).max(first_due), span = integer(*rows)];
                 let values = values.or(&values![due_ids]).or(&rows_max_of(1));
-                let (locked, summary) =
-                    self.search(outer, &sql::claim::SPAN_BY_ID.replace("{among}", among), values, read)?;
+                let (locked, summary) = self.search(reads, span, values, read)?;
                 return Ok((locked, SpanSummary { skips_scheduled, ..summary }));
             }
             ClaimScope::Range { after, last, .. } => {
                 let lock = sql::claim::LOCK_WANTED.replace("{is_wanted}", "{in_range}");
                 let values = values![first_id = first_id(*after), last_id = *last].or(&rows_max_of(1));
-                return Ok((
-                    self.query(&outer.replace("{lock}", &lock), values, read)?,
-                    SpanSummary::default(),
-                ));
+                return Ok((self.query(&reads.around(&lock), values, read)?, SpanSummary::default()));
             }
             ClaimScope::DueTimes { within, rows } if self.statements.fit.has_due_indexes => {
                 let values = values![within = seconds(*within), span = integer(*rows)].or(&rows_max_of(1));
-                return self.search(outer, sql::claim::SPAN_BY_DUE_TIME, values, read);
+                return self.search(reads, Span::ByDueTime, values, read);
             }
             // Without the index by due time, this search would read the whole backlog, so it is skipped.
             ClaimScope::DueTimes { .. } => return Ok(Default::default()),
@@ -263,12 +319,7 @@ impl<'a> PostgresQueries<'a> {
                         Head::Row(id) => ids.push(id),
                     }
                 }
-                return self.search(
-                    outer,
-                    sql::claim::SPAN_OF_HEADS,
-                    values![keys, ids].or(&rows_max_of(1)),
-                    read,
-                );
+                return self.search(reads, Span::OfHeads, values![keys, ids].or(&rows_max_of(1)), read);
             }
             ClaimScope::HeldKeys { keys, event_types, backlog_age } => {
                 let values = values![
@@ -283,13 +334,13 @@ impl<'a> PostgresQueries<'a> {
                 }
                 let lock = sql::claim::LOCK_WANTED.replace("{is_wanted}", "{among_due}");
                 let values = values![due_ids].or(&rows_max_of(1));
-                return Ok((self.query(&outer.replace("{lock}", &lock), values, read)?, summary));
+                return Ok((self.query(&reads.around(&lock), values, read)?, summary));
             }
             ClaimScope::Newest => (sql::claim::NEWEST, rows_max_of(1)),
             ClaimScope::Keys(keys) => (sql::claim::KEYS, values![keys].or(&rows_max_of(keys.len()))),
             ClaimScope::Events(event_ids) => (sql::claim::EVENTS, values![event_ids].or(&own)),
         };
-        Ok((self.query(&outer.replace("{lock}", lock), values, read)?, SpanSummary::default()))
+        Ok((self.query(&reads.around(lock), values, read)?, SpanSummary::default()))
     }
 
     /// Returns the rows that stage 1 may send of its held keys, and a summary with the due heads of those keys.
@@ -302,26 +353,21 @@ impl<'a> PostgresQueries<'a> {
         Ok((ids, SpanSummary { heads, ..SpanSummary::default() }))
     }
 
-    /// Reads rows with the query `span`, and locks the ones that may be sent. The other arguments are as in
+    /// Reads the rows of `span`, and locks the ones that may be sent. The other arguments are as in
     /// [`PostgresQueries::lock_within`].
     fn search<T>(
         &mut self,
-        outer: &str,
-        span: &str,
+        reads: Reads,
+        span: Span,
         values: Values<'_>,
         mut read: impl FnMut(&postgres::Row) -> Queried<T>,
     ) -> Result<(Vec<T>, SpanSummary)> {
-        let claimed = outer.replace("{lock}", sql::claim::LOCK_WANTED).replace("{is_wanted}", "{found}");
-        let head = match span {
-            sql::claim::SPAN_OF_HEADS => sql::claim::HEAD_IN_SPAN,
-            _ => sql::claim::HEAD_IN_TABLE,
-        };
-        let search =
-            sql::claim::SEARCH.replace("{span}", span).replace("{head}", head).replace("{claimed}", &claimed);
-        // `LOCK_IDS` is used to search for unreadable rows, and a damaged key would make the whole span fail. So the
-        // keys are not read then. Every due row is locked, and the order of the keys is checked afterwards.
-        let key = if outer == sql::claim::LOCK_IDS { "null::text" } else { "ordering_key collate \"C\"" };
-        let search = search.replace("{span_key}", key);
+        let claimed = reads.around(sql::claim::LOCK_WANTED).replace("{is_wanted}", "{found}");
+        let search = sql::claim::SEARCH
+            .replace("{span}", &span.query())
+            .replace("{head}", span.head_query())
+            .replace("{claimed}", &claimed)
+            .replace("{span_key}", reads.span_key());
         let mut summary = None;
         let rows = self.query(&search, values, |row| {
             if summary.is_none() {

@@ -22,7 +22,7 @@ use crate::outbox::table::ids::RENUMBER;
 use super::batch::{Batch, ClaimScope, Left, LeftEvent, SpanSummary};
 use super::fetch::{self, lossy};
 use super::order::Locked;
-use super::queries::{PostgresQueries, locked_reader};
+use super::queries::{PostgresQueries, Reads, locked_reader};
 use super::steps::{ClaimQueries, Search, take};
 
 /// A claim that is repeated to find unreadable rows takes at most this number of rows. Each unreadable row costs a few
@@ -121,9 +121,7 @@ impl ClaimQueries for BisectingQueries<'_> {
 
     fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)> {
         let lock_ids = |queries: &mut PostgresQueries<'_>, scope: &ClaimScope| {
-            queries.lock_within(sql::claim::LOCK_IDS, values![], scope, rows_max, |row| {
-                row.try_get::<_, i64>("id")
-            })
+            queries.lock_within(Reads::OnlyIds, values![], scope, rows_max, |row| row.try_get::<_, i64>("id"))
         };
         let (ids, span) = match scope {
             ClaimScope::Events(all) => {
