@@ -31,8 +31,8 @@ const NACKED: &str = "nacked by the broker";
 /// attempt.
 const IN_DOUBT: &str = "possibly delivered; ";
 
-/// The words by which every version of the relay recognises a confirm that took too long.
-const TIMED_OUT: &str = ": no confirm ";
+/// The words by which every version of the relay recognises a confirm that took too long, if they follow a colon.
+const TIMED_OUT: &str = "no confirm ";
 
 /// The end of the stored text for [`Doubt::WorkersStuck`]. Older relays write these words without [`TIMED_OUT`].
 const STUCK: &str = "its workers are stuck";
@@ -211,8 +211,13 @@ pub fn unconfirmed_in_a_row(last_error: Option<&str>) -> u32 {
 
 /// Returns whether the last attempt ended because a confirm took too long.
 pub(crate) fn timed_out(last_error: Option<&str>) -> bool {
-    let names_a_timeout = |text: &str| text.contains(TIMED_OUT) || text.contains(STUCK);
-    unconfirmed_in_a_row(last_error) > 0 && last_error.is_some_and(names_a_timeout)
+    unconfirmed_in_a_row(last_error) > 0 && last_error.is_some_and(is_timeout)
+}
+
+/// Returns whether the cause of a missing confirm is a timeout. The attempt's [`Reason`] cannot replace this test: it is
+/// `NoConfirm` after an alarm too, and a caller of `policy::settlement` passes only the text.
+pub(crate) fn is_timeout(why: &str) -> bool {
+    why.split(": ").any(|part| part.starts_with(TIMED_OUT)) || why.contains(STUCK)
 }
 
 /// Derives the [`Reason`] from a stored text. Use this only if the attempt's own `Reason` is no longer available.
@@ -318,6 +323,7 @@ mod tests {
             let text = unconfirmed(2, &doubt.text());
             let stored = Some(text.as_str());
             assert_eq!(timed_out(stored), is_timeout, "{text}");
+            assert_eq!(super::is_timeout(&doubt.text()), is_timeout, "{text}");
             assert_eq!(
                 text.contains(": no confirm "),
                 is_timeout,

@@ -122,7 +122,7 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
         Outcome::Unknown(why) => {
             // A timeout points to the destination and not to the event, which may have been its probe for hours. So a
             // timeout causes no back-off, and the count starts again at the first attempt that ends in another way.
-            let is_timeout = last_error::timed_out(Some(&last_error::unconfirmed(1, &why)));
+            let is_timeout = last_error::is_timeout(&why);
             let starts_again = last_error::timed_out(before) && !is_timeout;
             let in_a_row = if starts_again { 1 } else { unconfirmed_in_a_row(before).saturating_add(1) };
             // If several messages were in flight when the connection was lost, any of them may have caused the loss, so

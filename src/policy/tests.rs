@@ -102,6 +102,15 @@ fn an_event_does_not_back_off_after_losing_a_connection_that_other_events_also_u
 }
 
 #[test]
+fn a_confirm_that_an_alarm_has_held_back_does_not_count_as_a_timeout() {
+    let row = event(0, Some(&last_error::unconfirmed(2, "connection lost: reset"))).into();
+    let alarm = Attempt::unknown(&last_error::Doubt::Abandoned("the broker blocks publishers".into()));
+    assert_eq!(alarm.reason, Some(Reason::NoConfirm));
+    let settled = decide(&row, alarm, &Settings::defaults());
+    assert!(matches!(settled, Settlement::Unconfirmed { backoff: Some(_), .. }), "{settled:?}");
+}
+
+#[test]
 fn timeouts_cause_no_back_off_and_do_not_count_towards_a_later_one() {
     let probe = event(0, Some(&last_error::unconfirmed(11, last_error::HAD_TO_GO_ON)));
     for (why, in_a_row) in [(last_error::HAD_TO_GO_ON, 12), ("connection lost: reset", 1)] {
