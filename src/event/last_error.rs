@@ -1,8 +1,11 @@
-//! Builds and interprets the texts in the column `last_error`. Only this file defines their format. It does no I/O.
+//! Builds and interprets the texts in the column `last_error`. This file does no I/O.
 //!
 //! Operators read the column, but it is also a row's only record of how earlier attempts ended. The fixed phrases in
 //! this file, called marks, are therefore a stored format, which older relays write and read too. A mark comes first in
 //! the text, because a short column truncates the end.
+//!
+//! The code that finds a failure describes it, so `message`, `publisher` and the broker write most of the phrases that
+//! [`reason`] and [`cause`] look for. The tests of those modules read their texts back, and fail if a phrase is reworded.
 
 use std::time::Duration;
 
@@ -30,6 +33,9 @@ const NACKED: &str = "nacked by the broker";
 /// The prefix of `last_error` if the event has failed or expired, but a queue may have the message from an earlier
 /// attempt.
 const IN_DOUBT: &str = "possibly delivered; ";
+
+/// The prefix of `last_error` if a value of the row is damaged or cannot be converted.
+pub(crate) const UNREADABLE: &str = "its row cannot be read";
 
 /// The words by which every version of the relay recognises a confirm that took too long, if they follow a colon.
 const TIMED_OUT: &str = "no confirm ";
@@ -118,7 +124,7 @@ pub(crate) const MARKS: [(&str, Reason); 18] = [
     ("connection was lost", Reason::Connection),
     ("its channel was closed", Reason::Connection),
     ("asking for its exchange", Reason::Connection),
-    ("its row cannot be read", Reason::Invalid),
+    (UNREADABLE, Reason::Invalid),
     ("payload is null", Reason::Invalid),
     ("header", Reason::Invalid),
     ("is empty", Reason::Invalid),

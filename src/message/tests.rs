@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::headers::VALUES_MAX;
 use super::*;
 use crate::config::Routing;
-use crate::event::{Headers, Outcome};
+use crate::event::{Headers, Outcome, last_error};
 use crate::route::{CONTENT_TYPE, Destination, Pattern, Route, Template, Unroutable};
 
 fn event() -> Event {
@@ -222,5 +222,28 @@ fn the_time_until_expiry_becomes_the_message_expiration_if_it_fits_32_bits() {
     for (left, expected) in cases {
         let event = Event { expires_in: Some(left), ..event() };
         assert_eq!(encoded(&event).unwrap().expiration_ms, expected, "{left:?}");
+    }
+}
+
+/// `event/reason.rs` does the same for the texts of an event without a route.
+#[test]
+fn the_reason_and_the_cause_of_a_refusal_can_be_read_back_from_its_text() {
+    let row = Row::from(Event::new(1, "no ULID", "t"));
+    let bad_header = [("CC".into(), 1.into())].into_iter().collect();
+    let too_many = [("list".into(), vec![0; VALUES_MAX].into())].into_iter().collect();
+    let large_body = envelope::body("[{payload}]", &row, b"1", 2).unwrap_err();
+    let large_frame = headers::check_frame(&Message::probe(), 9).unwrap_err();
+    assert_eq!(last_error::cause(&large_body.clone().into_text()), "payload_max is 2");
+    assert_eq!(last_error::cause(&large_frame.clone().into_text()), "frame_max is 9");
+    for attempt in [
+        large_body,
+        large_frame,
+        envelope::body("[{payload}]", &row, b"no JSON", 99).unwrap_err(),
+        envelope::body("{event_uuid}", &row, b"1", 99).unwrap_err(),
+        envelope::add_headers(&mut serde_json::Map::new(), &bad_header, &row).unwrap_err(),
+        Attempt::invalid(headers::check(&too_many).unwrap_err()),
+    ] {
+        let (reason, text) = (attempt.reason, attempt.into_text());
+        assert_eq!(Some(last_error::reason(&text)), reason, "{text}");
     }
 }

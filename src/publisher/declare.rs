@@ -149,3 +149,15 @@ fn explain(exchange: &str, error: &ChannelError) -> String {
     };
     format!("exchange {exchange:?} is missing (404), and declaring it is refused: {error}: {remedy}")
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::event::{Reason, last_error};
+
+    #[test]
+    fn the_text_of_a_denied_declare_is_read_back_as_a_missing_exchange() {
+        let text = explain("shop", &ChannelError { code: DENIED, text: "ACCESS_REFUSED".into() });
+        assert_eq!(last_error::reason(&text), Reason::NoExchange);
+    }
+}

@@ -4,6 +4,7 @@
 pub(crate) mod broker;
 pub(crate) mod connection;
 pub(crate) mod session;
+mod stored_texts;
 
 impl super::ConnectedNode {
     /// Describes a connection to the first host of `url`, for tests that have no real broker.

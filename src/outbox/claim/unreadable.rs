@@ -13,7 +13,7 @@ use postgres::error::SqlState;
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::event::Row;
-use crate::event::last_error::RESENT;
+use crate::event::last_error::{RESENT, UNREADABLE};
 use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
@@ -57,7 +57,7 @@ fn why_unreadable(queries: &mut PostgresQueries<'_>) -> Option<String> {
     // then, which is the server's code for invalid bytes.
     let code = failed.code().map_or("22021", SqlState::code);
     Some(format!(
-        "its row cannot be read: {why} (SQLSTATE {code}); overwrite the value and retry the event, or skip the event"
+        "{UNREADABLE}: {why} (SQLSTATE {code}); overwrite the value and retry the event, or skip the event"
     ))
 }
 

@@ -11,6 +11,7 @@ use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Event;
 use crate::event::Row;
+use crate::event::last_error::UNREADABLE;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch::reader;
 use crate::outbox::connect::failure::failure;
@@ -95,7 +96,7 @@ pub(crate) fn fetch(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Row>> {
         // The key is truncated to the same length as in the SQL part `fetched`.
         let ordering_key = it.ordering_key.map(|key| key.chars().take(256).collect());
         let event = Event { ordering_key, ..Event::new(it.id, it.event_id, it.event_type) };
-        Ok(Some(Row { unreadable: Some(format!("its row cannot be read: {}", bad.why)), ..event.into() }))
+        Ok(Some(Row { unreadable: Some(format!("{UNREADABLE}: {}", bad.why)), ..event.into() }))
     };
     let mut read = reader();
     read_rows(outbox, rows, query, |row| read(&row.0).map_err(|it| failure(FETCHING, &it)), unreadable)
