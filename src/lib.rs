@@ -64,8 +64,9 @@
 //! * **Stop the relay on shutdown**, allowing it [`grace`](config::Builder::grace). Dropping the handle waits two seconds
 //!   at most. Neither a drop nor a kill loses events, but unconfirmed events are sent again.
 //!
-//! The library installs no signal handler and reads neither the environment nor the configuration file. Its only global
-//! state is the generator that keeps event ids rising.
+//! The library installs no signal handler and reads neither the environment nor the configuration file. It has two pieces of
+//! global state: the generator that keeps event ids rising, and a flag that keeps new database sessions from preparing
+//! statements once an error has revealed a pooler.
 //!
 //! With `default-features = false` the crate has no TLS. That saves the few MiB of memory that the system's CAs take.
 
