@@ -68,7 +68,7 @@ chaos-cluster: prepare ## the chaos run on a broker of three nodes; it also time
 chaos-mutants: prepare ## show that the chaos run finds known defects; MUTANT=kill-switch-off for one of them
 	MUTANT="$(MUTANT)" SEED="$(SEED)" $(CARGO) test --locked --test chaos -- mutants
 
-# The manual names these versions, so change both together. Diesel's is in tests/interop/stacks/diesel/Cargo.toml.
+# docs/reference.md names these versions, so change both together. Diesel's is in tests/interop/stacks/diesel/Cargo.toml.
 # Rails, Symfony, sql-migrate and the libraries for Java and Go come from Debian, and the manual names their versions in Debian 12.
 PYPI_PACKAGES = celery~=5.7.0 cloudevents~=2.2.0 'faststream[rabbit]~=0.7.0' pika~=1.5.0 \
 	alembic~=1.20.0 asyncpg~=0.32.0 django~=5.2.0 'psycopg[binary]~=3.3.0' 'sqlalchemy[asyncio]~=2.1.0'
