@@ -22,7 +22,7 @@ outbox.id between {column} and {column}
 -- part: rows_by_id
 -- True if a row of `outbox` has one of the given ids, and its status meets the condition {column}. An UPDATE or DELETE
 -- writes `{changed_rows CONDITION}`, for which `Shape::fit` chooses this part or one of the next two. A statement that may
--- change PUBLISHED rows always gets this part (`sql::by_id`).
+-- change PUBLISHED rows never goes by ctid (`sql::on_history`).
 -- No index fits a condition that is wrapped in IS TRUE, which leaves the primary key.
 -- $ids int8[]
 outbox.id = any($ids) and ({column}) is true
@@ -43,7 +43,7 @@ outbox.ctid = any(array(select ctid from {table} as found where id = any($ids) a
 
 -- part: rows_by_status
 -- Replaces `rows_by_ctid` if the role may read only some columns, and so no ctid. It also does so if any partition or child
--- table may hold unfinished rows.
+-- table may hold unfinished rows, and for PUBLISHED rows whose primary key may begin with the status.
 -- This part does not keep the planner from other indexes, and `outboxd check` says so.
 -- $ids int8[]
 outbox.id = any($ids) and {column}

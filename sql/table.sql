@@ -34,7 +34,17 @@ select
         from pg_index
         where indrelid = attrelid and indisvalid and indkey[0] = attnum and pg_get_indexdef(indexrelid) like '% USING btree %'
             and indpred is null
-    ) as is_first_in_index,
+    ) or attname = 'id' and (
+        -- Each partition may have an index of its own instead, as pg_partman's template gives it.
+        select bool_and(exists (
+            select
+            from pg_index
+            where indrelid = inhrelid and indisunique and indisvalid and indpred is null
+                and indkey[0] = (select own.attnum from pg_attribute as own where own.attrelid = inhrelid and own.attname = 'id')
+        ))
+        from pg_inherits
+        where inhparent = attrelid
+    ) is true as is_first_in_index,
     attname = 'id' and exists (
         select from pg_index where indrelid = attrelid and indpred is null and attnum = any(indkey[1:indnkeyatts - 1])
     ) as is_later_in_index,

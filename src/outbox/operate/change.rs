@@ -305,7 +305,7 @@ impl Edit {
         .or(&values![reads_last_error, began, changed = bigint(changed)])
         .or(&self.selection.own);
         let has_history = self.selection.filter.statuses.contains(&Status::Published);
-        let statement = if has_history { sql::by_id(self.statement) } else { self.statement.into() };
+        let statement = if has_history { sql::on_history(self.statement) } else { self.statement.into() };
         let query = Query::new(self.selection.what, statement, parameters).writing();
         if self.statement == sql::operate::PURGE { query.deleting() } else { query }
     }

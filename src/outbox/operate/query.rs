@@ -94,7 +94,7 @@ impl Query {
     }
 }
 
-/// Reads `rows` in the given order. A row with an unreadable value is found by bisecting and does not stop the others;
+/// Reads the rows with the ids `rows`. A row with an unreadable value is found by bisecting and does not stop the others;
 /// `instead` returns the result to use for that row, if any.
 pub(crate) fn read_rows<T>(
     outbox: &mut Outbox,

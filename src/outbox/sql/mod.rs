@@ -60,6 +60,8 @@ pub(crate) struct Fit {
     /// True if the newest rows can be found without reading the whole table.
     pub(super) has_id_index: bool,
     pub(super) changed_rows: ChangedRows,
+    /// This replaces `changed_rows` in a statement that may change PUBLISHED rows.
+    pub(super) changed_history: ChangedRows,
     /// True if the table has the indexes that `sql/scheduled.sql` needs.
     pub(super) has_due_indexes: bool,
     /// The largest rounding error of a time in `created_at`, such as half a second for `timestamp(0)`.
@@ -76,6 +78,17 @@ pub(super) enum ChangedRows {
     Status,
 }
 
+impl ChangedRows {
+    /// Returns the beginning of the part's placeholder.
+    fn part(self) -> &'static str {
+        match self {
+            Self::Id => "{rows_by_id ",
+            Self::Ctid => "{rows_by_ctid ",
+            Self::Status => "{rows_by_status ",
+        }
+    }
+}
+
 impl Default for Fit {
     fn default() -> Self {
         Self {
@@ -84,6 +97,7 @@ impl Default for Fit {
             loose_ids: false,
             has_id_index: true,
             changed_rows: ChangedRows::Id,
+            changed_history: ChangedRows::Id,
             has_due_indexes: false,
             created_at_rounding: Duration::ZERO,
             last_retried_at_rounding: Duration::ZERO,
@@ -133,20 +147,15 @@ impl Statements {
     /// Works like [`Statements::of`], and also fills in the placeholders in `further`, which take precedence.
     pub(crate) fn with(&self, text: &str, further: &[(&str, &str)]) -> String {
         let own = self.values.iter().map(|(name, value)| (*name, value.as_str()));
-        let part = match self.fit.changed_rows {
-            ChangedRows::Id => "{rows_by_id ",
-            ChangedRows::Ctid => "{rows_by_ctid ",
-            ChangedRows::Status => "{rows_by_status ",
-        };
-        let text = with_parts(&text.replace("{changed_rows ", part));
+        let text = text.replace("{changed_rows ", self.fit.changed_rows.part());
+        let text = with_parts(&text.replace("{changed_history ", self.fit.changed_history.part()));
         filled(&text, &further.iter().copied().chain(own).collect::<Vec<_>>())
     }
 }
 
-/// Makes an UPDATE or DELETE find its rows by id, whatever the table's indexes are. That is the way to PUBLISHED rows,
-/// because no partial index has them, and a ctid would be read in every partition of the history.
-pub(super) fn by_id(statement: &str) -> String {
-    statement.replace("{changed_rows ", "{rows_by_id ")
+/// Makes an UPDATE or DELETE find its rows in the way that suits PUBLISHED ones.
+pub(super) fn on_history(statement: &str) -> String {
+    statement.replace("{changed_rows ", "{changed_history ")
 }
 
 /// Returns the statement with its shared parts filled in. Other placeholders are left as they are.

@@ -124,12 +124,12 @@ pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> Queried<Vec<Findi
             remedy,
         ));
     }
-    // The partition of unpublished events is usually empty when it is analysed, and then any index with id seems free.
-    if shape.column("id").is_some_and(Column::is_partitioned_by_status) {
+    // A partition is often empty when it is analysed, and then any index with id seems free.
+    if shape.column("id").is_some_and(Column::is_partitioned) {
         for row in client.rows(sql::table::INDEXES_WITH_LATER_ID, values![table])? {
             let name: &str = row.try_get("name")?;
             let what = format!(
-                "the index {name} can slow down a purge during a backlog: the server may take it for the primary key"
+                "the index {name} can slow down updates or a purge during a backlog: the server may take it for the primary key"
             );
             flaws.push(Finding::warning("indexes", what, drop_index(name)));
         }

@@ -88,7 +88,7 @@ pub(super) struct Column {
     /// `id`. It names an inheriting table, whose rows the unique index does not cover.
     pub(super) is_unique: bool,
     pub(super) child: Option<String>,
-    /// This is true if the column is `id`, and an index of all rows begins with it.
+    /// This is true if the column is `id`, and an index of all rows begins with it, or a unique one in each partition.
     is_first_in_index: bool,
     /// This is true if the column is `id`, and an index has it after another column.
     is_later_in_index: bool,
@@ -121,7 +121,9 @@ impl Column {
     /// Chooses, for the column `id`, the cheapest way to find unfinished rows that no other index can disturb.
     fn changed_rows(&self) -> ChangedRows {
         // If the table was empty when it was analysed, an index such as (status, id) seems as good as the primary key.
-        let has_safe_index = self.is_first_in_index && !self.is_later_in_index && self.child.is_none();
+        // Partitions by time have to take that risk, because by status they would use such an index far more often.
+        let is_undisturbed = !self.is_later_in_index || self.is_partitioned();
+        let has_safe_index = self.is_first_in_index && is_undisturbed && self.child.is_none();
         // A search by id alone would also look in the partitions of other statuses.
         if has_safe_index && !self.is_partitioned_by_status() {
             ChangedRows::Id
@@ -132,13 +134,28 @@ impl Column {
         }
     }
 
-    pub(super) fn is_partitioned_by_status(&self) -> bool {
+    /// Chooses, for the column `id`, the way to find rows that may be PUBLISHED. No partial index has those rows, and a ctid
+    /// would be read in every partition of the history.
+    fn changed_history(&self) -> ChangedRows {
+        // The primary key of such a table may be (status, id), which finds a row only if the planner sees the status.
+        if self.is_partitioned_by_status() && self.is_later_in_index {
+            ChangedRows::Status
+        } else {
+            ChangedRows::Id
+        }
+    }
+
+    pub(super) fn is_partitioned(&self) -> bool {
+        self.partition_key.is_some()
+    }
+
+    fn is_partitioned_by_status(&self) -> bool {
         self.partition_key.as_deref() == Some("LIST (status)")
     }
 
     /// Returns true, for the column `id`, if any partition or child table may hold an unfinished row.
     pub(super) fn spreads_unfinished_rows(&self) -> bool {
-        self.child.is_some() || (self.partition_key.is_some() && !self.is_partitioned_by_status())
+        self.child.is_some() || (self.is_partitioned() && !self.is_partitioned_by_status())
     }
 
     pub(super) fn is_time(&self) -> bool {
@@ -213,8 +230,9 @@ impl Shape {
             last_error_max: self.last_error_max(),
             loose_ids: id.is_some_and(Column::has_loose_ids),
             // Each partition may have an index of its own. If one lacks it, `check` says so.
-            has_id_index: id.is_some_and(|id| id.is_first_in_index || id.partition_key.is_some()),
+            has_id_index: id.is_some_and(|id| id.is_first_in_index || id.is_partitioned()),
             changed_rows: id.map_or(ChangedRows::Id, Column::changed_rows),
+            changed_history: id.map_or(ChangedRows::Id, Column::changed_history),
             has_due_indexes,
             created_at_rounding: rounding("created_at"),
             last_retried_at_rounding: rounding("last_retried_at"),

@@ -72,6 +72,44 @@ fn a_purge_or_retry_of_the_oldest_day_reads_no_other_day_for_each_event() {
     }
 }
 
+#[test]
+fn partitions_by_creation_are_searched_by_id_beside_an_index_on_status() {
+    let own_keys = "alter table event_outbox drop constraint event_outbox_pkey;
+        do $$ declare leaf regclass; begin
+            for leaf in select relid from pg_partition_tree('event_outbox') where isleaf loop
+                execute format('alter table %s add primary key (id)', leaf);
+            end loop;
+        end $$";
+    for (other_indexes, change) in [(OtherIndexes::AfterInit, own_keys), (OtherIndexes::WithId, "")] {
+        let case = Case { table: Table::PartitionedByCreation, statistics: Statistics::Idle, other_indexes };
+        let mut world = World::on(case.before_the_backlog(), Servers::shared().amqp_url());
+        world.sql(change);
+        case.add_the_backlog(&world.database);
+        let pages = index_pages_of(&mut world, &["skip", "--type", "mail", "--limit", "10"]);
+        let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
+        assert_eq!(scanned, [""; 0], "{other_indexes:?}: {pages} pages");
+    }
+}
+
+#[test]
+fn a_purge_uses_a_primary_key_that_begins_with_the_status() {
+    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+    world.sql(&format!(
+        "{} partition by list (status);
+        alter table event_outbox add primary key (status, id);
+        create table history partition of event_outbox for values in ('PUBLISHED');
+        create table rest partition of event_outbox default",
+        layout().split_once("partition by").unwrap().0
+    ));
+    init(&world.database.url);
+    world.insert_many("t", 20_000);
+    world.sql("update event_outbox set status = 'PUBLISHED', published_at = '2020-01-01'");
+    world.sql("vacuum analyze event_outbox");
+    let pages = index_pages_of(&mut world, &["purge", "--older-than", "1d", "--limit", "200"]);
+    assert_eq!(world.published(), 19_800);
+    assert!(pages < 10_000, "{pages} pages");
+}
+
 /// With a grant on some columns the relay may not read a ctid, and must still not scan the table.
 #[test]
 fn a_drain_does_not_scan_a_table_without_a_primary_key() {
@@ -206,6 +244,18 @@ fn named(database_url: &str) -> Vec<String> {
 fn pages_of_recent_days(world: &mut World) -> i64 {
     let sql = "select sum(heap_blks_read + heap_blks_hit)::bigint from pg_statio_user_tables
         where relname between 'event_outbox_day_2' and 'event_outbox_day_8'";
+    world.client.query_one(sql, &[]).unwrap().get(0)
+}
+
+/// Resets the statistics, runs a command, and returns the number of index pages that it has read.
+fn index_pages_of(world: &mut World, arguments: &[&str]) -> i64 {
+    world.wait_for_statistics();
+    world.sql("select pg_stat_force_next_flush()");
+    world.sql("select pg_stat_reset()");
+    let output = world.outboxd(arguments);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    world.wait_for_statistics();
+    let sql = "select sum(idx_blks_read + idx_blks_hit)::bigint from pg_statio_user_indexes";
     world.client.query_one(sql, &[]).unwrap().get(0)
 }
 

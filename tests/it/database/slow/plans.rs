@@ -31,7 +31,8 @@ fn no_plan_on_the_partitions_of_the_manual_depends_on_statistics_or_other_indexe
     assert_all_plans(Table::Partitioned);
 }
 
-/// Beside an index that has the id after another column, this table's updates cannot be guarded, and `check` says so.
+/// Beside an index that has the id after another column, the updates of a partition that was analysed while it was empty
+/// cannot be guarded, and `check` says so.
 #[test]
 fn no_plan_on_partitions_by_creation_depends_on_statistics_or_on_indexes_without_the_id() {
     assert_plans(
@@ -39,4 +40,5 @@ fn no_plan_on_partitions_by_creation_depends_on_statistics_or_on_indexes_without
         &[Statistics::None, Statistics::Idle, Statistics::Empty, Statistics::Backlog],
         &[OtherIndexes::None, OtherIndexes::BeforeInit, OtherIndexes::AfterInit],
     );
+    assert_plans(Table::PartitionedByCreation, &[Statistics::Idle], &[OtherIndexes::WithId]);
 }
