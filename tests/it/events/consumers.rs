@@ -245,6 +245,7 @@ mod slow {
         world.once(&[], 0);
 
         recipes::declare_dead_letter_queue(&world.broker, "billing");
+        rabbit.ctl(&["set_policy", "--priority", "1", "limits", ".*", r#"{"max-length": 1000}"#]);
         run_printed(&rabbit, "Change an existing queue");
         crash_past_the_default_limit(&world, "billing");
         reject_next(&world, "billing");
