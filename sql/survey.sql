@@ -31,9 +31,24 @@ from (
     where {is_pending}
 ) as counted
 
+-- name: times
+-- Returns an expression for an array of all times in a row. A timestamp without time zone is read both in the session's
+-- zone and as UTC, which many frameworks write whatever zone the server has.
+-- $source text: the source's quoted name
+select format('array[%s]::timestamptz[]', string_agg(
+    quote_ident(attname) || case atttypid when 'timestamp'::regtype then format(', %I at time zone %L', attname, 'UTC') else '' end,
+    ', '
+))
+from pg_attribute
+where attrelid = $source::regclass
+    and atttypid in ('timestamptz'::regtype, 'timestamp'::regtype)
+    and has_column_privilege(attrelid, attnum, 'select')
+
 -- name: late
 -- Counts the rows, among the first pending ones, that were pending already $late_after seconds ago. The result is null if
 -- none of them has a time of writing. {was_pending} is the condition `pending` with the clock set back by that time.
+-- A guess at the column for the time of writing would cause false alarms. So a row counts as written at the latest of its
+-- {times} that has passed, allowing a minute for the application's clock.
 -- Index: as in `source::list`.
 -- $late_after float8
 -- $rows_max int8
@@ -43,7 +58,11 @@ select case
 end
 from (
     select
-        coalesce(({created_at})::timestamptz, {written_at}::timestamptz) as outboxd_written_at,
+        (
+            select max(outboxd_time)
+            from unnest({times} || ({created_at})::timestamptz) as outboxd_time
+            where outboxd_time < now() + interval '1 minute'
+        ) as outboxd_written_at,
         ({was_pending}) as outboxd_was_pending
     from {source}
     where {is_pending}

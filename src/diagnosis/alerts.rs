@@ -66,8 +66,8 @@ pub(crate) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableN
     let text =
         format!("source {} has rows that have been pending for over {}", survey.name, text::age(late_after));
     let remedy = format!(
-        "is a relay running, and does its configuration have this source? If so, the relay is too slow, or a \
-         transaction has locked a row; see: {}",
+        "is a relay running, and does its configuration have this source? If so, the relay is too slow, a \
+         transaction has locked a row, or the setting time_zone is wrong; see: {}",
         shell::outboxd("status", table)
     );
     Some(alert("source_late", text, remedy))

@@ -42,7 +42,12 @@ pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Ve
     let mut findings = Vec::new();
     for survey in source::check(&mut outbox, &settings.sources, Counting::PendingAndLate(late_after))? {
         if let Some(pending) = survey.pending.filter(|_| !survey.findings.iter().any(Finding::is_error)) {
-            findings.push(Finding::ok("source", format!("source {}: {pending} pending", survey.name)));
+            let limit = if survey.late.is_none() {
+                "; their age is not known, so no alert is raised if they are late"
+            } else {
+                ""
+            };
+            findings.push(Finding::ok("source", format!("source {}: {pending} pending{limit}", survey.name)));
         }
         findings.extend(grouped(&survey.findings));
         // An alert is only a warning here, because it does not show that the set-up is wrong.

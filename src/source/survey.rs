@@ -22,7 +22,7 @@ use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, Values, claim_values, inspect, seconds, survey, values};
+use crate::outbox::sql::{Run, claim_values, inspect, seconds, survey, values};
 
 /// A survey examines this many of each table's first pending rows. That is enough to find stuck rows, because they stay
 /// at the front while other rows are moved.
@@ -245,13 +245,7 @@ impl Survey {
             findings.as_ref().map_or(table.found.has_row_security, |all| all.iter().any(Finding::is_error));
         // The pending rows are counted even if an expression has failed, because that is when they pile up.
         if let Counting::Pending | Counting::PendingAndLate(_) = counting {
-            let counted = count(
-                pooled,
-                &table,
-                survey::COUNT,
-                Vec::new(),
-                values![unlistable = held.unlistable.clone()],
-            )?;
+            let counted = count_pending(pooled, &table, held.unlistable.clone())?;
             let oldest = counted.try_get::<_, Option<f64>>("oldest")?;
             self.pending = (!is_hidden).then_some(counted.try_get::<_, i64>("pending")?.unsigned_abs());
             self.oldest = oldest.map(|it| Duration::try_from_secs_f64(it).unwrap_or_default());
@@ -273,36 +267,45 @@ impl Survey {
     }
 }
 
+fn count_pending(
+    pooled: &mut PooledSession,
+    table: &SourceTable,
+    unlistable: Vec<String>,
+) -> Tried<postgres::Row> {
+    with_created_at(pooled, table, move |client, table, created_at| {
+        let names = values![order_by = table.expression("order_by")].or(&table.names());
+        let written_at: String = client.value(survey::WRITTEN_AT, names)?;
+        let sql = table.sql_with(survey::COUNT, &[("written_at", &written_at), ("created_at", created_at)]);
+        Ok(client.row(&sql, values![unlistable])?)
+    })
+}
+
 fn count_late(
     pooled: &mut PooledSession,
     table: &SourceTable,
     unlistable: Vec<String>,
     after: Duration,
 ) -> Tried<Option<u64>> {
-    let was_pending = vec![("was_pending", earlier(&table.expression("pending"), after))];
-    let values = values![unlistable, late_after = seconds(after), rows_max = LATE_MAX];
-    let late: Option<i64> = count(pooled, table, survey::LATE, was_pending, values)?.try_get(0)?;
-    Ok(late.map(i64::unsigned_abs))
+    with_created_at(pooled, table, move |client, table, created_at| {
+        let times: String = client.value(survey::TIMES, table.names())?;
+        let was_pending = earlier(&table.expression("pending"), after);
+        let further = [("times", &*times), ("created_at", created_at), ("was_pending", &was_pending)];
+        let values = values![unlistable, late_after = seconds(after), rows_max = LATE_MAX];
+        let late: Option<i64> = client.value(&table.sql_with(survey::LATE, &further), values)?;
+        Ok(late.map(i64::unsigned_abs))
+    })
 }
 
-/// Runs a statement that counts pending rows by their age, with the `further` placeholders. If the source's setting
-/// `created_at` fails on a row, the statement is repeated with only the table's own column for the age.
-fn count(
+/// Runs `count` with the SQL of the source's setting `created_at`. If that fails on a row, `count` is repeated with null,
+/// which leaves the table's own columns for a row's age.
+fn with_created_at<T: Send + 'static>(
     pooled: &mut PooledSession,
     table: &SourceTable,
-    statement: &'static str,
-    further: Vec<(&'static str, String)>,
-    values: Values<'static>,
-) -> Tried<postgres::Row> {
+    count: impl FnOnce(&mut Client, &SourceTable, &str) -> Tried<T> + Clone + Send + 'static,
+) -> Tried<T> {
     let mut run = |created_at: String| {
-        let (further, values) = (further.clone(), values.clone());
-        table.transact(pooled, Access::Scan, move |client, table| {
-            let names = values![order_by = table.expression("order_by")].or(&table.names());
-            let written_at: String = client.value(survey::WRITTEN_AT, names)?;
-            let mut placeholders = vec![("written_at", &*written_at), ("created_at", &created_at)];
-            placeholders.extend(further.iter().map(|(name, sql)| (*name, sql.as_str())));
-            Ok(client.row(&table.sql_with(statement, &placeholders), values)?)
-        })
+        let count = count.clone();
+        table.transact(pooled, Access::Scan, move |client, table| count(client, table, &created_at))
     };
     run(table.expression("created_at")).or_else(|_| run("null".into()))
 }

@@ -79,6 +79,30 @@ fn the_late_rows_of_a_table_without_a_time_of_writing_are_not_known() {
     world.sql("alter table mails drop created_at; insert into mails default values");
     assert_quiet(&world, &[]);
     assert_eq!(status_of_source(&world)["late"], json!(null));
+    let check = || world.outboxd(&["check", "--config", world.config_path()]).stdout;
+    assert!(check().contains("1 pending; their age is not known"));
+    world.database.connect().batch_execute("update mails set send_at = now()").unwrap();
+    assert!(check().contains("1 pending\n"));
+}
+
+#[test]
+fn a_row_is_as_old_as_the_latest_of_its_times_that_has_passed() {
+    for column in [
+        "timestamptz default now()",
+        "timestamp default now()",
+        "timestamp default (now() at time zone 'UTC')",
+    ] {
+        let mut world = with_source("not is_sent");
+        world.sql(&format!(
+            "alter database {} set timezone = 'Asia/Tokyo'; set timezone = 'Asia/Tokyo';
+             alter table mails add \"Changed\" {column};
+             insert into mails (send_at) values (now() + interval '1 day')",
+            world.database.name
+        ));
+        assert_quiet(&world, &[]);
+        world.sql(r#"update mails set "Changed" = "Changed" - interval '1 hour'"#);
+        assert_alerts(&world, &[], 75, &["source_late"]);
+    }
 }
 
 #[test]

@@ -90,6 +90,7 @@ const SAMPLES: Texts = &[
     ("source.source", "event_outbox"),
     ("source.source_oid", "1"),
     ("source.template", "'%I'"),
+    ("source.times", "array[created_at]"),
     ("source.violated", "null"),
     ("source.was_pending", "true"),
     ("source.with_assigned", "1 as fail_count"),
