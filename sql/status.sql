@@ -277,12 +277,16 @@ blocked as materialized (
         -- A FAILED event is not reported if it is merely waiting for the due time that `outboxd retry` gave it. Such an
         -- event has the state 'scheduled' and a last_error.
         when head.status = 'FAILED' then head.state = 'backing_off' or not head.has_error
-        -- A scheduled event holds back only the events that are not scheduled for later themselves.
+        -- A scheduled event holds back only the events that are not scheduled for later themselves. A key may have
+        -- thousands of reminders, so only its first and its last few events are read.
         else (
             select true
-            from unfinished
-            where key between head.key and head.key and id > head.id and state <> 'scheduled'
-            order by key, id
+            from (
+                (select state from unfinished where key between head.key and head.key order by key, id offset 1 limit 4)
+                union all
+                (select state from unfinished where key between head.key and head.key and id > head.id order by key desc, id desc limit 4)
+            ) as behind
+            where state <> 'scheduled'
             limit 1
         )
     end

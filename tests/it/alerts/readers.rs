@@ -64,3 +64,17 @@ fn status_and_check_warn_of_events_that_have_long_outlived_the_retention() {
     world.configure("exchange = 'amq.topic'");
     assert_eq!(says(&world), [false, false]);
 }
+
+#[test]
+fn the_search_for_blocked_keys_reads_only_the_ends_of_a_long_series_of_reminders() {
+    let mut world = World::new();
+    write(&mut world, 5000, "ordering_key, available_at", "'k', now() + interval '1 day'");
+    assert!(!printed(&world, "status").contains("blocked keys"));
+    world.wait_for_statistics();
+    let sql = "select idx_tup_read from pg_stat_user_indexes where indexrelname = 'event_outbox_keys'";
+    let entries: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+    assert!((1..1000).contains(&entries), "{entries} entries");
+
+    write(&mut world, 1, "ordering_key", "'k'");
+    assert!(printed(&world, "status").contains("blocked keys 1"));
+}
