@@ -107,7 +107,7 @@ fn look_at_database(config: &Settings, is_broker_usable: bool, counts_history: b
     let sources = diagnosis::sources::survey(&mut outbox, Counting::PendingAndLate(late_after));
     let alerts = AlertFacts::read(&mut outbox).map(|facts| {
         let late = |survey| alerts::of_late_rows(survey, late_after, &config.database.table);
-        let mut all = alerts::of_events(&facts, late_after, config);
+        let mut all = alerts::of_events(&facts.corrected_by(&sample), late_after, config);
         all.extend(sources.iter().flatten().filter_map(late));
         all
     });

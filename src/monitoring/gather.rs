@@ -97,7 +97,11 @@ impl Figures {
     fn add_alerts(&mut self, outbox: &mut Outbox) -> Option<String> {
         let (settings, facts) = (outbox.config.clone(), AlertFacts::read(outbox));
         let problem = facts.as_ref().err().map(ToString::to_string);
-        let facts = AlertFacts { dead: self.unfinished.dead, more_dead: false, ..facts.unwrap_or_default() };
+        let mut facts =
+            AlertFacts { dead: self.unfinished.dead, more_dead: false, ..facts.unwrap_or_default() };
+        if let Some(sample) = &self.sample {
+            facts = facts.corrected_by(sample);
+        }
         let (late_after, table) = (alerts::usually_late_after(&settings), &settings.database.table);
         self.alerts.extend(alerts::of_hidden_rows(&facts, table));
         self.alerts.extend(alerts::of_events(&facts, late_after, &settings));

@@ -1,7 +1,7 @@
 //! Reads the facts about the outbox from which `diagnosis::alerts` judges it. This file only reads, and each query reads
 //! a limited number of rows.
 
-use super::backlog::{DUE_MIN, Wait, heads_due_for};
+use super::backlog::{BacklogSample, DUE_MIN, Wait, heads_due_for};
 use super::query::{Fields, Query};
 use crate::error::Result;
 use crate::error::finding::Finding;
@@ -61,6 +61,15 @@ impl AlertFacts {
         facts.strays = outbox.strays(history_rows, SAMPLE_ROWS)?;
         facts.read_waits(outbox, history_rows)?;
         Ok(facts)
+    }
+
+    /// Corrects these facts by a look at the whole backlog, which searches further back for the time at which a key was
+    /// released.
+    pub(crate) fn corrected_by(mut self, sample: &BacklogSample) -> Self {
+        if let Some(due) = self.due.as_mut().filter(|_| !sample.more) {
+            due.time = due.time.min(sample.backlog.oldest_due.unwrap_or_default());
+        }
+        self
     }
 
     fn read_waits(&mut self, outbox: &mut Outbox, history_rows: i64) -> Result<()> {
