@@ -197,8 +197,14 @@ groups:
           description: "A table or column is gone, or a privilege. The rows stay pending. See: outboxd check"
 
       # The relay itself allows a row five minutes and two intervals. With cron, set `interval` to the time between two runs.
+      # An older relay has no count of late rows, and is judged by the age of its oldest pending row.
       - alert: OutboxdSourceLagging
-        expr: outboxd_source_late_rows > 0
+        expr: >-
+          outboxd_source_late_rows > 0
+          or (
+            outboxd_source_oldest_pending_age_seconds > ignoring (source) group_left () (300 + 2 * outboxd_interval_seconds)
+            or (outboxd_source_oldest_pending_age_seconds > 300 unless ignoring (source) outboxd_interval_seconds)
+          ) unless outboxd_source_late_rows
         for: 5m
         labels:
           severity: page

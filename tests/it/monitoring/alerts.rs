@@ -65,6 +65,7 @@ mod slow {
             ("OutboxdNoSuccess", "outboxd_last_success_timestamp_seconds", "0+0x300"),
             ("OutboxdLagging", "outboxd_oldest_due_age_seconds", "0+60x300"),
             ("OutboxdRefused", "outboxd_oldest_refused_age_seconds", "0+60x300"),
+            ("OutboxdSourceLagging", "'outboxd_source_oldest_pending_age_seconds{source=\"a\"}'", "0+60x300"),
         ];
         let mut text = format!("rule_files: [{ALERTS}]\nevaluation_interval: 1m\ntests:\n");
         for (alert, name, values) in series {
