@@ -1,5 +1,7 @@
 //! `outboxd alerts`: prints a line for each problem that needs a person now, and nothing if there is none.
 
+use std::io::{self, IsTerminal};
+
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
@@ -39,7 +41,11 @@ pub(super) fn command() -> Command {
 }
 
 /// Prints the alerts. A server that could not be looked at decides the exit code.
-pub(super) fn alerts(config: &Settings, matches: &ArgMatches) -> Exit {
+pub(super) fn alerts(config: &Settings, matches: &ArgMatches, ignored_file: Option<Finding>) -> Exit {
+    // Only a person gets this warning, because cron would mail it each minute.
+    if let Some(warning) = ignored_file.filter(|_| io::stderr().is_terminal()) {
+        print::error(warning);
+    }
     let wait_max = matches.get_one(MAX_WAIT).copied().unwrap_or(WAIT_MAX);
     let Verdict { alerts, failures } = Verdict::of(config, wait_max);
     if matches.get_flag("json") {

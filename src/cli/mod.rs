@@ -128,7 +128,7 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
             ignored_file.inspect(|it| it.log());
             status::status(config, has("json"), !has("no-history"))
         }),
-        "alerts" => config().map(|(config, _)| alerts::alerts(&config, matches)),
+        "alerts" => config().map(|(config, ignored_file)| alerts::alerts(&config, matches, ignored_file)),
         _ => operate::perform(name, matches, environment),
     };
     done.unwrap_or_else(|problems: Problems| {

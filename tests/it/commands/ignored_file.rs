@@ -2,7 +2,7 @@
 
 use super::Folder;
 use crate::harness::{Proc, unique};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, start_shell};
 
 const WARNING: &str = "outboxd.toml in the current folder is not read";
 
@@ -25,6 +25,9 @@ fn commands_warn_that_outboxd_toml_in_the_current_folder_is_not_read() {
         assert_eq!(warnings(arguments, &world.env()), 1, "{arguments}");
     }
     assert_eq!(warnings("alerts", &world.env()), 0, "cron mails every line");
+    let line = format!("cd {} && outboxd alerts", outboxd::shell::word(&folder.path("")));
+    let on_terminal = start_shell("script", &["-qec", &line, "/dev/null"], &world.env()).wait(DEADLINE);
+    assert!(on_terminal.stdout.contains(WARNING), "{on_terminal:?}");
     assert_eq!(warnings("list", &[]), 1, "the file may hold the missing URL");
     assert_eq!(warnings("config --config outboxd.toml", &world.env()), 0);
     assert_eq!(warnings("config", &[("OUTBOXD_CONFIG", &file)]), 0);
