@@ -71,7 +71,8 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
 /// Returns a warning if finished events are much older than the retention. A purge that runs each night causes none.
 /// An error of the query is ignored, because the caller's other queries report its cause.
 pub(crate) fn outlived_retention(outbox: &mut Outbox, settings: &Settings) -> Option<Finding> {
-    let retention = settings.retention?;
+    // With a retention of 0s, `once` deletes what it publishes, so the table does not grow.
+    let retention = settings.retention.filter(|_| !settings.deletes_confirmed())?;
     let age = retention.saturating_add(retention.max(2 * DAY));
     has_finished_before(outbox, age).ok().filter(|has_old| *has_old)?;
     let text = format!(

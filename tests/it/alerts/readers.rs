@@ -92,3 +92,13 @@ fn status_and_check_do_not_call_a_key_late_that_was_just_released_on_a_busy_tabl
     world.sql("update event_outbox set available_at = null where id = 1");
     assert_eq!(call_it_late(&world), [true, true]);
 }
+
+#[test]
+fn an_old_expired_event_causes_no_warning_if_published_events_are_deleted_at_once() {
+    let mut world = World::new();
+    write(&mut world, 1, "status, created_at, available_at", "'EXPIRED', '2020-01-01', '2020-01-01'");
+    for (retention, warns) in [("0s", false), ("1d", true)] {
+        world.configure(&format!("retention = '{retention}'"));
+        assert_eq!(printed(&world, "status").contains("purge --older-than"), warns, "{retention}");
+    }
+}
