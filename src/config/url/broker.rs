@@ -328,8 +328,11 @@ mod tests {
             "amqp://u:secret%ff@h",
             "amqp://u:secret@h:99999",
             "amqp://u:secret@h?cacertfile=secret",
+            "amqp://u:secret@h?verify=verify_peer",
             "amqps://u:secret@h?verify=secret",
+            "amqps://u:secret@h?server_name_indication=disable",
             "amqps://u:secret@h?certfile=secret",
+            "amqps://h?cacertfile=u:secret@h",
             "amqps://u:secret@h?auth_mechanism=secret",
             "amqps://u:secret@h?auth_mechanism=external",
         ] {

@@ -1,11 +1,15 @@
 //! TLS to the database. Each `sslmode` behaves as in libpq, and errors are readable and contain no secret.
 
+use std::io::{Read, Write};
+use std::net::TcpListener;
 use std::path::Path;
 use std::sync::LazyLock;
 
 use super::amqp_url;
-use crate::harness::{Certificates, Identity, Output, Postgres, PostgresOptions, Proc, Servers};
-use crate::world::{DEADLINE, OUTBOXD, init, servers_env};
+use crate::harness::{
+    Certificates, Identity, Output, Postgres, PostgresOptions, Proc, Servers, free_port, wait_until,
+};
+use crate::world::{DEADLINE, OUTBOXD, database_env, init, servers_env};
 
 /// A password that must not appear in any output.
 const PASSWORD: &str = "s3cr3t-marker";
@@ -232,5 +236,55 @@ fn every_authority_of_a_bundle_is_trusted() {
     for text in [format!("{ours}{other}"), format!("# old\n{other}\n# new\n{ours}").replace('\n', "\r\n")] {
         std::fs::write(&bundle, text).unwrap();
         right().enqueue("app", "localhost", &format!("sslmode=verify-full&{}", trusting(&bundle)), 0);
+    }
+}
+
+/// `SSL_CERT_FILE` makes the test CA one of the system's authorities.
+#[test]
+fn the_systems_authorities_are_not_trusted_if_the_url_names_a_ca() {
+    let certificates = Certificates::make();
+    for (root, code) in [("sslrootcert=system".into(), 0), (trusting(certificates.other_ca()), 78)] {
+        let url = format!("{}?sslmode=verify-full&{root}", right().server.url(&right().database));
+        let environment = [("DATABASE_URL", &*url), ("SSL_CERT_FILE", certificates.ca().to_str().unwrap())];
+        let output = Proc::run(OUTBOXD, &["enqueue", "x"], &environment, DEADLINE);
+        assert_eq!(output.code, Some(code), "{root}: {output:?}");
+    }
+}
+
+#[test]
+fn a_missing_client_certificate_is_reported_even_if_the_server_offers_no_tls() {
+    let plain = Servers::shared().database_from("outbox", init);
+    let output = enqueue(&format!("{}?sslcert=/nowhere/c&sslkey=/nowhere/k", plain.url), 78);
+    assert!(output.stderr.contains("sslcert /nowhere/c: No such file"), "{output:?}");
+}
+
+#[test]
+fn a_unix_socket_in_a_list_of_hosts_is_used_without_tls() {
+    let Secured { server, database } = right();
+    let (folder, port, closed) = (server.folder().display(), server.port(), free_port());
+    let hosts = format!("host={folder},127.0.0.1 port={port},{closed}");
+    enqueue(&format!("{hosts} user=postgres dbname={database} sslmode=require"), 0);
+}
+
+/// PostgreSQL requires the protocol's name with `sslnegotiation=direct`.
+#[test]
+fn the_tls_handshake_names_the_protocol_and_names_the_host_unless_sslsni_is_off() {
+    for (sslsni, names_host) in [(1, true), (0, false)] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        listener.set_nonblocking(true).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let url = format!("postgres://app@localhost:{port}/app?hostaddr=127.0.0.1&sslsni={sslsni}");
+        let _client = Proc::spawn(OUTBOXD, &["enqueue", "x"], &database_env(&url));
+        let (mut socket, _) = wait_until("the client connects", DEADLINE, || listener.accept().ok());
+
+        // The client asks for TLS with eight bytes. The header of its first TLS record ends with the record's length.
+        socket.read_exact(&mut [0; 8]).unwrap();
+        socket.write_all(b"S").unwrap();
+        let mut header = [0; 5];
+        socket.read_exact(&mut header).unwrap();
+        let mut hello = vec![0; u16::from_be_bytes([header[3], header[4]]).into()];
+        socket.read_exact(&mut hello).unwrap();
+        let hello = String::from_utf8_lossy(&hello);
+        assert_eq!((hello.contains("postgresql"), hello.contains("localhost")), (true, names_host));
     }
 }
