@@ -80,6 +80,7 @@ mod tests {
             ("--database-url postgres://u:1/secret@db", "list", " --database-url URL"),
             ("--database-url postgres://db/app?password=secret", "list", " --database-url URL"),
             ("--database-url postgres://db/app;pwd=secret", "list", " --database-url URL"),
+            ("--time-zone postgres://u:secret@db", "list", " --time-zone ZONE"),
             ("--config Cargo.toml", "list", concat!(" --config ", env!("CARGO_MANIFEST_DIR"), "/Cargo.toml")),
         ] {
             let matches = program.clone().get_matches_from(format!("outboxd run {line}").split(' '));

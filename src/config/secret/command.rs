@@ -240,4 +240,14 @@ mod tests {
             assert_eq!(open(), other.join().unwrap());
         });
     }
+
+    #[test]
+    fn the_previous_password_is_hidden_in_the_stderr_of_a_later_run() {
+        let mut command = PasswordCommand::new("echo hunter2".into(), String::new());
+        ask(&command, Server::Broker, None);
+        command.script = "echo hunter2 has expired >&2; exit 1".into();
+        let deadline = Instant::now() + Duration::from_secs(60);
+        let error = command.password(Server::Broker, None, deadline).err().unwrap();
+        assert!(error.to_string().contains("(hidden) has expired"), "{error}");
+    }
 }

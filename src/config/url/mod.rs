@@ -59,3 +59,16 @@ pub(crate) fn describe_parameter(name: &str, index: usize, may_be_password: bool
         index + 1
     )
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_a_login_or_a_named_password_may_be_a_secret() {
+        for text in ["https://host/token", r#"{"Password": "x"}"#, "user:x@host", "host=h pwd=x"] {
+            assert!(may_be_secret(text), "{text}");
+        }
+        assert!(!may_be_secret("/run/secrets/password"));
+    }
+}

@@ -55,3 +55,23 @@ fn config_lists_invalid_settings_without_printing_secrets_or_control_characters(
         assert!(!output.stdout.contains('\u{1b}') && output.stderr.contains("OUTBOXD_WORKERS"), "{output:?}");
     }
 }
+
+#[test]
+fn config_hides_a_login_in_the_headers_of_a_route_and_the_value_of_an_unknown_source_key() {
+    let folder = Folder::new();
+    for text in [
+        format!("[[route]]\nevent_type = '*'\nheaders = {{ from = 'https://app:{PASSWORD}@shop' }}"),
+        format!("[[source]]\ntable = 'mails'\ntoken = '{PASSWORD}'"),
+    ] {
+        let output = ends(78, &["config", "--config", &folder.write("o.toml", &text)], &[]);
+        assert!(output.stdout.contains("(hidden)"), "{output:?}");
+    }
+}
+
+#[test]
+fn a_url_that_is_given_in_place_of_a_path_is_hidden() {
+    for variable in ["OUTBOXD_CONFIG", "DATABASE_URL_FILE"] {
+        let output = ends(78, &["config"], &[(variable, &no_database())]);
+        assert!(output.stderr.contains("(hidden)"), "{output:?}");
+    }
+}
