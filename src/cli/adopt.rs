@@ -166,3 +166,16 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, outbox, outbo
         "if the dry run shows the same message as your poller sends, stop the poller, and start: outboxd run --config outboxd.toml",
     );
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_entry_is_valid_toml_whatever_quotes_its_text_has() {
+        for text in [r#""Sent""#, r#""State" = 'new'"#, "\"a\nb\\\""] {
+            let parsed: toml::Table = entry("pending", text).parse().unwrap();
+            assert_eq!(parsed["pending"].as_str(), Some(text));
+        }
+    }
+}

@@ -230,3 +230,24 @@ pub(crate) fn listen(addr: SocketAddr, name: &str) -> io::Result<TcpListener> {
     }
     Ok(listener)
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_reason_for_unreadiness_is_escaped_so_that_it_stays_one_line() {
+        let numbers = Numbers { trouble: Some("a\nb".into()), ..Numbers::new() };
+        let numbers = SharedNumbers(Arc::new(Mutex::new(numbers)));
+        let observer = Arc::new(Observer {
+            numbers: numbers.clone(),
+            count_again: crossbeam_channel::bounded(1).0,
+            _threads: Arc::new(Threads { gathering: Stop::new(), servers: Mutex::default() }),
+        });
+        let settings =
+            crate::Settings::builder("postgres://127.0.0.1/app", "amqp://127.0.0.1").build().unwrap();
+        let view =
+            View { numbers, deployment: Deployment::of(&settings), observer: Arc::downgrade(&observer) };
+        assert_eq!(view.readiness(), Err(r"the last poll failed: a\nb".into()));
+    }
+}

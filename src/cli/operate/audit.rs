@@ -280,3 +280,16 @@ fn write_metrics(path: &Path, consumer: &str, audited: Option<&Audited>) -> std:
     });
     file::write(path, &families.collect::<String>())
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_consumers_name_is_escaped_in_the_metrics_file() {
+        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
+        write_metrics(&path, "a\"b\\c\nd", None).unwrap();
+        let text = std::fs::read_to_string(&path).unwrap();
+        assert!(text.contains(r#"outboxd_audit_success{consumer="a\"b\\c\nd"} 0"#), "{text}");
+    }
+}

@@ -158,3 +158,21 @@ fn holder(row: &Row) -> std::result::Result<SnapshotHolder, postgres::Error> {
     let snapshot = from_row!(row => OldSnapshot { kind, name, application, state; age, transactions });
     Ok(from_row!(row => SnapshotHolder { is_certain, is_own; snapshot }))
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_quote_in_the_name_of_a_prepared_transaction_is_doubled_in_the_remedy() {
+        let snapshot = OldSnapshot {
+            kind: "prepared transaction".into(),
+            name: "it's".into(),
+            application: None,
+            age: None,
+            transactions: 1,
+            state: None,
+        };
+        assert!(snapshot.remedy().ends_with(" 'it''s'"), "{}", snapshot.remedy());
+    }
+}

@@ -140,4 +140,9 @@ mod tests {
             assert_eq!(dollar_quote("do", &table(name)), expected, "{name}");
         }
     }
+
+    #[test]
+    fn backslashes_and_quotes_are_doubled_in_a_string_constant() {
+        assert_eq!(literal(r"a\'b"), r"E'a\\''b'");
+    }
 }

@@ -25,6 +25,21 @@ fn a_payload_is_escaped_for_a_terminal_and_not_for_a_pipe() {
     }
 }
 
+/// U+009B begins a terminal's control sequence, and JSON does not require it to be escaped.
+#[test]
+fn the_commands_escape_control_characters_in_the_texts_of_an_event() {
+    let mut world = World::new();
+    for status in ["DEAD", "WAITING"] {
+        let values = format!("'{status}', 'key\u{9b}', 'error\u{9b}'");
+        world.insert_with("type\u{9b}", "{}", "status, ordering_key, last_error", &values);
+    }
+    world.insert("type\u{9b}", "{}");
+    for line in ["list", "show 1", "status", "once --dry-run", "once --dry-run --json"] {
+        let shown = world.outboxd(&Vec::from_iter(line.split(' '))).stdout;
+        assert!(shown.contains("type\\u") && !shown.contains('\u{9b}'), "{line}: {shown:?}");
+    }
+}
+
 /// These tests run a dozen commands on each of two tables.
 mod slow {
     use super::*;
