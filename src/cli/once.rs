@@ -260,4 +260,19 @@ mod tests {
              database session"
         );
     }
+
+    #[test]
+    fn a_run_exits_with_0_only_if_it_has_ended_and_leaves_no_work() {
+        let ended = || RunSummary { ended: true, ..RunSummary::default() };
+        for (run, exit) in [
+            (ended(), Exit::Done),
+            (RunSummary { at_bound: true, drained: true, ..ended() }, Exit::Done),
+            (RunSummary { at_bound: true, ..ended() }, Exit::Incomplete),
+            (RunSummary { stopped: true, ..ended() }, Exit::Incomplete),
+            (RunSummary { has_stuck_rows: true, ..ended() }, Exit::Incomplete),
+            (RunSummary::default(), Exit::Unavailable),
+        ] {
+            assert_eq!(run.result(Duration::ZERO).1, exit);
+        }
+    }
 }

@@ -143,6 +143,13 @@ fn an_unwritable_stdout_exits_with_74_after_the_work_is_done() {
 }
 
 #[test]
+fn an_unwritable_stdout_does_not_replace_the_exit_code_of_a_failure() {
+    let output = shell(&World::new(), "once --json --table missing >/dev/full");
+    assert_eq!(output.code, Some(78), "{output:?}");
+    assert!(output.stderr.contains("standard output could not be written"), "{output:?}");
+}
+
+#[test]
 fn a_pipe_that_its_reader_closes_early_is_not_an_error() {
     let mut world = World::new();
     world.insert_many("x", 2000);

@@ -170,3 +170,11 @@ fn the_relay_exits_if_metrics_addr_is_unusable_and_warns_if_it_is_public() {
     let mut open = isolated("0.0.0.0:0");
     open.wait_for_line("is open to others", DEADLINE);
 }
+
+/// In namespaces of its own the relay is not root, and the ports below 1024 are reserved for root.
+#[test]
+fn the_relay_exits_with_77_if_it_may_not_listen_on_the_port_of_metrics_addr() {
+    let arguments = ["--user", "--net", OUTBOXD, "run", "--metrics-addr", "127.0.0.1:80"];
+    let output = Proc::run("unshare", &arguments, &World::new().env(), DEADLINE);
+    assert!(output.code == Some(77) && output.stderr.contains("use a port above 1023"), "{output:?}");
+}

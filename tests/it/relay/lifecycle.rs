@@ -147,6 +147,24 @@ fn a_second_signal_makes_the_relay_exit_at_once() {
     }
 }
 
+#[test]
+fn a_relay_that_cannot_stop_within_its_grace_exits_with_75() {
+    let mut world = World::new();
+    let (queue, proxy) = (world.queue(), world.proxy_database());
+    world.insert(&queue, "{}");
+    let mut relay = world.start(&["--interval", "100ms", "--grace", "1s"]);
+    // Before the first event is published, the hold would catch the relay's write probe.
+    world.wait_for_published_by(&relay, 1);
+    world.hold_settles();
+    world.insert(&queue, "{}");
+    world.wait_for_held_settle();
+    // The stall keeps the server's statement timeout from ending the settle.
+    proxy.stall(Direction::ToClient);
+    relay.signal("TERM");
+    let ended = relay.wait(DEADLINE);
+    assert!(ended.code == Some(75) && ended.stderr.contains("exiting now"), "{ended:?}");
+}
+
 /// PostgreSQL unlocks the rows of the killed relay's claims.
 #[test]
 fn sigkill_during_a_drain_loses_nothing_and_duplicates_only_claimed_events() {
