@@ -137,4 +137,34 @@ mod tests {
         numbers.broker.state = ServerState::Blocked("low on memory".into());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the broker blocks publishers (low on memory)"));
     }
+
+    #[test]
+    fn the_alerts_of_stale_figures_are_not_shown() {
+        let shown = |age_s| {
+            let figures = crate::monitoring::Figures {
+                at: SystemTime::now(),
+                looked: Instant::now().checked_sub(Duration::from_secs(age_s)).unwrap(),
+                unfinished: crate::outbox::Unfinished { waiting: 0, failed: 0, dead: 1 },
+                sample: None,
+                blocked: None,
+                sources: Vec::new(),
+                snapshots: None,
+                alerts: vec![Finding::warning(alerts::DEAD, "an event is dead", "retry the event")],
+            };
+            let numbers = Numbers { figures: Some(figures), ..Numbers::new() };
+            findings(&numbers, &TableName::parse("t").unwrap()).len()
+        };
+        assert_eq!([0, 601].map(shown), [1, 0]);
+    }
+
+    #[test]
+    fn a_failed_read_of_the_backlog_is_shown_unless_the_database_is_down() {
+        let mut numbers = Numbers { not_gathered: Some("timeout".into()), ..Numbers::new() };
+        let table = TableName::parse("t").unwrap();
+        let texts =
+            |numbers: &Numbers| Vec::from_iter(findings(numbers, &table).into_iter().map(|it| it.text));
+        assert_eq!(texts(&numbers), ["a part of the backlog could not be read: timeout"]);
+        numbers.database.state = ServerState::Unusable("no database".into());
+        assert_eq!(texts(&numbers), ["the database is not usable: no database"]);
+    }
 }

@@ -127,6 +127,7 @@ fn a_metric_with_an_unknown_or_stale_value_has_no_sample() {
     let long_ago = Instant::now().checked_sub(Duration::from_secs(601)).unwrap();
     numbers.figures = Some(Figures { looked: long_ago, ..figures() });
     assert!(!text(&numbers).contains("\noutboxd_events{"));
+    assert!(!text(&numbers).contains("\noutboxd_source_pending_rows{"));
 }
 
 #[test]
@@ -143,5 +144,15 @@ fn every_metric_that_the_manual_names_exists() {
     assert!(names.len() >= 10, "{names:?}");
     for name in names {
         assert!(run().contains(&format!("# HELP {name} ")), "{name}");
+    }
+}
+
+#[test]
+fn a_database_that_answers_is_not_up_while_its_table_is_unusable() {
+    let mut numbers = Numbers::new();
+    numbers.database.state = ServerState::Usable;
+    for (is_error, up) in [(false, 1), (true, 0)] {
+        numbers.findings.insert("table", vec![Finding::warning("table", "flaw", "fix").fatal_if(is_error)]);
+        assert!(of_run(&numbers, &[]).contains(&format!("\noutboxd_up{{server=\"database\"}} {up}\n")));
     }
 }

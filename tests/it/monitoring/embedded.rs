@@ -41,6 +41,7 @@ fn a_monitor_has_every_metric_that_the_alerts_need_of_a_running_relay() {
     assert!(matches!(relay.stop(DEADLINE), Stopped::Ended(_)));
     assert_eq!(monitor.health(), Err("the relay has ended".into()));
     assert_eq!(samples(&monitor.metrics())["outboxd_up{server=\"broker\"}"], 0.0);
+    assert_eq!(samples(&monitor.metrics())["outboxd_up{server=\"database\"}"], 0.0);
 }
 
 #[test]

@@ -89,6 +89,18 @@ fn a_failed_run_of_once_keeps_the_last_success_time_in_the_metrics_file() {
 }
 
 #[test]
+fn a_run_of_once_with_an_unusable_source_is_no_success_in_the_metrics_file() {
+    let (world, folder) = (World::new(), Folder::new());
+    world.configure(
+        "[[source]]\ntable = 'missing'\npending = 'true'\ndone = 'delete'\norder_by = 'id'\n\
+         event_type = 'type'\npayload = 'body'",
+    );
+    world.once(&["--metrics-file", folder.file().to_str().unwrap()], 78);
+    let found = read(&folder.file());
+    assert_eq!((found["outboxd_last_run_success"], found["outboxd_last_run_exit_code"]), (0.0, 78.0));
+}
+
+#[test]
 fn an_unwritable_metrics_file_is_logged_and_does_not_fail_the_run() {
     let mut world = World::new();
     let queue = world.queue();
