@@ -1,6 +1,7 @@
 //! `outboxd alerts`. Each test has a healthy state, in which the command must print nothing, beside the mishap.
 
 mod events;
+mod odd;
 mod readers;
 mod recipe;
 mod servers;
