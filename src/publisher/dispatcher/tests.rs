@@ -85,7 +85,6 @@ fn on_a_healthy_connection_only_the_messages_that_the_broker_rejects_fail() {
 #[test]
 fn a_new_connection_sends_only_one_job_until_the_broker_answers() {
     let mut dispatcher = Dispatcher::new();
-    let job = |id| Job::new(JobId { claim: 1, row: id }, Message::probe());
     dispatcher.accept((1..=3).map(job).collect());
     assert_eq!(dispatcher.next_job(&ExchangeCache::default()).map(|job| job.id.row), Some(1));
     assert!(dispatcher.next_job(&ExchangeCache::default()).is_none());
@@ -113,4 +112,71 @@ fn a_channel_error_is_attributed_to_an_exchange_only_if_it_is_missing_or_not_wri
     }
     let text = "ACCESS_REFUSED - access to exchange 'amq.default' in vhost '/' refused for user 'u'";
     assert_eq!(["", "a"].map(|it| ChannelError { code: 403, text: text.into() }.is_about(it)), [true, false]);
+}
+
+fn job(row: i64) -> Job {
+    Job::new(JobId { claim: 1, row }, Message::probe())
+}
+
+/// Returns a dispatcher with one probe, which no worker has taken yet.
+fn with_probe() -> Dispatcher {
+    let mut dispatcher = Dispatcher::new();
+    dispatcher.accept(vec![job(1).into_probe(std::time::Duration::ZERO)]);
+    dispatcher
+}
+
+fn close_channel(dispatcher: &mut Dispatcher, in_flight: Job) {
+    let error = ChannelError { code: 406, text: "PRECONDITION_FAILED".into() };
+    dispatcher.resend_after_close(vec![in_flight], &error, &mut ExchangeCache::default());
+}
+
+#[track_caller]
+fn next_attempt(dispatcher: &mut Dispatcher) -> Attempt {
+    match dispatcher.next_result() {
+        Some(JobResult::Attempt(_, attempt)) => attempt,
+        other => panic!("{other:?}"),
+    }
+}
+
+#[test]
+fn an_abandoned_job_is_not_sent_again_when_its_channel_closes() {
+    let mut dispatcher = Dispatcher::new();
+    dispatcher.accept(vec![job(1)]);
+    let sent = dispatcher.next_job(&ExchangeCache::default()).unwrap();
+    dispatcher.abandon("stopping");
+    close_channel(&mut dispatcher, sent);
+    assert!(dispatcher.begin_isolated_resend().is_none() && !dispatcher.awaits_late());
+}
+
+#[test]
+fn a_probe_whose_channel_closes_is_sent_again_as_a_probe() {
+    let mut dispatcher = with_probe();
+    let sent = dispatcher.next_probe().unwrap();
+    close_channel(&mut dispatcher, sent);
+    assert!(dispatcher.next_probe().is_some_and(|probe| probe.in_doubt));
+}
+
+#[test]
+fn a_waiting_probe_is_cancelled_with_the_other_unsent_jobs() {
+    let mut dispatcher = with_probe();
+    dispatcher.cancel_unsent(Vec::new());
+    assert!(matches!(next_attempt(&mut dispatcher).outcome, Outcome::Unsent));
+}
+
+#[test]
+fn a_nacked_job_that_is_cancelled_before_its_resend_counts_as_nacked() {
+    let mut dispatcher = Dispatcher::new();
+    dispatcher.accept(vec![Job { was_nacked: true, ..job(1) }]);
+    dispatcher.cancel_unsent(Vec::new());
+    assert_eq!(next_attempt(&mut dispatcher).reason, Some(Reason::Nacked));
+}
+
+#[test]
+fn a_lost_connection_ends_a_probe_for_which_nobody_waits() {
+    let mut dispatcher = with_probe();
+    let sent = dispatcher.next_probe().unwrap();
+    dispatcher.stop_waiting_for_probe(sent.id, Attempt::unknown(&Doubt::Overdue));
+    next_attempt(&mut dispatcher);
+    dispatcher.on_connection_lost(&Doubt::NothingConfirmed);
+    assert!(matches!(dispatcher.next_result(), Some(JobResult::ProbeEnded(..))));
 }

@@ -4,6 +4,7 @@ mod confirms;
 mod connecting;
 mod declare;
 mod denied;
+mod jobs;
 mod late_confirms;
 mod outages;
 mod recovery;

@@ -1,0 +1,97 @@
+//! The outcomes of the jobs that wait for a worker when a channel or the connection ends, or when they are abandoned.
+
+use std::collections::BTreeMap;
+use std::time::Instant;
+
+use outboxd::config::Config;
+use outboxd::event::Outcome::{self, Confirmed, Refused, Unknown, Unsent};
+use outboxd::message::Message;
+use outboxd::publisher::{Job, JobId, News, Session};
+
+use crate::harness::{Direction, Proxy, wait_until};
+use crate::world::{DEADLINE, World};
+
+/// Opens a session with one worker, whose window has room for one body. That worker holds the next job unsent.
+fn open(world: &World) -> Session {
+    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap().broker;
+    (config.workers, config.window_bytes) = (1, 1);
+    let mut session = Session::open(&config).unwrap();
+    // A new connection gives its workers only one job until the broker has answered.
+    session.send(vec![Job::new(JobId { claim: 0, row: 0 }, Message::probe())]);
+    outcomes(&mut session, 1);
+    session
+}
+
+/// Returns a job that has `number` as its claim, its row and its message id.
+fn job(queue: &str, number: u8) -> Job {
+    let message = Message {
+        routing_key: queue.into(),
+        message_id: number.to_string(),
+        body: vec![0],
+        ..Message::probe()
+    };
+    Job::new(JobId { claim: number.into(), row: number.into() }, message)
+}
+
+/// Waits for `count` outcomes, and returns them in the order of their jobs.
+fn outcomes(session: &mut Session, count: usize) -> Vec<Outcome> {
+    let mut all = BTreeMap::new();
+    wait_until("each job has its outcome", DEADLINE, || {
+        if let Some(News::Outcome(id, outcome)) = session.wait(Instant::now()) {
+            all.insert(id, outcome);
+        }
+        (all.len() == count).then_some(())
+    });
+    all.into_values().collect()
+}
+
+/// Submits three jobs. The first has reached the queue, but the proxy holds its confirm back.
+fn stalled(world: &mut World, queue: &str) -> (Session, Proxy) {
+    let proxy = world.proxy_broker();
+    let mut session = open(world);
+    proxy.stall(Direction::ToClient);
+    session.send((1..=3).map(|number| job(queue, number)).collect());
+    wait_until("the first job has arrived", DEADLINE, || (world.broker.queue_len(queue) == 1).then_some(()));
+    (session, proxy)
+}
+
+#[test]
+fn the_jobs_that_wait_for_a_channel_are_sent_after_the_broker_closes_that_channel() {
+    let world = World::new();
+    let queue = world.queue();
+    for alone in [false, true] {
+        let mut session = open(&world);
+        let mut jobs = Vec::from_iter((1..=4).map(|number| job(&queue, number)));
+        jobs.iter_mut().for_each(|job| job.alone = alone);
+        // RabbitMQ closes the channel if this header is not a list.
+        jobs[1].message.headers.insert("CC".into(), "text".into());
+        session.send(jobs);
+        let all = outcomes(&mut session, 4);
+        assert!(matches!(all[..], [Confirmed(_), Refused(_), Confirmed(_), Confirmed(_)]), "{all:?}");
+    }
+}
+
+#[test]
+fn jobs_that_no_worker_has_taken_are_unsent_once_the_connection_is_lost() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let (mut session, proxy) = stalled(&mut world, &queue);
+    proxy.reset();
+    let all = outcomes(&mut session, 3);
+    // The second job is unknown if its worker is slow to exit.
+    assert!(matches!(all[..], [Unknown(_), Unsent | Unknown(_), Unsent]), "{all:?}");
+    session.send(vec![job(&queue, 4)]);
+    assert!(matches!(session.wait(Instant::now()), Some(News::Outcome(_, Unsent))));
+}
+
+#[test]
+fn a_worker_does_not_send_a_job_that_was_abandoned_while_the_worker_held_it() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let (mut session, proxy) = stalled(&mut world, &queue);
+    session.forsake("stopping");
+    proxy.heal();
+    session.send(vec![job(&queue, 4)]);
+    outcomes(&mut session, 4);
+    assert_eq!(world.arrivals(&queue), ["1", "4"]);
+}
