@@ -32,8 +32,10 @@ select
     attname = 'id' and exists (
         select
         from pg_index
-        where indrelid = attrelid and indisvalid and indkey[0] = attnum and pg_get_indexdef(indexrelid) like '% USING btree %'
-            and indpred is null
+        where indrelid = attrelid and indisvalid and indkey[0] = attnum and indpred is null
+            and pg_index_column_has_property(indexrelid, 1, 'orderable')
+        -- Without this clause, the server would test every index of the database.
+        offset 0
     ) or attname = 'id' and (
         -- Each partition may have an index of its own instead, as pg_partman's template gives it.
         select bool_and(exists (

@@ -176,3 +176,17 @@ mod slow {
         batch.recovers(EVENTS as usize);
     }
 }
+
+#[test]
+fn a_migration_of_another_table_holds_up_no_command() {
+    let mut world = World::new();
+    world.insert(&world.queue(), "{}");
+    world.sql("create table orders (id bigint primary key, status text); create index on orders (id) where status = 'new'");
+    world.sql("begin; alter table orders add note text");
+    for command in ["once", "list", "status", "alerts", "check", "init"] {
+        let output = world.outboxd(&[command]);
+        assert!(output.code == Some(0) && !output.stdout.contains("lock timeout"), "{command}: {output:?}");
+    }
+    world.sql("rollback");
+    assert_eq!(world.published(), 1);
+}
