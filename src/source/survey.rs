@@ -273,8 +273,7 @@ fn count_pending(
     unlistable: Vec<String>,
 ) -> Tried<postgres::Row> {
     with_created_at(pooled, table, move |client, table, created_at| {
-        let names = values![order_by = table.expression("order_by")].or(&table.names());
-        let written_at: String = client.value(survey::WRITTEN_AT, names)?;
+        let written_at = written_at(client, table)?;
         let sql = table.sql_with(survey::COUNT, &[("written_at", &written_at), ("created_at", created_at)]);
         Ok(client.row(&sql, values![unlistable])?)
     })
@@ -287,13 +286,23 @@ fn count_late(
     after: Duration,
 ) -> Tried<Option<u64>> {
     with_created_at(pooled, table, move |client, table, created_at| {
-        let times: String = client.value(survey::TIMES, table.names())?;
+        // If no column looks like the time of writing, the row's times may all be old dates of the business.
+        let times: String = match written_at(client, table)?.as_str() {
+            "null" => "null::timestamptz[]".into(),
+            _ => client.value(survey::TIMES, table.names())?,
+        };
         let was_pending = earlier(&table.expression("pending"), after);
         let further = [("times", &*times), ("created_at", created_at), ("was_pending", &was_pending)];
         let values = values![unlistable, late_after = seconds(after), rows_max = LATE_MAX];
         let late: Option<i64> = client.value(&table.sql_with(survey::LATE, &further), values)?;
         Ok(late.map(i64::unsigned_abs))
     })
+}
+
+/// Returns the column that probably has a row's time of writing, or the word null.
+fn written_at(client: &mut Client, table: &SourceTable) -> Tried<String> {
+    let names = values![order_by = table.expression("order_by")].or(&table.names());
+    Ok(client.value(survey::WRITTEN_AT, names)?)
 }
 
 /// Runs `count` with the SQL of the source's setting `created_at`. If that fails on a row, `count` is repeated with null,

@@ -76,12 +76,16 @@ fn the_metrics_count_the_late_rows() {
 #[test]
 fn the_late_rows_of_a_table_without_a_time_of_writing_are_not_known() {
     let mut world = with_source("not is_sent");
-    world.sql("alter table mails drop created_at; insert into mails default values");
+    world.sql("alter table mails drop created_at; insert into mails (send_at) values ('2020-01-01')");
     assert_quiet(&world, &[]);
     assert_eq!(status_of_source(&world)["late"], json!(null));
     let check = || world.outboxd(&["check", "--config", world.config_path()]).stdout;
     assert!(check().contains("1 pending; their age is not known"));
-    world.database.connect().batch_execute("update mails set send_at = now()").unwrap();
+    world
+        .database
+        .connect()
+        .batch_execute("alter table mails add created_at timestamptz default now()")
+        .unwrap();
     assert!(check().contains("1 pending\n"));
 }
 
