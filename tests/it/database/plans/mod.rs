@@ -90,7 +90,9 @@ fn faults_of(case: Case) -> Vec<String> {
         for planning in [Planning::ForEachCall, Planning::Prepared] {
             if planning == Planning::ForEachCall || form.may_be_prepared() {
                 let work = session.work(form, planning);
-                let found = [index_fault(form, &work.scans), page_fault(&work), join_fault(&work)];
+                // A table that was never vacuumed has dead rows in the history, which any scan of a partial index visits.
+                let of_pages = page_fault(&work).filter(|_| case.statistics != Statistics::None);
+                let found = [index_fault(form, &work.scans), of_pages, join_fault(&work)];
                 faults.extend(found.iter().flatten().map(|fault| format!("{form}, {planning:?}, {fault}")));
             }
         }
