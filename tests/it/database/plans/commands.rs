@@ -220,6 +220,8 @@ fn check_names_an_index_on_status_only_if_partitions_by_creation_cannot_be_searc
         database.connect().batch_execute(&sql).unwrap();
         init(&database.url);
         assert_eq!(named(&database.url), expected, "{primary_key}");
+        database.connect().batch_execute("create index by_id on event_outbox (available_at, id)").unwrap();
+        assert!(named(&database.url).contains(&"by_id".into()), "{primary_key}");
     }
 }
 

@@ -40,5 +40,4 @@ fn no_plan_on_partitions_by_creation_depends_on_statistics_or_on_indexes_without
         &[Statistics::None, Statistics::Idle, Statistics::Empty, Statistics::Backlog],
         &[OtherIndexes::None, OtherIndexes::BeforeInit, OtherIndexes::AfterInit],
     );
-    assert_plans(Table::PartitionedByCreation, &[Statistics::Idle], &[OtherIndexes::WithId]);
 }
