@@ -9,9 +9,9 @@ use crate::harness::{Output, Proc, wait_until};
 use crate::monitoring::{Response, address, get};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-const COMMANDS: [&str; 15] = [
+const COMMANDS: [&str; 16] = [
     "init", "check", "run", "once", "enqueue", "status", "list", "show", "retry", "skip", "purge", "config",
-    "audit", "replay", "adopt",
+    "audit", "replay", "adopt", "alerts",
 ];
 
 /// Asserts that `found` has every entry that a release had in this `part` of its `surface.json`.
@@ -64,7 +64,7 @@ fn released_exit_codes_that_need_no_server_are_unchanged() {
     let urls = [("DATABASE_URL", "postgres://u@127.0.0.1:1/d"), ("AMQP_URL", "amqp://127.0.0.1:1")];
     let short = [("OUTBOXD_OPEN_TIMEOUT", "1s"), ("OUTBOXD_GRACE", "1s")];
     let down = [urls, short].concat();
-    let cases: [(&str, &[&str], &[_]); 9] = [
+    let cases: [(&str, &[&str], &[_]); 10] = [
         ("--version", &["--version"], &[]),
         ("no command", &[], &[]),
         ("unknown flag", &["run", "--nope"], &[]),
@@ -73,6 +73,7 @@ fn released_exit_codes_that_need_no_server_are_unchanged() {
         ("wrong value", &["once", "--workers", "0"], &down),
         ("no server", &["once"], &down),
         ("check without a server", &["check"], &down),
+        ("alerts without a server", &["alerts"], &down),
         ("init --print", &["init", "--print"], &[]),
     ];
     let found = cases.map(|(name, arguments, environment)| {
@@ -179,6 +180,7 @@ mod slow {
     fn released_json_fields_metrics_and_exit_codes_are_unchanged_with_real_servers() {
         let mut shown = Shown { world: world(), found: BTreeSet::new() };
         shown.tell("status without a table", &["status"]);
+        shown.tell("alerts without a table", &["alerts"]);
         shown.tell("init", &["init"]);
         shown.tell("init again", &["init"]);
         shown.tell("init --notify", &["init", "--notify"]);
@@ -190,12 +192,14 @@ mod slow {
         let event = event.trim_end();
         let more = ["--delay", "1h", "--exchange", "", "--routing-key", "x"];
         shown.tell("enqueue later", &[&enqueue[..], &more].concat());
+        shown.tell("alerts quiet", &["alerts"]);
         shown.tell("enqueue too much", &["enqueue", &"x".repeat(300)]);
 
         shown.tell("once --dry-run", &["once", "--dry-run"]);
         shown.tell("once refused", &["once", "--json"]);
         shown.tell("once idle", &["once", "--json", "--max-duration", "1h", "--max-events", "5"]);
         shown.tell("status --json", &["status", "--json"]);
+        shown.tell("alerts --json", &["alerts", "--json"]);
         shown.tell("check --json", &["check", "--json"]);
         shown.tell("list", &["list", "--json", "--limit", "1"]);
         shown.tell("show", &["show", event, "--json", "--payload"]);

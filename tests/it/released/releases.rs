@@ -16,7 +16,7 @@ pub struct Release {
 }
 
 /// The newest release comes last, and `make semver` takes its commit as the baseline.
-pub const RELEASES: [Release; 10] = [
+pub const RELEASES: [Release; 11] = [
     Release {
         commit: "b8339dc",
         version: "0.1.0",
@@ -75,6 +75,12 @@ pub const RELEASES: [Release; 10] = [
         commit: "45875126",
         version: "0.1.9",
         surface: "b2641053/surface.json",
+        table: "bc84988/table-v3.sql",
+    },
+    Release {
+        commit: "92f9413b",
+        version: "0.1.10",
+        surface: "92f9413b/surface.json",
         table: "bc84988/table-v3.sql",
     },
 ];
