@@ -1,5 +1,6 @@
 -- These statements read the facts from which `diagnosis::alerts` judges the outbox. They may run each minute, so each
--- reads a limited number of rows, however long the history or the backlog is.
+-- reads a limited number of rows, however long the history or the backlog is. `expired` and `without_status` read
+-- finished rows, and so lock every partition of the history, whatever their limit is.
 
 -- part: waiting_columns
 -- Lists the values of an unfinished event that `waits` needs.
@@ -128,3 +129,19 @@ from (
     where finished_at > statement_timestamp() - interval '1 day'
 ) as of_the_day
 where place <= 10 or finished_at > statement_timestamp() - interval '1 hour'
+
+-- name: without_status
+-- Counts the rows without a known status among the newest, and returns their lowest id.
+-- Index: primary key. Locks: none.
+-- $rows_max int8: how many of the newest rows to read
+select count(*) as strays, min(id)::bigint as first
+from (select id, status from {table} order by id desc limit $rows_max) as newest
+where {status} is null
+
+-- name: future
+-- Counts the newest unfinished rows whose created_at is over a minute in the future, and returns their lowest id.
+-- Index: the partial index on the ids of unfinished rows. Locks: none.
+-- $rows_max int8: how many of the newest unfinished rows to read
+select count(*) as strays, min(id)::bigint as first
+from (select id, created_at from {table} where status in ('WAITING', 'FAILED') order by id desc limit $rows_max) as newest
+where created_at > statement_timestamp() + interval '1 minute'

@@ -243,24 +243,6 @@ from (select id, created_at from {table} where status in ('WAITING', 'FAILED') o
 where created_at <= statement_timestamp()
     and created_at > (select created_at + interval '1 hour' from {table} order by id desc limit 1)
 
--- name: strays
--- Counts two kinds of suspect rows among the newest: rows without a known status, and unfinished rows whose created_at
--- is over a minute in the future. Also returns the lowest id of each kind.
--- Index: primary key, and the partial index on the ids of unfinished rows. Locks: none.
--- $rows_max int8: how many of the newest rows to read
--- $unfinished_max int8: how many of the newest unfinished rows to read
-select *
-from (
-    select count(*) as without_status, min(id)::bigint as first_without_status
-    from (select id, status from {table} order by id desc limit $rows_max) as newest
-    where {status} is null
-) as without_status
-cross join (
-    select count(*) as future, min(id)::bigint as first_future
-    from (select id, created_at from {table} where status in ('WAITING', 'FAILED') order by id desc limit $unfinished_max) as newest
-    where created_at > statement_timestamp() + interval '1 minute'
-) as future
-
 -- name: page
 -- Returns the next page of ids of the events with the given statuses.
 -- Index: the partial index on the ids of unfinished rows, or of FAILED and DEAD rows. Locks: none.

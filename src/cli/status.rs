@@ -98,17 +98,23 @@ fn look_at_database(config: &Settings, is_broker_usable: bool, counts_history: b
     let (refusals, blocked) = (outbox::refusals(&mut outbox), outbox.blocked_keys());
     if let Ok(findings) = &mut findings {
         findings.extend(uncounted);
-        findings.extend(events::outlived_retention(&mut outbox, config));
+        if counts_history {
+            findings.extend(events::outlived_retention(&mut outbox, config));
+        }
     }
     let could_send = is_broker_usable && !server.read_only;
     let unattended = events::unattended(&sample.backlog, config).filter(|_| could_send);
     let snapshots = outbox.snapshot_holders(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
     let late_after = alerts::usually_late_after(config);
     let sources = diagnosis::sources::survey(&mut outbox, Counting::PendingAndLate(late_after));
-    let alerts = AlertFacts::read(&mut outbox).map(|facts| {
+    let read_facts = if counts_history { AlertFacts::read_with_history } else { AlertFacts::read };
+    let alerts = read_facts(&mut outbox).map(|facts| {
         let late = |survey| alerts::of_late_rows(survey, late_after, &config.database.table);
         let mut all = alerts::of_events(&facts.corrected_by(&sample), late_after, config);
         all.extend(sources.iter().flatten().filter_map(late));
+        if !could_send {
+            alerts::blame_the_outage(&mut all, &config.database.table);
+        }
         all
     });
     let backoff_note = events::backoff_note(&mut outbox, &sample.backlog);

@@ -9,7 +9,7 @@ use std::time::Duration;
 use super::events::{self, at_least};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
-use crate::outbox::{AlertFacts, Wait};
+use crate::outbox::{AlertFacts, Strays, Wait};
 use crate::source::{Survey, grouped};
 use crate::{shell, text};
 
@@ -22,6 +22,7 @@ const EXPIRED_MIN: u64 = 5;
 pub(crate) const DEAD: &str = "dead";
 pub(crate) const DUE: &str = "due";
 pub(crate) const REFUSED: &str = "refused";
+const SOURCE_LATE: &str = "source_late";
 
 /// Returns the time after which a waiting event or a pending row is late.
 pub(crate) fn late_after(wait_max: Duration, interval: Duration) -> Duration {
@@ -70,7 +71,15 @@ pub(crate) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableN
          transaction has locked a row, or the setting time_zone is wrong; see: {}",
         shell::outboxd("status", table)
     );
-    Some(alert("source_late", text, remedy))
+    Some(alert(SOURCE_LATE, text, remedy))
+}
+
+/// Replaces the advice of the alerts that suspect the relay. Call it if a server is known to keep every relay from sending.
+pub(crate) fn blame_the_outage(alerts: &mut [Finding], table: &TableName) {
+    let check = shell::outboxd("check", table);
+    for alert in alerts.iter_mut().filter(|alert| [DUE, SOURCE_LATE].contains(&alert.item)) {
+        alert.remedy = Some(format!("no relay can send until both servers are usable again; see: {check}"));
+    }
 }
 
 /// Turns a finding of another module into an alert, and adds the command that explains it.
@@ -125,7 +134,7 @@ fn expired(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
 }
 
 fn without_status(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
-    let (count, first) = facts.strays.without_status;
+    let Strays { count, first } = facts.without_status;
     let text = format!("events that are never sent, because their status is null or unknown: {count}");
     let remedy = format!(
         "set their status to WAITING, or to SKIPPED if they are not to be sent; see: {}",
@@ -135,7 +144,7 @@ fn without_status(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
 }
 
 fn future(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
-    let (count, first) = facts.strays.future;
+    let Strays { count, first } = facts.future;
     let remedy = format!(
         "check the clocks of the application and the database, and the setting time_zone; see: {}",
         show(first?, table)

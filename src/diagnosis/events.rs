@@ -43,9 +43,13 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
     let table = &settings.database.table;
     let (sample, keys) = (sample_backlog(outbox)?, outbox.blocked_keys()?);
     // `check` runs seldom, so it can afford an exact count and a longer search.
-    let (dead, strays) = (outbox.unfinished()?.dead, outbox.strays(STRAYS_ROWS, STRAYS_ROWS)?);
-    let facts =
-        AlertFacts { dead, more_dead: false, strays, ..AlertFacts::read(outbox)?.corrected_by(&sample) };
+    let facts = AlertFacts {
+        dead: outbox.unfinished()?.dead,
+        more_dead: false,
+        future: outbox.dated_in_future(STRAYS_ROWS)?,
+        without_status: outbox.without_status(STRAYS_ROWS)?,
+        ..AlertFacts::read_with_history(outbox)?.corrected_by(&sample)
+    };
     let alerts = alerts::of_events(&facts, alerts::usually_late_after(settings), settings);
     let (overdue, mut findings): (Vec<_>, Vec<_>) = alerts.into_iter().partition(|it| it.item == alerts::DUE);
 

@@ -33,6 +33,9 @@ impl Verdict {
             verdict.alerts.insert(0, alerts::pointing_to_check(server, finding, &settings.database.table));
             verdict.failures.insert(0, error);
         }
+        if verdict.alerts.iter().any(|alert| ["broker", "database"].contains(&alert.item)) {
+            alerts::blame_the_outage(&mut verdict.alerts, &settings.database.table);
+        }
         verdict
     }
 
@@ -43,7 +46,7 @@ impl Verdict {
             let finding = Finding::warning("database", text, "connect to the primary");
             self.alerts.push(alerts::pointing_to_check("database", finding, table));
         }
-        let facts = AlertFacts::read(&mut outbox)?;
+        let facts = AlertFacts::read_with_history(&mut outbox)?;
         // If row security hides all rows, the table only looks empty.
         facts.hidden.iter().find_map(Finding::to_error).map_or(Ok(()), Err)?;
         self.alerts.extend(alerts::of_hidden_rows(&facts, table));

@@ -27,7 +27,10 @@ pub(crate) struct AlertFacts {
     pub(crate) held_back: Option<Wait>,
     /// The oldest event that was nacked, or has failed more than once, and is still unfinished.
     pub(crate) refused: Option<Wait>,
-    pub(crate) strays: Strays,
+    /// The newest unfinished events that are dated over a minute ahead.
+    pub(crate) future: Strays,
+    /// The newest rows that have no known status. Only [`AlertFacts::read_with_history`] sets this and the next two.
+    pub(crate) without_status: Strays,
     /// The number of events that were published or have expired recently, and the number of expired ones among them.
     pub(crate) recent: u64,
     pub(crate) expired: u64,
@@ -35,31 +38,37 @@ pub(crate) struct AlertFacts {
     pub(crate) hidden: Option<Finding>,
 }
 
-/// The newest rows that have no known status (`without_status`), or that are unfinished and dated over a minute ahead
-/// (`future`). Each pair holds the number of such rows and their lowest id.
+/// The number of rows that have one kind of flaw, and their lowest id.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Strays {
-    pub(crate) without_status: (i64, Option<i64>),
-    pub(crate) future: (i64, Option<i64>),
+    pub(crate) count: u64,
+    pub(crate) first: Option<i64>,
 }
 
 impl AlertFacts {
+    /// Reads the facts about the unfinished and DEAD events.
     pub(crate) fn read(outbox: &mut Outbox) -> Result<Self> {
         let mut facts = Self { hidden: hidden(outbox)?, ..Self::default() };
-        // Without an index on id, a search for the newest rows would read the whole table.
-        let has_id_index = outbox.with_session(|pooled| Ok(pooled.statements.fit.has_id_index))?;
-        let history_rows = if has_id_index { HISTORY_ROWS } else { 0 };
-
         let query = Query::new("counting dead events", sql::alerts::DEAD, values![rows_max = SAMPLE_ROWS]);
         let row = query.row(outbox)?;
         (facts.dead, facts.more_dead) = (row.count("dead")?, row.get("more")?);
+        facts.future = outbox.dated_in_future(SAMPLE_ROWS)?;
+        facts.read_waits(outbox)?;
+        Ok(facts)
+    }
 
-        let parameters = values![rows_max = history_rows];
-        let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
-        (facts.recent, facts.expired) = (row.count("recent")?, row.count("expired")?);
-
-        facts.strays = outbox.strays(history_rows, SAMPLE_ROWS)?;
-        facts.read_waits(outbox, history_rows)?;
+    /// Works like [`AlertFacts::read`], and also reads the newest rows of any status, if that is cheap.
+    pub(crate) fn read_with_history(outbox: &mut Outbox) -> Result<Self> {
+        let mut facts = Self::read(outbox)?;
+        // Without an index on id, a search for the newest rows would read the whole table. With partitions, it would lock
+        // each of them and all their indexes.
+        let fit = outbox.with_session(|pooled| Ok(pooled.statements.fit))?;
+        if fit.has_id_index && !fit.has_partitions {
+            let parameters = values![rows_max = HISTORY_ROWS];
+            let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
+            (facts.recent, facts.expired) = (row.count("recent")?, row.count("expired")?);
+            facts.without_status = outbox.without_status(HISTORY_ROWS)?;
+        }
         Ok(facts)
     }
 
@@ -72,7 +81,7 @@ impl AlertFacts {
         self
     }
 
-    fn read_waits(&mut self, outbox: &mut Outbox, history_rows: i64) -> Result<()> {
+    fn read_waits(&mut self, outbox: &mut Outbox) -> Result<()> {
         let query = |reads_texts: bool| {
             let parameters = values![reads_texts, doubts = DOUBTS.to_vec(), rows_max = SAMPLE_ROWS];
             Query::new("looking for late events", sql::alerts::WAITS, parameters)
@@ -92,8 +101,9 @@ impl AlertFacts {
         }
         // The wait of a key's first event includes the time for which the key was blocked. Subtracting that time needs a
         // read of finished rows, which a short wait is not worth.
-        if let Some(first) = head.filter(|first| first.time > DUE_MIN && history_rows > 0) {
-            head = heads_due_for(outbox, first.row, history_rows, SAMPLE_ROWS)?.or(head);
+        let has_id_index = outbox.with_session(|pooled| Ok(pooled.statements.fit.has_id_index))?;
+        if let Some(first) = head.filter(|first| first.time > DUE_MIN && has_id_index) {
+            head = heads_due_for(outbox, first.row, HISTORY_ROWS, SAMPLE_ROWS)?.or(head);
         }
         self.due = self.due.max(head);
         Ok(())
@@ -101,15 +111,19 @@ impl AlertFacts {
 }
 
 impl Outbox {
-    /// Counts the rows without a known status among the newest `rows_max`, and the rows that are dated in the future
-    /// among the newest `unfinished_max` unfinished ones.
-    pub(crate) fn strays(&mut self, rows_max: i64, unfinished_max: i64) -> Result<Strays> {
-        let parameters = values![rows_max, unfinished_max];
-        let row = Query::new("looking at the newest events", sql::inspect::STRAYS, parameters).row(self)?;
-        Ok(Strays {
-            without_status: (row.get("without_status")?, row.get("first_without_status")?),
-            future: (row.get("future")?, row.get("first_future")?),
-        })
+    /// Counts the rows without a known status among the newest `rows_max`.
+    pub(crate) fn without_status(&mut self, rows_max: i64) -> Result<Strays> {
+        self.strays(sql::alerts::WITHOUT_STATUS, rows_max)
+    }
+
+    /// Counts the events that are dated in the future among the newest `rows_max` unfinished ones.
+    pub(crate) fn dated_in_future(&mut self, rows_max: i64) -> Result<Strays> {
+        self.strays(sql::alerts::FUTURE, rows_max)
+    }
+
+    fn strays(&mut self, statement: &str, rows_max: i64) -> Result<Strays> {
+        let row = Query::new("looking at the newest events", statement, values![rows_max]).row(self)?;
+        Ok(Strays { count: row.count("strays")?, first: row.get("first")? })
     }
 }
 

@@ -59,6 +59,8 @@ pub(crate) struct Fit {
     pub(super) loose_ids: bool,
     /// True if the newest rows can be found without reading the whole table.
     pub(super) has_id_index: bool,
+    /// True if the table is partitioned, or other tables inherit from it.
+    pub(super) has_partitions: bool,
     pub(super) changed_rows: ChangedRows,
     /// This replaces `changed_rows` in a statement that may change PUBLISHED rows.
     pub(super) changed_history: ChangedRows,
@@ -96,6 +98,7 @@ impl Default for Fit {
             last_error_max: 1 << 30,
             loose_ids: false,
             has_id_index: true,
+            has_partitions: false,
             changed_rows: ChangedRows::Id,
             changed_history: ChangedRows::Id,
             has_due_indexes: false,

@@ -231,6 +231,7 @@ impl Shape {
             loose_ids: id.is_some_and(Column::has_loose_ids),
             // Each partition may have an index of its own. If one lacks it, `check` says so.
             has_id_index: id.is_some_and(|id| id.is_first_in_index || id.is_partitioned()),
+            has_partitions: id.is_some_and(|id| id.is_partitioned() || id.child.is_some()),
             changed_rows: id.map_or(ChangedRows::Id, Column::changed_rows),
             changed_history: id.map_or(ChangedRows::Id, Column::changed_history),
             has_due_indexes,

@@ -1,9 +1,10 @@
 //! `outboxd alerts`. Each test has a healthy state, in which the command must print nothing, beside the mishap.
 
 mod events;
+mod history;
 mod odd;
 mod readers;
-mod recipe;
+pub mod recipe;
 mod servers;
 mod sources;
 

@@ -12,7 +12,7 @@ use crate::world::{World, run_in_shell};
 const PAGE: &str = include_str!("../../../docs/monitoring.md");
 
 /// Starts a stand-in for an uptime service. Returns its URL, and a channel that gets the first line of each request.
-fn uptime_service() -> (String, mpsc::Receiver<String>) {
+pub fn uptime_service() -> (String, mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
     let (calls, received) = mpsc::channel();
@@ -27,14 +27,19 @@ fn uptime_service() -> (String, mpsc::Receiver<String>) {
     (url, received)
 }
 
+/// Returns the command of a printed cron line, for the binary under test and the uptime service at `url`.
+pub fn job_of(crontab: &str, url: &str) -> String {
+    let (_schedule, job) = crontab.split_once(" root ").unwrap();
+    job.replace("/usr/bin/outboxd", "outboxd").replace("https://uptime.example", url)
+}
+
 #[test]
 fn the_cron_line_calls_the_uptime_service_only_while_all_is_well() {
     let [command, crontab] = manual::blocks_under(PAGE, "Without Prometheus")[..] else {
         panic!("two blocks")
     };
     let (url, calls) = uptime_service();
-    let (_schedule, job) = crontab.split_once(" root ").unwrap();
-    let job = job.replace("/usr/bin/outboxd", "outboxd").replace("https://uptime.example", &url);
+    let job = job_of(crontab, &url);
     let run = |world: &World, line: &str| {
         let output = run_in_shell(line, &[&world.env()[..], &[("no_proxy", "127.0.0.1")]].concat());
         (output.code, output.stdout + &output.stderr)

@@ -1,5 +1,6 @@
 //! The alerts about the servers, and the exit codes of a command that cannot look.
 
+use super::sources::with_source;
 use super::{assert_alerts, assert_quiet, run, write};
 use crate::harness::Direction::ToClient;
 use crate::world::World;
@@ -14,6 +15,24 @@ fn a_server_that_cannot_be_used_raises_an_alert_and_hides_no_other() {
     assert_alerts(&world, &[], 69, &["broker", "dead"]);
     database.stall(ToClient);
     assert_alerts(&world, &["--open-timeout", "1s"], 69, &["database", "broker"]);
+}
+
+#[test]
+fn late_events_and_rows_are_blamed_on_the_relay_only_while_the_broker_is_usable() {
+    let mut world = with_source("not is_sent");
+    world.sql("insert into mails default values");
+    write(&mut world, 1, "created_at", "now() - interval '1 hour'");
+    let broker = world.proxy_broker();
+    for (is_down, advice, wrong_advice) in [
+        (false, "is a relay running", "until both servers"),
+        (true, "until both servers", "is a relay running"),
+    ] {
+        broker.refuse(is_down);
+        for command in ["alerts", "status"] {
+            let printed = world.outboxd(&[command, "--config", world.config_path()]).stdout;
+            assert!(printed.matches(advice).count() == 2 && !printed.contains(wrong_advice), "{printed}");
+        }
+    }
 }
 
 #[test]

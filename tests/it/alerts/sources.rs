@@ -8,7 +8,7 @@ use super::{assert_alerts, assert_quiet, run};
 use crate::world::{World, temp_path};
 
 /// Returns a world whose source has this condition. Its rows were written last week, unless an insert says otherwise.
-fn with_source(pending: &str) -> World {
+pub(super) fn with_source(pending: &str) -> World {
     let mut world = World::new();
     world.sql(
         "create table mails (
