@@ -149,6 +149,30 @@ fn a_package_has_the_architecture_of_its_binary_and_not_that_of_the_machine() {
     }
 }
 
+#[test]
+fn a_purge_disables_the_packaged_units_and_no_others() {
+    let root = tempfile::tempdir().unwrap();
+    let units = root.path().join("etc/systemd/system");
+    let links = [
+        ("multi-user.target.wants/outboxd.service", "/lib/systemd/system/outboxd.service", false),
+        ("multi-user.target.wants/outboxd@shop.service", "/usr/lib/systemd/system/outboxd@.service", false),
+        ("timers.target.wants/outboxd.timer", "/lib/systemd/system/outboxd.timer", false),
+        ("multi-user.target.wants/outboxd-own.service", "/etc/systemd/system/outboxd-own.service", true),
+        ("multi-user.target.wants/other.service", "/lib/systemd/system/other.service", true),
+        ("outboxd-once.service", "/dev/null", true),
+    ];
+    for (link, target, _) in links {
+        fs::create_dir_all(units.join(link).parent().unwrap()).unwrap();
+        std::os::unix::fs::symlink(target, units.join(link)).unwrap();
+    }
+    for step in ["remove", "purge"] {
+        succeeds(Command::new("sh").args(["packaging/debian/postrm", step]).env("DPKG_ROOT", root.path()));
+        for (link, _, stays) in links {
+            assert_eq!(units.join(link).is_symlink(), stays || step == "remove", "{link} after {step}");
+        }
+    }
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
