@@ -100,7 +100,8 @@ pub(super) fn opening_failure(
         // No password helps against these two refusals, although they have the code of a failed login.
         SqlState::INVALID_AUTHORIZATION_SPECIFICATION if checks_system_user(db.message()) => ours.with_remedy(
             "the server checks the name of the system user, and no password: run outboxd as the system user that has the \
-             role's name, as with sudo -u, or give the role the method scram-sha-256 in pg_hba.conf",
+             role's name, or give the role the method scram-sha-256 in pg_hba.conf; if only root can read outboxd's settings, \
+             map both root and the service's user to the role in pg_ident.conf",
         ),
         SqlState::INVALID_AUTHORIZATION_SPECIFICATION if db.message().contains("pg_hba.conf") => ours.with_remedy(
             "check user, database and sslmode in DATABASE_URL, or allow this connection in pg_hba.conf",

@@ -3,8 +3,8 @@
 use std::net::TcpListener;
 
 use super::{PASSWORD, changed, ends, no_broker, no_database};
-use crate::harness::{Broker, Database, Postgres, PostgresOptions, Servers, rabbit, unique};
-use crate::world::{World, init, servers_env};
+use crate::harness::{Broker, Database, Postgres, PostgresOptions, Servers, rabbit, unique, wait_until};
+use crate::world::{DEADLINE, World, database_env, init, outboxd_on, run_in_shell, servers_env};
 
 /// The commands that need both servers.
 const RELAYS: [&[&str]; 2] = [&["once", "-vv"], &["status"]];
@@ -121,6 +121,30 @@ fn a_login_that_no_password_can_fix_points_to_pg_hba_conf() {
         let output = ends(77, &["status"], &servers_env(&url, Servers::shared().amqp_url()));
         assert!(output.stdout.contains(advice), "{output:?}");
     }
+}
+
+/// Only root can read the package's settings, so `sudo -u` would not help there.
+#[test]
+fn the_user_name_map_that_a_failed_peer_login_suggests_lets_this_user_in() {
+    let options = PostgresOptions {
+        config: vec!["ident_file = '{folder}/maps'".into()],
+        hba: vec!["local all postgres peer map=outboxd".into()],
+        files: vec![("maps".into(), String::new())],
+    };
+    let server = Postgres::start(&options);
+    let database = server.database_from("outbox", init);
+    let (_, name) = database.url.rsplit_once('/').unwrap();
+    let url =
+        format!("host='{}' port={} user=postgres dbname={name}", server.folder().display(), server.port());
+    let told = ends(77, &["list"], &database_env(&url)).stderr;
+    assert!(told.contains("map both root and the service's user to the role in pg_ident.conf"), "{told}");
+
+    let user = run_in_shell("id -un", &[]).stdout;
+    std::fs::write(server.folder().join("maps"), format!("outboxd {} postgres\n", user.trim_end())).unwrap();
+    database.connect().batch_execute("select pg_reload_conf()").unwrap();
+    wait_until("the login succeeds", DEADLINE, || {
+        (outboxd_on(&url, &["list"]).code == Some(0)).then_some(())
+    });
 }
 
 #[test]
