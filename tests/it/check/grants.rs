@@ -66,6 +66,9 @@ fn the_documented_grants_let_each_database_role_do_its_work_and_no_more() {
     told.is("grants", "ok", &["role outbox_relay may select, update"]);
     assert_eq!(run_as("outbox_relay", &["status"]).code, Some(0));
     // The relay's role can also run the operator's commands.
+    let target = world.queue();
+    let replayed = run_as("outbox_relay", &["replay", "--to", &target]);
+    assert_eq!(replayed.stdout, format!("sent 2 events to queue {target}\n"), "{replayed:?}");
     let retry = ["retry", "--status", "failed", "--no-deadline"];
     assert_eq!(run_as("outbox_relay", &retry).stdout, "retried 1 event\n");
     // The error for a role with fewer privileges names the missing one.
