@@ -7,6 +7,7 @@ use super::environment::Environment;
 use super::exit::Exit;
 use super::flags::{all, examples, settings, switch};
 use super::print;
+use super::sandbox;
 use super::settings::{Gathered, exposed_passwords, gather};
 use crate::config::origins;
 use crate::diagnosis::{self, Report, Routed, Seen, Subject};
@@ -23,11 +24,15 @@ pub(super) fn command() -> Command {
 /// Runs all checks and prints the findings. The most serious error decides the exit code.
 pub(crate) fn check(matches: &ArgMatches, environment: &Environment) -> Exit {
     let gathered = gather(matches, environment);
-    let mut report = diagnosis::check(&Subject::of(&gathered.input, gathered.is_half_read));
-    let ignored_file = Vec::from_iter(gathered.ignored_file.clone());
-    report
-        .findings
-        .splice(0..0, [configuration(&gathered), ignored_file, exposed_passwords(matches)].concat());
+    let subject = Subject::of(&gathered.input, gathered.is_half_read);
+    let mut report = diagnosis::check(&subject);
+    let mut of_this_machine = configuration(&gathered);
+    of_this_machine.extend(gathered.ignored_file.clone());
+    of_this_machine.extend(exposed_passwords(matches));
+    if let Some(service) = &gathered.service {
+        of_this_machine.extend(sandbox::unreadable_files(service, &gathered.installed, &subject.settings));
+    }
+    report.findings.splice(0..0, of_this_machine);
     if matches.get_flag("json") {
         print::line(document(&report));
     } else {

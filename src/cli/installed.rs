@@ -1,27 +1,94 @@
-//! Locates the settings of the packaged systemd service. A command falls back on them if it is given neither a
-//! configuration file nor a server, so that the commands suggested by the log and the status page work as printed.
+//! Locates the settings of the packaged systemd units and of the manual's cron recipe. A command falls back on them if it
+//! is given no server, so that the commands suggested by the log, an alert and the status page work as printed.
 
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use crate::config::url::may_be_secret;
 use crate::config::{Problem, read_text};
 use crate::shell;
 
-pub(super) const FILE: &str = "/etc/outboxd/outboxd.toml";
+/// The folder of the configuration files.
+const FOLDER: &str = "/etc/outboxd";
 
-/// The path prefix of the files from which the systemd units load their credentials. The setting's name completes the
-/// path, as in `/etc/credstore/outboxd.database_url`.
-pub(super) const STORE: &str = "/etc/credstore/outboxd.";
+/// The folder from which the systemd units load their credentials.
+pub(super) const STORE: &str = "/etc/credstore";
 
-/// The `EnvironmentFile` of the systemd units, and the limit in bytes for reading it.
-const VARIABLES: &str = "/etc/default/outboxd";
-const VARIABLES_MAX: u64 = 64 * 1024;
+/// The limit in bytes for reading a unit's `EnvironmentFile` or one of its drop-in files.
+pub(super) const UNIT_FILE_MAX: u64 = 64 * 1024;
 
-/// Returns the path prefix of the credentials (see [`STORE`]) of the packaged unit that reads the configuration `file`.
-/// Returns `None` if no packaged unit reads that file.
-pub(super) fn store_of(file: &Path) -> Option<String> {
-    let name = file.to_str()?.strip_prefix("/etc/outboxd/")?.strip_suffix(".toml")?;
-    Some(if name == "outboxd" { STORE.into() } else { format!("{STORE}{name}.") })
+/// One relay of the package. Its service and its timer share all files.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum Service {
+    Main,
+    /// An instance of the template units, such as `shop` in `outboxd@shop`.
+    Instance(String),
+}
+
+impl Service {
+    /// Returns the service whose configuration is `file`, which may be a relative path.
+    pub(super) fn of_file(file: &Path) -> Option<Self> {
+        // Only the folder is resolved. If the file is a link, its own name still says which service reads it.
+        let folder = std::path::absolute(file).ok()?.parent()?.canonicalize().ok()?;
+        if folder != Path::new(FOLDER).canonicalize().ok()? {
+            return None;
+        }
+        Some(match file.file_name()?.to_str()?.strip_suffix(".toml")? {
+            "outboxd" => Self::Main,
+            name => Self::Instance(name.into()),
+        })
+    }
+
+    /// Returns the service for which systemd has made `file`, as a private copy of its configuration. `credentials` is the
+    /// folder of such copies, which has the unit's name.
+    pub(super) fn of_copy(file: &Path, credentials: &Path) -> Option<Self> {
+        if file != credentials.join("outboxd.toml") {
+            return None;
+        }
+        let unit = credentials.file_name()?.to_str()?.strip_suffix(".service")?;
+        let (program, service) = match unit.split_once('@') {
+            Some((program, name)) => (program, Self::Instance(name.into())),
+            None => (unit, Self::Main),
+        };
+        ["outboxd", "outboxd-once"].contains(&program).then_some(service)
+    }
+
+    /// Returns the path of the configuration file.
+    pub(super) fn file(&self) -> PathBuf {
+        match self {
+            Self::Main => format!("{FOLDER}/outboxd.toml").into(),
+            Self::Instance(name) => format!("{FOLDER}/{name}.toml").into(),
+        }
+    }
+
+    /// Returns the files that may hold the URL of this `setting`. The first one that can be read counts.
+    pub(super) fn url_files(&self, setting: &str) -> Vec<PathBuf> {
+        match self {
+            // The second file is that of the cron recipe, which knows no instances.
+            Self::Main => {
+                vec![format!("{STORE}/outboxd.{setting}").into(), format!("{FOLDER}/{setting}").into()]
+            }
+            Self::Instance(name) => vec![format!("{STORE}/outboxd.{name}.{setting}").into()],
+        }
+    }
+
+    /// Warns if the units' `EnvironmentFile` sets variables for which `is_lacking` is true. This command does not get those
+    /// variables, so it may use a different table or server than the service does.
+    pub(super) fn warn_of_variables(&self, is_lacking: impl Fn(&str) -> bool) {
+        let path = match self {
+            Self::Main => "/etc/default/outboxd".into(),
+            Self::Instance(name) => format!("/etc/default/outboxd-{name}"),
+        };
+        let text = read_text(Path::new(&path), UNIT_FILE_MAX).unwrap_or_default();
+        let names = text.lines().filter_map(|line| line.split_once('=')).map(|(name, _)| name.trim());
+        let names: Vec<_> = names.filter(|name| is_lacking(name)).collect();
+        if !names.is_empty() {
+            log::warn!(
+                "the service also gets {} from {path}, which this command does not read: export the same variables here, or move the settings to {}",
+                names.join(", "),
+                self.file().display()
+            );
+        }
+    }
 }
 
 /// Returns the error for a service file that this user may not read. The error suggests the same command with `sudo`.
@@ -47,18 +114,4 @@ pub(super) fn denied(path: &Path) -> Problem {
         words.join(" ")
     );
     Problem::new(path.display(), why)
-}
-
-/// Warns if the service's `EnvironmentFile` sets variables that outboxd reads. This command does not get those
-/// variables, so it may use a different table or server than the service does.
-pub(super) fn warn_of_variables(is_ours: impl Fn(&str) -> bool) {
-    let text = read_text(Path::new(VARIABLES), VARIABLES_MAX).unwrap_or_default();
-    let names = text.lines().filter_map(|line| line.split_once('=')).map(|(name, _)| name.trim());
-    let names: Vec<_> = names.filter(|name| is_ours(name.trim_end_matches("_FILE"))).collect();
-    if !names.is_empty() {
-        log::warn!(
-            "the service also gets {} from {VARIABLES}, which this command does not read: export the same variables here, or move the settings to {FILE}",
-            names.join(", ")
-        );
-    }
 }

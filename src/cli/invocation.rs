@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgMatches, Command};
 
 use super::environment::{Environment, variable};
+use super::installed::Service;
 use crate::config::url::may_be_secret;
 use crate::config::{SETTINGS, Setting};
 use crate::shell::{Invocation, word};
@@ -44,9 +45,8 @@ pub(super) fn of(program: &Command, matches: &ArgMatches, environment: &Environm
 fn lasting(file: &Path, credentials: Option<&str>) -> Option<PathBuf> {
     // A packaged unit reads a private copy of its file, so the original has to be named instead. Commands find the
     // default unit's file by themselves; only an instance such as `outboxd@shop` needs `--config`.
-    let unit = credentials.filter(|it| file.starts_with(it)).and_then(|it| it.rsplit_once("/outboxd"));
-    if let Some(unit) = unit.and_then(|(_, it)| it.strip_suffix(".service")) {
-        return Some(format!("/etc/outboxd/{}.toml", unit.split_once('@')?.1).into());
+    if let Some(service) = credentials.and_then(|folder| Service::of_copy(file, Path::new(folder))) {
+        return (service != Service::Main).then(|| service.file());
     }
     // A file of length 0 is left out, because it may be a pipe, which cannot be read again.
     std::path::absolute(file).ok().filter(|it| it.metadata().is_ok_and(|it| it.len() > 0))

@@ -22,6 +22,7 @@ mod preview;
 mod print;
 mod progress;
 mod relay;
+mod sandbox;
 mod secrets;
 mod settings;
 mod signals;

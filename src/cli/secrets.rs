@@ -11,7 +11,7 @@ use crate::config::url::may_be_secret;
 use crate::config::{Given, Origin, Problem, SETTINGS, Secret, Setting};
 
 /// The environment variable in which systemd names the folder that holds a service's credentials.
-const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
+pub(super) const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 
 /// Adds to `given` the URLs from the files that `*_FILE` variables name, then reads the URLs that are still missing
 /// from systemd's credentials. Returns the problems that it met.

@@ -9,7 +9,7 @@ use clap::ArgMatches;
 
 use super::environment::{Environment, variable};
 use super::ignored_file;
-use super::installed;
+use super::installed::{self, Service};
 use super::logging;
 use super::secrets::{self, why};
 use crate::config::read::Input;
@@ -71,8 +71,10 @@ pub(super) struct Gathered {
     /// This is true if the configuration file or an environment variable could not be read, so that `input` is
     /// incomplete.
     pub(super) is_half_read: bool,
-    /// The paths of the packaged service's files that were read.
-    installed: Vec<String>,
+    /// The packaged service whose settings this command uses.
+    pub(super) service: Option<Service>,
+    /// The paths of the packaged service's files that were read without being named.
+    pub(super) installed: Vec<PathBuf>,
     /// The error for the first file of the packaged service that this user may not read.
     denied: Option<Problem>,
     /// The warning about an `outboxd.toml` in the current folder that is not read.
@@ -91,28 +93,22 @@ pub(super) fn gather(matches: &ArgMatches, environment: &Environment) -> Gathere
         && !names().any(|it| is_libpq_variable(it) || is_ignored_variable(it))
         && !secrets::has_url(environment, &gathered.input.given);
     if let Some((given_as, path)) = file {
-        gathered.add_file(given_as, path);
-        if let Some(store) = installed::store_of(path).filter(|_| names_no_server) {
-            gathered.add_store(matches, &store);
-        }
-    } else if names_no_server && gathered.may_read(installed::FILE) {
-        gathered.add_file("the service's file", Path::new(installed::FILE));
-        gathered.add_store(matches, installed::STORE);
+        gathered.service = Service::of_file(path).filter(|_| names_no_server);
+        gathered.add_named_file(given_as, path, environment);
+    } else if names_no_server && gathered.may_read(&Service::Main.file()) {
+        gathered.service = Some(Service::Main);
+        gathered.add_file("the service's file", &Service::Main.file(), &Service::Main.file());
     }
+    gathered.add_urls_of_service(matches);
     // A user who passes `--config` knows which file is read, and needs no warning about an ignored one.
     if flag.is_none() {
-        let installed = gathered.installed.first().map(Path::new);
+        let installed = gathered.installed.first().map(PathBuf::as_path);
         gathered.ignored_file = ignored_file::find(variable.as_deref().or(installed));
     }
     gathered.problems.extend(secrets::add(matches, environment, &mut gathered.input.given));
     // The log format can be set only here, because any of the inputs above may contain it.
     logging::use_format(LogFormat::from_given(&gathered.input.given));
-    if !gathered.installed.is_empty() {
-        log::info!("using the settings in {}", gathered.installed.join(", "));
-    }
-    if !gathered.installed.is_empty() && file.is_none() {
-        installed::warn_of_variables(is_ours);
-    }
+    gathered.log_service(environment);
     for name in names().filter(|it| is_ignored_variable(it)) {
         log::warn!(variable = name; "{name} is set, and outboxd ignores it: put the connection settings into DATABASE_URL");
     }
@@ -147,32 +143,46 @@ impl Gathered {
         Err(Problems(self.problems.iter().chain(denied).cloned().chain(more).collect()))
     }
 
-    /// Reads each required URL that is not given yet from a packaged unit's credential file. `store` is the path prefix
-    /// of those files.
-    fn add_store(&mut self, matches: &ArgMatches, store: &str) {
+    /// Reads each required URL that is not given yet from the files of the packaged service, if there is one.
+    fn add_urls_of_service(&mut self, matches: &ArgMatches) {
         // A configuration file that could not be read may name other servers, so the stored URLs could be the wrong
         // ones.
-        if self.is_half_read {
-            return;
-        }
+        let Some(service) = self.service.clone().filter(|_| !self.is_half_read) else { return };
         for setting in secrets::lacking(matches, &self.input.given) {
-            let path = format!("{store}{}", setting.name);
-            if setting.default.is_none() && self.may_read(&path) {
-                match secrets::read(Path::new(&path), setting.name, Origin::Credential) {
+            if setting.default.is_some() {
+                continue;
+            }
+            if let Some(path) = service.url_files(setting.name).iter().find(|path| self.may_read(path)) {
+                match secrets::read(path, setting.name, Origin::Credential) {
                     Ok(entries) => self.input.given.extend(entries),
-                    Err(error) => self.problems.push(Problem::new(path, why(&error))),
+                    Err(error) => self.problems.push(Problem::new(path.display(), why(&error))),
                 }
             }
         }
     }
 
+    /// Logs which of the packaged service's settings this command has taken, and which it lacks.
+    fn log_service(&self, environment: &Environment) {
+        let Some(service) = &self.service else { return };
+        if !self.installed.is_empty() {
+            let paths = Vec::from_iter(self.installed.iter().map(|path| path.to_string_lossy()));
+            log::info!("using the settings in {}", paths.join(", "));
+        } else if *service == Service::Main {
+            // A cron job may name this file, with both URLs in it. Cron would mail a warning each minute.
+            return;
+        }
+        service.warn_of_variables(|name| {
+            is_ours(name.trim_end_matches("_FILE")) && variable(environment, name).is_none()
+        });
+    }
+
     /// Returns whether a file of the packaged service exists and this user may read it. Records the file in `installed`
     /// if so, and in `denied` if permission is denied.
-    fn may_read(&mut self, path: &str) -> bool {
+    fn may_read(&mut self, path: &Path) -> bool {
         match File::open(path).map_err(|error| error.kind()) {
             Err(ErrorKind::NotFound | ErrorKind::NotADirectory) => false,
             Err(ErrorKind::PermissionDenied) => {
-                self.denied.get_or_insert_with(|| installed::denied(Path::new(path)));
+                self.denied.get_or_insert_with(|| installed::denied(path));
                 false
             }
             // Any other error is reported later, when the file is read.
@@ -207,8 +217,23 @@ impl Gathered {
         }
     }
 
-    fn add_file(&mut self, given_as: &str, path: &Path) {
-        let shown = path.to_string_lossy();
+    /// Reads the configuration file that a flag or a variable names.
+    fn add_named_file(&mut self, given_as: &str, path: &Path, environment: &Environment) {
+        let is_denied = || File::open(path).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied);
+        if self.service.is_some() && is_denied() {
+            self.is_half_read = true;
+            self.problems.push(installed::denied(path));
+            return;
+        }
+        // A packaged unit reads a private copy of its file. Messages name the original, which is the one to edit.
+        let credentials = variable(environment, secrets::CREDENTIALS_VARIABLE).map(Path::new);
+        let original = credentials.and_then(|folder| Service::of_copy(path, folder)).map(|it| it.file());
+        self.add_file(given_as, path, original.as_deref().unwrap_or(path));
+    }
+
+    /// Reads the configuration file at `path`. Messages call it `shown`.
+    fn add_file(&mut self, given_as: &str, path: &Path, shown: &Path) {
+        let shown = shown.to_string_lossy();
         // The user may have passed a URL with a password instead of a path, so such a value is not shown.
         let shown = if may_be_secret(&shown) { "(hidden)".into() } else { shown };
         let unread = |error| Problem::new(format!("{given_as} {shown:?}"), why(&error));

@@ -1,25 +1,37 @@
 //! Commands that are given no settings use those of the packaged service. Each run has an `/etc` of its own.
 
 use super::{Folder, PASSWORD, no_broker, no_database};
-use crate::harness::{Output, Proc};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::alerts::recipe::{job_of, uptime_service};
+use crate::harness::{Output, manual};
+use crate::world::{DEADLINE, OUTBOXD, World, start_shell};
 
-const FILE: &str = "outboxd/outboxd.toml";
+pub(super) const FILE: &str = "outboxd/outboxd.toml";
+const SHOP: &str = "/etc/outboxd/shop.toml";
+pub(super) const DEPLOY: &str = include_str!("../../../docs/deploy.md");
 
 /// This script drops all capabilities, so that file modes also apply to root.
 const WITH_OWN_ETC: &str =
     r#"mount --bind "$0" /etc && exec setpriv --bounding-set=-all --inh-caps=-all "$@""#;
 
-fn ends(etc: &Folder, code: i32, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
-    let namespace = ["--map-root-user", "--mount", "sh", "-c", WITH_OWN_ETC, &etc.path(""), OUTBOXD];
+pub(super) fn ends(etc: &Folder, code: i32, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
+    program_ends(etc, code, &[&[OUTBOXD], arguments].concat(), environment)
+}
+
+/// Works like [`ends`], for a command line in which `outboxd` is the binary under test.
+fn line_ends(etc: &Folder, code: i32, line: &str) -> Output {
+    program_ends(etc, code, &["sh", "-c", line], &[("no_proxy", "127.0.0.1")])
+}
+
+fn program_ends(etc: &Folder, code: i32, command: &[&str], environment: &[(&str, &str)]) -> Output {
+    let namespace = ["--map-root-user", "--mount", "sh", "-c", WITH_OWN_ETC, &etc.path("")];
     let environment = [&[("OUTBOXD_CONFIG", "")], environment].concat();
-    let output = Proc::run("unshare", &[&namespace, arguments].concat(), &environment, DEADLINE);
-    assert_eq!(output.code, Some(code), "{arguments:?} {environment:?}: {output:?}");
+    let output = start_shell("unshare", &[&namespace, command].concat(), &environment).wait(DEADLINE);
+    assert_eq!(output.code, Some(code), "{command:?} {environment:?}: {output:?}");
     assert!(!format!("{output:?}").contains(PASSWORD), "{output:?}");
     output
 }
 
-fn install(database_url: &str, amqp_url: &str) -> Folder {
+pub(super) fn install(database_url: &str, amqp_url: &str) -> Folder {
     let etc = Folder::new();
     etc.write(FILE, "table = 'packaged'\nmin_age = '0s'");
     etc.write("credstore/outboxd.database_url", database_url);
@@ -58,6 +70,104 @@ fn commands_without_settings_use_the_packaged_files_and_name_them() {
 }
 
 #[test]
+fn the_command_in_an_alert_works_on_a_machine_with_only_the_cron_recipe() {
+    let (mut world, etc) = (World::new(), Folder::new());
+    etc.write(FILE, "interval = '1m'");
+    etc.write("outboxd/database_url", &world.database.url);
+    etc.write("outboxd/amqp_url", &world.amqp_url);
+    world.insert_with("order.paid", "{}", "status", "'DEAD'");
+    let crontab = manual::block(manual::section(DEPLOY, "From cron"), "text");
+    let variables = Vec::from_iter(crontab.lines().filter_map(|line| line.split_once('=')));
+    let mail = ends(&etc, 75, &["alerts"], &variables).stdout;
+    let (command, _) = mail.split_once("see: ").unwrap().1.split_once(';').unwrap();
+    for line in [command, "outboxd list"] {
+        assert!(line_ends(&etc, 0, line).stdout.contains("order.paid"), "{line}");
+    }
+
+    // Cron's user may not read the credential store, and does not need it.
+    etc.write("credstore/outboxd.database_url", &no_database());
+    etc.set_mode("credstore", 0);
+    ends(&etc, 0, &["list"], &[]);
+    etc.set_mode("credstore", 0o700);
+
+    // The service's URL comes before cron's, and a given URL before both.
+    ends(&etc, 69, &["list"], &[]);
+    ends(&etc, 0, &["list", "--config", "/etc/outboxd/outboxd.toml"], &world.env());
+}
+
+#[test]
+fn an_instance_gets_its_own_urls_by_any_path_and_never_those_of_another_relay() {
+    let world = World::new();
+    let etc = install(&world.database.url, &world.amqp_url);
+    etc.write("outboxd/database_url", &world.database.url);
+    etc.write("outboxd/old/shop.toml", "");
+    std::os::unix::fs::symlink("old/shop.toml", etc.path("outboxd/shop.toml")).unwrap();
+    let lines = [
+        "cd /etc/outboxd && outboxd list --config shop.toml",
+        "cd /etc/credstore && OUTBOXD_CONFIG=../outboxd/shop.toml outboxd list",
+    ];
+    for line in lines {
+        assert!(line_ends(&etc, 78, line).stderr.contains("database_url: missing"), "{line}");
+    }
+    etc.write("credstore/outboxd.shop.database_url", &world.database.url);
+    for line in lines {
+        assert!(line_ends(&etc, 0, line).stderr.contains("outboxd.shop.database_url"), "{line}");
+    }
+    line_ends(&etc, 78, "cd /etc/outboxd/old && outboxd list --config shop.toml");
+    let told = line_ends(&etc, 0, "cd /etc/outboxd && outboxd init --config outboxd.toml").stderr;
+    assert!(told.contains("/etc/credstore/outboxd.database_url"), "{told}");
+}
+
+#[test]
+fn a_command_warns_of_the_variables_of_its_own_instance_until_they_are_exported() {
+    let etc = install(&no_database(), &no_broker());
+    etc.write("outboxd/shop.toml", "");
+    etc.write("default/outboxd", "OUTBOXD_WINDOW=1");
+    let told = |variables| ends(&etc, 0, &["init", "--print", "--config", SHOP], variables).stderr;
+    assert_eq!(told(&[]), "");
+    etc.write("default/outboxd-shop", "OUTBOXD_TABLE=shop_outbox");
+    let warning = told(&[]);
+    assert!(
+        warning.contains("OUTBOXD_TABLE from /etc/default/outboxd-shop") && warning.contains(SHOP),
+        "{warning}"
+    );
+    assert_eq!(told(&[("OUTBOXD_TABLE", "shop_outbox")]), "");
+}
+
+#[test]
+fn the_manuals_alarm_for_an_instance_watches_that_instance() {
+    let (main, mut shop) = (World::new(), World::new());
+    let etc = install(&main.database.url, &main.amqp_url);
+    etc.write(FILE, "");
+    etc.write("outboxd/shop.toml", "");
+    etc.write("credstore/outboxd.shop.database_url", &shop.database.url);
+    etc.write("credstore/outboxd.shop.amqp_url", &shop.amqp_url);
+    let (url, calls) = uptime_service();
+    let job = job_of(manual::block(manual::section(DEPLOY, "Several outboxes"), "text"), &url);
+    line_ends(&etc, 0, &job);
+    assert_eq!(calls.try_iter().count(), 1);
+    shop.insert("order.paid", "{}");
+    line_ends(&etc, 75, &job);
+    assert_eq!(calls.try_iter().count(), 0);
+}
+
+#[test]
+fn a_mistake_in_a_units_copy_of_the_configuration_names_the_file_to_edit() {
+    let etc = Folder::new();
+    for (unit, named) in [
+        ("outboxd", "/etc/outboxd/outboxd.toml"),
+        ("outboxd-once@shop", SHOP),
+        ("outboxd-of-another-kind", "/etc/outboxd-of-another-kind.service/outboxd.toml"),
+    ] {
+        etc.write(&format!("{unit}.service/outboxd.toml"), "intervall = '1s'");
+        let folder = format!("/etc/{unit}.service");
+        let arguments = ["once", "--config", &format!("{folder}/outboxd.toml")];
+        let told = ends(&etc, 78, &arguments, &[("CREDENTIALS_DIRECTORY", &folder)]).stderr;
+        assert!(told.contains(&format!("intervall in {named} line 1")), "{told}");
+    }
+}
+
+#[test]
 fn an_explicit_config_or_url_disables_the_packaged_settings() {
     let (database, broker) = (no_database(), no_broker());
     let etc = install(&database, &broker);
@@ -91,6 +201,8 @@ fn a_user_who_cannot_read_the_packaged_settings_is_shown_the_sudo_command() {
         assert!(told.ends_with("sudo outboxd list --type 'order.*'\n"), "{told}");
         let told = ends(&etc, 78, &["check", "--amqp-password-command", PASSWORD], &[]).stdout;
         assert!(told.contains("sudo outboxd check ..."), "{told}");
+        let told = ends(&etc, 78, &["list", "--config", "/etc/outboxd/outboxd.toml"], &[]).stderr;
+        assert!(told.ends_with("sudo outboxd list --config /etc/outboxd/outboxd.toml\n"), "{told}");
         ends(&etc, 0, &["init", "--print"], &[]);
         etc.set_mode(closed, 0o700);
     }

@@ -19,6 +19,7 @@ mod pasted;
 mod progress;
 mod recipes;
 mod rotation;
+mod sandbox;
 mod status;
 mod unusable;
 
