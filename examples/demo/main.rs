@@ -175,7 +175,7 @@ impl Demo {
         assert!(events[1][4].contains("NO_ROUTE"), "{events:?}");
         assert_eq!(self.broker.queue_len("billing"), 0, "nothing else has arrived");
         println!("\nNumber 2 was rolled back with its order. No relay ever saw it.\n");
-        self.outboxd.run("status");
+        self.outboxd.run("status --config outboxd.toml");
 
         title("Next, with servers of your own");
         command(

@@ -10,6 +10,9 @@ use crate::screen::{command, output};
 /// Generous: a deadline that passes is a failure, however slow the machine is.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(60);
 
+/// The story explains the warnings and errors with these messages in the relay's log. Any other one fails the demo.
+const PLANNED: [&str; 4] = ["event refused", "events refused", "event is DEAD", "event EXPIRED"];
+
 /// The binary and the environment that it gets.
 pub(crate) struct Outboxd {
     pub(crate) binary: PathBuf,
@@ -31,11 +34,12 @@ impl Outboxd {
         binary.is_file().then_some(binary)
     }
 
-    /// Runs a command, which must succeed.
+    /// Runs a command, which must succeed without a warning.
     pub(crate) fn run(&self, line: &str) {
         let done = self.spawn(line).wait(DEADLINE);
-        output(&(done.stdout + &done.stderr));
+        output(&format!("{}{}", done.stdout, done.stderr));
         assert_eq!(done.code, Some(0), "outboxd {line}");
+        assert!(done.stderr.is_empty() && !done.stdout.contains("warning"), "outboxd {line} has warned");
     }
 
     /// Starts the relay.
@@ -79,6 +83,11 @@ impl Relay {
         let last = done.stderr.lines().last().unwrap_or_default();
         assert!(last.contains("msg=stopped "), "the relay says goodbye");
         assert_eq!(done.code, Some(0), "the relay's exit code");
+        for line in done.stderr.lines() {
+            let is_warning = line.contains("level=warn") || line.contains("level=error");
+            let is_planned = PLANNED.iter().any(|message| line.contains(&format!("msg=\"{message}\"")));
+            assert!(!is_warning || is_planned, "the relay has warned: {line}");
+        }
         output("exit code 0");
     }
 }
