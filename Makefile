@@ -107,11 +107,13 @@ fuzz: ## try each fuzz target for SECONDS_MAX seconds (60)
 	@sh fuzz/run.sh "$(SECONDS_MAX)"
 
 # The demo is built without optimisation, which takes a fraction of the time and is shared with `make test`.
-demo: prepare ## show the relay at work on servers of its own
+demo: ## show the relay at work on servers of its own
+	@sh tests/prerequisites.sh demo
 	$(CARGO) build --locked --bin outboxd --example demo
 	$(CARGO) run --example demo --locked
 
-servers: prepare ## start private servers to try the examples on, until Ctrl-C
+servers: ## start private servers to try the examples on, until Ctrl-C
+	@sh tests/prerequisites.sh demo
 	@$(CARGO) run --example demo --locked -- servers
 
 page: ## take pictures of the status page of a relay with failures

@@ -1,8 +1,9 @@
 #!/bin/sh
 # Checks what building and testing need, on Debian 12 or newer. As root it installs what is missing;
 # otherwise it prints the line to run. It says nothing when nothing is missing. With the word `build`, it checks only
-# what building needs, and with `dist` what building static binaries needs. With `page`, `matrix`, `compat`, `bench`,
-# `interop` or `dist-check`, it also checks what that target of the Makefile needs.
+# what building needs, with `dist` what building static binaries needs, and with `demo` what building and the two servers
+# need. With `page`, `matrix`, `compat`, `bench`, `interop` or `dist-check`, it also checks what that target of the
+# Makefile needs.
 set -eu
 
 packages=
@@ -43,18 +44,20 @@ has pkg-config || need "pkg-config" pkg-config
 if [ "${1:-}" != build ] && [ "${1:-}" != dist ]; then
     has_postgres || need "the PostgreSQL server" postgresql
     has_rabbitmq || need "the RabbitMQ broker" rabbitmq-server
+    has setpriv || need "setpriv" util-linux
+    [ -x /bin/kill ] || need "the kill program" procps
+fi
+if [ "${1:-}" != build ] && [ "${1:-}" != dist ] && [ "${1:-}" != demo ]; then
     has pgbouncer || [ -x /usr/sbin/pgbouncer ] || need "the PgBouncer pooler" pgbouncer
     has psql || need "psql" postgresql-client
     has amqp-get || need "the amqp- commands of the tutorial" amqp-tools
     has curl || need "curl" curl
     has openssl || need "the openssl program" openssl
-    has setpriv || need "setpriv" util-linux
     has ip || need "the ip program" iproute2
     has promtool || need "promtool" prometheus
     has systemd-analyze || need "systemd-analyze" systemd
     has dpkg-deb && has strip || need "dpkg-deb and strip" "dpkg binutils"
     has script || need "script" bsdutils
-    [ -x /bin/kill ] || need "the kill program" procps
 fi
 [ "${1:-}" != page ] || has chromium || need "the Chromium browser" "chromium fonts-dejavu-core"
 [ "${1:-}" != matrix ] || has mmdebstrap || need "mmdebstrap" mmdebstrap
@@ -108,8 +111,38 @@ if ! has apt-get; then
     exit 1
 fi
 
-# The tests start servers of their own, so the packages must not start system services nor create a
-# database cluster. Afterwards the machine has what it would have had without this script.
+has_unfinished_packages() {
+    dpkg-query --show --showformat '${db:Status-Status}\n' | grep -q -e unpacked -e half-
+}
+
+# apt-get would also finish these packages, and their services would then be disabled as if they were ours.
+if has_unfinished_packages; then
+    echo "an earlier installation is unfinished; first run: dpkg --configure -a && apt-get install -f" >&2
+    exit 1
+fi
+
+# Lists the links with which systemd and SysV init start services, sockets and timers.
+boot_links() {
+    find /etc/systemd /etc/rc?.d -type l ! -path '/etc/rc?.d/K*' 2>/dev/null || true
+}
+
+# Only new links are changed, so a service that was there before stays as it is.
+disable_new_services() {
+    boot_links | grep -vxF "$links_before" | while read -r link; do
+        case $link in
+        # An upgrade would enable a SysV service again if it had no link at all, so its start link becomes a stop link.
+        /etc/rc?.d/S*) mv "$link" "${link%/*}/K${link#/etc/rc?.d/S}" ;;
+        *) rm "$link" && echo "disabled ${link##*/}" ;;
+        esac
+    done
+}
+
+export DEBIAN_FRONTEND=noninteractive
+apt-get update
+
+# The tests start servers of their own, so the packages must not start or enable system services, nor create a
+# database cluster.
+links_before=$(boot_links)
 policy=/usr/sbin/policy-rc.d
 cluster=/etc/postgresql-common/createcluster.conf
 template=/usr/share/postgresql-common/createcluster.conf
@@ -117,6 +150,15 @@ made_policy=
 made_cluster=
 
 restore() {
+    # Neither a second Ctrl-C nor a failed step may keep the later steps from running.
+    trap '' HUP INT PIPE TERM
+    set +e
+    # After an interruption, the next use of apt-get would finish the packages, and so start and enable their services.
+    if has_unfinished_packages; then
+        dpkg --configure --pending ||
+            echo "some packages are unfinished: remove them, or apt-get may later enable their services" >&2
+    fi
+    disable_new_services
     [ -z "$made_policy" ] || rm -f "$policy"
     if [ -n "$made_cluster" ]; then
         rm -f "$cluster"
@@ -125,7 +167,7 @@ restore() {
     fi
 }
 trap restore EXIT
-trap 'exit 1' HUP INT TERM
+trap 'exit 1' HUP INT PIPE TERM
 
 if [ ! -e "$policy" ]; then
     made_policy=yes
@@ -138,7 +180,5 @@ if [ ! -e "$cluster" ]; then
     echo "create_main_cluster = false" >"$cluster"
 fi
 
-export DEBIAN_FRONTEND=noninteractive
-apt-get update
 # shellcheck disable=SC2086 # This is a list of words.
 $install

@@ -2,5 +2,6 @@
 
 mod containers;
 mod package;
+mod prerequisites;
 mod systemd;
 mod versions;
