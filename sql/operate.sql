@@ -5,7 +5,7 @@
 -- match the command's filter.
 -- Index: $index chooses the primary key, or the partial index on the ids of unfinished rows, on the ids of FAILED and DEAD
 -- rows, or on key and id. Locks: none.
--- $ids int8[]: each of the first ten parameters is a condition, and is ignored if it is null
+-- $ids int8[]: each of the first eleven parameters is a condition, and is ignored if it is null
 -- $types text[]: LIKE patterns
 -- $key varchar
 -- $statuses text[]
@@ -14,6 +14,7 @@
 -- $published_since float8: in seconds since 1970
 -- $published_until float8
 -- $error text: a text to find in last_error, or the name of a reason
+-- $cause text: the name of a reason
 -- $after int8: the page begins after this row id
 -- $page_rows int8
 -- $matches_max int8
@@ -46,6 +47,7 @@ matched as materialized (
         and ($published_since is null or published_at >= to_timestamp($published_since))
         and ($published_until is null or published_at <= to_timestamp($published_until))
         and ($error is null or {has_error})
+        and ($cause is null or {has_cause})
         and {applies}
     order by id {direction}
     limit $matches_max
@@ -62,22 +64,38 @@ from page
 -- True if last_error matches an operator's search text. `last_error::matches` applies the same rule in Rust.
 -- $error text
 -- $error_reason text: the reason that $error names, or null
--- $marks text[]: phrases that each identify a reason. The first of them that occurs in last_error gives its reason
--- $mark_reasons text[]: the reason of each mark
 case
     when last_error is null then false
     when $error_reason is null then strpos(lower(last_error collate "C"), lower($error collate "C")) > 0
-    else strpos(last_error collate "C", $error) > 0 or strpos(last_error collate "C", $error_reason) > 0 or $error_reason = coalesce(
-        (
-            select known.reason
-            from unnest($marks, $mark_reasons) with ordinality as known (mark, reason, place)
-            where strpos(last_error collate "C", known.mark) > 0
-            order by known.place
-            limit 1
-        ),
-        'other'
-    )
+    else strpos(last_error collate "C", $error) > 0 or strpos(last_error collate "C", $error_reason) > 0 or $error_reason = {marked_reason}
 end
+
+-- part: has_cause
+-- True if the reason of last_error is $cause. As in `Reason::of`, an attempt without a confirm has one of two reasons,
+-- even if its text quotes an alarm or another error.
+-- $cause text: the name of a reason
+-- $unconfirmed text: the mark of an attempt without a confirm
+case
+    when last_error is null then false
+    when strpos(last_error collate "C", $unconfirmed) = 0 then $cause = {marked_reason}
+    when {marked_reason} = 'connection' then $cause = 'connection'
+    else $cause = 'no_confirm'
+end
+
+-- part: marked_reason
+-- The name of the reason that last_error indicates. `last_error::reason` applies the same rule in Rust.
+-- $marks text[]: phrases that each identify a reason. The first of them that occurs in last_error gives its reason
+-- $mark_reasons text[]: the reason of each mark
+coalesce(
+    (
+        select known.reason
+        from unnest($marks, $mark_reasons) with ordinality as known (mark, reason, place)
+        where strpos(last_error collate "C", known.mark) > 0
+        order by known.place
+        limit 1
+    ),
+    'other'
+)
 
 -- name: without_loops
 -- Makes `named` join by a hash. If the statistics promise few rows, a nested loop would compare each name with all rows.

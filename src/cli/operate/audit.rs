@@ -51,7 +51,7 @@ pub(super) fn command() -> Command {
                 .value_parser(value_parser!(PathBuf))
                 .help("write the counts to FILE, for the Prometheus textfile collector"),
         );
-    filter::flags_except(command, &["id", "status", "older-than", "newer-than", "error"])
+    filter::flags_except(command, &["id", "status", "older-than", "newer-than", "cause", "error"])
         .arg(
             valued(ROUTING_KEY, "routing-key", "KEY")
                 .action(ArgAction::Append)

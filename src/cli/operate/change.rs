@@ -15,6 +15,7 @@ use crate::cli::flags::switch;
 use crate::cli::print;
 use crate::cli::progress::{self, Progress, WorkTotal};
 use crate::error::Result;
+use crate::event::Reason;
 use crate::outbox::{Changes, Filter, Listed, Outbox, Reference, listed};
 
 /// A command spends about this long at most on counting its events, to get a total for the progress line.
@@ -41,26 +42,26 @@ pub(super) fn flags(command: Command) -> Command {
     command.arg(switch("dry-run", "show what would be changed, and change nothing")).arg(filter::json())
 }
 
-/// Resolves the ids in `filter` to rows, and then calls `change` with the filter and with whether this is a dry run.
-/// `done` is the past tense of the command's name, such as `retried`.
+/// Resolves the ids in `filter` to rows, and then calls `change` with the filter, the value of `--cause`, and whether
+/// this is a dry run. `done` is the past tense of the command's name, such as `retried`.
 pub(super) fn perform<'a>(
     outbox: &mut Outbox,
     (command, done): (&'static str, &'static str),
     asked: &'a ArgMatches,
     mut filter: Filter,
-    change: impl Fn(&mut Outbox, Filter, bool, GoOn<'_>) -> Result<Changes>,
+    change: impl Fn(&mut Outbox, Filter, Option<Reason>, bool, GoOn<'_>) -> Result<Changes>,
 ) -> Result<Performed<'a>> {
     let names = filter::resolve(outbox, &mut filter)?;
     let rows =
         filter.events.iter().filter_map(|it| if let Reference::Row(id) = it { Some(*id) } else { None });
     let mut left = listed(outbox, &Vec::from_iter(BTreeSet::from_iter(rows)))?;
-    let dry_run = asked.get_flag("dry-run");
+    let (cause, dry_run) = (filter::cause(asked), asked.get_flag("dry-run"));
     let mut progress = None;
     if !dry_run && progress::is_wanted() {
-        progress = start_progress(done, |go_on| change(outbox, filter.clone(), true, go_on));
+        progress = start_progress(done, |go_on| change(outbox, filter.clone(), cause, true, go_on));
     }
     let mut changed = 0;
-    let result = change(outbox, filter.clone(), dry_run, &mut |so_far| {
+    let result = change(outbox, filter.clone(), cause, dry_run, &mut |so_far| {
         changed = so_far.changed;
         progress.iter().for_each(|it| it.count().set(changed));
         log::debug!("{command}: so far, changed {changed} of {} matching events", so_far.matched);
@@ -80,9 +81,9 @@ pub(super) fn perform<'a>(
     left.retain(|event| is_known && changes.examples.iter().all(|it| it.id != event.id));
     let mut hints = Vec::new();
     if changes.matched == 0 {
-        hints = no_match::hints(&filter, &Flag::ALL, |wider, until| {
+        hints = no_match::hints(&filter, cause, &Flag::ALL, |wider, cause, until| {
             let go_on = &mut |so_far: &Changes| so_far.examples.is_empty() && Instant::now() < until;
-            Ok(change(outbox, wider, true, go_on)?.examples.into_iter().next())
+            Ok(change(outbox, wider, cause, true, go_on)?.examples.into_iter().next())
         });
     }
     Ok(Performed { command, done, asked, changes, left, names, hints })

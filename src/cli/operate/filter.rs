@@ -10,6 +10,7 @@ use super::report::refuse_if;
 use crate::cli::flags::{settings, switch, valued};
 use crate::cli::print;
 use crate::config::parse_duration;
+use crate::event::{Reason, last_error};
 use crate::outbox::{Filter, List, Outbox, Reference, Status, When};
 use crate::route::Pattern;
 
@@ -39,8 +40,11 @@ pub(super) fn flags_except(command: Command, unwanted: &[&str]) -> Command {
             .help("only events published since TIME: 2h (ago) or 2026-01-31T12:00:00Z"),
         moment("filter_until", "until")
             .help("only events published up to TIME, which is written as for --since"),
+        flag("filter_cause", "cause", "REASON")
+            .value_parser(reason)
+            .help("only events that failed for exactly this reason, such as unroutable"),
         flag("filter_error", "error", "TEXT")
-            .help("only events whose last error has this text or reason (such as unroutable)"),
+            .help("only events whose last error has this text or reason; --cause is exact"),
         flag("filter_limit", "limit", "N")
             .value_parser(value_parser!(u64).range(1..))
             .help("stop after N events"),
@@ -153,6 +157,11 @@ pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> cra
     Ok(())
 }
 
+/// Returns the value of `--cause`, if it was given. The [`Filter`] of [`read`] lacks this condition.
+pub(super) fn cause(matches: &ArgMatches) -> Option<Reason> {
+    one(matches, "filter_cause")
+}
+
 /// Returns the value of `--limit`, if it was given.
 pub(super) fn limit(matches: &ArgMatches) -> Option<u64> {
     one(matches, "filter_limit")
@@ -197,6 +206,11 @@ fn per_second(text: &str) -> Result<f64, &'static str> {
 fn status(text: &str) -> Result<Status, String> {
     let names = || Status::ALL.map(|status| status.name().to_lowercase()).join(", ");
     Status::parse(text).ok_or_else(|| format!("expected one of {}", names()))
+}
+
+fn reason(text: &str) -> Result<Reason, String> {
+    let names = || Reason::ALL.map(Reason::as_str).join(", ");
+    last_error::reason_named(text).ok_or_else(|| format!("expected one of {}", names()))
 }
 
 /// Returns an error, with `why` as its reason, if `--status` names a status that is not in `taken`.

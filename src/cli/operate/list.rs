@@ -30,17 +30,15 @@ pub(super) fn list(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
     let mut filter = filter::read(asked);
     filter::resolve(outbox, &mut filter)?.missing.iter().for_each(print::error);
     let (limit, after) = (filter::limit(asked).unwrap_or(LIMIT), filter::one(asked, "after"));
-    let listing = outbox.list(&outbox::List {
-        filter: filter.clone(),
-        limit,
-        newest: asked.get_flag("newest"),
-        after,
-    })?;
+    let cause = filter::cause(asked);
+    let list = outbox::List { filter: filter.clone(), limit, newest: asked.get_flag("newest"), after };
+    let listing = outbox.list_by_cause(&list, cause)?;
     // Print hints for an empty result, except where it is normal: on a page after `--after`, or when the only filter is
     // the status, as in `list --status dead`.
-    if listing.events.is_empty() && after.is_none() && !Flag::Status.removed_from(&filter).is_empty() {
-        let hints = no_match::hints(&filter, &Flag::ALL, |wider, until| newest_match(outbox, wider, until));
-        hints.iter().for_each(print::error);
+    let is_narrowed = cause.is_some() || !Flag::Status.removed_from(&filter).is_empty();
+    if listing.events.is_empty() && after.is_none() && is_narrowed {
+        let search = |wider, cause, until| newest_match(outbox, wider, cause, until);
+        no_match::hints(&filter, cause, &Flag::ALL, search).iter().for_each(print::error);
     }
     if asked.get_flag("json") {
         let events: Vec<_> = listing.events.iter().map(report::event).collect();

@@ -15,7 +15,7 @@ pub(super) const SEARCH_MAX: Duration = Duration::from_secs(1);
 /// A hint quotes at most this many characters of an event's value.
 const QUOTED_MAX: usize = 80;
 
-/// A flag that narrows a [`Filter`].
+/// A flag that selects events.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Flag {
     Type,
@@ -26,20 +26,25 @@ pub(super) enum Flag {
     /// This stands for both `--since` and `--until`. They are removed together, because each of them excludes an event
     /// that was never published.
     Published,
+    Cause,
     Error,
 }
 
 /// Returns a hint for each of `flags` whose removal would make the command match an event. `search` looks for one event
-/// that matches a given filter, and gives up at the given time.
+/// that matches a given filter and cause, and gives up at the given time.
 pub(super) fn hints(
     filter: &Filter,
+    cause: Option<Reason>,
     flags: &[Flag],
-    mut search: impl FnMut(Filter, Instant) -> Result<Option<Listed>>,
+    mut search: impl FnMut(Filter, Option<Reason>, Instant) -> Result<Option<Listed>>,
 ) -> Vec<String> {
     let hint = |flag: &Flag| {
-        let wider = Some(flag.removed_from(filter)).filter(|wider| wider != filter)?;
+        let (wider, wider_cause) = (flag.removed_from(filter), cause.filter(|_| *flag != Flag::Cause));
+        if wider == *filter && wider_cause == cause {
+            return None;
+        }
         // The command has done its work, so a failed search does not fail it.
-        let event = search(wider, Instant::now() + SEARCH_MAX).ok()??;
+        let event = search(wider, wider_cause, Instant::now() + SEARCH_MAX).ok()??;
         let (name, remedy) = (flag.name(), flag.remedy(&event));
         Some(print::one_line(&format!("{name} excludes all events that match the other filters: {remedy}")))
     };
@@ -49,12 +54,21 @@ pub(super) fn hints(
 /// Prints which of `flags` excluded all events, for a command that works only on PUBLISHED events.
 pub(super) fn warn_of_published(outbox: &mut Outbox, filter: &Filter, flags: &[Flag]) {
     let filter = Filter { statuses: vec![Status::Published], ..filter.clone() };
-    hints(&filter, flags, |wider, until| newest_match(outbox, wider, until)).iter().for_each(print::error);
+    let search = |wider, cause, until| newest_match(outbox, wider, cause, until);
+    hints(&filter, None, flags, search).iter().for_each(print::error);
 }
 
 impl Flag {
-    pub(super) const ALL: [Self; 7] =
-        [Self::Type, Self::Key, Self::Status, Self::OlderThan, Self::NewerThan, Self::Published, Self::Error];
+    pub(super) const ALL: [Self; 8] = [
+        Self::Type,
+        Self::Key,
+        Self::Status,
+        Self::OlderThan,
+        Self::NewerThan,
+        Self::Published,
+        Self::Cause,
+        Self::Error,
+    ];
 
     fn name(self) -> &'static str {
         match self {
@@ -64,6 +78,7 @@ impl Flag {
             Self::OlderThan => "--older-than",
             Self::NewerThan => "--newer-than",
             Self::Published => "--since or --until",
+            Self::Cause => "--cause",
             Self::Error => "--error",
         }
     }
@@ -77,6 +92,8 @@ impl Flag {
             Self::OlderThan => wider.older_than = None,
             Self::NewerThan => wider.newer_than = None,
             Self::Published => (wider.published_since, wider.published_until) = (None, None),
+            // The cause is not part of a `Filter`, so `hints` removes it.
+            Self::Cause => {}
             Self::Error => wider.error = None,
         }
         wider
@@ -109,8 +126,9 @@ impl Flag {
                 "event {} is {}, and has no time of publication; use --newer-than or --older-than",
                 event.id, event.status
             ),
+            Self::Cause => has("last error", event.last_error.as_deref()),
             Self::Error => format!(
-                "this flag takes text to find in the last error (no wildcards), or a failure reason such as {}; {}",
+                "this flag takes text to find in the last error (no wildcards), and --cause takes a reason such as {}; {}",
                 Reason::Unroutable.as_str(),
                 has("last error", event.last_error.as_deref())
             ),

@@ -43,8 +43,12 @@ pub(super) fn purge(
     let cutoff = cutoff(outbox.now()?, finished_before);
     let verb = ("purge", "purged");
     let limit = filter::limit(asked);
-    let purged = change::perform(outbox, verb, asked, filter, |outbox, filter, dry_run, go_on| {
-        outbox.purge(&outbox::Purge { filter, finished_before, limit, after: None, dry_run }, go_on)
+    let purged = change::perform(outbox, verb, asked, filter, |outbox, filter, cause, dry_run, go_on| {
+        outbox.purge_by_cause(
+            &outbox::Purge { filter, finished_before, limit, after: None, dry_run },
+            cause,
+            go_on,
+        )
     })?;
     Ok(purged.report(why_left, &[cutoff], Value::Null))
 }

@@ -50,7 +50,7 @@ pub(super) fn command() -> Command {
         )
         .arg(filter::json());
     let ids = valued("ids", "ids", "FILE").value_parser(value_parser!(PathBuf)).conflicts_with("filter_id");
-    filter::flags_except(command, &["status", "older-than", "newer-than", "error", "limit"])
+    filter::flags_except(command, &["status", "older-than", "newer-than", "cause", "error", "limit"])
         .arg(
             ids.help_heading("Which events")
                 .help("only the events in FILE (audit --json, one id per line, or CSV); - is stdin"),

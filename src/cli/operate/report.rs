@@ -56,7 +56,7 @@ fn is_key(outbox: &mut Outbox, name: &str, until: Instant) -> bool {
     }
     [SKIPPABLE.to_vec(), Vec::new()].into_iter().any(|statuses| {
         let filter = Filter { ordering_key: Some(name.into()), statuses, ..Filter::default() };
-        matches!(newest_match(outbox, filter, until), Ok(Some(_)))
+        matches!(newest_match(outbox, filter, None, until), Ok(Some(_)))
     })
 }
 

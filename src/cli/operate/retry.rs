@@ -51,7 +51,7 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
         None if asked.get_flag("no-deadline") => Deadline::Drop,
         None => Deadline::Keep,
     };
-    check(&filter, asked.get_flag("all"), deadline)?;
+    check(&filter, asked, deadline)?;
     if let Some(until) = filter.published_until {
         let now = outbox.now()?;
         let (since, until) = (filter.published_since.map(|it| it.epoch(now)), until.epoch(now));
@@ -60,9 +60,10 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     }
     let verb = ("retry", "retried");
     let (limit, rate) = (filter::limit(asked), filter::one(asked, "rate"));
-    let retried = change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, dry_run, go_on| {
-        outbox.retry(&outbox::Retry { filter, deadline, rate, limit, dry_run }, go_on)
-    })?;
+    let retried =
+        change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, cause, dry_run, go_on| {
+            outbox.retry_by_cause(&outbox::Retry { filter, deadline, rate, limit, dry_run }, cause, go_on)
+        })?;
     let mut sentences = Vec::new();
     if retried.changes.overdue > 0 {
         let count = report::events(retried.changes.overdue);
@@ -108,8 +109,8 @@ fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
 }
 
 /// Returns a usage error if no events are selected, or if the chosen statuses cannot be retried with the given flags.
-fn check(filter: &Filter, all: bool, deadline: Deadline) -> Result<(), Error> {
-    let is_unfiltered = filter.is_empty() && !all;
+fn check(filter: &Filter, asked: &ArgMatches, deadline: Deadline) -> Result<(), Error> {
+    let is_unfiltered = filter.is_empty() && filter::cause(asked).is_none() && !asked.get_flag("all");
     refuse_if(
         is_unfiltered,
         "retry: say which events to retry, or use --all for every DEAD event and every FAILED event that is backing off",

@@ -28,7 +28,7 @@ pub(super) fn command() -> Command {
         );
     change::flags(command).after_help(examples(
         "outboxd skip --key order-7 --head --reason 'cancelled by hand'",
-        "outboxd skip --status dead --error NO_ROUTE --dry-run",
+        "outboxd skip --status dead --cause unroutable --dry-run",
     ))
 }
 
@@ -40,7 +40,7 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
         may_be_reason,
         "skip: put the ids before --reason, and quote a reason of several words",
     )?;
-    let is_unfiltered = filter.is_empty() && !asked.get_flag("all");
+    let is_unfiltered = filter.is_empty() && filter::cause(asked).is_none() && !asked.get_flag("all");
     report::refuse_if(
         is_unfiltered,
         "skip: say which events to skip, or use --all for every WAITING, FAILED and DEAD event",
@@ -49,9 +49,9 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
     let verb = ("skip", "skipped");
     let (limit, head_only) = (filter::limit(asked), asked.get_flag("head"));
     let mut skipped =
-        change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, dry_run, go_on| {
+        change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, cause, dry_run, go_on| {
             let reason = filter::one(asked, "reason");
-            outbox.skip(&outbox::Skip { filter, head_only, reason, limit, dry_run }, go_on)
+            outbox.skip_by_cause(&outbox::Skip { filter, head_only, reason, limit, dry_run }, cause, go_on)
         })?;
     let mut head = None;
     if let (true, Some(key)) = (head_only, filter.ordering_key) {

@@ -10,6 +10,7 @@ use super::query::Query;
 use super::show::{self, Show, Shown};
 use super::{BlockedKeys, OldSnapshot, SnapshotHolder, blocked, named};
 use crate::error::Result;
+use crate::event::Reason;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, values};
 
@@ -21,7 +22,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn list(&mut self, list: &List) -> Result<Listing> {
-        list::list(self, list)
+        self.list_by_cause(list, None)
     }
 
     /// Returns the name of each column that cannot be read in the row with the id `row`, together with the reason.
@@ -77,7 +78,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn retry(&mut self, retry: &Retry, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        change::retry(self, retry, go_on)
+        self.retry_by_cause(retry, None, go_on)
     }
 
     /// Marks WAITING, FAILED or DEAD events as SKIPPED. A SKIPPED event is not sent unless it is retried, and does not
@@ -90,7 +91,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn skip(&mut self, skip: &Skip, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        change::skip(self, skip, go_on)
+        self.skip_by_cause(skip, None, go_on)
     }
 
     /// Deletes the events that were finished at least [`Purge::finished_before`] ago, the lowest ids first.
@@ -106,7 +107,41 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn purge(&mut self, purge: &Purge, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let (changes, why_kept) = change::purge(self, purge, go_on)?;
+        self.purge_by_cause(purge, None, go_on)
+    }
+}
+
+/// These methods serve the flag `--cause`. Given a cause, they take only the events that failed for that reason.
+impl Outbox {
+    pub(crate) fn list_by_cause(&mut self, list: &List, cause: Option<Reason>) -> Result<Listing> {
+        list::list(self, list, cause)
+    }
+
+    pub(crate) fn retry_by_cause(
+        &mut self,
+        retry: &Retry,
+        cause: Option<Reason>,
+        go_on: impl FnMut(&Changes) -> bool,
+    ) -> Result<Changes> {
+        change::retry(self, retry, cause, go_on)
+    }
+
+    pub(crate) fn skip_by_cause(
+        &mut self,
+        skip: &Skip,
+        cause: Option<Reason>,
+        go_on: impl FnMut(&Changes) -> bool,
+    ) -> Result<Changes> {
+        change::skip(self, skip, cause, go_on)
+    }
+
+    pub(crate) fn purge_by_cause(
+        &mut self,
+        purge: &Purge,
+        cause: Option<Reason>,
+        go_on: impl FnMut(&Changes) -> bool,
+    ) -> Result<Changes> {
+        let (changes, why_kept) = change::purge(self, purge, cause, go_on)?;
         why_kept.inspect(|why| log::warn!("{why}"));
         Ok(changes)
     }

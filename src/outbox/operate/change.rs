@@ -8,6 +8,7 @@ use super::named::rows_of;
 use super::query::{Query, if_denied};
 use super::walk::{FilterCursor, Selection};
 use crate::error::{Error, Result};
+use crate::event::Reason;
 use crate::event::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
 use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;
@@ -139,6 +140,7 @@ struct Edit {
 pub(super) fn retry(
     outbox: &mut Outbox,
     retry: &Retry,
+    cause: Option<Reason>,
     go_on: impl FnMut(&Changes) -> bool,
 ) -> Result<Changes> {
     let also_due = retry.filter.statuses.contains(&Status::Failed) || !retry.filter.events.is_empty();
@@ -153,6 +155,7 @@ pub(super) fn retry(
     let selection = Selection {
         what: "making events due again",
         filter: retry.filter.within(&RETRY_STATUSES, usual),
+        cause,
         limit: retry.limit,
         applies: Some("{retryable}"),
         leaves_overdue: retry.deadline == Deadline::Keep,
@@ -173,7 +176,12 @@ pub(super) fn retry(
         .map(|it| it.0)
 }
 
-pub(super) fn skip(outbox: &mut Outbox, skip: &Skip, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+pub(super) fn skip(
+    outbox: &mut Outbox,
+    skip: &Skip,
+    cause: Option<Reason>,
+    go_on: impl FnMut(&Changes) -> bool,
+) -> Result<Changes> {
     let mut filter = skip.filter.within(&SKIPPABLE, &SKIPPABLE);
     if skip.head_only {
         let Some(head) = blocking_head(outbox, &filter)? else { return Ok(Changes::default()) };
@@ -185,7 +193,7 @@ pub(super) fn skip(outbox: &mut Outbox, skip: &Skip, go_on: impl FnMut(&Changes)
     let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
     let own = values![reason, skipped = SKIPPED];
     let selection =
-        Selection { what: "skipping events", filter, limit: skip.limit, own, ..Selection::default() };
+        Selection { what: "skipping events", filter, cause, limit: skip.limit, own, ..Selection::default() };
     Edit { selection, statement: sql::operate::SKIP, dry_run: skip.dry_run, grant: None }
         .run(outbox, go_on)
         .map(|it| it.0)
@@ -204,11 +212,13 @@ fn blocking_head(outbox: &mut Outbox, filter: &Filter) -> Result<Option<Listed>>
 pub(crate) fn purge(
     outbox: &mut Outbox,
     purge: &Purge,
+    cause: Option<Reason>,
     go_on: impl FnMut(&Changes) -> bool,
 ) -> Result<(Changes, Option<Error>)> {
     let selection = Selection {
         what: "purging events",
         filter: purge.filter.within(&PURGEABLE, &[Status::Published, Status::Expired, Status::Skipped]),
+        cause,
         after: purge.after,
         limit: purge.limit,
         applies: Some("{finished_before}"),

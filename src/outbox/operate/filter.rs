@@ -3,7 +3,8 @@
 use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use crate::event::last_error::{MARKS, reason_named};
+use crate::event::Reason;
+use crate::event::last_error::{MARKS, UNCONFIRMED, reason_named};
 use crate::route::Pattern;
 
 use crate::outbox::sql::{Values, seconds, values};
@@ -121,7 +122,8 @@ pub struct Filter {
     /// The event must have been published at or before this time.
     pub published_until: Option<When>,
     /// The event's `last_error` must contain this text, ignoring the case of ASCII letters. If the text is the name of
-    /// a [`Reason`](crate::event::Reason), such as `unroutable`, the events that failed for that reason match too.
+    /// a [`Reason`], such as `unroutable`, the events that failed for that reason match too. A name is also searched
+    /// as a text, so `route` matches an unroutable event whose error says "route the type to an exchange".
     pub error: Option<String>,
 }
 
@@ -154,9 +156,9 @@ impl Filter {
         (!self.statuses.is_empty()).then(|| self.statuses.iter().map(|status| status.name()).collect())
     }
 
-    /// Returns the filter as parameters of `sql::operate::PAGE`. `rows` are the row ids that `self.events` refers to,
-    /// and `now` is the database's time in seconds since 1970.
-    pub(super) fn parameters(&self, rows: Vec<i64>, now: f64) -> Values<'static> {
+    /// Returns the filter and `cause` as parameters of `sql::operate::PAGE`. `rows` are the row ids that `self.events`
+    /// refers to, and `now` is the database's time in seconds since 1970.
+    pub(super) fn parameters(&self, cause: Option<Reason>, rows: Vec<i64>, now: f64) -> Values<'static> {
         let patterns: Vec<String> = self.event_types.iter().map(like).collect();
         values![
             ids = (!self.events.is_empty()).then_some(rows),
@@ -169,6 +171,8 @@ impl Filter {
             published_until = self.published_until.map(|when| when.epoch(now)),
             error = self.error.clone(),
             error_reason = self.error.as_deref().and_then(reason_named).map(|reason| reason.as_str()),
+            cause = cause.map(Reason::as_str),
+            unconfirmed = UNCONFIRMED,
             marks = MARKS.map(|(mark, _)| mark).to_vec(),
             mark_reasons = MARKS.map(|(_, reason)| reason.as_str()).to_vec()
         ]

@@ -8,6 +8,7 @@ use super::filter::{Filter, Status};
 use super::query::{Fields, Query, read_rows};
 use super::walk::{FilterCursor, Selection};
 use crate::error::Result;
+use crate::event::Reason;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, filled, values};
 
@@ -73,10 +74,10 @@ pub struct Listing {
     pub next_after: Option<i64>,
 }
 
-pub(super) fn list(outbox: &mut Outbox, list: &List) -> Result<Listing> {
+pub(super) fn list(outbox: &mut Outbox, list: &List, cause: Option<Reason>) -> Result<Listing> {
     let List { filter, limit, newest, after } = list.clone();
     let (what, limit) = ("listing events", Some(limit));
-    let selection = Selection { what, filter, after, limit, newest, ..Selection::default() };
+    let selection = Selection { what, filter, cause, after, limit, newest, ..Selection::default() };
     let now = outbox.now()?;
     let mut cursor = FilterCursor::open(outbox, selection, now)?;
     let mut events = Vec::new();
@@ -91,10 +92,16 @@ pub(super) fn list(outbox: &mut Outbox, list: &List) -> Result<Listing> {
 
 /// Returns the matching event with the highest id. The search reads at least one page of the table, and begins no
 /// further page after the time `until`.
-pub(crate) fn newest_match(outbox: &mut Outbox, filter: Filter, until: Instant) -> Result<Option<Listed>> {
+pub(crate) fn newest_match(
+    outbox: &mut Outbox,
+    filter: Filter,
+    cause: Option<Reason>,
+    until: Instant,
+) -> Result<Option<Listed>> {
     let selection = Selection {
         what: "looking for events",
         filter,
+        cause,
         limit: Some(1),
         newest: true,
         ..Selection::default()

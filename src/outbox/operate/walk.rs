@@ -4,6 +4,7 @@ use super::filter::Filter;
 use super::named::rows_of;
 use super::query::Query;
 use crate::error::Result;
+use crate::event::Reason;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Values, bigint, filled, values};
 
@@ -19,6 +20,9 @@ pub(super) struct Selection {
     /// The name of the operation in error messages, such as `listing events`.
     pub(super) what: &'static str,
     pub(super) filter: Filter,
+    /// The event's last attempt must have failed for this reason. The condition is not part of [`Filter`], because that
+    /// struct must not gain a field.
+    pub(super) cause: Option<Reason>,
     pub(super) after: Option<i64>,
     /// The search ends at the row with this id, even if the table keeps growing.
     pub(super) last: Option<i64>,
@@ -54,7 +58,7 @@ impl FilterCursor {
     /// Starts a search. `now` is the database's time, in seconds since 1970.
     pub(super) fn open(outbox: &mut Outbox, selection: Selection, now: f64) -> Result<Self> {
         let rows = rows_of(outbox, &selection.filter.events)?.concat();
-        let filter = selection.filter.parameters(rows, now);
+        let filter = selection.filter.parameters(selection.cause, rows, now);
         let (after, left) = (selection.after, selection.limit.unwrap_or(u64::MAX));
         Ok(Self { selection, filter, page_rows: PAGE_ROWS, after, left, ..Self::default() })
     }

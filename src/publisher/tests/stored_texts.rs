@@ -1,4 +1,4 @@
-//! `list --error` and `status` read a failure's reason and cause back from `last_error`. These tests fail if a text of the
+//! `list --cause` and `status` read a failure's reason and cause back from `last_error`. These tests fail if a text of the
 //! publisher loses the words that they look for.
 
 use crate::event::{Reason, last_error};

@@ -78,7 +78,7 @@ impl Retention {
             alive();
             stop.requested()
         };
-        let work = move |outbox: &mut Outbox| outbox::purge(outbox, &purge, goes_on);
+        let work = move |outbox: &mut Outbox| outbox::purge(outbox, &purge, None, goes_on);
         let Some(result) = outbox.interruptible(work, gives_up) else { return };
         if let (Ok((_, Some(why))), false) = (&result, self.has_warned_of_kept) {
             LogLine::new(Level::Warn, "retention: some events cannot be deleted")

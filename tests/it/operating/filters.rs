@@ -71,6 +71,9 @@ fn commands_name_the_filter_that_excluded_every_event_and_suggest_a_fix() {
         ("retry --status failed --json", "--status", "has the status \"DEAD\""),
         ("skip --type some.# --key order-1", "--type", "has the type \"some.type\""),
         ("purge --older-than 1s --status dead --error NO*", "--error", "312 NO_ROUTE"),
+        ("skip --cause denied", "--cause", "312 NO_ROUTE"),
+        ("list --cause denied --json", "--cause", "312 NO_ROUTE"),
+        ("retry --cause unroutable --key other", "--key", "exact key"),
         ("list --status dead --newer-than 1m --json", "--newer-than", "creation time"),
     ] {
         let output = world.outboxd(&Vec::from_iter(line.split(' ')));
@@ -227,6 +230,8 @@ fn missing_or_invalid_filters_exit_with_64_and_change_nothing() {
         (&["purge"], "--older-than"),
         (&["purge", "--status", "published"], "--older-than"),
         (&["list", "--status", "new"], "expected one of waiting, failed"),
+        (&["skip", "--cause", "NO_ROUTE"], "expected one of unroutable, no_exchange, denied"),
+        (&["retry", "--cause", ""], "expected one of unroutable, no_exchange, denied"),
         (&["list", "--older-than", "soon"], "expected a duration"),
         (&["list", "--type", ""], "expected an event type"),
         (&["retry", "--status", "waiting"], "cannot be retried"),

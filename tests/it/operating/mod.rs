@@ -2,6 +2,7 @@
 
 mod advice;
 mod anywhere;
+mod causes;
 mod faq;
 mod filters;
 mod groups;
