@@ -52,6 +52,18 @@ fn keys_that_are_equal_only_by_collation_stay_distinct() {
     assert_eq!(world.count("WAITING"), 3);
 }
 
+/// A claim reads small events together with their locks, and large ones in a later statement.
+#[test]
+fn a_large_event_keeps_its_place_among_the_small_events_of_its_key() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let ids = insert_chain(&mut world.client, &queue, Some("k"), 5);
+    // The event is larger than one row's share of `batch_bytes`, but all five fit into one claim.
+    super::set(&mut world.client, &ids[1..2], "payload = repeat('x', 50000)");
+    world.once(&["--batch-bytes", "100KiB"], 0);
+    assert_eq!(arrived(&mut world, &queue), ids);
+}
+
 /// `batch_bytes` makes a claim stop in the middle of a key, and omit some keys that it was asked for.
 #[test]
 fn large_events_keep_their_order_when_batch_bytes_limits_the_claims() {
