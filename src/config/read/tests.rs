@@ -543,3 +543,17 @@ fn a_value_in_an_error_is_shortened_and_a_connection_string_is_hidden() {
         assert_eq!(display_value(value), expected);
     }
 }
+
+/// `PGOPTIONS` can set any parameter, and an application may keep a key or a token in one.
+#[test]
+fn the_settings_in_effect_hide_pgpassword_and_pgoptions() {
+    for (name, value, shown) in [
+        ("PGPASSWORD", "hunter2", "(hidden)"),
+        ("PGOPTIONS", "-c app.token=hunter2", "(hidden)"),
+        ("PGUSER", "relay", "relay"),
+    ] {
+        let rows = InEffect::settings(&with(&[(Origin::Environment, name, value)]));
+        let row = rows.iter().find(|row| row.name == name).unwrap();
+        assert_eq!(row.value.as_deref(), Some(shown), "{name}");
+    }
+}
