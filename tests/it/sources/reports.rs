@@ -179,8 +179,11 @@ fn check_stops_warning_once_the_suggested_source_index_is_created() {
         statements.split("; ").for_each(|statement| app.sql(statement));
         assert_eq!(app.problems(), [], "{statements}");
     }
-    app.configure(&app.source(&[("pending", "due < now()")]));
-    says(&app.problem().1, &["add a condition to `pending`"]);
+    // An index for only one side of an OR would not hold all pending rows.
+    for pending in ["due < now()", "key = 'c' or due < now()"] {
+        app.configure(&app.source(&[("pending", pending)]));
+        says(&app.problem().1, &["add a condition to `pending`"]);
+    }
 }
 
 #[test]
