@@ -290,27 +290,4 @@ fn event_types(batch: &Batch) -> impl Iterator<Item = &String> {
 }
 
 #[cfg(test)]
-mod tests {
-    use crossbeam_channel::{never, unbounded};
-
-    use super::*;
-
-    #[test]
-    fn a_caller_is_not_told_that_an_event_without_a_confirm_is_published() {
-        let settings = Settings::builder("postgres://h/d", "amqp://h").build().unwrap();
-        let reason = || String::from("why");
-        for (settlement, expected) in [
-            (Settlement::Dead { fail_count: 3, reason: reason() }, Some(Answer::Refused(reason()))),
-            (Settlement::Expired { reason: reason() }, Some(Answer::Finished("EXPIRED".into()))),
-            (Settlement::Unconfirmed { backoff: None, reason: reason() }, Some(Answer::Unknown(reason()))),
-            (Settlement::Released, None),
-        ] {
-            let mut requests = Requests::new(never(), &settings);
-            let (answers, answered) = unbounded();
-            let until = clock::after(Duration::from_secs(3600));
-            requests.accept(Request { event_ids: vec!["e".into()], answers, until });
-            requests.decided(&Event::new(1, "e", "t"), &settlement);
-            assert_eq!(answered.try_recv().ok().map(|(_, answer)| answer), expected);
-        }
-    }
-}
+mod tests;
