@@ -243,3 +243,56 @@ pub(in crate::relay) fn publish<T: Store, B: Connector>(
 fn next_try<T: Store, B: Connector>(engine: &Engine<T, B>) -> Instant {
     clock::after(engine.report.health.retry_after(engine.config.interval).unwrap_or_default())
 }
+
+#[cfg(test)]
+mod tests {
+    use std::net::TcpListener;
+    use std::thread;
+
+    use crossbeam_channel::unbounded;
+
+    use super::*;
+    use crate::testing::simulated::set_clock;
+
+    /// Returns a function that makes one call of stage 1, and returns the answer if there is one. A tick connects to
+    /// the broker first, so it never reaches the database.
+    fn caller(broker: &TcpListener, stop: Stop) -> impl FnMut() -> Option<Answer> + use<> {
+        let amqp_url = format!("amqp://{}", broker.local_addr().unwrap());
+        let settings = Settings::builder("postgres://u@127.0.0.1:1/d", &amqp_url).build().unwrap();
+        let (calls, inbox) = unbounded();
+        let mut requests = Requests::new(inbox, &settings);
+        let (mut engine, mut try_at) = (Engine::new(settings), clock::now());
+        move || {
+            let (answers, answered) = unbounded();
+            let until = clock::after(Duration::MAX);
+            assert!(calls.send(Request { event_ids: vec!["e".into()], answers, until }).is_ok());
+            assert!(requests.wait(Duration::ZERO));
+            publish(&mut engine, &mut requests, &mut try_at, &stop);
+            answered.try_recv().ok().map(|(_, answer)| answer)
+        }
+    }
+
+    #[test]
+    fn calls_during_an_outage_are_answered_without_a_connection_attempt_until_the_pause_is_over() {
+        set_clock(Some(Instant::now()));
+        let broker = TcpListener::bind("127.0.0.1:0").unwrap();
+        let mut call = caller(&broker, Stop::new());
+        let (accepted, attempts) = unbounded();
+        // This broker counts each connection, and then closes it.
+        thread::spawn(move || broker.incoming().take(2).try_for_each(|_connection| accepted.send(())));
+        for (seconds_later, expected) in [(0, 1), (0, 1), (5, 2)] {
+            set_clock(Some(clock::after(Duration::from_secs(seconds_later))));
+            let answer = call();
+            assert!(matches!(&answer, Some(Answer::Left(reason)) if reason.contains("broker")), "{answer:?}");
+            assert_eq!(attempts.len(), expected);
+        }
+    }
+
+    /// Here a stop ends the tick. A migration that waits for a claim's locks does the same.
+    #[test]
+    fn a_caller_gets_an_answer_if_a_tick_ends_early_without_an_outage() {
+        let (silent_broker, stop) = (TcpListener::bind("127.0.0.1:0").unwrap(), Stop::new());
+        stop.request();
+        assert_eq!(caller(&silent_broker, stop)(), Some(Answer::HeldBack));
+    }
+}

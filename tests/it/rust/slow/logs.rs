@@ -68,3 +68,38 @@ fn only_a_handle_that_is_dropped_unused_logs_a_warning() {
         Vec::from_iter(log.split("now unused").map(|part| part.matches("RelayHandle was dropped").count()));
     assert_eq!(warnings, [0, 1], "{log}");
 }
+
+#[test]
+fn an_idle_stage_1_logs_an_outage_that_keeps_it_from_marking_an_event() {
+    let source = r#"
+        fn main() -> Result<(), Box<dyn std::error::Error>> {
+            env_logger::init();
+            let [database, amqp, event_id] = [1, 2, 3].map(|place| std::env::args().nth(place).unwrap());
+            let stage1 = outboxd::Stage1::start_with(outboxd::Settings::builder(&database, &amqp).build()?)?;
+            stage1.publish_now(&[event_id], std::time::Duration::MAX);
+            loop {
+                std::thread::park();
+            }
+        }
+    "#;
+    let program = compile("stage1", source, &[]);
+    let mut world = World::new();
+    let (queue, proxy) = (world.queue(), world.proxy_database());
+    world.sql(
+        "create sequence tries;
+        create function refuse() returns trigger language plpgsql as
+            $$ begin perform nextval('tries'); raise exception 'not now'; end $$;
+        create trigger refuse before update on event_outbox for each row
+            when (new.status = 'PUBLISHED') execute function refuse()",
+    );
+    let id = world.insert(&queue, "{}");
+    let event_id = world.row(id).event_id;
+    let mut host =
+        Proc::spawn(program, &[&world.database.url, &world.amqp_url, &event_id], &[("RUST_LOG", "warn")]);
+    // The call's own tick makes fewer tries than this.
+    let sql = "select from tries where last_value > 5";
+    wait_until("the idle thread tries again", DEADLINE, || world.client.query(sql, &[]).unwrap().pop());
+    proxy.refuse(true);
+    proxy.reset();
+    host.wait_for_line("outage began", DEADLINE);
+}

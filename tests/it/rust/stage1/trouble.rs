@@ -10,7 +10,7 @@ use outboxd::relay::{Answer, Stage1};
 use outboxd::{NewEvent, append_all};
 
 use super::{now, stage1, write};
-use crate::harness::{Postgres, PostgresOptions, Servers, breakable, wait_until};
+use crate::harness::{Direction, Postgres, PostgresOptions, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, World, init};
 
 /// How much later than its deadline a caller may have its answer, on a machine that others use too. A caller that
@@ -68,6 +68,21 @@ fn dropping_the_last_stage_1_handle_closes_its_database_session() {
     wait_until("its session is gone", DEADLINE, || {
         (world.client.query_one(sql, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
     });
+}
+
+/// RabbitMQ logs a warning for each connection that ends without AMQP's closing handshake.
+#[test]
+fn dropping_stage_1_closes_its_broker_connection_with_a_handshake() {
+    let mut world = World::new();
+    let (queue, proxy) = (world.queue(), world.proxy_broker());
+    let stage1 = stage1(&world);
+    let id = write(&mut world, &queue);
+    assert_eq!(now(&stage1, &id), Answer::Published);
+    world.wait_for_published(1);
+    let sent = proxy.bytes(Direction::ToServer);
+    drop(stage1);
+    wait_until("the connection has ended", DEADLINE, || (proxy.live() == 0).then_some(()));
+    assert!(proxy.bytes(Direction::ToServer) > sent, "stage 1 sent nothing before the end");
 }
 
 /// These tests break a server of their own, or publish thousands of events.
