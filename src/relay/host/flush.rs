@@ -122,3 +122,36 @@ fn describe_group(Unpublished { cause, events, example }: &Unpublished) -> Strin
         None => format!("{events} {cause}"),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{Settings, Source};
+
+    /// Returns the state of a relay that has not yet moved the rows of its source. A flush then asks no server.
+    fn relay_with_source() -> Shared {
+        let source = Source::new("mails").set("pending", "true").set("done", "delete");
+        let source = source.set("event_type", "kind").set("payload", "body");
+        Shared::new(Settings::builder("postgres://h/d", "amqp://h").source(source).build().unwrap())
+    }
+
+    #[test]
+    fn a_flush_that_reaches_its_limit_says_that_it_has_waited_for_a_source() {
+        let error = flush(&relay_with_source(), Duration::ZERO).unwrap_err();
+        assert!(error.what().contains("the sources may still have pending rows"), "{error}");
+    }
+
+    /// Each nudge makes the relay poll the application's database.
+    #[test]
+    fn a_waiting_flush_pauses_between_its_nudges() {
+        let (relay, limit) = (relay_with_source(), Duration::from_millis(200));
+        let mut nudges = 0;
+        thread::scope(|scope| {
+            let flushing = scope.spawn(|| flush(&relay, limit));
+            while !flushing.is_finished() {
+                nudges += u32::from(relay.stop.wait_for_nudge(clock::after(Duration::from_millis(10))));
+            }
+        });
+        assert!(nudges * READ_THROTTLE.pause_after(Duration::ZERO) <= limit, "{nudges} nudges");
+    }
+}

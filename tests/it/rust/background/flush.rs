@@ -105,6 +105,20 @@ fn a_flush_waits_for_an_event_that_another_session_has_locked() {
 }
 
 #[test]
+fn a_flush_that_reaches_its_limit_counts_the_events_that_are_still_due() {
+    let mut world = World::new();
+    let (queue, relay) = (world.queue(), start(builder(&world)));
+    world.insert_many(&queue, 2);
+    world.sql("begin; select from event_outbox for update");
+    // On a busy machine, a short flush ends before it has read the table.
+    let mut limit = Duration::from_millis(50);
+    wait_until("a flush counts the events", DEADLINE, || {
+        limit *= 2;
+        relay.flush(limit).unwrap_err().what().contains("2 due, but not published yet").then_some(())
+    });
+}
+
+#[test]
 fn a_flush_names_an_outage_at_its_limit_and_outlasts_a_shorter_one() {
     let mut world = World::new();
     let (queue, proxy) = (world.queue(), world.proxy_broker());
