@@ -29,6 +29,16 @@ pub(crate) fn in_words(time: Duration) -> String {
     format!("{about}{count} {unit}{}", if count == 1 { "" } else { "s" })
 }
 
+/// Returns a count with its words, such as `2 events are`, or `None` if the count is 0.
+pub(crate) fn counted(count: u64, one: &str, many: &str) -> Option<String> {
+    (count > 0).then(|| format!("{count} {}", if count == 1 { one } else { many }))
+}
+
+/// Returns "at least " for a figure that is a lower bound, and an empty string otherwise.
+pub(crate) fn at_least(is_lower_bound: bool) -> &'static str {
+    if is_lower_bound { "at least " } else { "" }
+}
+
 /// The advice for a value that seems to name an environment variable; see [`holds_variable`].
 pub(crate) const NOT_EXPANDED: &str =
     "environment variables are not expanded in a value; write the value itself";

@@ -18,13 +18,13 @@ use super::progress::{Progress, WorkTotal};
 use super::relay::stop_on_signals;
 use super::systemd::Manager;
 use crate::config::Settings;
-use crate::diagnosis::events::at_least;
 use crate::error::finding::Finding;
 use crate::event::Tally;
 use crate::monitoring::{self, LastRun};
 use crate::outbox::{BacklogSample, Outbox};
 use crate::relay::Trouble;
 use crate::shell;
+use crate::text::at_least;
 use run::RunSummary;
 
 const MAX_DURATION: &str = "max_duration";

@@ -304,7 +304,7 @@ fn bounded(count: u64, more: bool) -> String {
 }
 
 fn print_backlog(BacklogSample { backlog, more }: &BacklogSample, min_age: &str, backoff_note: &str) {
-    let oldest = |age| format!(", the oldest for {}{}", events::at_least(*more), text::age(age));
+    let oldest = |age| format!(", the oldest for {}{}", text::at_least(*more), text::age(age));
     let oldest = backlog.oldest_due.map(oldest).unwrap_or_default();
     let count = |count| bounded(count, *more);
     print::line(format_args!("due now   {:>10}{oldest}", count(backlog.due)));

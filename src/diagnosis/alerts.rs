@@ -6,12 +6,12 @@
 
 use std::time::Duration;
 
-use super::events::{self, at_least};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::outbox::{AlertFacts, Strays, Wait};
+use crate::shell;
 use crate::source::{Survey, grouped};
-use crate::{shell, text};
+use crate::text::{self, at_least, counted};
 
 /// An event may wait this long, and for two polls. `packaging/alerts.yml` has the same limit.
 pub(crate) const WAIT_MAX: Duration = Duration::from_secs(300);
@@ -23,6 +23,12 @@ pub(crate) const DEAD: &str = "dead";
 pub(crate) const DUE: &str = "due";
 pub(crate) const REFUSED: &str = "refused";
 const SOURCE_LATE: &str = "source_late";
+
+/// The arguments of the command that ends the back-off of refused events.
+pub(super) const RETRY_FAILED: &str = "retry --status failed";
+
+/// The reasons why a running relay may leave an event due.
+pub(super) const OTHER_CAUSES: &str = "the cause may be a backlog, a lock on the row, a trigger that rejects the update, or the database's full disk";
 
 /// Returns the time after which a waiting event or a pending row is late.
 pub(crate) fn late_after(wait_max: Duration, interval: Duration) -> Duration {
@@ -98,18 +104,25 @@ fn show(row: i64, table: &TableName) -> String {
 
 fn due(wait: Wait, table: &TableName) -> Finding {
     let text = format!("the oldest due event has been due for {}", text::age(wait.time));
-    let remedy =
-        format!("is a relay running? If so, {}; see: {}", events::OTHER_CAUSES, show(wait.row, table));
+    let remedy = format!("is a relay running? If so, {OTHER_CAUSES}; see: {}", show(wait.row, table));
     alert(DUE, text, remedy)
 }
 
 /// This is the only alert that reveals a full queue, because rejected events back off and so are never due for long.
 fn refused(wait: Wait, table: &TableName) -> Finding {
-    events::refused_since(wait.time, false, table).fatal_if(true)
+    refused_since(wait.time, false, table).fatal_if(true)
+}
+
+/// Returns the warning that events were refused, the oldest of which has this `age`.
+pub(super) fn refused_since(age: Duration, is_lower_bound: bool, table: &TableName) -> Finding {
+    let age = format!("{}{}", at_least(is_lower_bound), text::age(age));
+    let text = format!("events were refused and will be tried again; the oldest is {age} old");
+    let [list, retry] = ["list --status failed", RETRY_FAILED].map(|it| shell::outboxd(it, table));
+    Finding::warning(REFUSED, text, format!("see: {list}; to try them again now, run: {retry}"))
 }
 
 fn dead(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
-    let events = events::counted(facts.dead, "dead event waits", "dead events wait")?;
+    let events = counted(facts.dead, "dead event waits", "dead events wait")?;
     let [list, retry] = ["list --status dead", "retry --status dead"].map(|it| shell::outboxd(it, table));
     let text = format!("{}{events} for a person", at_least(facts.more_dead));
     Some(alert(DEAD, text, format!("see: {list}; fix the cause, then run: {retry}")))

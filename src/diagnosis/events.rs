@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use super::alerts;
+use super::alerts::{self, OTHER_CAUSES, RETRY_FAILED, refused_since};
 use crate::config::Settings;
 use crate::config::TableName;
 use crate::error::Result;
@@ -11,15 +11,10 @@ use crate::error::finding::{Finding, State};
 use crate::outbox::{
     AlertFacts, Backlog, BacklogSample, BlockedKeys, Outbox, backoff_end, has_finished_before, sample_backlog,
 };
-use crate::{shell, text};
+use crate::shell;
+use crate::text::{self, at_least, counted};
 
 const ITEM: &str = "events";
-
-/// The arguments of the command that ends the back-off of refused events.
-const RETRY_FAILED: &str = "retry --status failed";
-
-/// The reasons why a running relay may leave an event due.
-pub(super) const OTHER_CAUSES: &str = "the cause may be a backlog, a lock on the row, a trigger that rejects the update, or the database's full disk";
 
 /// `check` looks for rows with an unknown status or a wrong date among this many of the newest.
 const STRAYS_ROWS: i64 = 100_000;
@@ -111,15 +106,6 @@ pub(crate) fn see(text: String, arguments: &str, table: &TableName) -> Finding {
     Finding::warning(ITEM, text, format!("see: {}", shell::outboxd(arguments, table)))
 }
 
-pub(super) fn counted(count: u64, one: &str, many: &str) -> Option<String> {
-    (count > 0).then(|| format!("{count} {}", if count == 1 { one } else { many }))
-}
-
-/// Returns "at least " for a figure that is a lower bound, and an empty string otherwise.
-pub(crate) fn at_least(is_lower_bound: bool) -> &'static str {
-    if is_lower_bound { "at least " } else { "" }
-}
-
 pub(crate) fn blocked(keys: &BlockedKeys, table: &TableName) -> Option<Finding> {
     let blocked = counted(keys.count, "key is blocked by its", "keys are blocked by their")?;
     Some(see(format!("{}{blocked} first event", at_least(keys.more)), "status", table))
@@ -138,14 +124,6 @@ pub(crate) fn refused(sample: &BacklogSample, table: &TableName) -> Option<Findi
     let events = counted(sample.backlog.backing_off, "event is", "events are")?;
     let text = format!("{}{events} waiting for a retry", at_least(sample.more));
     Some(Finding { item: alerts::REFUSED, ..see(text, "list --status failed", table) })
-}
-
-/// Returns the warning that events were refused, the oldest of which has this `age`.
-pub(super) fn refused_since(age: Duration, is_lower_bound: bool, table: &TableName) -> Finding {
-    let age = format!("{}{}", at_least(is_lower_bound), text::age(age));
-    let text = format!("events were refused and will be tried again; the oldest is {age} old");
-    let [list, retry] = ["list --status failed", RETRY_FAILED].map(|it| shell::outboxd(it, table));
-    Finding::warning(alerts::REFUSED, text, format!("see: {list}; to try them again now, run: {retry}"))
 }
 
 /// Returns the text to append to a count of events that back off: when the next one is due, and the command that ends

@@ -15,12 +15,11 @@ use super::numbers::{Numbers, ServerRecord};
 use crate::config::Settings;
 use crate::config::TableName;
 use crate::diagnosis::ServerState;
-use crate::diagnosis::events::at_least;
 use crate::error::finding::{Finding, State};
 use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX, Refusals, with_new_causes};
 use crate::publisher;
 use crate::shell;
-use crate::text;
+use crate::text::{self, at_least};
 use plot::Plot;
 use words::{ago, clock, count, rate};
 
