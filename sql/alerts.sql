@@ -108,10 +108,17 @@ from (table oldest union all table newest) as both_ends
 -- name: expired
 -- Counts the events that were published or have expired recently, and the expired ones among them. Recent are the events
 -- of the last hour. So that a quiet outbox can be judged too, its last ten events count for a day.
+-- `has_ended` is true if the last expiry was over an hour ago, and an event has been published since.
 -- The relay writes the time of an expiry into available_at.
 -- Index: primary key. Locks: none.
 -- $rows_max int8: how many of the newest rows to read
-select count(*) as recent, count(*) filter (where has_expired) as expired
+select
+    count(*) as recent,
+    count(*) filter (where has_expired) as expired,
+    (
+        max(finished_at) filter (where has_expired) < statement_timestamp() - interval '1 hour'
+        and max(finished_at) filter (where has_expired) < max(finished_at) filter (where not has_expired)
+    ) is true as has_ended
 from (
     select has_expired, finished_at, row_number() over (order by id desc) as place
     from (

@@ -59,6 +59,22 @@ select 1 as found where $path in (current_setting('search_path'), array_to_strin
 -- Locks: none.
 select source in ('configuration file', 'command line') from pg_settings where name = 'default_transaction_read_only'
 
+-- name: read_only_by_default
+-- Returns whether this session's transactions are read-only unless they ask otherwise.
+-- Locks: none.
+select current_setting('default_transaction_read_only')::boolean
+
+-- name: read_only_scope
+-- Returns `server` or `database` if default_transaction_read_only is set for all roles there, and null if it is set only
+-- for this role or session.
+-- Locks: none.
+select case
+    when source in ('configuration file', 'command line', 'global') then 'server'
+    when source = 'database' then 'database'
+end
+from pg_settings
+where name = 'default_transaction_read_only'
+
 -- name: commits_hang
 -- Returns whether a commit of this program has waited over 10 s for a synchronous standby. No timeout ends that wait,
 -- and neither does a disconnect of the client. A relay abandons a waiting session after 20 s and opens another. The

@@ -9,14 +9,14 @@ use super::exit::Exit;
 use super::flags::{duration, examples, settings, switch, valued};
 use super::print;
 use crate::config::Settings;
-use crate::diagnosis::Verdict;
 use crate::diagnosis::alerts::WAIT_MAX;
+use crate::diagnosis::{Alert, Verdict};
 use crate::error::finding::Finding;
 
 const MAX_WAIT: &str = "max_wait";
 
-/// The settings that say where the servers are, and when an event should have been sent.
-const SETTINGS: [&str; 11] = [
+/// The settings that say where the servers are, when an event should have been sent, and what else is looked at.
+const SETTINGS: [&str; 14] = [
     "database_url",
     "amqp_url",
     "table",
@@ -28,6 +28,9 @@ const SETTINGS: [&str; 11] = [
     "max_failures",
     "on_dead",
     "retention",
+    "alert_queues",
+    "alert_queue_max",
+    "alert_ignore",
 ];
 
 /// Returns the definition of the `alerts` command and its flags.
@@ -51,7 +54,7 @@ pub(super) fn alerts(config: &Settings, matches: &ArgMatches, ignored_file: Opti
     if matches.get_flag("json") {
         print::line(json!({ "alerts": Value::from_iter(alerts.iter().map(as_json)) }));
     } else {
-        alerts.iter().for_each(|alert| print::line(print::one_line(&alert.to_string())));
+        alerts.iter().for_each(|alert| print::line(print::one_line(&alert.finding.to_string())));
     }
     match failures.first() {
         Some(error) => error.kind().into(),
@@ -60,6 +63,6 @@ pub(super) fn alerts(config: &Settings, matches: &ArgMatches, ignored_file: Opti
     }
 }
 
-fn as_json(alert: &Finding) -> Value {
-    json!({ "item": alert.item, "text": alert.text, "remedy": alert.remedy })
+fn as_json(Alert { finding, queue }: &Alert) -> Value {
+    json!({ "item": finding.item, "text": finding.text, "remedy": finding.remedy, "queue": queue })
 }

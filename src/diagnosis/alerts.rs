@@ -80,6 +80,22 @@ pub(crate) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableN
     Some(alert(SOURCE_LATE, text, remedy))
 }
 
+/// Returns the warning that all of a `database` or `server` is read-only by default. `scope` is one of those two words.
+pub(super) fn read_only(scope: &str) -> Finding {
+    let text = format!(
+        "the {scope} is read-only by default (default_transaction_read_only), so the application may be writing its \
+         events elsewhere"
+    );
+    let remedy = "if the database has moved, give the relay and this command its new URL; otherwise reset that parameter";
+    Finding::warning("read_only", text, remedy)
+}
+
+/// Returns the finding of `check` that names the alerts which are switched off, if there are any.
+pub(super) fn switched_off(settings: &Settings) -> Option<Finding> {
+    let text = format!("alert_ignore switches off these alerts: {}", settings.alert_ignore.join(", "));
+    (!settings.alert_ignore.is_empty()).then(|| Finding::ok("alerts", text))
+}
+
 /// Replaces the advice of the alerts that suspect the relay. Call it if a server is known to keep every relay from sending.
 pub(crate) fn blame_the_outage(alerts: &mut [Finding], table: &TableName) {
     let check = shell::outboxd("check", table);
@@ -123,9 +139,14 @@ pub(super) fn refused_since(age: Duration, is_lower_bound: bool, table: &TableNa
 
 fn dead(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let events = counted(facts.dead, "dead event waits", "dead events wait")?;
-    let [list, retry] = ["list --status dead", "retry --status dead"].map(|it| shell::outboxd(it, table));
+    let [list, retry, skip] =
+        ["list", "retry", "skip"].map(|command| shell::outboxd(&format!("{command} --status dead"), table));
     let text = format!("{}{events} for a person", at_least(facts.more_dead));
-    Some(alert(DEAD, text, format!("see: {list}; fix the cause, then run: {retry}")))
+    Some(alert(
+        DEAD,
+        text,
+        format!("see: {list}; fix the cause, then run: {retry}; or to give them up, run: {skip}"),
+    ))
 }
 
 fn held_back(wait: Wait, table: &TableName) -> Finding {
@@ -133,17 +154,20 @@ fn held_back(wait: Wait, table: &TableName) -> Finding {
         "an event has been held back for {} by a dead or scheduled event with the same ordering key",
         text::age(wait.time)
     );
-    alert("held_back", text, format!("see: {}", show(wait.row, table)))
+    alert("held_back", text, format!("for the command that releases the key, see: {}", show(wait.row, table)))
 }
 
 fn expired(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
-    let AlertFacts { recent, expired, .. } = *facts;
+    let AlertFacts { recent, expired, has_expiry_ended, .. } = *facts;
     let text = format!("{expired} of the last {recent} events have expired unsent");
     let remedy = format!(
-        "an outage has outlasted their deadline or max_age, or the application sets a wrong deadline; see: {}",
+        "an outage has outlasted their deadline or max_age, or the application sets a wrong deadline; this alert ends \
+         an hour after the last expiry, once a later event is published; if events expire on purpose, add expired to \
+         the setting alert_ignore; see: {}",
         shell::outboxd("list --status expired --newest", table)
     );
-    (expired >= EXPIRED_MIN && expired > recent / 2).then(|| alert("expired", text, remedy))
+    let is_alert = expired >= EXPIRED_MIN && expired > recent / 2 && !has_expiry_ended;
+    is_alert.then(|| alert("expired", text, remedy))
 }
 
 fn without_status(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
@@ -159,7 +183,8 @@ fn without_status(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
 fn future(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let Strays { count, first } = facts.future;
     let remedy = format!(
-        "check the clocks of the application and the database, and the setting time_zone; see: {}",
+        "check the clocks of the application and the database, and the setting time_zone; then correct the times of \
+         these events, or skip them; see: {}",
         show(first?, table)
     );
     Some(alert("future", format!("events dated in the future: {count}"), remedy))

@@ -13,8 +13,8 @@ use crate::route::{ExchangeType, RouteTable};
 use crate::shell;
 use crate::text;
 
-use super::Subject;
 use super::routing::{self, Routed, Seen, There};
+use super::{Subject, queues};
 use crate::error::finding::{Finding, State};
 
 /// The RabbitMQ versions on which outboxd is tested.
@@ -62,6 +62,7 @@ pub(super) fn look(
     findings.push(version(&session.broker()));
     // The exchanges and queues are looked up before the probe is published, because during an alarm the broker stops
     // answering a connection that has published.
+    findings.extend(queues::findings(&mut session, settings));
     match targets(&mut session, &settings.routing, routes) {
         Ok(seen) => {
             let alarms = session.probe();

@@ -7,7 +7,7 @@ use crate::outbox::connect::failure::ask_check_for_grant;
 use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
 use crate::text;
 
-use super::durability;
+use super::{alerts, durability};
 use crate::error::finding::{Finding, State};
 
 /// The PostgreSQL versions on which outboxd is tested.
@@ -29,8 +29,9 @@ pub(super) fn look(
     let server = inspector.server().map_err(|error| findings.push(Finding::of("database", &error))).ok()?;
     findings.extend([reached(&outbox::describe(database), &server), version(&server)]);
     let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
-    findings.push(match writable {
-        Ok(()) => Finding::ok("writable", "the database takes writes"),
+    findings.push(match writable.and_then(|()| inspector.read_only_scope()) {
+        Ok(None) => Finding::ok("writable", "the database takes writes"),
+        Ok(Some(scope)) => Finding { item: "writable", ..alerts::read_only(&scope) },
         Err(error) => unchecked("writable", &error),
     });
     findings.push(clock(&server));

@@ -10,6 +10,7 @@ mod database;
 pub(crate) mod durability;
 pub(crate) mod events;
 mod listen;
+mod queues;
 mod routing;
 mod server_state;
 pub(crate) mod sources;
@@ -25,7 +26,7 @@ use crate::route;
 
 pub use routing::{Routed, Seen};
 pub use server_state::ServerState;
-pub(crate) use verdict::Verdict;
+pub(crate) use verdict::{Alert, Verdict};
 
 /// The settings to check. Each `has_` field is true if that part of the settings is valid, so that the valid parts can
 /// be checked even if another part is not.
@@ -75,6 +76,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
     findings.extend(routing.map(routing::dropping).unwrap_or_default());
     findings.extend(broker::short_claim(settings).filter(|_| *has_database && *has_broker));
     findings.extend(events::short_retention(settings));
+    findings.extend(alerts::switched_off(settings));
     let mut kinds = None;
     if *has_database {
         let mut inspector = Inspector::with(settings);

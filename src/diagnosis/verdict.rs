@@ -1,8 +1,9 @@
-//! Takes the one look of `outboxd alerts` at both servers, the table and the sources. `alerts.rs` judges what it finds.
+//! Takes the one look of `outboxd alerts` at both servers, the table, the sources and the named queues. `alerts.rs` and
+//! `queues.rs` judge what it finds.
 
 use std::time::Duration;
 
-use super::{ServerState, alerts, sources};
+use super::{ServerState, alerts, queues, sources};
 use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server};
@@ -13,53 +14,75 @@ use crate::source::Counting;
 /// The broker gets this many probes before it counts as not answering, because one slow confirm shows no failure.
 const PROBES_MAX: usize = 5;
 
+/// One line of `outboxd alerts`.
+pub(crate) struct Alert {
+    pub(crate) finding: Finding,
+    /// The name of the queue that the alert is about, if it is about one.
+    pub(crate) queue: Option<String>,
+}
+
 /// The result of the look.
-#[derive(Default)]
 pub(crate) struct Verdict {
-    pub(crate) alerts: Vec<Finding>,
+    pub(crate) alerts: Vec<Alert>,
     /// The errors that kept the look from seeing a server. Each also has an entry in `alerts`.
     pub(crate) failures: Vec<Error>,
 }
 
+/// The alerts that a look has found so far.
+#[derive(Default)]
+struct Look {
+    findings: Vec<Finding>,
+    of_queues: Vec<(String, Finding)>,
+}
+
 impl Verdict {
     pub(crate) fn of(settings: &Settings, wait_max: Duration) -> Self {
-        let mut verdict = Self::default();
-        let late_after = alerts::late_after(wait_max, settings.interval);
-        let database = verdict.look_at_database(settings, late_after);
-        let broker = verdict.look_at_broker(settings);
+        let (mut look, table) = (Look::default(), &settings.database.table);
+        let database = look.at_database(settings, alerts::late_after(wait_max, settings.interval));
+        let broker = look.at_broker(settings);
+        let Look { mut findings, of_queues } = look;
+        let mut failures = Vec::new();
         for (server, error) in [("broker", broker.err()), ("database", database.err())] {
             let Some(error) = error else { continue };
             let finding = Finding::of(server, &error.clone().after(&format!("cannot use the {server}")));
-            verdict.alerts.insert(0, alerts::pointing_to_check(server, finding, &settings.database.table));
-            verdict.failures.insert(0, error);
+            findings.insert(0, alerts::pointing_to_check(server, finding, table));
+            failures.insert(0, error);
         }
-        if verdict.alerts.iter().any(|alert| ["broker", "database"].contains(&alert.item)) {
-            alerts::blame_the_outage(&mut verdict.alerts, &settings.database.table);
+        if findings.iter().any(|alert| ["broker", "database"].contains(&alert.item)) {
+            alerts::blame_the_outage(&mut findings, table);
         }
-        verdict
+        let mut alerts = Vec::from_iter(findings.into_iter().map(|finding| Alert { finding, queue: None }));
+        alerts.extend(of_queues.into_iter().map(|(queue, finding)| Alert { finding, queue: Some(queue) }));
+        alerts.retain(|alert| !settings.ignores_alert(alert.finding.item));
+        Self { alerts, failures }
     }
+}
 
-    fn look_at_database(&mut self, settings: &Settings, late_after: Duration) -> Result<()> {
+impl Look {
+    fn at_database(&mut self, settings: &Settings, late_after: Duration) -> Result<()> {
         let (mut outbox, table) = (Outbox::with(settings), &settings.database.table);
         if outbox.server()?.read_only {
             let text = "the database is a standby, so no event can be marked as published";
             let finding = Finding::warning("database", text, "connect to the primary");
-            self.alerts.push(alerts::pointing_to_check("database", finding, table));
+            self.findings.push(alerts::pointing_to_check("database", finding, table));
+        } else if let Some(scope) = outbox.read_only_scope()? {
+            self.findings.push(alerts::pointing_to_check("read_only", alerts::read_only(&scope), table));
         }
         let facts = AlertFacts::read_with_history(&mut outbox)?;
         // If row security hides all rows, the table only looks empty.
         facts.hidden.iter().find_map(Finding::to_error).map_or(Ok(()), Err)?;
-        self.alerts.extend(alerts::of_hidden_rows(&facts, table));
-        self.alerts.extend(alerts::of_events(&facts, late_after, settings));
+        self.findings.extend(alerts::of_hidden_rows(&facts, table));
+        self.findings.extend(alerts::of_events(&facts, late_after, settings));
         for survey in sources::survey(&mut outbox, Counting::Late(late_after))? {
-            self.alerts.extend(alerts::of_source(&survey.findings, table));
-            self.alerts.extend(alerts::of_late_rows(&survey, late_after, table));
+            self.findings.extend(alerts::of_source(&survey.findings, table));
+            self.findings.extend(alerts::of_late_rows(&survey, late_after, table));
         }
         Ok(())
     }
 
-    fn look_at_broker(&mut self, settings: &Settings) -> Result<()> {
+    fn at_broker(&mut self, settings: &Settings) -> Result<()> {
         let mut session = Session::with(settings)?;
+        self.of_queues = queues::alerts(&mut session, settings);
         let mut answer = session.probe();
         for _ in 1..PROBES_MAX {
             if answer.is_err() && matches!(session.state(), State::Open) {
@@ -70,7 +93,7 @@ impl Verdict {
         session.close(CLOSE_MAX);
         if let ServerState::Blocked(_) = state {
             let finding = state.finding(Server::Broker, &settings.database.table);
-            self.alerts.splice(0..0, finding.map(|finding| Finding { item: "broker", ..finding }));
+            self.findings.splice(0..0, finding.map(|finding| Finding { item: "broker", ..finding }));
             return Ok(());
         }
         answer.map(drop)

@@ -26,6 +26,7 @@ mod inspect;
 mod listen;
 pub(crate) mod operate;
 pub(crate) mod pool;
+mod read_only;
 mod settle;
 pub(crate) mod sql;
 mod store;

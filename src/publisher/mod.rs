@@ -14,6 +14,7 @@
 //! | `preflight.rs` | checks before sending that the exchange exists, that the user may write there, and that the headers fit a frame |
 //! | `declare.rs` | declares a missing exchange, if a route asks for that |
 //! | `non_latin.rs` | asks about a name that some brokers cannot put into an error |
+//! | `queue_counts.rs` | asks for the numbers of queues' messages and consumers |
 //! | `returns.rs` | finds the message that the broker returned as unroutable |
 //! | `recover.rs` | handles a missing confirm, a closed channel and a lost connection |
 //! | `suspects.rs` | decides how many messages are resent at once while looking for a faulty one |
@@ -32,6 +33,7 @@ mod nodes;
 mod non_latin;
 mod open;
 mod preflight;
+mod queue_counts;
 mod recover;
 mod returns;
 mod session;
@@ -45,6 +47,7 @@ pub use self::amiquip::client::BrokerInfo;
 pub(crate) use nodes::NodeOrder;
 pub(crate) use open::{ConnectedNode, NodeSurvey};
 pub(crate) use preflight::Presence;
+pub(crate) use queue_counts::QueueState;
 pub use session::Session;
 pub use state::{Alarms, State, blocked, lost};
 pub(crate) use token_expiry::TokenExpiry;

@@ -36,10 +36,15 @@ impl Session {
     /// Opens a second connection to the same node if `name` has characters outside Latin-1. Returns `None` if the name
     /// has none, or if connecting fails.
     pub(super) fn connection_for(&self, name: &str) -> Option<Self> {
-        if name.chars().all(|c| u8::try_from(c).is_ok()) {
+        if is_latin(name) {
             return None;
         }
         let config = Settings { workers: 1, ..self.config.clone() };
         Self::open_in(&config, NodeOrder::First(self.connected_to.node.clone())).ok()
     }
+}
+
+/// Returns whether all characters of `name` are in Latin-1.
+pub(super) fn is_latin(name: &str) -> bool {
+    name.chars().all(|c| u8::try_from(c).is_ok())
 }

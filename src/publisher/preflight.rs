@@ -13,7 +13,7 @@ use super::amiquip::convert::{self, ChannelError, Closed};
 use super::{Job, Session, State, lost, returns};
 
 /// The reply code for a missing exchange or queue.
-const NOT_FOUND: u16 = 404;
+pub(super) const NOT_FOUND: u16 = 404;
 
 /// The broker's answer to the question whether an exchange or a queue exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -128,7 +128,7 @@ impl ExchangeCache {
 }
 
 /// Returns the reply code and text with which the broker says that a queue is missing.
-fn no_queue(queue: &str) -> (u16, String) {
+pub(super) fn no_queue(queue: &str) -> (u16, String) {
     (NOT_FOUND, format!("NOT_FOUND - no queue '{queue}'"))
 }
 

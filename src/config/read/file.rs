@@ -171,7 +171,7 @@ impl<'d> FileReader<'d> {
         Origin::File { path: self.path.into(), line: Some(line) }
     }
 
-    /// Converts one key and its value. A list or a table under a known key is a problem. Under an unknown key it
+    /// Converts one key and its value. A list or a table under a known key that takes none is a problem. Under an unknown key it
     /// becomes an empty value, so that the unknown name is reported later.
     fn entry(
         &mut self,
@@ -188,6 +188,7 @@ impl<'d> FileReader<'d> {
             DeValue::Float(number) => number.to_string(),
             DeValue::Boolean(truth) => truth.to_string(),
             DeValue::Datetime(time) => time.to_string(),
+            list @ DeValue::Array(_) if Setting::named(name).is_some_and(Setting::is_list) => to_json(list),
             DeValue::Array(_) | DeValue::Table(_) if is_known => {
                 let subject = origin.place(&describe_key(name));
                 self.problems.push(Problem::new(subject, "expected a single value, not a list or a table"));

@@ -91,6 +91,7 @@ fn each_setting_accepts_its_limits_and_rejects_values_beyond_them() {
         ("window_bytes", "1023B", "1KiB", "64MiB", "67108865B"),
         ("payload_max", "1023B", "1KiB", "512MiB", "536870913B"),
         ("max_failures", "0", "1", "1000", "1001"),
+        ("alert_queue_max", "-1", "0", "1000000000", "1000000001"),
     ];
     for (name, below, lowest, highest, above) in cases {
         let setting = Setting::named(name).unwrap();

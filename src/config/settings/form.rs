@@ -68,6 +68,11 @@ macro_rules! size {
 }
 
 macro_rules! count {
+    (none or $min:literal to $max:literal) => {
+        Form::new("N", concat!("none, or a whole number from ", $min, " to ", $max), |text, _| {
+            or_none(text, |text| parse_in_range(text, $min, $max, parse_count::<u32>))
+        })
+    };
     ($type:ty, $min:literal to $max:literal) => {
         Form::<$type>::new("N", concat!("a whole number from ", $min, " to ", $max), |text, _| {
             parse_in_range(text, $min, $max, parse_count)

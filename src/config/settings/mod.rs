@@ -3,6 +3,7 @@
 
 pub(crate) mod form;
 pub(crate) mod given;
+mod lists;
 mod setting;
 mod source;
 pub(crate) mod stray_chars;

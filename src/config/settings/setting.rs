@@ -2,6 +2,7 @@
 //! rows of `table.rs`.
 
 use super::form::{DATABASE_URL, Parse, SWITCH};
+use super::lists::LIST;
 
 /// The description of one setting: its name, its default and its help text.
 // This struct must not gain a field, because released programs may list all of its fields.
@@ -39,7 +40,7 @@ pub enum Group {
     Failures,
     /// The settings of the log. Every command has their flags.
     Log,
-    /// The settings for metrics and health checks.
+    /// The settings for metrics, health checks and alerts.
     #[doc(alias = "Monitoring")]
     Watching,
 }
@@ -68,6 +69,11 @@ impl Setting {
     /// Returns whether the flag may be given without a value, which then means `on`.
     pub fn is_switch(&self) -> bool {
         self.form == SWITCH.expected
+    }
+
+    /// Returns whether the setting holds a list of names.
+    pub(crate) fn is_list(&self) -> bool {
+        self.placeholder == LIST
     }
 
     /// Returns whether the setting is a server's URL. A URL may also be read from a file of its own.
@@ -133,6 +139,7 @@ macro_rules! settings {
     (@default $default:literal) => { Some($default) };
     (@limits (none or $min:literal to $max:literal, like $like:literal)) => { concat!("none, or ", $min, " to ", $max) };
     (@limits ($min:literal to $max:literal, like $like:literal)) => { concat!($min, " to ", $max) };
+    (@limits (none or $min:literal to $max:literal)) => { concat!("none, or ", $min, " to ", $max) };
     (@limits ($type:ty, $min:literal to $max:literal)) => { concat!($min, " to ", $max) };
     ([$($other:ident: $other_type:ty = $blank:expr,)*] $($group:ident {
         $($name:ident $(: $type:ty)? $(= $default:literal)?, $meaning:literal,

@@ -20,6 +20,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use super::form::*;
+use super::lists::{ALERTS, QUEUES};
 use super::setting::{Defaults, Group, Lookup, RouteKey, Setting, settings};
 use crate::config::{Database, LogFormat, OnDead, Secret, TableName};
 use crate::route::CONTENT_TYPE;
@@ -122,6 +123,12 @@ settings! {
             SOCKET;
         metrics_file: Option<PathBuf> = "none", "metrics file for the textfile collector",
             FILE;
+        alert_queues: Vec<String> = "none", "queues that the command alerts looks at",
+            QUEUES;
+        alert_queue_max: Option<u32> = "none", "max. ready messages in such a queue",
+            count!(none or "0" to "1000000000");
+        alert_ignore: Vec<String> = "none", "alerts that are switched off",
+            ALERTS;
     }
 }
 
@@ -171,6 +178,11 @@ impl Settings {
     /// Returns whether a confirmed event is deleted in the transaction that would otherwise mark it PUBLISHED.
     pub(crate) fn deletes_confirmed(&self) -> bool {
         self.retention.is_some_and(|it| it.is_zero())
+    }
+
+    /// Returns whether `alert_ignore` has switched off the alert with this `item`.
+    pub(crate) fn ignores_alert(&self, item: &str) -> bool {
+        self.alert_ignore.iter().any(|ignored| ignored == item)
     }
 }
 

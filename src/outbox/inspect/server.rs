@@ -15,6 +15,7 @@ use crate::outbox::connect::failure::standby_missing;
 use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::connect::target::Commits;
 use crate::outbox::operate::{OldSnapshot, SnapshotHolder, read_holders};
+use crate::outbox::read_only;
 use crate::outbox::sql::{self, Run, from_row, limits_begin, quoted_table, values};
 
 /// The server's clock is read this many times. The reading with the shortest round trip is used, as the most exact.
@@ -61,6 +62,11 @@ impl Inspector {
         self.ask("beginning a read-write transaction", |client| {
             client.batch_execute(sql::session::READ_WRITE)
         })
+    }
+
+    /// Returns `database` or `server` if that is read-only by default for every role.
+    pub(crate) fn read_only_scope(&mut self) -> Result<Option<String>> {
+        self.ask(read_only::WHAT, read_only::scope)
     }
 
     /// Fails if a commit would wait for a synchronous standby that is gone or does not answer. Commits nothing itself.

@@ -127,11 +127,21 @@ impl Standing {
                 format!("not due: waiting to be retried after a failed attempt, due {moment}")
             }
             Self::Scheduled(moment) => format!("not due: its available_at is in the future, due {moment}"),
-            Self::HeldBack { id, status, because } => format!(
-                "held back by an earlier event with the same ordering key (row {id}, {status}); that \
-                 event is {}",
-                because.sentence(at_table)
-            ),
+            Self::HeldBack { id, status, because } => {
+                let mut sentence = format!(
+                    "held back by an earlier event with the same ordering key (row {id}, {status}); that event is {}",
+                    because.sentence(at_table)
+                );
+                // A FAILED event that counts as scheduled was spread out by `retry --rate`, and needs nobody.
+                if matches!(**because, Self::Scheduled(_)) && status == Status::Waiting.name() {
+                    let it = format!("--id row:{id}{at_table}");
+                    sentence += &format!(
+                        "; to release the key, give that event up with outboxd skip {it}; afterwards, outboxd retry {it} \
+                         can send it at once"
+                    );
+                }
+                sentence
+            }
             Self::Ending { status, because } => {
                 format!("will not be sent: {because}; the next poll marks it {status}")
             }

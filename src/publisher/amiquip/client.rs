@@ -16,6 +16,7 @@ use crate::message::Message;
 use crate::route::ExchangeType;
 
 use super::convert::{self, Closed};
+use super::queue_counts;
 use super::socket::KillSwitch;
 
 /// How long to wait for the broker's answer to one request on an open connection.
@@ -23,6 +24,9 @@ pub(in crate::publisher) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
 /// The broker says within this time that a queue is missing, because that answer does not involve the queue.
 const MISSING_QUEUE_LIMIT: Duration = Duration::from_secs(2);
+
+/// The numbers of a queue's ready messages and of its consumers, or `None` if the queue itself has not answered.
+pub(in crate::publisher) type Counted = Result<Option<(u32, u32)>, Closed>;
 
 /// How long to wait for the client to report why its connection ended.
 const REASON_LIMIT: Duration = Duration::from_millis(500);
@@ -124,6 +128,20 @@ impl Client {
             let queue = channel.queue_declare_passive(queue)?;
             Ok(queue.declared_message_count().zip(queue.declared_consumer_count()))
         })
+    }
+
+    /// Works like [`Client::declare_queue_passively`], but does not wait. The answer comes through the returned channel, or
+    /// never if the queue is silent.
+    pub(in crate::publisher) fn count_queue(&mut self, queue: &str) -> Result<Receiver<Counted>, Closed> {
+        let channel = self.on_new_channel(ANSWER_LIMIT, Ok).map_err(|error| Closed::of(&error))?;
+        let queue = queue.to_owned();
+        let ask = move || {
+            let answer = queue_counts::believable(&channel, &queue);
+            let closed = channel.close();
+            answer.and_then(|counts| closed.map(|()| counts)).map_err(|error| Closed::of(&error))
+        };
+        spawn_with_result("outboxd-broker-ask", ask)
+            .map_err(|source| Closed::of(&amiquip::Error::ForkFailed { source }))
     }
 
     /// Fails if the broker says that a queue is missing. A queue that exists has to answer for itself, and a silent one

@@ -1,8 +1,10 @@
 //! `outboxd alerts`. Each test has a healthy state, in which the command must print nothing, beside the mishap.
 
+mod clearing;
 mod events;
 mod history;
 mod odd;
+mod queues;
 mod readers;
 pub mod recipe;
 mod servers;
@@ -32,7 +34,7 @@ fn assert_alerts(world: &World, flags: &[&str], code: i32, items: &[&str]) -> St
     let found = Vec::from_iter(document["alerts"].as_array().unwrap().iter().map(|alert| &alert["item"]));
     assert_eq!(found, items, "{text:?}");
     assert_eq!((text.code, json.code, text.stdout.lines().count()), (Some(code), Some(code), items.len()));
-    let names_command = |line: &str| line.contains(": outboxd ") || line.contains(": rabbitmq-diagnostics ");
+    let names_command = |line: &str| line.contains(": outboxd ") || line.contains(": rabbitmq");
     assert!(text.stdout.lines().all(names_command), "{text:?}");
     text.stdout
 }

@@ -3,7 +3,8 @@
 use super::sources::with_source;
 use super::{assert_alerts, assert_quiet, run, write};
 use crate::harness::Direction::ToClient;
-use crate::world::World;
+use crate::harness::{Postgres, PostgresOptions, Servers, wait_until};
+use crate::world::{DEADLINE, World, init};
 
 #[test]
 fn a_server_that_cannot_be_used_raises_an_alert_and_hides_no_other() {
@@ -15,6 +16,18 @@ fn a_server_that_cannot_be_used_raises_an_alert_and_hides_no_other() {
     assert_alerts(&world, &[], 69, &["broker", "dead"]);
     database.stall(ToClient);
     assert_alerts(&world, &["--open-timeout", "1s"], 69, &["database", "broker"]);
+}
+
+#[test]
+fn a_server_that_is_read_only_by_default_raises_an_alert_but_a_read_only_url_does_not() {
+    let server = Postgres::start(&PostgresOptions::default());
+    let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+    let read_only = format!("{}?options=-c%20default_transaction_read_only%3Don", world.database.url);
+    assert_quiet(&world, &["--database-url", &read_only]);
+    world.sql("alter system set default_transaction_read_only = on");
+    world.sql("select pg_reload_conf()");
+    wait_until("the server has reloaded", DEADLINE, || (run(&world, &[]).code != Some(0)).then_some(()));
+    assert!(assert_alerts(&world, &[], 75, &["read_only"]).starts_with("the server is read-only"));
 }
 
 #[test]
@@ -50,10 +63,10 @@ fn a_refused_login_a_missing_table_and_an_invalid_configuration_have_their_usual
     assert!(output.code == Some(78) && output.stderr.contains("max_failure"), "{output:?}");
 }
 
-/// This test needs a broker of its own.
+/// These tests need a broker of their own, or the broker's tools.
 mod slow {
     use super::*;
-    use crate::harness::breakable;
+    use crate::harness::{AmqpValue, breakable, rabbit, unique};
 
     #[test]
     fn a_broker_that_blocks_publishers_raises_an_alert() {
@@ -63,5 +76,43 @@ mod slow {
         rabbit.memory_alarm(true);
         assert!(assert_alerts(&world, &[], 75, &["broker"]).contains("blocks publishers"));
         rabbit.memory_alarm(false);
+        wait_until("the alarm has ended", DEADLINE, || (run(&world, &[]).code == Some(0)).then_some(()));
+    }
+
+    #[test]
+    fn the_queue_of_the_manual_keeps_the_test_message_from_counting_as_dropped() {
+        let rabbit = breakable();
+        let world = World::with_broker(&rabbit.url());
+        let dropped = || {
+            rabbit.eval(
+                "lists:sum([maps:get(messages_unroutable_dropped_total, Counters, 0)
+                    || Counters <- maps:values(rabbit_global_counters:overview())]).",
+            )
+        };
+        let at_start = dropped();
+        assert_quiet(&world, &[]);
+        let before = dropped();
+        assert_ne!(before, at_start);
+        world.broker.declare_queue("outboxd.probe", &[("x-max-length", AmqpValue::LongInt(0))]);
+        assert_quiet(&world, &[]);
+        world.once(&[], 0);
+        assert_eq!((dropped(), world.broker.queue_len("outboxd.probe")), (before, 0));
+        world.broker.delete_queue("outboxd.probe");
+    }
+
+    #[test]
+    fn with_the_permissions_and_limits_of_the_manual_the_command_passes_beside_a_relay() {
+        let (rabbit, user) = (rabbit(), unique("least"));
+        let mut world = World::with_broker(&rabbit.url());
+        rabbit.add_user(&user, "secret");
+        rabbit.set_permissions("/", &user, ["^$", r"^amq\.default$", "^$"]);
+        rabbit.ctl(&["set_user_limits", &user, r#"{"max-connections": 2, "max-channels": 8}"#]);
+        world.amqp_url = rabbit.url().replace("guest:guest", &format!("{user}:secret"));
+        world.insert(&world.queue(), "{}");
+        let relay = world.start(&[]);
+        world.wait_for_published_by(&relay, 1);
+        assert_quiet(&world, &[]);
+        let log = std::fs::read_to_string(rabbit.log_path()).unwrap();
+        assert!(!log.contains(&format!("refused for user '{user}'")), "{log}");
     }
 }

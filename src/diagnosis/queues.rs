@@ -1,0 +1,117 @@
+//! Judges the queues that the setting `alert_queues` names. Only `alerts` and `check` look at them, and the running relay
+//! never does.
+
+use crate::config::Settings;
+use crate::error::finding::Finding;
+use crate::publisher::{self, QueueState, Session};
+use crate::shell;
+
+/// The item of the findings of `check`, and of the alert about a queue whose counts are not known.
+const ITEM: &str = "queue";
+
+const NO_CONSUMER: &str = "no_consumer";
+
+/// Returns at most one alert for each queue, together with the queue's name.
+pub(super) fn alerts(session: &mut Session, settings: &Settings) -> Vec<(String, Finding)> {
+    let alert = |(queue, state): (&String, QueueState)| {
+        let finding = match counts(queue, state, settings) {
+            Ok((ready, consumers)) => backlog(queue, ready, consumers, settings)?,
+            Err(unknown) => unknown,
+        };
+        Some((queue.clone(), finding.fatal_if(true)))
+    };
+    look(session, settings).filter_map(alert).collect()
+}
+
+/// Returns a finding for each queue. It is a warning if `alerts` could not count that queue.
+pub(super) fn findings(session: &mut Session, settings: &Settings) -> Vec<Finding> {
+    let finding = |(queue, state): (&String, QueueState)| match counts(queue, state, settings) {
+        Ok((ready, consumers)) => Finding::ok(ITEM, described(queue, ready, consumers)),
+        Err(unknown) => unknown,
+    };
+    look(session, settings).map(finding).collect()
+}
+
+fn look<'a>(session: &mut Session, settings: &'a Settings) -> impl Iterator<Item = (&'a String, QueueState)> {
+    settings.alert_queues.iter().zip(session.count_queues(&settings.alert_queues))
+}
+
+/// Returns the numbers of the queue's ready messages and consumers, or the warning that says why they are not known.
+fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<(u32, u32), Finding> {
+    let list = rabbitmqctl("list_queues", "name state", settings);
+    let (text, remedy) = match state {
+        QueueState::Counted { ready, consumers } => return Ok((ready, consumers)),
+        QueueState::Missing(why) => (
+            format!("is missing ({why})"),
+            format!("declare it, or correct the setting alert_queues; see: {list}"),
+        ),
+        QueueState::Forbidden => (
+            "cannot be counted, because the broker's user has no permission on it".into(),
+            format!(
+                "add the queue to the user's write permission, or on RabbitMQ 4.2.6 to 4.3.0 to its configure permission; see: {}",
+                rabbitmqctl("list_permissions", "", settings)
+            ),
+        ),
+        QueueState::Silent => {
+            ("does not answer".into(), format!("bring the nodes that hold the queue back; see: {list}"))
+        }
+        QueueState::Failed(why) => (format!("cannot be counted ({why})"), format!("see: {list}")),
+    };
+    Err(Finding::warning(ITEM, format!("queue {queue:?} {text}"), remedy))
+}
+
+/// Returns the alert about messages that nobody takes, or that are too many. An empty queue needs no consumer.
+fn backlog(queue: &str, ready: u32, consumers: u32, settings: &Settings) -> Option<Finding> {
+    let text = described(queue, ready, consumers);
+    let list = rabbitmqctl("list_queues", "name messages_ready consumers", settings);
+    // A site that has switched off the first alert still wants the second one for such a queue.
+    if ready > 0 && consumers == 0 && !settings.ignores_alert(NO_CONSUMER) {
+        let remedy = format!(
+            "start its consumer; if it is a dead-letter queue, fix the cause, and move the messages back or delete them \
+             (docs/consumers.md); see: {list}"
+        );
+        return Some(Finding::warning(NO_CONSUMER, text, remedy));
+    }
+    let max = settings.alert_queue_max.filter(|max| ready > *max)?;
+    let remedy = format!("restart its consumers if they hang, or add more if they are too slow; see: {list}");
+    Some(Finding::warning("queue_length", format!("{text}, and alert_queue_max is {max}"), remedy))
+}
+
+fn described(queue: &str, ready: u32, consumers: u32) -> String {
+    let messages = if ready == 1 { "message" } else { "messages" };
+    let consumers = match consumers {
+        0 => "no consumer".into(),
+        1 => "1 consumer".into(),
+        count => format!("{count} consumers"),
+    };
+    format!("queue {queue:?} has {ready} ready {messages} and {consumers}")
+}
+
+fn rabbitmqctl(command: &str, columns: &str, settings: &Settings) -> String {
+    let vhost = shell::word(&publisher::vhost(settings.amqp_url.expose()));
+    format!("rabbitmqctl {command} -p {vhost} {columns}").trim_end().into()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_queue_raises_an_alert_for_messages_without_a_consumer_or_above_the_maximum() {
+        for (ready, consumers, max, ignored, expected) in [
+            (0, 0, Some(0), "", None),
+            (1, 0, None, "", Some("no_consumer")),
+            (1_000_000, 1, None, "", None),
+            (100, 1, Some(100), "", None),
+            (101, 1, Some(100), "", Some("queue_length")),
+            (101, 0, Some(100), "", Some("no_consumer")),
+            (100, 0, Some(100), "no_consumer", None),
+            (101, 0, Some(100), "no_consumer", Some("queue_length")),
+        ] {
+            let settings =
+                Settings { alert_queue_max: max, alert_ignore: vec![ignored.into()], ..Settings::defaults() };
+            let item = backlog("q", ready, consumers, &settings).map(|alert| alert.item);
+            assert_eq!(item, expected, "{ready} ready, {consumers} consumers, {max:?}, {ignored:?}");
+        }
+    }
+}
