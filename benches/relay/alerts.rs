@@ -1,12 +1,14 @@
-//! What does `outboxd alerts` read, and how long does it take, beside a long history or a large backlog?
+//! What does `outboxd alerts` read, and how long does it take, beside a long history, a large backlog or many queues?
 
 use crate::floor;
+use crate::harness::AmqpValue;
 use crate::process::Run;
 use crate::rounds::{Rounds, scaled};
 use crate::table::{Table, count, number, spread};
 use crate::world::{Events, World};
 
 const ROUNDS: usize = 5;
+const QUEUES: usize = 50;
 const SIZES: [usize; 2] = [100_000, 1_000_000];
 
 type Shape = fn(Events) -> Events;
@@ -41,5 +43,30 @@ pub fn measure(world: &World) -> Vec<Table> {
         });
         floor::at_most("the pages at ten times the size, as a ratio", more / fewer, 1.5);
     }
-    vec![table]
+    vec![table, with_queues(world)]
+}
+
+/// An empty queue without a consumer raises no alert, so each run exits with 0.
+fn with_queues(world: &World) -> Table {
+    let mut table = Table::new(
+        &format!(
+            "The time that {QUEUES} queues in `alert_queues` add to a run beside an empty outbox, in {ROUNDS} rounds."
+        ),
+        &["queues", "added time, ms"],
+    );
+    world.execute("truncate event_outbox");
+    let broker = world.servers.broker();
+    for kind in ["classic", "quorum"] {
+        let queues = Vec::from_iter((0..QUEUES).map(|number| format!("{kind}-{number}")));
+        for queue in &queues {
+            broker.declare_queue(queue, &[("x-queue-type", AmqpValue::LongString(kind.into()))]);
+        }
+        let run =
+            |named: &str| Run::of(world.outboxd(&["alerts", "--alert-queues", named]), 0).seconds * 1000.0;
+        let added = Rounds((0..scaled(ROUNDS)).map(|_| run(&queues.join(",")) - run("none")).collect());
+        table.row(kind, &[spread(&added)]);
+        floor::at_most("the added time", added.median(), 1000.0);
+        queues.iter().for_each(|queue| broker.delete_queue(queue));
+    }
+    table
 }
