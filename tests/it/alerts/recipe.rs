@@ -2,12 +2,16 @@
 
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpListener;
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
 use std::sync::mpsc;
 use std::thread;
 
+use tempfile::TempPath;
+
 use super::write;
 use crate::harness::manual;
-use crate::world::{World, run_in_shell};
+use crate::world::{World, run_in_shell, temp_path};
 
 const PAGE: &str = include_str!("../../../docs/monitoring.md");
 
@@ -27,33 +31,56 @@ pub fn uptime_service() -> (String, mpsc::Receiver<String>) {
     (url, received)
 }
 
-/// Returns the command of a printed cron line, for the binary under test and the uptime service at `url`.
-pub fn job_of(crontab: &str, url: &str) -> String {
+/// Returns the command of a printed cron line, for the binary under test and the uptime service at `url`. The command logs
+/// to the socket at `log`, and not to the system's log.
+pub fn job_of(crontab: &str, url: &str, log: &Path) -> String {
     let (_schedule, job) = crontab.split_once(" root ").unwrap();
-    job.replace("/usr/bin/outboxd", "outboxd").replace("https://uptime.example", url)
+    let job = job.replace("/usr/bin/outboxd", "outboxd").replace("https://uptime.example", url);
+    job.replace("| logger", &format!("| logger --socket {}", log.display()))
+}
+
+/// Returns a stand-in for the system's log, and its path.
+pub fn system_log() -> (UnixDatagram, TempPath) {
+    let path = temp_path();
+    let socket = UnixDatagram::bind(&path).unwrap();
+    socket.set_nonblocking(true).unwrap();
+    (socket, path)
+}
+
+/// Returns the lines that have been logged since the last call.
+fn logged(log: &UnixDatagram) -> String {
+    let (mut lines, mut line) = (String::new(), [0; 2048]);
+    while let Ok(length) = log.recv(&mut line) {
+        lines += &String::from_utf8_lossy(&line[..length]);
+    }
+    lines
 }
 
 #[test]
-fn the_cron_line_calls_the_uptime_service_only_while_all_is_well() {
+fn the_cron_line_calls_the_uptime_service_only_while_all_is_well_and_otherwise_logs_why() {
     let [command, crontab] = manual::blocks_under(PAGE, "Without Prometheus")[..] else {
         panic!("two blocks")
     };
-    let (url, calls) = uptime_service();
-    let job = job_of(crontab, &url);
-    let run = |world: &World, line: &str| {
-        let output = run_in_shell(line, &[&world.env()[..], &[("no_proxy", "127.0.0.1")]].concat());
-        (output.code, output.stdout + &output.stderr)
-    };
-
+    assert!(include_str!("../../../README.md").contains(crontab));
+    let ((url, calls), (log, log_path)) = (uptime_service(), system_log());
+    let job = job_of(crontab, &url, &log_path);
     let mut world = World::new();
-    assert_eq!(run(&world, command), (Some(0), String::new()));
-    assert_eq!(run(&world, &job), (Some(0), String::new()), "cron mails all output");
+    // Cron mails what a job prints.
+    let mail = |world: &World, line: &str| {
+        let output = run_in_shell(line, &[&world.env()[..], &[("no_proxy", "127.0.0.1")]].concat());
+        output.stdout + &output.stderr
+    };
+    assert_eq!([mail(&world, command), mail(&world, &job), logged(&log)], ["", "", ""]);
     assert_eq!(Vec::from_iter(calls.try_iter()), ["GET /ping/ID HTTP/1.1"]);
 
-    write(&mut world, 1, "status", "'DEAD'");
-    for line in [command, &job] {
-        let (code, printed) = run(&world, line);
-        assert!(code == Some(75) && printed.starts_with("1 dead event"), "{code:?}: {printed}");
+    let flag = PAGE.split('`').find(|code| code.starts_with("--alert-queues")).unwrap();
+    let failing_once = job.replace("outboxd alerts", &format!("outboxd alerts {flag}"));
+    let without_curl = job.replace("curl", "no-such-curl");
+    for (line, reason) in [(&failing_once, "is missing"), (&without_curl, "no-such-curl")] {
+        assert!(mail(&world, line).contains(reason) && logged(&log).contains(reason), "{line}");
     }
+    write(&mut world, 1, "status", "'DEAD'");
+    assert!(mail(&world, &job).contains("1 dead event"));
+    assert!(logged(&log).contains("outboxd-alerts: 1 dead event"));
     assert_eq!(calls.try_iter().count(), 0);
 }

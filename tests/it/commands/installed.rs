@@ -1,7 +1,7 @@
 //! Commands that are given no settings use those of the packaged service. Each run has an `/etc` of its own.
 
 use super::{Folder, PASSWORD, no_broker, no_database};
-use crate::alerts::recipe::{job_of, uptime_service};
+use crate::alerts::recipe::{job_of, system_log, uptime_service};
 use crate::harness::{Output, manual};
 use crate::world::{DEADLINE, OUTBOXD, World, start_shell};
 
@@ -142,12 +142,12 @@ fn the_manuals_alarm_for_an_instance_watches_that_instance() {
     etc.write("outboxd/shop.toml", "");
     etc.write("credstore/outboxd.shop.database_url", &shop.database.url);
     etc.write("credstore/outboxd.shop.amqp_url", &shop.amqp_url);
-    let (url, calls) = uptime_service();
-    let job = job_of(manual::block(manual::section(DEPLOY, "Several outboxes"), "text"), &url);
+    let ((url, calls), (_log, log_path)) = (uptime_service(), system_log());
+    let job = job_of(manual::block(manual::section(DEPLOY, "Several outboxes"), "text"), &url, &log_path);
     line_ends(&etc, 0, &job);
     assert_eq!(calls.try_iter().count(), 1);
     shop.insert("order.paid", "{}");
-    line_ends(&etc, 75, &job);
+    assert!(line_ends(&etc, 0, &job).stderr.contains("--config /etc/outboxd/shop.toml"));
     assert_eq!(calls.try_iter().count(), 0);
 }
 
