@@ -48,8 +48,11 @@ fn lasting(file: &Path, credentials: Option<&str>) -> Option<PathBuf> {
     if let Some(service) = credentials.and_then(|folder| Service::of_copy(file, Path::new(folder))) {
         return (service != Service::Main).then(|| service.file());
     }
-    // A file of length 0 is left out, because it may be a pipe, which cannot be read again.
-    std::path::absolute(file).ok().filter(|it| it.metadata().is_ok_and(|it| it.len() > 0))
+    // A file of length 0 is left out, because it may be a pipe, which cannot be read again. But even an empty file of the
+    // package says whose URLs the command takes.
+    let is_needed =
+        |it: &PathBuf| it.metadata().is_ok_and(|it| it.len() > 0) || Service::of_file(it).is_some();
+    std::path::absolute(file).ok().filter(is_needed)
 }
 
 /// Returns whether `text` is a URL that is safe to print: it holds no more than a user, a server, a database and
