@@ -104,7 +104,7 @@ groups:
           severity: page
         annotations:
           summary: "Events are dead{{ with $labels.reason }}: {{ . }}{{ end }}"
-          description: "They wait for a person. See: outboxd list --status dead"
+          description: "They wait for a person. See: outboxd list --status dead{{ with $labels.reason }} --cause {{ . }}{{ end }}"
 
       - alert: OutboxdDeadEventsLeft
         expr: outboxd_events{status="dead"} > 0
