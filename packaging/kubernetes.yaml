@@ -58,7 +58,8 @@ spec:
           env:
             - name: OUTBOXD_CONFIG
               value: /etc/outboxd/outboxd.toml
-            # Each new connection reads its file again, so a changed secret needs no restart.
+            # Each new connection reads its file again, so a changed password needs no restart. An open connection
+            # stays on its server. For a new broker, follow "Move to another broker" in docs/connections.md.
             - name: DATABASE_URL_FILE
               value: /run/secrets/outboxd/database_url
             - name: AMQP_URL_FILE

@@ -6,6 +6,7 @@ mod declare;
 mod denied;
 mod jobs;
 mod late_confirms;
+mod moving;
 mod outages;
 mod recovery;
 mod returns;
