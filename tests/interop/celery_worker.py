@@ -10,11 +10,14 @@ app.conf.task_queues = [kombu.Queue("celery", no_declare=True, queue_arguments={
 app.conf.task_acks_late = True
 app.conf.task_acks_on_failure_or_timeout = False
 app.conf.task_reject_on_worker_lost = True
+app.conf.broker_transport_options = {"confirm_publish": True}
 
 
 @app.task(name="order.paid")
 def send_invoice(order):
     invoices.send(order)
+    if os.environ["WORK_RETRIES"] == "true":
+        raise send_invoice.retry(countdown=1)
 
 
 app.worker_main(["worker", "--concurrency=1"])

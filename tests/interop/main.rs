@@ -1,7 +1,8 @@
 //! `make interop`: each recipe of `docs/consumers.md`, as it is printed there, delivers an event to a handler of the real
 //! framework, and delivers it again after a crash. An exception in the handler must not lose the event either.
 //! The consumers beside this file read the queue that their recipe names. Each handler prints its process id and what it
-//! got, sleeps for `WORK_SECONDS`, and then raises an exception if `WORK_FAILS` is `true`.
+//! got, sleeps for `WORK_SECONDS`, and then raises an exception if `WORK_FAILS` is `true`. Celery's task
+//! calls `retry` if `WORK_RETRIES` is `true`.
 //!
 //! The module `stacks` runs the recipes of `docs/stacks.md`, and `first_stage` runs that of `docs/first-stage.md`.
 //! The module `rust` runs the program of `docs/rust.md`.
@@ -32,6 +33,7 @@ const HANDLER_GOT: &str = " handler got ";
 enum Work {
     Succeeds,
     Fails,
+    Retries,
     LastsUntilKilled,
 }
 
@@ -59,6 +61,10 @@ struct Recipe {
 impl Recipe {
     /// Declares the recommended queue, and publishes one event to it through the recipe's route.
     fn publish(heading: &str) -> Recipe {
+        Recipe::publish_payload(heading, &payload())
+    }
+
+    fn publish_payload(heading: &str, payload: &Value) -> Recipe {
         let (_, consumer) = recipes::CONSUMERS.into_iter().find(|it| it.0 == heading).unwrap();
         let route = recipes::code_blocks(heading)[0];
         let queue = route.split_once("routing_key = \"").unwrap().1.split('"').next().unwrap();
@@ -67,21 +73,34 @@ impl Recipe {
         assert_eq!(world.outboxd(&["init"]).code, Some(0));
         recipes::declare_recommended_queue(&world.broker, queue);
         world.configure(route);
-        world.insert("order.paid", &payload().to_string());
+        world.insert("order.paid", &payload.to_string());
         world.once(&[], 0);
         Recipe { world, vhost, queue, consumer }
     }
 
-    /// Starts the consumer, and waits until its handler has the event. Returns the handler's process id too.
-    fn consume(&self, program: &str, work: Work) -> (Proc, String) {
+    /// Publishes further events behind the first one.
+    fn publish_more(&mut self, count: usize) {
+        for _ in 0..count {
+            self.world.insert("order.paid", &payload().to_string());
+        }
+        self.world.once(&[], 0);
+    }
+
+    fn start_consumer(&self, program: &str, work: Work) -> Proc {
         let environment = [
             ("AMQP_URL", &*self.world.amqp_url),
             ("WORK_SECONDS", if work == Work::LastsUntilKilled { "3600" } else { "0" }),
             ("WORK_FAILS", &(work == Work::Fails).to_string()),
+            ("WORK_RETRIES", &(work == Work::Retries).to_string()),
             ("NODE_PATH", "target/interop/node_modules"),
             ("PYTHONDONTWRITEBYTECODE", "1"),
         ];
-        let mut consumer = Proc::spawn(program, &[self.consumer], &environment);
+        Proc::spawn(program, &[self.consumer], &environment)
+    }
+
+    /// Starts the consumer, and waits until its handler has the event. Returns the handler's process id too.
+    fn consume(&self, program: &str, work: Work) -> (Proc, String) {
+        let mut consumer = self.start_consumer(program, work);
         let line = consumer.wait_for_line(HANDLER_GOT, DEADLINE);
         let (process, got) = line.split_once(HANDLER_GOT).unwrap();
         assert_eq!(got.parse::<Value>().unwrap(), payload());
@@ -165,9 +184,37 @@ fn celery_dead_letters_the_event_after_an_exception() {
     dead_letters_after_an_exception("Celery", PYTHON, 1);
 }
 
+/// Without `confirm_publish`, Celery does not notice that the queue has rejected the retry, and acknowledges the event.
+#[test]
+fn celery_dead_letters_the_event_if_a_full_queue_rejects_its_retry() {
+    let mut recipe = Recipe::publish("Celery");
+    // The queue must stay over its limit after the worker has prefetched some messages.
+    recipe.publish_more(20);
+    rabbit().ctl(&["set_policy", "--vhost", &recipe.vhost, "full", "^celery$", r#"{"max-length": 1}"#]);
+    let _worker = recipe.consume(PYTHON, Work::Retries);
+    recipe.assert_event_in("celery.dead", 1);
+}
+
 #[test]
 fn nestjs_dead_letters_the_event_after_an_exception() {
     dead_letters_after_an_exception("NestJS", "node", 1);
+}
+
+#[test]
+fn nestjs_logs_and_dead_letters_an_event_that_a_pipe_refuses_and_handles_the_next_one() {
+    let mut recipe = Recipe::publish_payload("NestJS", &json!({ "order": 7 }));
+    recipe.publish_more(1);
+    let (mut service, _) = recipe.consume("node", Work::Succeeds);
+    recipe.assert_event_in("billing.dead", 1);
+    service.wait_for_line("the order has no note", DEADLINE);
+}
+
+#[test]
+fn symfony_dead_letters_an_event_that_it_cannot_decode() {
+    let mut recipe = Recipe::publish_payload("Symfony Messenger", &json!({ "order": 7 }));
+    let mut worker = recipe.start_consumer("php", Work::Succeeds);
+    worker.wait_for_line("MessageDecodingFailedException", DEADLINE);
+    recipe.assert_event_in("billing.dead", 1);
 }
 
 #[test]

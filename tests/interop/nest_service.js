@@ -14,23 +14,36 @@ async function sendInvoice(order) {
 
 class Invoices {
   async send(order, context) {
-    try {
-      await sendInvoice(order);
-      context.getChannelRef().ack(context.getMessage());
-    } catch (error) {
-      context.getChannelRef().reject(context.getMessage(), false);
-      throw error;
-    }
+    await sendInvoice(order);
+    context.getChannelRef().ack(context.getMessage());
   }
 }
+
+const rejectMessage = {
+  catch(error, host) {
+    console.error(error);
+    const context = host.switchToRpc().getContext();
+    context.getChannelRef().reject(context.getMessage(), false);
+  },
+};
+
+const requireNote = {
+  transform(order) {
+    if (!order.note) {
+      throw new common.BadRequestException("the order has no note");
+    }
+    return order;
+  },
+};
 
 class Billing {}
 
 // What TypeScript makes of decorators.
 const send = { value: Invoices.prototype.send };
-microservices.Payload()(Invoices.prototype, "send", 0);
+microservices.Payload(requireNote)(Invoices.prototype, "send", 0);
 microservices.Ctx()(Invoices.prototype, "send", 1);
-Reflect.decorate([microservices.EventPattern("order.paid")], Invoices.prototype, "send", send);
+const decorators = [microservices.EventPattern("order.paid"), common.UseFilters(rejectMessage)];
+Reflect.decorate(decorators, Invoices.prototype, "send", send);
 Reflect.decorate([common.Controller()], Invoices);
 Reflect.decorate([common.Module({ controllers: [Invoices] })], Billing);
 

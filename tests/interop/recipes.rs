@@ -1,5 +1,6 @@
 //! Reads the queue and the recipes of `docs/consumers.md`, for `make interop` and for `tests/it`.
 
+use amiquip::FieldTable;
 use serde_json::{Map, Value};
 
 use crate::harness::{AmqpValue, Broker, manual};
@@ -23,22 +24,33 @@ pub fn dead_letter_queue(queue: &str) -> String {
     format!("{queue}.dead")
 }
 
+/// Returns the arguments that the page recommends for a queue.
+pub fn recommended_arguments(queue: &str) -> FieldTable {
+    parse_arguments(&code_blocks("Declare the queue")[0].replace("billing", queue))
+}
+
 /// Declares a queue and its dead-letter queue with the arguments that the page recommends.
 pub fn declare_recommended_queue(broker: &Broker, queue: &str) {
     declare_dead_letter_queue(broker, queue);
-    declare(broker, queue, &code_blocks("Declare the queue")[0].replace("billing", queue));
+    declare(broker, queue, &recommended_arguments(queue));
 }
 
 /// Declares only the dead-letter queue of this queue.
 pub fn declare_dead_letter_queue(broker: &Broker, queue: &str) {
-    declare(broker, &dead_letter_queue(queue), code_blocks("Declare the queue")[1]);
+    declare(broker, &dead_letter_queue(queue), &parse_arguments(code_blocks("Declare the queue")[1]));
 }
 
-fn declare(broker: &Broker, queue: &str, json: &str) {
-    let printed: Map<String, Value> = serde_json::from_str(json).unwrap();
-    let arguments = printed.iter().map(|(name, value)| match value {
-        Value::String(text) => (name.as_str(), AmqpValue::LongString(text.clone())),
-        number => (name.as_str(), AmqpValue::LongLongInt(number.as_i64().unwrap())),
-    });
+/// Declares a durable queue.
+pub fn declare(broker: &Broker, queue: &str, arguments: &FieldTable) {
+    let arguments = arguments.iter().map(|(name, value)| (name.as_str(), value.clone()));
     broker.declare_queue(queue, &Vec::from_iter(arguments));
+}
+
+fn parse_arguments(json: &str) -> FieldTable {
+    let printed: Map<String, Value> = serde_json::from_str(json).unwrap();
+    let arguments = printed.into_iter().map(|(name, value)| match value {
+        Value::String(text) => (name, AmqpValue::LongString(text)),
+        number => (name, AmqpValue::LongLongInt(number.as_i64().unwrap())),
+    });
+    arguments.collect()
 }

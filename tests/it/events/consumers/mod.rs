@@ -1,17 +1,20 @@
-//! A route's `headers` and `body`, and the queue of `docs/consumers.md`. `make interop` tries them on real frameworks.
+//! A route's `headers` and `body`, and the advice of `docs/consumers.md`. `make interop` tries them on real frameworks.
 
-#[path = "../../interop/recipes.rs"]
+mod policy;
+mod queue;
+#[path = "../../../interop/recipes.rs"]
 mod recipes;
+mod slow;
 
 use std::fs;
 
-use amiquip::{Channel, Connection, Get};
 use outboxd::config::{Config, Given, Origin, parse_toml};
 use outboxd::relay::Stage1;
+use postgres::SimpleQueryMessage;
 use serde_json::{Value, json};
 
-use crate::harness::{AmqpValue, manual, unique, wait_until};
-use crate::world::{DEADLINE, World};
+use crate::harness::{AmqpValue, Servers, manual};
+use crate::world::{DEADLINE, World, outboxd_on};
 
 const ID: &str = "01ARZ3NDEKTSV4RRFFQ69G5FAV";
 
@@ -152,10 +155,10 @@ fn config_from_given_rejects_routes_with_headers_or_a_body() {
 #[test]
 fn every_toml_example_on_the_consumers_page_is_a_valid_configuration() {
     let pages = [
-        include_str!("../../../docs/consumers.md"),
-        include_str!("../../../docs/deploy.md"),
-        include_str!("../../../docs/routes.md"),
-        include_str!("../../../docs/sources.md"),
+        include_str!("../../../../docs/consumers.md"),
+        include_str!("../../../../docs/deploy.md"),
+        include_str!("../../../../docs/routes.md"),
+        include_str!("../../../../docs/sources.md"),
     ];
     for block in pages.iter().flat_map(|page| manual::blocks(page, "toml")) {
         let builder = Config::new("postgres://h/d", "amqp://h").unwrap().builder();
@@ -176,86 +179,19 @@ fn the_consumers_of_make_interop_have_the_lines_that_their_recipes_print() {
     }
 }
 
-/// Takes the next message on a new connection, passes it to `handle`, and closes the connection without an ack.
-fn receive(world: &World, queue: &str, handle: impl FnOnce(&Channel, Get)) {
-    let mut connection = Connection::insecure_open(&world.amqp_url).unwrap();
-    let channel = connection.open_channel(None).unwrap();
-    let next = || channel.basic_get(queue, false).unwrap();
-    handle(&channel, wait_until(&format!("a message in {queue}"), DEADLINE, next));
-    connection.close().unwrap();
-}
-
-fn reject_next(world: &World, queue: &str) {
-    receive(world, queue, |channel, message| message.reject(channel, false).unwrap());
-}
-
-/// RabbitMQ 4 gives up on a message after 20 redeliveries by default. With a limit of -1, RabbitMQ 3.10 redelivers nothing.
-fn crash_past_the_default_limit(world: &World, queue: &str) {
-    for _ in 0..25 {
-        receive(world, queue, |_, _| {});
-    }
-}
-
 #[test]
-fn the_recommended_queue_keeps_an_event_whose_consumer_keeps_crashing() {
-    let mut world = World::new();
-    let queue = unique("recommended");
-    recipes::declare_recommended_queue(&world.broker, &queue);
-    world.insert(&queue, "{}");
-    world.once(&[], 0);
-    crash_past_the_default_limit(&world, &queue);
-}
-
-/// An operator who looks at a dead-lettered message requeues it, which counts against the delivery limit too.
-#[test]
-fn the_recommended_dead_letter_queue_keeps_a_rejected_event_however_often_it_is_read() {
-    let mut world = World::new();
-    let queue = unique("recommended");
-    recipes::declare_recommended_queue(&world.broker, &queue);
-    let id = world.insert(&queue, "{}");
-    world.once(&[], 0);
-    reject_next(&world, &queue);
-
-    let dead = recipes::dead_letter_queue(&queue);
-    crash_past_the_default_limit(&world, &dead);
-    assert_eq!(world.broker.drain(&dead, 1, DEADLINE)[0].id(), world.row(id).event_id);
-}
-
-mod slow {
-    use super::*;
-    use crate::harness::{Rabbit, RabbitOptions};
-    use crate::world::run_in_shell;
-
-    /// Runs the commands that the page prints under the heading. A shell splits them into their words.
-    fn run_printed(rabbit: &Rabbit, heading: &str) {
-        let commands = recipes::code_blocks(heading)[0];
-        for command in commands.replace("\n ", " ").lines() {
-            let words = run_in_shell(&format!("printf '%s\\n' {command}"), &[]).stdout;
-            let words = Vec::from_iter(words.lines());
-            rabbit.tool(words[0], &words[1..]);
-        }
-    }
-
-    #[test]
-    fn the_printed_policy_dead_letters_an_existing_queue_and_the_printed_shovel_moves_the_event_back() {
-        let rabbit = Rabbit::start(&RabbitOptions { plugins: true, ..RabbitOptions::default() });
-        let mut world = World::with_broker(&rabbit.url());
-        world.broker.declare_queue("billing", &[("x-queue-type", AmqpValue::LongString("quorum".into()))]);
-        let id = world.insert("billing", "{}");
-        world.once(&[], 0);
-
-        recipes::declare_dead_letter_queue(&world.broker, "billing");
-        rabbit.ctl(&["set_policy", "--priority", "1", "limits", ".*", r#"{"max-length": 1000}"#]);
-        run_printed(&rabbit, "Change an existing queue");
-        crash_past_the_default_limit(&world, "billing");
-        reject_next(&world, "billing");
-        let is_dead_lettered = || (world.broker.queue_len("billing.dead") == 1).then_some(());
-        wait_until("the event is dead-lettered", DEADLINE, is_dead_lettered);
-
-        run_printed(&rabbit, "Move dead-lettered messages back");
-        assert_eq!(world.broker.drain("billing", 1, DEADLINE)[0].id(), world.row(id).event_id);
-        let is_deleted = || (!rabbit.ctl(&["list_parameters"]).contains("shovel")).then_some(());
-        wait_until("the shovel has deleted itself", DEADLINE, is_deleted);
-        assert_eq!(world.broker.queue_len("billing.dead"), 0);
-    }
+fn the_printed_inbox_transaction_inserts_a_row_only_for_the_first_delivery() {
+    let database = Servers::shared().database();
+    assert_eq!(outboxd_on(&database.url, &["init", "--inbox"]).code, Some(0));
+    let mut client = database.connect();
+    let transaction = recipes::code_blocks("Handle each event once")[0];
+    let mut deliver = || {
+        let answers = client.simple_query(transaction).unwrap();
+        let row_counts = answers.iter().map(|answer| match answer {
+            SimpleQueryMessage::CommandComplete(rows) => *rows,
+            _ => 0,
+        });
+        row_counts.sum::<u64>()
+    };
+    assert_eq!([deliver(), deliver()], [1, 0]);
 }

@@ -1,0 +1,98 @@
+//! The shovel that `docs/consumers.md` prints moves dead-lettered messages back. It needs a broker with plugins.
+
+use std::collections::BTreeSet;
+
+use amiquip::{AmqpProperties, Connection, Publish};
+
+use super::policy::words_of;
+use super::queue::reject_next;
+use super::recipes;
+use crate::harness::{AmqpValue, Rabbit, RabbitOptions, wait_until};
+use crate::world::{DEADLINE, World};
+
+/// Runs the printed commands for this virtual host, and waits until the shovel has deleted itself.
+fn move_back(rabbit: &Rabbit, vhost: &str) {
+    let mut printed = recipes::code_blocks("Move dead-lettered messages back")[0].to_owned();
+    if vhost != "/" {
+        printed = printed.replace("--vhost /", &format!("--vhost {vhost}")).replace("%2F", vhost);
+    }
+    for words in words_of(&printed) {
+        rabbit.tool(&words[0], &Vec::from_iter(words[1..].iter().map(String::as_str)));
+    }
+    let is_deleted =
+        || (!rabbit.ctl(&["list_parameters", "--vhost", vhost]).contains("shovel")).then_some(());
+    wait_until("the shovel has deleted itself", DEADLINE, is_deleted);
+}
+
+fn wait_for_dead_letters(world: &World, count: u32) {
+    let has_all = || (world.broker.queue_len("billing.dead") == count).then_some(());
+    wait_until(&format!("billing.dead has {count} messages"), DEADLINE, has_all);
+}
+
+/// The relay does not send an event that expires at once, so the test publishes such a message itself.
+fn publish_expiring_message(world: &World, message_id: &str) {
+    let mut connection = Connection::insecure_open(&world.amqp_url).unwrap();
+    let channel = connection.open_channel(None).unwrap();
+    let properties = AmqpProperties::default().with_message_id(message_id.into()).with_expiration("1".into());
+    channel.basic_publish("", Publish::with_properties(b"{}", "billing", properties)).unwrap();
+    channel.close().unwrap();
+    connection.close().unwrap();
+}
+
+fn a_rejected_and_an_expired_message_come_back(rabbit: &Rabbit) {
+    let mut world = World::with_broker(&rabbit.url());
+    recipes::declare_recommended_queue(&world.broker, "billing");
+    world.broker.bind("billing", "amq.direct", "order.paid");
+    let times = "'2020-01-01', now() + interval '1 day'";
+    let id = world.insert_with("order.paid", "{}", "created_at, expired_at", times);
+    world.once(&["--exchange", "amq.direct"], 0);
+    reject_next(&world, "billing");
+    wait_for_dead_letters(&world, 1);
+    publish_expiring_message(&world, "expired");
+    wait_for_dead_letters(&world, 2);
+
+    move_back(rabbit, "/");
+    let [rejected, expired] = world.broker.drain("billing", 2, DEADLINE).try_into().unwrap();
+    assert_eq!((rejected.id(), expired.id()), (&*world.row(id).event_id, "expired"));
+    assert_eq!((&*rejected.routing_key, rejected.kind.as_deref()), ("billing", Some("order.paid")));
+    assert_eq!((rejected.expiration, expired.expiration), (None, None));
+    assert_eq!(world.broker.queue_len("billing.dead"), 0);
+}
+
+fn a_full_queue_in_another_virtual_host_gets_the_rest_from_later_shovels(rabbit: &Rabbit) {
+    const EVENTS: usize = 4;
+    rabbit.add_vhost("shop");
+    rabbit.set_permissions("shop", "guest", [".*"; 3]);
+    let mut world = World::with_broker(&rabbit.url().replace("%2F", "shop"));
+    let mut arguments = recipes::recommended_arguments("billing");
+    arguments.insert("x-max-length".into(), AmqpValue::LongLongInt(1));
+    recipes::declare_dead_letter_queue(&world.broker, "billing");
+    recipes::declare(&world.broker, "billing", &arguments);
+
+    // Two events put the queue over its limit.
+    for _ in 0..2 {
+        world.insert("billing", "{}");
+        world.once(&[], 0);
+    }
+    world.insert_many("billing.dead", EVENTS as i64);
+    world.once(&[], 0);
+
+    move_back(rabbit, "shop");
+    wait_for_dead_letters(&world, EVENTS as u32);
+
+    let mut arrived = BTreeSet::from_iter(world.arrivals("billing"));
+    while arrived.len() < EVENTS + 2 {
+        move_back(rabbit, "shop");
+        let moved = world.arrivals("billing");
+        assert!(!moved.is_empty(), "only these events have arrived: {arrived:?}");
+        arrived.extend(moved);
+    }
+}
+
+/// The two cases share one broker, because starting it takes longer than they do.
+#[test]
+fn the_printed_shovel_moves_every_dead_lettered_event_back() {
+    let rabbit = Rabbit::start(&RabbitOptions { plugins: true, ..RabbitOptions::default() });
+    a_rejected_and_an_expired_message_come_back(&rabbit);
+    a_full_queue_in_another_virtual_host_gets_the_rest_from_later_shovels(&rabbit);
+}
