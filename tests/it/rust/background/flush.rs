@@ -48,18 +48,20 @@ fn a_flush_publishes_the_due_events_and_ignores_scheduled_and_old_dead_ones() {
     assert_eq!((world.published(), world.arrivals(&queue).len()), (300, 300));
 }
 
+/// The due events always need twenty more claims, so a flush that also waited for later events could not end by chance.
 #[test]
 fn a_flush_ends_although_there_is_always_another_due_event() {
     let mut world = World::new();
-    let (queue, relay) = (world.queue(), start(builder(&world)));
+    let (queue, relay) = (world.queue(), start(builder(&world).set("batch_rows", 1)));
     world.sql(
         "create function write_next() returns trigger language plpgsql as
             $$ begin perform outbox_append(new.event_type, '{}'); return null; end $$;
         create trigger write_next after update on event_outbox for each row execute function write_next()",
     );
-    let first = world.insert(&queue, "{}");
+    world.insert_many(&queue, 20);
     relay.flush(DEADLINE).unwrap();
-    assert_eq!((world.row(first).status.as_str(), world.count("WAITING")), ("PUBLISHED", 1));
+    let left = "select from event_outbox where id <= 20 and status <> 'PUBLISHED'";
+    assert_eq!((world.client.execute(left, &[]).unwrap(), world.count("WAITING")), (0, 20));
 }
 
 #[test]
