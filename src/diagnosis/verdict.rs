@@ -68,7 +68,7 @@ impl Look {
         } else if let Some(scope) = outbox.read_only_scope()? {
             self.findings.push(alerts::pointing_to_check("read_only", alerts::read_only(&scope), table));
         }
-        let facts = AlertFacts::read_with_history(&mut outbox)?;
+        let facts = AlertFacts::read_with_cheap_history(&mut outbox)?;
         // If row security hides all rows, the table only looks empty.
         facts.hidden.iter().find_map(Finding::to_error).map_or(Ok(()), Err)?;
         self.findings.extend(alerts::of_hidden_rows(&facts, table));

@@ -6,7 +6,7 @@ use super::query::{Fields, Query};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::event::last_error::DOUBTS;
-use crate::outbox::sql::{self, values};
+use crate::outbox::sql::{self, Fit, values};
 use crate::outbox::{Outbox, row_security};
 
 /// This many unfinished events are read from each end of an index.
@@ -59,13 +59,17 @@ impl AlertFacts {
         Ok(facts)
     }
 
-    /// Works like [`AlertFacts::read`], and also reads the newest rows of any status, if that is cheap.
+    /// Works like [`AlertFacts::read_with_history`], but leaves the history of a partitioned table alone. A search for its
+    /// newest rows locks each partition and all their indexes, and may read them all.
+    pub(crate) fn read_with_cheap_history(outbox: &mut Outbox) -> Result<Self> {
+        if fit(outbox)?.has_partitions { Self::read(outbox) } else { Self::read_with_history(outbox) }
+    }
+
+    /// Works like [`AlertFacts::read`], and also reads the newest rows of any status.
     pub(crate) fn read_with_history(outbox: &mut Outbox) -> Result<Self> {
         let mut facts = Self::read(outbox)?;
-        // Without an index on id, a search for the newest rows would read the whole table. With partitions, it would lock
-        // each of them and all their indexes.
-        let fit = outbox.with_session(|pooled| Ok(pooled.statements.fit))?;
-        if fit.has_id_index && !fit.has_partitions {
+        // Without an index on id, a search for the newest rows would read the whole table.
+        if fit(outbox)?.has_id_index {
             let parameters = values![rows_max = HISTORY_ROWS];
             let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
             (facts.recent, facts.expired) = (row.count("recent")?, row.count("expired")?);
@@ -103,9 +107,9 @@ impl AlertFacts {
             }
         }
         // The wait of a key's first event includes the time for which the key was blocked. Subtracting that time needs a
-        // read of finished rows, which a short wait is not worth.
-        let has_id_index = outbox.with_session(|pooled| Ok(pooled.statements.fit.has_id_index))?;
-        if let Some(first) = head.filter(|first| first.time > DUE_MIN && has_id_index) {
+        // read of finished rows, which a short wait is not worth, and which costs too much with partitions.
+        let Fit { has_id_index, has_partitions, .. } = fit(outbox)?;
+        if let Some(first) = head.filter(|first| first.time > DUE_MIN && has_id_index && !has_partitions) {
             head = heads_due_for(outbox, first.row, HISTORY_ROWS, SAMPLE_ROWS)?.or(head);
         }
         self.due = self.due.max(head);
@@ -128,6 +132,10 @@ impl Outbox {
         let row = Query::new("looking at the newest events", statement, values![rows_max]).row(self)?;
         Ok(Strays { count: row.count("strays")?, first: row.get("first")? })
     }
+}
+
+fn fit(outbox: &mut Outbox) -> Result<Fit> {
+    outbox.with_session(|pooled| Ok(pooled.statements.fit))
 }
 
 fn wait(row: &Fields) -> Result<Wait> {

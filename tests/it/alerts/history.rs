@@ -47,6 +47,22 @@ fn no_regular_look_locks_the_published_partitions_of_the_manual() {
     assert_alerts(&world, &[], 75, &["dead"]);
     let status = world.outboxd(&["status", "--no-history", "--config", world.config_path()]);
     assert!(status.stdout.contains(DEAD) && !status.stdout.contains("could not be read"), "{status:?}");
+
+    write(&mut world, 1, "ordering_key, created_at", "'k', now() - interval '1 hour'");
+    assert_alerts(&world, &[], 75, &["due", "dead"]);
+}
+
+#[test]
+fn check_and_a_full_status_still_report_the_expired_events_of_a_partitioned_table() {
+    let mut world = world_of(layout());
+    write(&mut world, 5, "status, available_at", "'EXPIRED', now()");
+    assert_quiet(&world, &[]);
+    for command in ["check", "status"] {
+        assert!(
+            world.outboxd(&[command]).stdout.contains("5 of the last 5 events have expired"),
+            "{command}"
+        );
+    }
 }
 
 #[test]
