@@ -27,7 +27,20 @@ fn use_ca(etc: &Folder, path: &str) {
 
 /// The files hold no certificate, so `check` always exits with 78.
 fn warnings(etc: &Folder) -> Vec<String> {
-    let printed = ends(etc, 78, &["check"], &[]).stdout;
+    about_the_sandbox(&ends(etc, 78, &["check"], &[]).stdout)
+}
+
+/// Works like [`warnings`], but all files have a group other than root's.
+fn warnings_with_other_group(etc: &Folder) -> Vec<String> {
+    let script = r#"mount --bind "$0" /etc && exec "$1" check"#;
+    let arguments =
+        ["--map-user=0", "--map-group=1000", "--mount", "sh", "-c", script, &etc.path(""), OUTBOXD];
+    let output = Proc::run("unshare", &arguments, &[("OUTBOXD_CONFIG", "")], DEADLINE);
+    assert_eq!(output.code, Some(78), "{output:?}");
+    about_the_sandbox(&output.stdout)
+}
+
+fn about_the_sandbox(printed: &str) -> Vec<String> {
     printed.lines().filter(|line| line.starts_with("warning  sandbox")).map(Into::into).collect()
 }
 
@@ -63,13 +76,20 @@ fn check_warns_of_a_client_key_until_the_unit_has_the_group_of_the_manual() {
     etc.write("credstore/outboxd.database_url", &database);
     etc.write("credstore/outboxd.amqp_url", &broker);
     etc.write("systemd/system/outboxd.service.d/memory.conf", "[Service]\nMemoryMax=1G\n#Group=app");
-    let found = warnings(&etc);
+    let found = warnings_with_other_group(&etc);
     assert!(found.len() == 2 && found[0].contains("(sslkey)") && found[1].contains("(keyfile)"), "{found:?}");
 
     // The recipe's other lines need a real root user and a running systemd.
     let recipe = manual::block(manual::section(DEPLOY, "Certificates and keys"), "sh");
     let line = recipe.lines().find(|line| line.contains("SupplementaryGroups")).unwrap();
     assert_eq!(run_in_shell(&line.replace("/etc/", &etc.path("")), &[]).code, Some(0));
+    assert_eq!(warnings_with_other_group(&etc), [""; 0]);
+
+    // The drop-in file does not help if the key has root's group, or no permission for its group.
+    assert_eq!(warnings(&etc).len(), 2);
+    etc.set_mode("ssl/outboxd.key", 0o600);
+    assert_eq!(warnings_with_other_group(&etc).len(), 2);
+    etc.write("systemd/system/outboxd.service.d/user.conf", "[Service]\nDynamicUser=no\nUser=app");
     assert_eq!(warnings(&etc), [""; 0]);
 }
 
@@ -77,15 +97,8 @@ fn check_warns_of_a_client_key_until_the_unit_has_the_group_of_the_manual() {
 fn check_does_not_warn_of_a_sandbox_where_cron_or_a_container_runs_the_relay() {
     let etc = machine();
     use_ca(&etc, "/etc/outboxd/ca.pem");
-    // In this namespace, all files have a group other than root's, as the configuration has after the cron recipe.
-    let warns = || {
-        let script = r#"mount --bind "$0" /etc && exec "$1" check"#;
-        let arguments =
-            ["--map-user=0", "--map-group=1000", "--mount", "sh", "-c", script, &etc.path(""), OUTBOXD];
-        let output = Proc::run("unshare", &arguments, &[("OUTBOXD_CONFIG", "")], DEADLINE);
-        assert!(output.stdout.contains("/etc/outboxd/ca.pem"), "{output:?}");
-        output.stdout.contains("sandbox")
-    };
+    // After the cron recipe, the configuration has the group of cron's user.
+    let warns = || !warnings_with_other_group(&etc).is_empty();
     assert!(warns(), "the URLs in the credential store are for the service");
     let (database, broker) = (etc.read("credstore/outboxd.database_url"), no_broker());
     etc.write(FILE, &format!("database_url = '{database}'\namqp_url = '{broker}'"));
