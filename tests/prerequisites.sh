@@ -144,10 +144,8 @@ apt-get update
 # database cluster.
 links_before=$(boot_links)
 policy=/usr/sbin/policy-rc.d
-cluster=/etc/postgresql-common/createcluster.conf
-template=/usr/share/postgresql-common/createcluster.conf
+cluster=/etc/postgresql-common/createcluster.d/outboxd-tests.conf
 made_policy=
-made_cluster=
 
 restore() {
     # Neither a second Ctrl-C nor a failed step may keep the later steps from running.
@@ -160,11 +158,7 @@ restore() {
     fi
     disable_new_services
     [ -z "$made_policy" ] || rm -f "$policy"
-    if [ -n "$made_cluster" ]; then
-        rm -f "$cluster"
-        # The package would have made its own, had ours not been there.
-        [ ! -e "$template" ] || cp "$template" "$cluster"
-    fi
+    rm -f "$cluster"
 }
 trap restore EXIT
 trap 'exit 1' HUP INT PIPE TERM
@@ -174,11 +168,8 @@ if [ ! -e "$policy" ]; then
     printf '#!/bin/sh\nexit 101\n' >"$policy"
     chmod 755 "$policy"
 fi
-if [ ! -e "$cluster" ]; then
-    made_cluster=yes
-    mkdir -p "${cluster%/*}"
-    echo "create_main_cluster = false" >"$cluster"
-fi
+mkdir -p "${cluster%/*}"
+echo "create_main_cluster = false" >"$cluster"
 
 # shellcheck disable=SC2086 # This is a list of words.
 $install

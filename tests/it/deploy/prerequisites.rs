@@ -29,7 +29,8 @@ const APT_GET: &str = r#"
     echo unpacked >/etc/status
     eval "$AFTER_UNPACKING""#;
 
-/// The stand-in for `dpkg --configure` enables services as Debian's packages do, and records whether they would start.
+/// The stand-in for `dpkg --configure` enables services as Debian's packages do, and records whether they would start,
+/// and whether PostgreSQL would get a cluster.
 const DPKG: &str = r#"
     ln -s /lib/systemd/system/new.service /etc/systemd/system/multi-user.target.wants/
     mkdir /etc/systemd/system/sockets.target.wants
@@ -37,6 +38,7 @@ const DPKG: &str = r#"
     ln -s ../init.d/new /etc/rc2.d/S01new
     /usr/sbin/policy-rc.d new start
     [ $? = 101 ] || echo new >/etc/started
+    grep -qx 'create_main_cluster = false' /etc/postgresql-common/createcluster.d/*.conf || echo main >/etc/cluster
     echo installed >/etc/status"#;
 
 const OLD_LINKS: [&str; 2] = ["rc2.d/S01old", "systemd/system/multi-user.target.wants/old.service"];
@@ -61,6 +63,9 @@ impl Machine {
             symlink("old", machine.path("etc").join(link)).unwrap();
         }
         fs::write(machine.path("etc/status"), "installed\n").unwrap();
+        // A machine with PgBouncer already has this file.
+        fs::create_dir(machine.path("etc/postgresql-common")).unwrap();
+        fs::write(machine.path("etc/postgresql-common/createcluster.conf"), "").unwrap();
         machine
     }
 
@@ -113,7 +118,12 @@ fn only_the_earlier_services_are_enabled_after_an_installation_succeeds_fails_or
         assert_eq!(output.code, Some(code), "{after_unpacking}: {output:?}");
         assert_eq!(machine.links(), [&["rc2.d/K01new"], &OLD_LINKS[..]].concat(), "{after_unpacking}");
         assert_eq!(machine.read("etc/status"), "installed\n", "{after_unpacking}");
-        for file in ["etc/started", "sbin/policy-rc.d"] {
+        for file in [
+            "etc/started",
+            "etc/cluster",
+            "sbin/policy-rc.d",
+            "etc/postgresql-common/createcluster.d/outboxd-tests.conf",
+        ] {
             assert!(!machine.path(file).exists(), "{after_unpacking}: {file}");
         }
     }
