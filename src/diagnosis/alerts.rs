@@ -96,11 +96,13 @@ pub(super) fn switched_off(settings: &Settings) -> Option<Finding> {
     (!settings.alert_ignore.is_empty()).then(|| Finding::ok("alerts", text))
 }
 
-/// Replaces the advice of the alerts that suspect the relay. Call it if a server is known to keep every relay from sending.
+/// Replaces the advice of the alerts that suspect the relay. Call it if a server is not usable.
 pub(crate) fn blame_the_outage(alerts: &mut [Finding], table: &TableName) {
     let check = shell::outboxd("check", table);
     for alert in alerts.iter_mut().filter(|alert| [DUE, SOURCE_LATE].contains(&alert.item)) {
-        alert.remedy = Some(format!("no relay can send until both servers are usable again; see: {check}"));
+        alert.remedy = Some(format!(
+            "a server is not usable, which also stops a relay with the same settings; see: {check}"
+        ));
     }
 }
 

@@ -37,8 +37,8 @@ fn late_events_and_rows_are_blamed_on_the_relay_only_while_the_broker_is_usable(
     write(&mut world, 1, "created_at", "now() - interval '1 hour'");
     let broker = world.proxy_broker();
     for (is_down, advice, wrong_advice) in [
-        (false, "is a relay running", "until both servers"),
-        (true, "until both servers", "is a relay running"),
+        (false, "is a relay running", "a server is not usable"),
+        (true, "a server is not usable", "is a relay running"),
     ] {
         broker.refuse(is_down);
         for command in ["alerts", "status"] {
