@@ -172,7 +172,7 @@ impl<'d> FileReader<'d> {
     }
 
     /// Converts one key and its value. A list or a table under a known key that takes none is a problem. Under an unknown key it
-    /// becomes an empty value, so that the unknown name is reported later.
+    /// is none, so that the unknown name is reported later.
     fn entry(
         &mut self,
         key: &SpannedKey<'d>,
@@ -194,6 +194,8 @@ impl<'d> FileReader<'d> {
                 self.problems.push(Problem::new(subject, "expected a single value, not a list or a table"));
                 return None;
             }
+            // Only a section has an empty value, so a mistyped list setting keeps its names.
+            list @ DeValue::Array(items) if items.iter().all(|item| item.get_ref().is_str()) => to_json(list),
             DeValue::Array(_) | DeValue::Table(_) => String::new(),
         };
         Some(Given { name: name.to_string(), value, origin })

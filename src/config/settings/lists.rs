@@ -8,8 +8,7 @@ use crate::message::SHORT_STRING_MAX;
 /// The placeholder in `--help`, by which a setting is recognised as a list.
 pub(super) const LIST: &str = "NAMES";
 
-/// The items of the alerts that can be switched off. The others say that a server or a queue cannot be looked at, and would
-/// hide everything behind it.
+/// The items of the alerts that can be switched off. The others say that a server or a named queue cannot be looked at.
 const IGNORABLE_ALERTS: [&str; 13] = [
     "due",
     "refused",
@@ -49,7 +48,7 @@ fn alerts(text: &str) -> Parsed<Vec<String>> {
 /// Parses a list, and drops repeated names. An array of the configuration file arrives here as JSON.
 fn names(text: &str) -> Parsed<Vec<String>> {
     let written: Vec<String> = match text.trim() {
-        text if text.is_empty() || text.eq_ignore_ascii_case("none") => Vec::new(),
+        text if text.eq_ignore_ascii_case("none") => Vec::new(),
         text if text.starts_with('[') => serde_json::from_str(text).map_err(|_| None)?,
         text => text.split(',').map(|name| name.trim().into()).collect(),
     };
@@ -71,7 +70,6 @@ mod tests {
     fn queues_are_listed_with_commas_or_as_an_array() {
         for (text, expected) in [
             ("none", &[][..]),
-            ("", &[]),
             ("[]", &[]),
             ("billing", &["billing"]),
             (" billing , Billing.dead,billing", &["billing", "Billing.dead"]),
@@ -83,7 +81,7 @@ mod tests {
 
     #[test]
     fn an_empty_quoted_or_overlong_queue_name_is_rejected() {
-        for text in ["a,,b", "a,", r#"[""]"#, r#"["a "]"#, r#""a","b""#, "[a]", "[1]", &"x".repeat(256)] {
+        for text in ["", "a,,b", "a,", r#"[""]"#, r#"["a "]"#, r#""a","b""#, "[a]", "[1]", &"x".repeat(256)] {
             assert!(queues(text).is_err(), "{text:?}");
         }
     }

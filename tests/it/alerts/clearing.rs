@@ -194,4 +194,6 @@ fn an_ignored_alert_hides_no_other_and_check_names_it() {
         let output = run(&world, &[]);
         assert!(output.code == Some(78) && output.stderr.contains("held_back, expired"), "{output:?}");
     }
+    world.configure("alerts_ignore = ['dead']");
+    assert!(run(&world, &[]).stderr.contains("did you mean alert_ignore?"));
 }
