@@ -77,6 +77,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
     findings.extend(broker::short_claim(settings).filter(|_| *has_database && *has_broker));
     findings.extend(events::short_retention(settings));
     findings.extend(alerts::switched_off(settings));
+    findings.extend(queues::needless_max(settings));
     let mut kinds = None;
     if *has_database {
         let mut inspector = Inspector::with(settings);

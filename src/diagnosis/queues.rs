@@ -10,6 +10,7 @@ use crate::shell;
 const ITEM: &str = "queue";
 
 const NO_CONSUMER: &str = "no_consumer";
+const QUEUE_LENGTH: &str = "queue_length";
 
 /// Returns at most one alert for each queue, together with the queue's name.
 pub(super) fn alerts(session: &mut Session, settings: &Settings) -> Vec<(String, Finding)> {
@@ -23,13 +24,23 @@ pub(super) fn alerts(session: &mut Session, settings: &Settings) -> Vec<(String,
     look(session, settings).filter_map(alert).collect()
 }
 
-/// Returns a finding for each queue. It is a warning if `alerts` could not count that queue.
+/// Returns a finding for each queue. It is a warning if that queue would raise an alert.
 pub(super) fn findings(session: &mut Session, settings: &Settings) -> Vec<Finding> {
     let finding = |(queue, state): (&String, QueueState)| match counts(queue, state, settings) {
-        Ok((ready, consumers)) => Finding::ok(ITEM, described(queue, ready, consumers)),
+        Ok((ready, consumers)) => match backlog(queue, ready, consumers, settings) {
+            Some(warning) => Finding { item: ITEM, ..warning },
+            None => Finding::ok(ITEM, described(queue, ready, consumers)),
+        },
         Err(unknown) => unknown,
     };
     look(session, settings).map(finding).collect()
+}
+
+/// Returns a warning if there is a limit, but no queue to which it applies.
+pub(super) fn needless_max(settings: &Settings) -> Option<Finding> {
+    let text = "alert_queue_max has no effect, because alert_queues names no queue";
+    let is_needless = settings.alert_queue_max.is_some() && settings.alert_queues.is_empty();
+    is_needless.then(|| Finding::warning("alerts", text, "name the queues in alert_queues"))
 }
 
 fn look<'a>(session: &mut Session, settings: &'a Settings) -> impl Iterator<Item = (&'a String, QueueState)> {
@@ -72,9 +83,9 @@ fn backlog(queue: &str, ready: u32, consumers: u32, settings: &Settings) -> Opti
         );
         return Some(Finding::warning(NO_CONSUMER, text, remedy));
     }
-    let max = settings.alert_queue_max.filter(|max| ready > *max)?;
+    let max = settings.alert_queue_max.filter(|max| ready > *max && !settings.ignores_alert(QUEUE_LENGTH))?;
     let remedy = format!("restart its consumers if they hang, or add more if they are too slow; see: {list}");
-    Some(Finding::warning("queue_length", format!("{text}, and alert_queue_max is {max}"), remedy))
+    Some(Finding::warning(QUEUE_LENGTH, format!("{text}, and alert_queue_max is {max}"), remedy))
 }
 
 fn described(queue: &str, ready: u32, consumers: u32) -> String {

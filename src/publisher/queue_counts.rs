@@ -51,7 +51,7 @@ impl Session {
             questions.push(match began.elapsed() < ASKING_MAX {
                 true => self.ask_for_counts(queue),
                 false => Question::Ended(QueueState::Failed(format!(
-                    "the queues before it have taken all of the {ASKING_MAX:?} that a look may ask for"
+                    "it was not asked for, because the queues before it took over {ASKING_MAX:?}"
                 ))),
             });
         }

@@ -134,9 +134,9 @@ impl Standing {
                 );
                 // A FAILED event that counts as scheduled was spread out by `retry --rate`, and needs nobody.
                 if matches!(**because, Self::Scheduled(_)) && status == Status::Waiting.name() {
-                    let it = format!("--id row:{id}{at_table}");
+                    let head = format!("--id row:{id}{at_table}");
                     sentence += &format!(
-                        "; to release the key, give that event up with outboxd skip {it}; afterwards, outboxd retry {it} \
+                        "; to release the key, give that event up with outboxd skip {head}; afterwards, outboxd retry {head} \
                          can send it at once"
                     );
                 }

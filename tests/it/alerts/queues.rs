@@ -80,6 +80,10 @@ fn a_consumer_that_hangs_raises_an_alert_above_the_maximum_until_another_one_hel
     assert!(line.contains("3 ready messages and 1 consumer, and alert_queue_max is 2"), "{line}");
     assert_quiet(&world, &[&limited[..], &["--alert-ignore", "queue_length"]].concat());
 
+    let check =
+        |flags: &[&str]| world.outboxd(&[&["check"], flags].concat()).stdout.contains("has no effect");
+    assert_eq!([check(&limited), check(&limited[2..])], [false, true]);
+
     let _helping = channel.basic_consume(&queue, ConsumerOptions::default()).unwrap();
     wait_for_ready(&world, &queue, 2);
     assert_quiet(&world, &limited);
@@ -122,8 +126,10 @@ fn a_queue_that_cannot_be_counted_hides_no_other_alert_and_check_names_it() {
     let items = ["dead", "queue", "queue", "queue", "no_consumer"];
     let lines = assert_alerts(&world, &["--alert-queues", &queues], 75, &items);
     assert_eq!(lines.matches("is missing").count(), 2, "{lines}");
-    let states = Vec::from_iter(checked(&world, &queues).into_iter().map(|(state, _)| state));
-    assert_eq!(states, ["warning", "warning", "warning", "ok"]);
+    let states = Vec::from_iter(
+        checked(&world, &format!("{queues},{}", world.queue())).into_iter().map(|(state, _)| state),
+    );
+    assert_eq!(states, ["warning", "warning", "warning", "warning", "ok"]);
 
     // The line about a missing queue says to declare it.
     for queue in [&missing, &missing_greek] {
