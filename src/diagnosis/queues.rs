@@ -59,7 +59,7 @@ fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<(u32, u
         QueueState::Forbidden => (
             "cannot be counted, because the broker's user has no permission on it".into(),
             format!(
-                "add the queue to the user's write permission, or on RabbitMQ 4.2.6 to 4.3.0 to its configure permission; see: {}",
+                "add the queue to the user's write permission, or on RabbitMQ 4.2.6 and 4.3.0 to its configure permission; see: {}",
                 rabbitmqctl("list_permissions", "", settings)
             ),
         ),
