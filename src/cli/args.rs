@@ -121,6 +121,7 @@ fn run() -> Command {
 fn once_command() -> Command {
     let mut names = all();
     names.retain(|name| !["interval", "listen", "listen_url", "metrics_addr"].contains(name));
+    names.retain(|name| !["alert_queues", "alert_queue_max", "alert_ignore"].contains(name));
     once::flags(settings(Command::new("once"), &names))
         .about("Publish all due events, then exit (for cron or a timer)")
         .after_help(examples(
@@ -179,6 +180,7 @@ mod tests {
             ("status", "--min-age", true),
             ("status", "--interval", false),
             ("once", "--interval", false),
+            ("once", "--alert-queues", false),
             ("once", "--grace", true),
             ("run", "--interval", true),
         ];
@@ -279,10 +281,10 @@ mod tests {
     }
 
     #[test]
-    fn each_commands_help_fits_68_lines_and_100_columns_and_has_two_examples() {
+    fn each_commands_help_fits_70_lines_and_100_columns_and_has_two_examples() {
         for name in command().get_subcommands().filter(|it| !it.is_hide_set()).map(Command::get_name) {
             let help = parsed(&[name, "--help"]).unwrap_err().to_string();
-            assert!(help.lines().count() <= 68, "{help}");
+            assert!(help.lines().count() <= 70, "{help}");
             assert!(help.lines().all(|line| line.chars().count() <= 100), "{help}");
             assert_eq!(help.lines().filter(|line| line.starts_with("  outboxd ")).count(), 2, "{help}");
         }
