@@ -59,25 +59,18 @@ select 1 as found where $path in (current_setting('search_path'), array_to_strin
 -- Locks: none.
 select source in ('configuration file', 'command line') from pg_settings where name = 'default_transaction_read_only'
 
--- name: may_read_defaults
--- Returns whether the role may run `read_only_scope`. Otherwise that statement would leave an error in the server's log.
+-- name: read_only_by_default
+-- Returns whether this session's transactions are read-only unless they ask otherwise.
 -- Locks: none.
-select bool_and(has_table_privilege(catalog, 'select'))
-from unnest(array['pg_catalog.pg_db_role_setting', 'pg_catalog.pg_database', 'pg_catalog.pg_settings']) as catalog
+select current_setting('default_transaction_read_only')::boolean
 
 -- name: read_only_scope
--- Returns `database` or `server` if default_transaction_read_only is on for all roles there, and otherwise null. The
--- server's value is visible only if this role, database and session have no value of their own.
+-- Returns `server` or `database` if default_transaction_read_only is set for all roles there, and null if it is set only
+-- for this role or session.
 -- Locks: none.
 select case
-    when exists (
-        select
-        from pg_db_role_setting
-        join pg_database on pg_database.oid = setdatabase
-        cross join unnest(setconfig) as entry
-        where setrole = 0 and datname = current_database() and entry ~* '^default_transaction_read_only=(on|t|y|1)'
-    ) then 'database'
-    when setting = 'on' and source in ('configuration file', 'command line', 'global') then 'server'
+    when source in ('configuration file', 'command line', 'global') then 'server'
+    when source = 'database' then 'database'
 end
 from pg_settings
 where name = 'default_transaction_read_only'

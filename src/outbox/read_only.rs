@@ -11,13 +11,13 @@ use crate::error::Result;
 
 pub(super) const WHAT: &str = "reading default_transaction_read_only";
 
-/// Returns `database` or `server` if that is read-only by default. Returns `None` too if the role may not find out.
+/// Returns `database` or `server` if that is read-only by default for every role.
 pub(super) fn scope(client: &mut Client) -> Queried<Option<String>> {
-    if !client.value::<bool>(sql::session::MAY_READ_DEFAULTS, values![])? {
+    if !client.value::<bool>(sql::session::READ_ONLY_BY_DEFAULT, values![])? {
         return Ok(None);
     }
     match client.value(sql::session::READ_ONLY_SCOPE, values![]) {
-        // The role may also lack the privilege on the function behind `pg_settings`.
+        // A role that may not read `pg_settings` is a restricted one, and probably read-only by itself.
         Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(None),
         scope => scope,
     }
