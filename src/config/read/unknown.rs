@@ -45,7 +45,9 @@ pub(super) fn setting(given: &Given) -> String {
         |name: &str| Setting::named(name).map(|it| format!("did you mean {}?", it.name_at(&given.origin)));
     // The parser passes on a `[section]` as a name without a value.
     let is_section = matches!(given.origin, Origin::File { .. }) && given.value.is_empty();
-    let header = most_similar(&name, HEADERS.into_iter()).filter(|it| is_section && *it != given.name);
+    let is_list = given.value.starts_with('[');
+    let header =
+        most_similar(&name, HEADERS.into_iter()).filter(|it| (is_section || is_list) && *it != given.name);
     let advice = if let Some(header) = header {
         Some(format!("write [[{header}]] above each {header}"))
     } else if let Some(headers) = headers_of(&name) {

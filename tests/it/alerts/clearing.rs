@@ -204,4 +204,6 @@ fn an_ignored_alert_hides_no_other_and_check_names_it() {
     }
     world.configure("alerts_ignore = ['dead']");
     assert!(run(&world, &[]).stderr.contains("did you mean alert_ignore?"));
+    world.configure("routes = []");
+    assert!(run(&world, &[]).stderr.contains("write [[route]] above each route"));
 }
