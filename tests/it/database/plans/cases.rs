@@ -1,8 +1,8 @@
 //! The tables, statistics and indexes with which a relay may meet a backlog.
 
-use crate::harness::{Database, Servers};
+use crate::harness::{Database, Servers, wait_until};
 use crate::table::partitioned::layout;
-use crate::world::init;
+use crate::world::{DEADLINE, init};
 
 /// The numbers of published and of unfinished events. The ids of the backlog follow those of the history.
 pub const HISTORY: u64 = 4_000;
@@ -119,7 +119,7 @@ impl Case {
             Statistics::Empty => sql(&format!("{}; delete from event_outbox", history())),
         }
         if self.statistics != Statistics::None {
-            sql("vacuum (analyze, truncate false) event_outbox");
+            remove_dead_rows(&database);
         }
         database
     }
@@ -149,6 +149,18 @@ impl Case {
             sql("analyze event_outbox");
         }
     }
+}
+
+/// Vacuums and analyses the outbox. A snapshot in this database, such as that of an autovacuum worker, can keep a vacuum from
+/// removing the dead rows. The first statement to meet them would then be blamed for reading their pages.
+fn remove_dead_rows(database: &Database) {
+    let mut client = database.connect();
+    let dead_rows =
+        "select sum(n_dead_tup)::int8 from pg_stat_user_tables where relname like 'event_outbox%'";
+    wait_until("a vacuum removes all dead rows", DEADLINE, || {
+        client.batch_execute("vacuum (analyze, truncate false, index_cleanup on) event_outbox").unwrap();
+        (client.query_one(dead_rows, &[]).unwrap().get::<_, i64>(0) == 0).then_some(())
+    });
 }
 
 /// Returns the SQL for a table with the manual's columns and this primary key, which is partitioned by `created_at`.
