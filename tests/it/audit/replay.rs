@@ -141,7 +141,7 @@ fn replay_obeys_its_rate_limit_and_shows_progress_on_a_terminal() {
     assert_eq!(shop.arrivals(), named(1..=20));
 }
 
-/// The test follows the steps of docs/audit.md, and writes events between the steps.
+/// The test follows the steps of packaging/man/outboxd-replay.md, and writes events between the steps.
 #[test]
 fn a_new_consumer_misses_no_event_between_the_replayed_history_and_live_events() {
     let mut shop = Shop::new();
