@@ -1,6 +1,7 @@
 //! The tables that `outboxd init` creates, and those that other programs created (`docs/database.md`).
 
 mod busy;
+mod documented;
 mod elsewhere;
 mod init;
 mod moved;

@@ -1,0 +1,65 @@
+//! What `docs/database.md` tells a database administrator about indexes, autovacuum and the server's log is true.
+
+use std::collections::BTreeSet;
+use std::fs;
+
+use crate::check::grants::grant_as_documented;
+use crate::harness::{Postgres, PostgresOptions, Servers, manual};
+use crate::world::{World, init};
+
+const PAGE: &str = include_str!("../../../docs/database.md");
+
+fn texts(world: &mut World, query: &str) -> BTreeSet<String> {
+    world.client.query(query, &[]).unwrap().iter().map(|row| row.get(0)).collect()
+}
+
+/// Returns the page's first text in backticks that contains `part`.
+fn code(part: &str) -> &'static str {
+    PAGE.split('`').find(|it| it.contains(part)).expect(part)
+}
+
+#[test]
+fn the_manual_lists_every_index_with_its_columns() {
+    let rows = manual::section(PAGE, "Indexes").lines().filter(|line| line.starts_with("| `"));
+    let listed = rows.enumerate().map(|(number, row)| {
+        let names = row.split('|').take(3).flat_map(|cell| cell.split('`').skip(1).step_by(2));
+        format!("{}, partial: {}", Vec::from_iter(names).join(" "), number >= 2)
+    });
+    // The join leaves out an expression, which the page describes in words.
+    let created = "select indexrelid::regclass || ' ' || string_agg(attname, ' ' order by place)
+            || ', partial: ' || bool_and(indpred is not null)
+        from pg_index cross join unnest(indkey) with ordinality as key (number, place)
+        join pg_attribute on attrelid = indrelid and attnum = number
+        where indrelid = 'event_outbox'::regclass group by indexrelid";
+    assert_eq!(BTreeSet::from_iter(listed), texts(&mut World::new(), created));
+}
+
+#[test]
+fn the_manual_lists_the_autovacuum_parameters_that_init_sets() {
+    let listed = manual::block(manual::section(PAGE, "Size and vacuum"), "text").lines().map(String::from);
+    let set = "select unnest(reloptions) from pg_class where oid = 'event_outbox'::regclass";
+    assert_eq!(BTreeSet::from_iter(listed), texts(&mut World::new(), set));
+}
+
+/// The tests' servers do not load pgaudit, so this shows of its exemption only that the server accepts the statement.
+#[test]
+fn the_documented_exemption_keeps_the_relay_out_of_the_statement_log() {
+    let config = vec![code("log_statement = 'all'").into(), "log_line_prefix = '%u '".into()];
+    let server = Postgres::start(&PostgresOptions { config, ..Default::default() });
+    let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+    grant_as_documented(&mut world);
+    let (queue, url) = (world.queue(), world.database.url_as("outbox_relay"));
+    let publish_and_count_logged = |world: &mut World| {
+        world.insert(&queue, "{}");
+        world.once(&["--min-age", "0s", "--database-url", &url], 0);
+        let log = fs::read_to_string(server.log_path()).unwrap();
+        ["statement", "execute"].map(|kind| log.matches(&format!("outbox_relay LOG:  {kind}")).count())
+    };
+    let logged = publish_and_count_logged(&mut world);
+    assert_ne!(logged, [0, 0]);
+
+    world.sql(code("set pgaudit.log"));
+    world.sql(code("set log_statement"));
+    assert_eq!(publish_and_count_logged(&mut world), logged);
+    assert_eq!(world.published(), 2);
+}
