@@ -22,6 +22,10 @@ const PAUSE: Duration = Duration::from_secs(60);
 /// Such a scan can still be expensive, because it may read many events that are scheduled for later.
 const EMPTY_SCAN_THROTTLE: Throttle = Throttle::new(500, PAUSE);
 
+/// After a scan that deleted nothing, the pause is also at least `retention` divided by this number. Each scan reads
+/// thousands of rows, which is not worth repeating every minute for events that are kept for weeks.
+const EMPTY_SCANS_PER_RETENTION: u32 = 5000;
+
 /// The longest pause between two scans of the table.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
 
@@ -87,10 +91,10 @@ impl Retention {
             self.has_warned_of_kept = true;
         }
         self.took += now.elapsed();
-        self.record(result.map(|it| it.0), now);
+        self.record(result.map(|it| it.0), retention, now);
     }
 
-    fn record(&mut self, result: Result<Changes, Error>, now: Instant) {
+    fn record(&mut self, result: Result<Changes, Error>, retention: Duration, now: Instant) {
         match result {
             Ok(changes) => {
                 self.failed = false;
@@ -98,8 +102,12 @@ impl Retention {
                 self.kept += changes.kept;
                 self.after = changes.stopped_at;
                 if self.after.is_none() {
-                    let pause =
-                        if self.purged == 0 { EMPTY_SCAN_THROTTLE.pause_after(self.took) } else { PAUSE };
+                    let pause = match self.purged {
+                        0 => EMPTY_SCAN_THROTTLE
+                            .pause_after(self.took)
+                            .max(retention / EMPTY_SCANS_PER_RETENTION),
+                        _ => PAUSE,
+                    };
                     // Pause one more second for each row that could not be deleted. Every scan tries those rows again,
                     // and each failed DELETE writes an error to PostgreSQL's log.
                     self.paused_until = Some(now + (pause + Duration::from_secs(self.kept)).min(PAUSE_MAX));
@@ -130,21 +138,25 @@ mod tests {
     use super::*;
     use crate::error::Kind;
 
+    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
     #[test]
     fn an_unfinished_purge_scan_resumes_at_once_while_a_finished_one_is_followed_by_a_pause() {
         let mut retention = Retention::default();
         let now = Instant::now();
         let stopped = Changes { changed: 5, stopped_at: Some(70), ..Changes::default() };
-        retention.record(Ok(stopped), now);
+        retention.record(Ok(stopped), DAY, now);
         assert_eq!((retention.after, retention.purged, retention.paused_until), (Some(70), 5, None));
-        retention.record(Ok(Changes { changed: 2, ..Changes::default() }), now);
+        retention.record(Ok(Changes { changed: 2, ..Changes::default() }), DAY, now);
         assert_eq!((retention.after, retention.purged, retention.paused_until), (None, 0, Some(now + PAUSE)));
-        for (changed, took, pause) in [(0, 1, 500), (1, 1, 60), (0, 60, 3600)] {
+        for (changed, took, days, pause) in
+            [(0, 1, 1, 500), (1, 1, 1, 60), (0, 60, 1, 3600), (0, 0, 1, 60), (0, 0, 25, 432), (1, 0, 25, 60)]
+        {
             retention.took += Duration::from_secs(took);
-            retention.record(Ok(Changes { changed, ..Changes::default() }), now);
+            retention.record(Ok(Changes { changed, ..Changes::default() }), days * DAY, now);
             assert_eq!(retention.paused_until, Some(now + Duration::from_secs(pause)));
         }
-        retention.record(Err(Error::new(Kind::Internal, "no")), now);
+        retention.record(Err(Error::new(Kind::Internal, "no")), DAY, now);
         assert!(retention.failed);
     }
 }
