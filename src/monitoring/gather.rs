@@ -42,6 +42,9 @@ const STALE: Duration = Duration::from_secs(10 * 60);
 /// At most this many of the newest DEAD events are read to find out why they died.
 const DEAD_READ: u64 = 20;
 
+/// With these counts there is no backlog, no blocked key and no late event, so the queries for those are left out.
+const NO_EVENTS: Unfinished = Unfinished { waiting: 0, failed: 0, dead: 0 };
+
 /// The figures from one read of the table. An optional part is `None` if it could not be read.
 #[derive(Debug, Clone)]
 pub(crate) struct Figures {
@@ -77,9 +80,14 @@ impl Figures {
     ) -> Result<(Self, Option<String>)> {
         let mut problem = None;
         let unfinished = outbox.unfinished()?;
-        let sample = sample.unwrap_or_else(|| sample_backlog(outbox));
+        let (sample, blocked) = if unfinished == NO_EVENTS {
+            let no_keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
+            (sample.unwrap_or(Ok(BacklogSample::default())), Ok(no_keys))
+        } else {
+            (sample.unwrap_or_else(|| sample_backlog(outbox)), outbox.blocked_keys())
+        };
         let sample = sample.map_err(|error| problem = Some(error.to_string())).ok();
-        let blocked = outbox.blocked_keys().map_err(|error| problem = Some(error.to_string())).ok();
+        let blocked = blocked.map_err(|error| problem = Some(error.to_string())).ok();
         let counting = Counting::PendingAndLate(alerts::usually_late_after(&outbox.config));
         let sources = sources::survey(outbox, counting);
         let sources = sources.map_err(|error| problem = Some(error.to_string())).unwrap_or_default();
@@ -95,7 +103,11 @@ impl Figures {
     /// Fills in the alerts. If their facts cannot be read, this adds the alerts that follow from the other figures, and
     /// returns the error's text.
     fn add_alerts(&mut self, outbox: &mut Outbox) -> Option<String> {
-        let (settings, facts) = (outbox.config.clone(), AlertFacts::read(outbox));
+        let settings = outbox.config.clone();
+        let facts = match self.unfinished {
+            NO_EVENTS => AlertFacts::read_without_events(outbox),
+            _ => AlertFacts::read(outbox),
+        };
         let problem = facts.as_ref().err().map(ToString::to_string);
         let mut facts =
             AlertFacts { dead: self.unfinished.dead, more_dead: false, ..facts.unwrap_or_default() };

@@ -2,11 +2,11 @@
 //! a limited number of rows.
 
 use super::backlog::{BacklogSample, DUE_MIN, Wait, heads_due_for};
-use super::query::{Fields, Query};
+use super::query::{Fields, Query, read_fact};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::event::last_error::DOUBTS;
-use crate::outbox::sql::{self, Fit, values};
+use crate::outbox::sql::{self, Fit, quoted_table, values};
 use crate::outbox::{Outbox, row_security};
 
 /// This many unfinished events are read from each end of an index.
@@ -48,9 +48,14 @@ pub(crate) struct Strays {
 }
 
 impl AlertFacts {
+    /// Reads the facts about a table in which the caller has seen no unfinished or DEAD event.
+    pub(crate) fn read_without_events(outbox: &mut Outbox) -> Result<Self> {
+        Ok(Self { hidden: hidden(outbox)?, ..Self::default() })
+    }
+
     /// Reads the facts about the unfinished and DEAD events.
     pub(crate) fn read(outbox: &mut Outbox) -> Result<Self> {
-        let mut facts = Self { hidden: hidden(outbox)?, ..Self::default() };
+        let mut facts = Self::read_without_events(outbox)?;
         let query = Query::new("counting dead events", sql::alerts::DEAD, values![rows_max = SAMPLE_ROWS]);
         let row = query.row(outbox)?;
         (facts.dead, facts.more_dead) = (row.count("dead")?, row.get("more")?);
@@ -143,11 +148,13 @@ fn wait(row: &Fields) -> Result<Wait> {
 }
 
 fn hidden(outbox: &mut Outbox) -> Result<Option<Finding>> {
+    let (what, table) = ("reading the table's policies", quoted_table(outbox.table()));
+    if !read_fact(outbox, what, sql::row_security::IS_ACTIVE, values![table])?.get::<bool>("is_active")? {
+        return Ok(None);
+    }
     let config = outbox.config.clone();
     outbox.with_session(|pooled| {
         let config = config.clone();
-        pooled.session.within_limits("reading the table's policies", move |client| {
-            row_security::hidden_from_relay(client, &config)
-        })
+        pooled.session.within_limits(what, move |client| row_security::hidden_from_relay(client, &config))
     })
 }

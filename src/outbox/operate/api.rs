@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::backlog::{self, Backlog, ServerInfo, StatusCount, Unfinished};
 use super::change::{self, Changes, Purge, Retry, Skip};
 use super::list::{self, List, Listing};
-use super::query::Query;
+use super::query::read_fact;
 use super::show::{self, Show, Shown};
 use super::{BlockedKeys, OldSnapshot, SnapshotHolder, blocked, named};
 use crate::error::Result;
@@ -189,7 +189,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn now(&mut self) -> Result<f64> {
-        Query::new("reading the database's clock", sql::session::NOW, values![]).row(self)?.get("now")
+        read_fact(self, "reading the database's clock", sql::session::NOW, values![])?.get("now")
     }
 
     /// Returns the server's version, and whether the server is a standby.
@@ -197,7 +197,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn server(&mut self) -> Result<ServerInfo> {
-        let row = Query::new("reading the server's version", sql::status::SERVER, values![]).row(self)?;
+        let row = read_fact(self, "reading the server's version", sql::status::SERVER, values![])?;
         Ok(ServerInfo { version: row.get("version")?, read_only: row.get("is_standby")? })
     }
 

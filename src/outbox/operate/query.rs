@@ -94,6 +94,22 @@ impl Query {
     }
 }
 
+/// Runs a statement that reads no table and returns one row. It waits for no table's lock and has only one plan, so it is
+/// sent without the dozen statements that surround a [`Query`].
+pub(super) fn read_fact(
+    outbox: &mut Outbox,
+    what: &'static str,
+    text: &'static str,
+    parameters: Values<'static>,
+) -> Result<Fields> {
+    outbox.with_session(|pooled| {
+        let parameters = parameters.clone();
+        pooled.session.call(what, move |client| {
+            client.row(text, parameters).map(Fields).map_err(|error| failure(what, &error))
+        })
+    })
+}
+
 /// Reads the rows with the ids `rows`. A row with an unreadable value is found by bisecting and does not stop the others;
 /// `instead` returns the result to use for that row, if any.
 pub(crate) fn read_rows<T>(
