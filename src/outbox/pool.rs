@@ -16,6 +16,7 @@ use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, SessionOpener};
 use super::inspect::Peer;
 use super::sql::Statements;
+use super::table::shape::Shape;
 use super::{Outbox, table};
 
 /// How long a session is reused after it was opened. Sessions must end regularly, because a smart shutdown of the
@@ -61,6 +62,8 @@ pub(crate) struct Pool {
 pub(crate) struct PooledSession {
     pub(crate) session: DatabaseSession,
     pub(crate) statements: Arc<Statements>,
+    /// The table's columns, as they were when the session was opened.
+    pub(super) shape: Arc<Shape>,
     opened: Instant,
     pub(super) has_met_peers: bool,
     /// The other relays on the same table, as found by this session. The list stays here until the pool takes it.
@@ -302,6 +305,7 @@ impl PooledSession {
         Ok(Self {
             session,
             statements: Arc::new(statements),
+            shape: Arc::new(shape),
             opened: Instant::now(),
             has_met_peers: false,
             peers: None,

@@ -21,12 +21,17 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn advice(&mut self) -> Result<Vec<String>> {
-        Ok(self.findings()?.iter().map(Finding::to_string).collect())
+        Ok(self.flaws(Depth::Quick)?.iter().map(Finding::to_string).collect())
     }
 
     /// Returns the flaws that are quick to find. If one of the findings is an error, the relay can send no event.
+    /// The columns are not read again, because the session has read them when it was opened.
     pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
-        self.flaws(Depth::Quick)
+        let settings = self.config.clone();
+        self.with_session(|pooled| {
+            let (begin, shape, settings) = (pooled.session.begin(), pooled.shape.clone(), settings.clone());
+            pooled.session.call(WHAT, move |client| flaws_of(client, &begin, &shape, &settings, Depth::Quick))
+        })
     }
 
     fn flaws(&mut self, depth: Depth) -> Result<Vec<Finding>> {
@@ -63,16 +68,26 @@ pub(crate) fn flaws(
     config: &Settings,
     depth: Depth,
 ) -> Result<Vec<Finding>> {
+    let shape = Shape::read(client, begin, &config.database.table)?;
+    flaws_of(client, begin, &shape, config, depth)
+}
+
+fn flaws_of(
+    client: &mut Client,
+    begin: &str,
+    shape: &Shape,
+    config: &Settings,
+    depth: Depth,
+) -> Result<Vec<Finding>> {
     let table = &config.database.table;
-    let shape = Shape::read(client, begin, table)?;
     within_limits(client, begin, WHAT, |client| {
         let (mut flaws, mut indexes) = (Vec::new(), index::partial());
         flaws.extend(row_security::hidden_from_relay(client, config)?);
         if config.database.time_zone.is_none() {
-            flaws.extend(zoneless(client, &shape)?);
+            flaws.extend(zoneless(client, shape)?);
         }
         if depth == Depth::Full || !shape.unlisted().is_empty() {
-            for flaw in check::flaws(client, &shape, config.max_failures)? {
+            for flaw in check::flaws(client, shape, config.max_failures)? {
                 // A quick check reports these flaws only as warnings. The table has passed the check that every new
                 // session runs, so the relay can still send some events.
                 let state = if depth == Depth::Quick { State::Warning } else { flaw.state };
@@ -81,19 +96,19 @@ pub(crate) fn flaws(
         }
         if depth == Depth::Full {
             let home = Home::read(client, table)?;
-            flaws.extend(function::flaw(client, &shape, &home)?);
+            flaws.extend(function::flaw(client, shape, &home)?);
             flaws.extend(function::overload(client, &home)?);
-            flaws.extend(check::status_default(client, &shape)?);
+            flaws.extend(check::status_default(client, shape)?);
             flaws.extend(exposed(client, table)?);
             if home.is_partitioned {
                 flaws.extend(partition::flaws(client, table)?);
             } else {
-                flaws.extend(ids::flaw(&shape));
+                flaws.extend(ids::flaw(shape));
             }
-            flaws.extend(index::unguarded(client, &shape)?);
-            indexes.extend(index::optional(client, &shape)?);
+            flaws.extend(index::unguarded(client, shape)?);
+            indexes.extend(index::optional(client, shape)?);
         }
-        flaws.extend(ids::rows(client, &shape)?);
+        flaws.extend(ids::rows(client, shape)?);
         flaws.extend(index::flaws(client, table, &indexes)?);
         Ok(flaws)
     })
