@@ -3,11 +3,14 @@
 -- name: begin
 -- Opens a transaction for anything but a claim, with time limits. A statement that waits for another session's lock
 -- fails soon, so that the relay can go on and write the outcomes of its open claims.
+begin isolation level read committed;
+set local lock_timeout = '2s';
+{common_settings}
+
+-- part: common_settings
 -- The settings use SET LOCAL, because a transaction pooler drops or rejects session settings.
 -- The time zone matters only for columns of type timestamp without time zone.
-begin isolation level read committed;
 set local statement_timeout = '15s';
-set local lock_timeout = '2s';
 set local idle_in_transaction_session_timeout = '15s';
 set local tcp_user_timeout = '10s';
 -- With hundreds of partitions, even a catalog query has such a high estimated cost that the server would spend time on

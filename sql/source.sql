@@ -159,23 +159,20 @@ created_at, available_at, expired_at
 -- transaction ends.
 pg_try_advisory_xact_lock(hashtext('outboxd source'), {source_oid}::oid::int4)
 
--- name: limits
--- Adjusts the transaction after `session::begin`. The lock timeout is short, because the application may be waiting for
--- the locks that this transaction already holds. With the larger work_mem, the rows within the LIMIT of the statement
--- `list` fit into memory, so the server need not sort all pending rows.
+-- name: begin
+-- Opens a transaction on a source, whose {access_mode} is READ ONLY or READ WRITE. The lock timeout is short, because the
+-- application may be waiting for the locks that this transaction already holds. With the larger work_mem, the rows within
+-- the LIMIT of the statement `list` fit into memory, so the server need not sort all pending rows.
+begin isolation level read committed {access_mode};
 set local lock_timeout = '50ms';
 set local work_mem = '32MB';
-set local jit = off
+{common_settings}
 
 -- name: commit
 -- Commits with a longer lock timeout. A commit that sends a notification waits for one server-wide lock, and while many
--- sessions are writing, that wait can exceed the 50 ms that the statement `limits` has set.
+-- sessions are writing, that wait can exceed the 50 ms that the statement `begin` has set.
 set local lock_timeout = '5s';
 commit
-
--- name: read_only
--- Makes the transaction read-only. This must run before the transaction's first query.
-set transaction read only
 
 -- name: by_ctid
 -- Makes the planner look up each of `given_rows` by its ctid, whatever the statistics say.
@@ -185,7 +182,7 @@ set local enable_mergejoin = off
 
 -- name: tables
 -- Returns a row for each schema that matches $schema, and says whether the schema has a table named $name.
--- Locks: none.
+-- Locks: none, so a poll sends this statement without a transaction block and its settings.
 -- $schema text: a pattern in which * matches any characters, or null to use the search path
 -- $name text: the table's name without its schema
 select
@@ -204,9 +201,6 @@ order by nspname
 -- name: has_pending
 -- Returns whether the source has a pending row. The statement is sent for many tables in one round trip. The operator's
 -- expressions are parsed but not computed, so that a renamed column is noticed even while no row is pending.
--- The rollback releases the locks on this table, its partitions and their indexes. The locks of many tables together
--- could fill the server's lock table, and fail the application's transactions.
-savepoint outboxd_has_pending;
 select exists (
     select
         ({event_id}), ({event_type}), ({payload}), ({ordering_key}), ({headers}), ({exchange}), ({routing_key}),
@@ -214,7 +208,13 @@ select exists (
     from {source}
     where ({pending})
     order by {order_by}
-);
+)
+
+-- name: releasing_locks
+-- Runs {statement}, and releases its locks on a table, the partitions and their indexes. The locks of many tables together
+-- could fill the server's lock table, and fail the application's transactions.
+savepoint outboxd_has_pending;
+{statement};
 rollback to savepoint outboxd_has_pending;
 release savepoint outboxd_has_pending
 

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use postgres::Client;
+use postgres::fallible_iterator::FallibleIterator;
 
 use super::fault::{Fault, Tried};
 use super::transaction::{self, Access};
@@ -11,7 +12,7 @@ use crate::error::finding::{Finding, State};
 use crate::error::{Error, Result};
 use crate::outbox::connect::failure::{failure, outdated};
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Prepared, Statements, Step, Values, quoted_table, source, values};
+use crate::outbox::sql::{Prepared, Statements, Step, Values, filled, quoted_table, source, values};
 use crate::outbox::table::Queried;
 
 /// One query checks this many tables for pending rows. If that query fails, each of its tables is examined separately.
@@ -54,15 +55,21 @@ fn tables_with(client: &mut Client, prepared: &Prepared, name: &TableName) -> Qu
             schema_literal: row.try_get("literal")?,
         })
     };
-    let rows = prepared.rows(client, source::TABLES, values![schema = &name.schema, name = &name.name])?;
-    rows.iter().map(found).collect()
+    let values = values![schema = &name.schema, name = &name.name];
+    let (text, parameters) = values.bind(source::TABLES);
+    prepared.query(client, &text, parameters, true)?.map(|row| found(&row)).collect()
 }
 
 /// Returns for each table whether it certainly has no pending row. Under row security that is never certain.
 pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
     for tables in tables.chunks(ASKED_MAX) {
-        let questions = tables.iter().map(|it| Step::Text(it.sql(source::HAS_PENDING))).collect();
+        let mut questions = Vec::from_iter(tables.iter().map(|it| it.sql(source::HAS_PENDING)));
+        // The commit releases the locks of the last table.
+        for question in questions.iter_mut().rev().skip(1) {
+            *question = filled(source::RELEASING_LOCKS, &[("statement", question)]);
+        }
+        let questions = questions.into_iter().map(Step::Text).collect();
         match transaction::run_at_once(pooled, Access::Scan, questions) {
             Ok(answers) => idle.extend(answers.iter().map(|row| matches!(row.try_get(0), Ok(Some("f"))))),
             Err(fault) => fault.outage().map(|_| idle.extend(tables.iter().map(|_| false)))?,
@@ -83,14 +90,11 @@ impl SourceTable {
     ) -> Result<Vec<Self>> {
         let Some(name) = source.table() else { return Ok(Vec::new()) };
         let (wanted, source) = (name.clone(), Arc::new(source.clone()));
-        let (begin, prepared) = (pooled.session.begin(), Arc::clone(&pooled.statements.prepared));
+        let prepared = Arc::clone(&pooled.statements.prepared);
         let mut all = pooled.session.call(LOOKING, move |client| {
-            client.batch_execute(&begin).map_err(|error| failure(LOOKING, &error))?;
-            tables_with(client, &prepared, &wanted)
-                .and_then(|found| client.batch_execute("commit").map(|()| found))
-                .map_err(|error| {
-                    outdated(LOOKING, &error, &prepared).unwrap_or_else(|| failure(LOOKING, &error))
-                })
+            tables_with(client, &prepared, &wanted).map_err(|error| {
+                outdated(LOOKING, &error, &prepared).unwrap_or_else(|| failure(LOOKING, &error))
+            })
         })?;
         all.retain(|it| it.exists || had(&it.name));
         if all.is_empty() {

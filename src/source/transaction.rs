@@ -53,12 +53,16 @@ pub(super) fn run_at_once(
 }
 
 fn begin(pooled: &PooledSession, access: Access) -> String {
-    let settings: &[&str] = match access {
-        Access::Scan => &[source::READ_ONLY],
-        Access::Read => &[source::READ_ONLY, source::BY_CTID],
-        Access::Write => &[session::READ_WRITE, source::BY_CTID],
+    let (access_mode, planning) = match access {
+        Access::Scan => ("read only", None),
+        Access::Read => ("read only", Some(source::BY_CTID)),
+        Access::Write => ("read write", Some(source::BY_CTID)),
     };
-    [&[&*pooled.session.begin(), source::LIMITS], settings].concat().join(";\n")
+    let begin = pooled.statements.with(source::BEGIN, &[("access_mode", access_mode)]);
+    let mut statements = vec![begin.as_str()];
+    statements.extend(pooled.session.has_transaction_timeout.then_some(session::NO_TRANSACTION_TIMEOUT));
+    statements.extend(planning);
+    statements.join(";\n")
 }
 
 fn commit(access: Access) -> &'static str {

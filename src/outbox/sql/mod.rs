@@ -203,7 +203,7 @@ pub(super) fn without_comments(text: &str) -> String {
 
 /// Returns the SQL that opens a transaction and sets its timeouts. Claims have other settings; see `claim::BEGIN`.
 pub(super) fn limits_begin(database: &Database) -> String {
-    session::BEGIN.replace("{time_zone}", &time_zone(database))
+    with_parts(session::BEGIN).replace("{time_zone}", &time_zone(database))
 }
 
 /// Returns the configured time zone as a SQL literal. If none is configured, returns `default`, which selects the

@@ -187,9 +187,7 @@ fn begin(name: &str) -> String {
     let text = |name| find(STATEMENTS, name).unwrap().1;
     match name.split_once("::").unwrap().0 {
         "claim" | "order" | "scheduled" | "settle" => "{claim_settings}".into(),
-        "source" if name != "source::busy_keys" => {
-            [text("session::begin"), text("source::by_ctid")].join(";")
-        }
+        "source" if name != "source::busy_keys" => [text("source::begin"), text("source::by_ctid")].join(";"),
         "operate" if name == "operate::named" => {
             [text("session::begin"), text("session::by_index"), text("operate::without_loops")].join(";")
         }
