@@ -1,12 +1,42 @@
 -- The statements of an ordinary poll, as PostgreSQL gets them from a relay on a table that `outboxd init` has made.
--- Each paragraph is one round trip. This file is for reading; `make poll-sql` writes it, and sql/claim.sql explains it.
+-- Each paragraph is one round trip. This file is for reading; `make poll-sql` writes it.
+--
+-- Most kinds of plan are switched off, so that each query reads its own partial index even with outdated statistics.
+-- An UPDATE is explained to test the privilege and take the table lock of the settle now, which avoids a deadlock with DDL.
+--
+-- The server gets numbered parameters. Here they have their names from sql/, and times are in seconds:
+--   $min_age, $max_age, $max_failures, $payload_max   the settings with these names
+--   $first_id, $last_id, $span, $rows_max             the ids to look at, and how many rows to read and to lock
+--   $headers_max, $share                              limits in bytes, on the headers and on a row that is fetched at once
+--   $drain_age                                        how long this poll has run, so that it tries no event twice
+--   $skipped, $confirmed                              rows that this relay is sending, or has sent and not yet marked
+--   $keys, $locked                                    the batch's ordering keys, and the number of its rows for each
+--   $ids                                              the rows whose events the broker has confirmed
 --
 -- On a direct connection, the relay prepares the statements that it repeats. From PostgreSQL 17 on, a claim also sets
 -- transaction_timeout to 0. Left out are the checks of a new session, the write probe, and the statements that keep a
 -- long claim open.
 
 
--- ==== An idle poll finds no unfinished id, and ends.
+-- ==== If the last poll found no unfinished event, a poll asks whether there is one now. If not, it ends.
+
+set local statement_timeout = '2s';
+set local enable_sort = off;
+select id from "event_outbox" where status in ('WAITING', 'FAILED') order by id limit 1;
+
+
+-- ==== The first such poll of each session also tests that the relay could write.
+
+set transaction isolation level read committed read write;
+set local jit = off;
+set local statement_timeout = '2s';
+set local enable_sort = off;
+explain (costs off) update "event_outbox" set status = status where false;
+select id from "event_outbox" where status in ('WAITING', 'FAILED') order by id limit 1;
+
+
+-- ==== Every other poll begins a claim. If it already knows that it has to search, it leaves out the list of ids,
+-- and may ask in its place whether many events are scheduled.
 
 begin isolation level read committed read write;
 set local statement_timeout = '15s';
@@ -31,43 +61,22 @@ from "event_outbox"
 where status in ('WAITING', 'FAILED') and id is not null
 order by id
 limit 64;
+
+
+-- ==== A claim that finds nothing to lock ends here.
 
 set local synchronous_commit = off;
 commit;
 
 
--- ==== A poll that finds a few events locks them without a search.
-
-begin isolation level read committed read write;
-set local statement_timeout = '15s';
-set local lock_timeout = '2s';
-set local idle_in_transaction_session_timeout = 60000;
-set local tcp_keepalives_idle = 10;
-set local tcp_keepalives_interval = 5;
-set local tcp_keepalives_count = 3;
-set local tcp_user_timeout = '10s';
-set local time zone default;
-set local enable_sort = off;
-set local enable_incremental_sort = off;
-set local enable_bitmapscan = off;
-set local enable_hashjoin = off;
-set local enable_mergejoin = off;
-set local enable_seqscan = off;
-set local jit = off;
-set local plan_cache_mode = force_generic_plan;
-explain (costs off) update "event_outbox" set status = status where false;
-select id::bigint as first_id
-from "event_outbox"
-where status in ('WAITING', 'FAILED') and id is not null
-order by id
-limit 64;
+-- ==== After a short list of ids, the claim locks the due events among them.
 
 select outbox.id::bigint,
 left(coalesce(event_id::text, ''), 256) as event_id,
 left(coalesce(event_type::text, ''), 256) as event_type,
 convert_to(left(ordering_key, 256), case getdatabaseencoding() when 'SQL_ASCII' then 'SQL_ASCII' else 'UTF8' end) as ordering_key,
 octet_length(headers::text) as headers_length,
-case when octet_length(headers::text) <= $1 and fits then headers::text end as headers,
+case when octet_length(headers::text) <= $headers_max and fits then headers::text end as headers,
 left(exchange, 256) as exchange,
 left(routing_key, 256) as routing_key,
 case when isfinite(created_at) and created_at >= 'epoch'::timestamptz then created_at::timestamptz end as created_at,
@@ -81,7 +90,7 @@ status = 'FAILED' as failed,
 least(coalesce(fail_count, 0), 2147483647)::integer as fail_count,
 convert_to(left(last_error, 1000), case getdatabaseencoding() when 'SQL_ASCII' then 'SQL_ASCII' else 'UTF8' end) as last_error,
 octet_length(payload) as payload_length,
-case when octet_length(payload) <= $2 and fits then payload end as payload,
+case when octet_length(payload) <= $payload_max and fits then payload end as payload,
 case
     when status = 'FAILED' and isfinite(available_at) and isfinite(last_retried_at) then
         greatest(0, extract(epoch from available_at - last_retried_at))
@@ -97,24 +106,24 @@ hashtextextended(
 from (
 select id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
 ordering_key, headers, exchange, routing_key, available_at, last_error, (
-    coalesce(case when octet_length(payload) <= $2 then octet_length(payload) end, 0)::bigint
-    + coalesce(case when octet_length(headers::text) <= $1 then octet_length(headers::text) end, 0)::bigint
+    coalesce(case when octet_length(payload) <= $payload_max then octet_length(payload) end, 0)::bigint
+    + coalesce(case when octet_length(headers::text) <= $headers_max then octet_length(headers::text) end, 0)::bigint
 ) as bytes
 from "event_outbox"
-where (id between $3 and $4 and id not in (select unnest($5))) and status in ('WAITING', 'FAILED') and (case
+where (id between $first_id and $last_id and id not in (select unnest($skipped))) and status in ('WAITING', 'FAILED') and (case
     when expired_at <= statement_timestamp() then 'expired'
     when status = 'WAITING'
-        and created_at < statement_timestamp() - make_interval(secs => $6)
-        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $6)) is not true
+        and created_at < statement_timestamp() - make_interval(secs => $max_age)
+        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
-    when status = 'FAILED' and fail_count >= $7 then 'at_limit'
+    when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
     when last_retried_at > statement_timestamp() + interval '1 minute'
         and (status = 'FAILED' or last_error is not null)
         and available_at is distinct from 'infinity' then
         case
             when last_retried_at > statement_timestamp()::timestamp + interval '1 minute' then 'due'
             when available_at > statement_timestamp()::timestamp then 'backing_off'
-            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $8 - 0)
+            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $drain_age - 0)
                 then 'tried'
             else 'due'
         end
@@ -125,45 +134,22 @@ where (id between $3 and $4 and id not in (select unnest($5))) and status in ('W
             else 'scheduled'
         end
     when status = 'WAITING'
-        and created_at > statement_timestamp() - make_interval(secs => $9 - 0)
-        and created_at <= statement_timestamp() + make_interval(secs => greatest($9, 60)) then 'young'
-    when last_retried_at >= statement_timestamp() - make_interval(secs => $8 - 0)
+        and created_at > statement_timestamp() - make_interval(secs => $min_age - 0)
+        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
+    when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
 end not in ('backing_off', 'scheduled', 'young', 'tried'))
 order by id
-limit $10
+limit $rows_max
 for no key update skip locked
-) as outbox, lateral (select bytes <= $11 as fits) as share
+) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $1 = '1048576', $2 = '16777216', $3 = '4', $4 = '70', $5 = '{}', $6 = NULL, $7 = '3', $8 = '0.012528826', $9 = '0', $10 = '64', $11 = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.037410127', $min_age = '0', $rows_max = '64', $share = '131072'
 
 
--- ==== A poll that finds many events searches. If they have ordering keys, it then checks their order.
-
-begin isolation level read committed read write;
-set local statement_timeout = '15s';
-set local lock_timeout = '2s';
-set local idle_in_transaction_session_timeout = 60000;
-set local tcp_keepalives_idle = 10;
-set local tcp_keepalives_interval = 5;
-set local tcp_keepalives_count = 3;
-set local tcp_user_timeout = '10s';
-set local time zone default;
-set local enable_sort = off;
-set local enable_incremental_sort = off;
-set local enable_bitmapscan = off;
-set local enable_hashjoin = off;
-set local enable_mergejoin = off;
-set local enable_seqscan = off;
-set local jit = off;
-set local plan_cache_mode = force_generic_plan;
-explain (costs off) update "event_outbox" set status = status where false;
-select id::bigint as first_id
-from "event_outbox"
-where status in ('WAITING', 'FAILED') and id is not null
-order by id
-limit 64;
+-- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
+-- One scheduled, blocked or young event is enough for that. Either claim then checks the order of any keys.
 
 with span as materialized (
     select id, key, state, state not in ('backing_off', 'scheduled', 'young', 'tried') and not (is_paused and state = 'due') as is_due
@@ -171,17 +157,17 @@ with span as materialized (
 select id, ordering_key collate "C" as key, case
     when expired_at <= statement_timestamp() then 'expired'
     when status = 'WAITING'
-        and created_at < statement_timestamp() - make_interval(secs => $1)
-        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $1)) is not true
+        and created_at < statement_timestamp() - make_interval(secs => $max_age)
+        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
-    when status = 'FAILED' and fail_count >= $2 then 'at_limit'
+    when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
     when last_retried_at > statement_timestamp() + interval '1 minute'
         and (status = 'FAILED' or last_error is not null)
         and available_at is distinct from 'infinity' then
         case
             when last_retried_at > statement_timestamp()::timestamp + interval '1 minute' then 'due'
             when available_at > statement_timestamp()::timestamp then 'backing_off'
-            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $3 - 0)
+            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $drain_age - 0)
                 then 'tried'
             else 'due'
         end
@@ -192,16 +178,16 @@ select id, ordering_key collate "C" as key, case
             else 'scheduled'
         end
     when status = 'WAITING'
-        and created_at > statement_timestamp() - make_interval(secs => $4 - 0)
-        and created_at <= statement_timestamp() + make_interval(secs => greatest($4, 60)) then 'young'
-    when last_retried_at >= statement_timestamp() - make_interval(secs => $3 - 0)
+        and created_at > statement_timestamp() - make_interval(secs => $min_age - 0)
+        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
+    when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
 end as state, false as is_paused
 from "event_outbox"
-where status in ('WAITING', 'FAILED') and id >= $5 and true and id not in (select unnest($6))
+where status in ('WAITING', 'FAILED') and id >= $first_id and true and id not in (select unnest($skipped))
 order by id
-limit $7
+limit $span
     ) as rows
     offset 0
 ), keys as materialized (
@@ -217,17 +203,17 @@ limit $7
 select id, id = keys.first or (status <> 'DEAD' and (case
     when expired_at <= statement_timestamp() then 'expired'
     when status = 'WAITING'
-        and created_at < statement_timestamp() - make_interval(secs => $1)
-        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $1)) is not true
+        and created_at < statement_timestamp() - make_interval(secs => $max_age)
+        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
-    when status = 'FAILED' and fail_count >= $2 then 'at_limit'
+    when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
     when last_retried_at > statement_timestamp() + interval '1 minute'
         and (status = 'FAILED' or last_error is not null)
         and available_at is distinct from 'infinity' then
         case
             when last_retried_at > statement_timestamp()::timestamp + interval '1 minute' then 'due'
             when available_at > statement_timestamp()::timestamp then 'backing_off'
-            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $3 - 0)
+            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $drain_age - 0)
                 then 'tried'
             else 'due'
         end
@@ -238,14 +224,14 @@ select id, id = keys.first or (status <> 'DEAD' and (case
             else 'scheduled'
         end
     when status = 'WAITING'
-        and created_at > statement_timestamp() - make_interval(secs => $4 - 0)
-        and created_at <= statement_timestamp() + make_interval(secs => greatest($4, 60)) then 'young'
-    when last_retried_at >= statement_timestamp() - make_interval(secs => $3 - 0)
+        and created_at > statement_timestamp() - make_interval(secs => $min_age - 0)
+        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
+    when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
 end not in ('backing_off', 'scheduled', 'young', 'tried'))) as is_due
 from "event_outbox"
-where (ordering_key collate "C") between keys.key and keys.key and ordering_key is not null and status in ('WAITING', 'FAILED', 'DEAD') and id not in (select unnest($8))
+where (ordering_key collate "C") between keys.key and keys.key and ordering_key is not null and status in ('WAITING', 'FAILED', 'DEAD') and id not in (select unnest($confirmed))
 order by (ordering_key collate "C"), id
 limit 1
     ) as head
@@ -276,7 +262,7 @@ left(coalesce(event_id::text, ''), 256) as event_id,
 left(coalesce(event_type::text, ''), 256) as event_type,
 convert_to(left(ordering_key, 256), case getdatabaseencoding() when 'SQL_ASCII' then 'SQL_ASCII' else 'UTF8' end) as ordering_key,
 octet_length(headers::text) as headers_length,
-case when octet_length(headers::text) <= $9 and fits then headers::text end as headers,
+case when octet_length(headers::text) <= $headers_max and fits then headers::text end as headers,
 left(exchange, 256) as exchange,
 left(routing_key, 256) as routing_key,
 case when isfinite(created_at) and created_at >= 'epoch'::timestamptz then created_at::timestamptz end as created_at,
@@ -290,7 +276,7 @@ status = 'FAILED' as failed,
 least(coalesce(fail_count, 0), 2147483647)::integer as fail_count,
 convert_to(left(last_error, 1000), case getdatabaseencoding() when 'SQL_ASCII' then 'SQL_ASCII' else 'UTF8' end) as last_error,
 octet_length(payload) as payload_length,
-case when octet_length(payload) <= $10 and fits then payload end as payload,
+case when octet_length(payload) <= $payload_max and fits then payload end as payload,
 case
     when status = 'FAILED' and isfinite(available_at) and isfinite(last_retried_at) then
         greatest(0, extract(epoch from available_at - last_retried_at))
@@ -306,24 +292,24 @@ hashtextextended(
 from (
 select id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
 ordering_key, headers, exchange, routing_key, available_at, last_error, (
-    coalesce(case when octet_length(payload) <= $10 then octet_length(payload) end, 0)::bigint
-    + coalesce(case when octet_length(headers::text) <= $9 then octet_length(headers::text) end, 0)::bigint
+    coalesce(case when octet_length(payload) <= $payload_max then octet_length(payload) end, 0)::bigint
+    + coalesce(case when octet_length(headers::text) <= $headers_max then octet_length(headers::text) end, 0)::bigint
 ) as bytes
 from "event_outbox"
 where id = any(array(select id from wanted)) and status in ('WAITING', 'FAILED') and (case
     when expired_at <= statement_timestamp() then 'expired'
     when status = 'WAITING'
-        and created_at < statement_timestamp() - make_interval(secs => $1)
-        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $1)) is not true
+        and created_at < statement_timestamp() - make_interval(secs => $max_age)
+        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
-    when status = 'FAILED' and fail_count >= $2 then 'at_limit'
+    when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
     when last_retried_at > statement_timestamp() + interval '1 minute'
         and (status = 'FAILED' or last_error is not null)
         and available_at is distinct from 'infinity' then
         case
             when last_retried_at > statement_timestamp()::timestamp + interval '1 minute' then 'due'
             when available_at > statement_timestamp()::timestamp then 'backing_off'
-            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $3 - 0)
+            when last_retried_at >= statement_timestamp()::timestamp - make_interval(secs => $drain_age - 0)
                 then 'tried'
             else 'due'
         end
@@ -334,35 +320,35 @@ where id = any(array(select id from wanted)) and status in ('WAITING', 'FAILED')
             else 'scheduled'
         end
     when status = 'WAITING'
-        and created_at > statement_timestamp() - make_interval(secs => $4 - 0)
-        and created_at <= statement_timestamp() + make_interval(secs => greatest($4, 60)) then 'young'
-    when last_retried_at >= statement_timestamp() - make_interval(secs => $3 - 0)
+        and created_at > statement_timestamp() - make_interval(secs => $min_age - 0)
+        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
+    when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
 end not in ('backing_off', 'scheduled', 'young', 'tried'))
 order by id
-limit $11
+limit $rows_max
 for no key update skip locked
-) as outbox, lateral (select bytes <= $12 as fits) as share
+) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $1 = NULL, $2 = '3', $3 = '0.003925098', $4 = '0', $5 = '-9223372036854775808', $6 = '{}', $7 = '96', $8 = '{}', $9 = '1048576', $10 = '16777216', $11 = '96', $12 = '87381'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.020432497', $min_age = '0', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,
     unfinished.id::bigint
-from unnest($1, $2) with ordinality as claimed (key, locked, number)
+from unnest($keys, $locked) with ordinality as claimed (key, locked, number)
 cross join lateral (
     select id
     from "event_outbox"
     where (ordering_key collate "C") between claimed.key and claimed.key and ordering_key is not null
         and status in ('WAITING', 'FAILED', 'DEAD')
         and (id is not null or not false)
-        and id not in (select unnest($3))
+        and id not in (select unnest($confirmed))
     order by (ordering_key collate "C"), id
     limit claimed.locked + 1
 ) as unfinished;
--- For example: $1 = '{order-1,order-2,order-0}', $2 = '{22,21,21}', $3 = '{}'
+-- For example: $keys = '{order-1,order-2,order-0}', $locked = '{22,21,21}', $confirmed = '{}'
 
 
 -- ==== After the broker's confirms, the settle ends either claim.
@@ -372,7 +358,7 @@ set status = 'PUBLISHED',
     published_at = clock_timestamp(),
     last_retried_at = clock_timestamp(),
     last_error = null
-where outbox.id = any($1) and (status in ('WAITING', 'FAILED')) is true
+where outbox.id = any($ids) and (status in ('WAITING', 'FAILED')) is true
     and not (
     false and exists (
         select
@@ -383,6 +369,6 @@ where outbox.id = any($1) and (status in ('WAITING', 'FAILED')) is true
     )
 )
 returning coalesce(status = 'PUBLISHED', false);
--- For example: $1 = '{4,5,6}'
+-- For example: $ids = '{4,3,5}'
 
 commit;

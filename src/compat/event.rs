@@ -12,8 +12,8 @@ use crate::event::last_error;
 use crate::event::{Event, Outcome, Payload};
 use crate::event::{Row, Version};
 use crate::outbox::{
-    self, Batch, Chain, Claim, ClaimRequest, ClaimScope, Late, LateConfirm, Left, Outbox, SPAN_MAX, ScanKind,
-    Settled, Store,
+    self, Batch, Chain, Claim, ClaimRequest, ClaimScope, Expected, Late, LateConfirm, Left, Outbox, SPAN_MAX,
+    ScanKind, Settled, Store,
 };
 use crate::policy::{self, Settlement};
 
@@ -125,7 +125,13 @@ impl Outbox {
         let scope = match scope.clone() {
             Scope::Walk { after, fresh, barred: keys } => {
                 barred = keys;
-                ClaimScope::Span { scan: ScanKind::Pass, after, rows, is_first: fresh, expects_few: false }
+                ClaimScope::Span {
+                    scan: ScanKind::Pass,
+                    after,
+                    rows,
+                    is_first: fresh,
+                    expected: Expected::Unknown,
+                }
             }
             Scope::Keys(keys) => ClaimScope::Keys(keys),
             Scope::Events(event_ids) => ClaimScope::Events(event_ids),

@@ -66,7 +66,7 @@ pub use {
 };
 
 pub(crate) use claim::batch::{
-    Batch, CHEAP_TIME, ClaimRequest, ClaimScope, ExcludedRows, FEW_EVENTS, Head, LeftEvent,
+    Batch, CHEAP_TIME, ClaimRequest, ClaimScope, ExcludedRows, Expected, FEW_EVENTS, Head, LeftEvent,
     PausedDestinations, SPAN_MAX, ScanKind, WriteProbe,
 };
 pub(crate) use claim::destination::DestinationText;

@@ -12,6 +12,7 @@ use crate::config::Database;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 
+use super::claim::idle::IdlePolls;
 use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, SessionOpener};
 use super::inspect::Peer;
@@ -74,6 +75,7 @@ pub(crate) struct PooledSession {
     /// Set if the current claim has taken over a transaction that was opened in advance, and so need not send BEGIN.
     /// The value says whether many events are scheduled.
     pub(super) begun: Option<bool>,
+    pub(super) idle_polls: IdlePolls,
     _member: Weak<()>,
 }
 
@@ -303,6 +305,7 @@ impl PooledSession {
         let mut statements = Statements::new(database, on_dead, shape.fit()).deleting(deletes);
         statements.has_transaction_timeout = session.has_transaction_timeout;
         Ok(Self {
+            idle_polls: IdlePolls { is_serializable: session.is_serializable, may_update: false },
             session,
             statements: Arc::new(statements),
             shape: Arc::new(shape),

@@ -41,7 +41,7 @@ use std::time::{Duration, Instant};
 
 use crate::clock::{self, Throttle};
 use crate::event::Tally;
-use crate::outbox::{Batch, ClaimScope, FEW_EVENTS, SPAN_MAX, ScanKind};
+use crate::outbox::{Batch, ClaimScope, Expected, FEW_EVENTS, SPAN_MAX, ScanKind};
 use crate::source::Unsettled;
 
 use super::cursor::Cursor;
@@ -98,9 +98,9 @@ pub(super) struct Walk {
     /// True if a pass from the first row has to follow the running one. That one is not dropped, because a pass that
     /// kept starting over would never reach the events behind the paused ones.
     wants_revisit: bool,
-    /// True if the last pass has read the whole table, and could send each of the few rows that it found. This is the
-    /// usual case.
-    expects_few: bool,
+    /// The events that the next pass expects. Usually the last pass has read the whole table, and has found no row, or a
+    /// few that it could all send.
+    expected: Expected,
     new_ids: NewIds,
     due_times: Turn,
     /// The next search by due time covers the events that have become due since this moment.
@@ -155,7 +155,7 @@ impl Walk {
             pass: None,
             passes_whole_table: true,
             wants_revisit: false,
-            expects_few: false,
+            expected: Expected::Unknown,
             new_ids: NewIds::after(START),
             due_times: turn(),
             due_since: clock::now(),
@@ -176,6 +176,12 @@ impl Walk {
     /// Records that the next drain follows a nudge.
     pub(super) fn nudged(&mut self) {
         self.nudge_ends = clock::after(NUDGE_LASTS);
+        self.expect_events();
+    }
+
+    /// Lets the next pass begin with a claim, without first asking whether the table is still idle.
+    fn expect_events(&mut self) {
+        self.expected = self.expected.max(Expected::Few);
     }
 
     fn follows_missed_keys(&self) -> bool {
@@ -232,8 +238,12 @@ impl Walk {
 
     /// Begins a pass at the first row. That pass finds all that the other searches would.
     fn begin_whole_pass(&mut self) {
+        // An application may call for a thorough drain right after its commit, as it would nudge a running relay.
+        if self.is_thorough || self.unsettled.get() > 0 {
+            self.expect_events();
+        }
         let mut pass = Scan::new(ScanKind::Pass, START);
-        pass.expects_few = self.expects_few;
+        pass.expected = self.expected;
         (self.pass, self.wants_revisit) = (Some(pass), false);
         self.keys.forget_missed();
         (self.sweep, self.sweeps.is_wanted, self.due_times.is_wanted) = (None, false, false);
@@ -253,7 +263,11 @@ impl Walk {
             pass.position == START && batch.more_after.is_none() && !batch.span.skips_scheduled;
         let has_taken_all = batch.span.rows < FEW_EVENTS && batch.span.rows == batch.events.len();
         pass.record(batch);
-        self.expects_few = has_read_all && has_taken_all && pass.was_cheap();
+        self.expected = match has_read_all && has_taken_all && pass.was_cheap() {
+            true if batch.events.is_empty() => Expected::Nothing,
+            true => Expected::Few,
+            false => Expected::Unknown,
+        };
         let Some(pass) = self.pass.take_if(|_| batch.more_after.is_none()) else { return };
         self.new_ids.advance(&pass, batch.span.last_id);
         if pass.start == START {
@@ -339,6 +353,7 @@ impl Cursor for Walk {
     fn rewind(&mut self) {
         (self.pass, self.passes_whole_table, self.is_between_polls) = (None, true, false);
         self.keys = WaitingKeys::new();
+        self.expect_events();
     }
 
     fn next(&mut self, rows_max: usize, busy_keys: &dyn Fn() -> HashSet<String>) -> Option<ClaimScope> {

@@ -57,9 +57,8 @@ pub(crate) enum ClaimScope {
         rows: usize,
         /// False if the claim continues an earlier one that did not reach the table's end.
         is_first: bool,
-        /// True if the table is probably empty, or holds only a few events that can all be sent. The claim then tries to
-        /// do without a search (`steps.rs`). This is set only for a span that starts at the first row.
-        expects_few: bool,
+        /// This is [`Expected::Unknown`] unless the span starts at the first row.
+        expected: Expected,
     },
     /// The claim locks the due rows with ids above `after` and up to `last`, without first checking which keys are
     /// blocked.
@@ -84,6 +83,16 @@ pub(crate) enum ClaimScope {
         /// old event has another type.
         backlog_age: Duration,
     },
+}
+
+/// The unfinished events that the table probably holds. The fewer a claim expects, the cheaper is its first statement
+/// (`steps.rs`). A wrong guess costs only time.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Expected {
+    Nothing,
+    /// The table holds at most a few events, which can all be sent.
+    Few,
+    Unknown,
 }
 
 /// An event that waits for no other event.

@@ -8,6 +8,7 @@ mod ahead;
 pub(super) mod batch;
 pub(super) mod destination;
 pub(crate) mod fetch;
+pub(super) mod idle;
 pub(super) mod lease;
 pub(super) mod order;
 pub(super) mod queries;
@@ -40,20 +41,22 @@ impl Outbox {
         let search = Search::new(&request, &self.config, self.rows_fitting);
         ahead::prepare(&mut self.pool, &request.scope);
         let few_scheduled_until = self.few_scheduled_until;
-        let (pooled, (mut batch, few_scheduled_until)) = self.take_session(|pooled| {
+        let (mut pooled, (mut batch, few_scheduled_until, idle_polls)) = self.take_session(|pooled| {
             pooled.session.ensure_commits_finish()?;
             let (statements, begun) = (Arc::clone(&pooled.statements), pooled.begun.take());
-            let round_trip = pooled.session.round_trip;
+            let (round_trip, idle_polls) = (pooled.session.round_trip, pooled.idle_polls);
             let (config, request, search) = (config.clone(), request.clone(), search.clone());
             pooled.session.call("claiming events", move |client| {
                 let mut queries = PostgresQueries::new(client, &statements, &config, &request);
                 (queries.begun, queries.round_trip) = (begun, round_trip);
-                queries.few_scheduled_until = few_scheduled_until;
+                (queries.few_scheduled_until, queries.idle_polls) = (few_scheduled_until, idle_polls);
                 let taken = take(&mut queries, search.clone());
-                let until = queries.few_scheduled_until;
-                Ok((taken.or_else(|error| unreadable::retry_claim(queries, search, error))?, until))
+                let (until, idle_polls) = (queries.few_scheduled_until, queries.idle_polls);
+                let batch = taken.or_else(|error| unreadable::retry_claim(queries, search, error))?;
+                Ok((batch, until, idle_polls))
             })
         })?;
+        pooled.idle_polls = idle_polls;
         self.few_scheduled_until = few_scheduled_until;
         self.rows_fitting = batch.rows_fitting;
         batch.stale = stale;

@@ -23,10 +23,11 @@ use super::batch::{
     SpanSummary,
 };
 use super::fetch;
+use super::idle::IdlePolls;
 use super::order::Locked;
 use super::steps::ClaimQueries;
 
-const WHAT: &str = "claiming events";
+pub(super) const WHAT: &str = "claiming events";
 
 /// Once the server has said that few events are scheduled for later, claims do not ask again for this long. Asking each
 /// time would make a small claim a quarter slower.
@@ -131,6 +132,7 @@ pub(super) struct PostgresQueries<'a> {
     /// Set if `ahead.rs` has already opened this claim's transaction, so that the claim need not send BEGIN. The value
     /// says whether many events are scheduled.
     pub(super) begun: Option<bool>,
+    pub(super) idle_polls: IdlePolls,
     /// The session's round-trip time, and the time that the claim's queries have taken beyond their round trips.
     pub(super) round_trip: Duration,
     server_time: Duration,
@@ -150,6 +152,13 @@ pub(super) struct PostgresQueries<'a> {
 }
 
 impl ClaimQueries for PostgresQueries<'_> {
+    fn is_idle(&mut self) -> Result<(bool, Duration)> {
+        let began = Instant::now();
+        // Only a claim ends a transaction that was opened in advance.
+        let is_idle = self.begun.is_none() && self.idle_polls.is_idle(self.client, self.statements)?;
+        Ok((is_idle, began.elapsed().saturating_sub(self.round_trip)))
+    }
+
     /// If the claim reads old rows in id order and many events are scheduled for later, this also looks up the due
     /// rows.
     fn begin(&mut self) -> Result<()> {
@@ -260,6 +269,7 @@ impl<'a> PostgresQueries<'a> {
             config,
             request,
             begun: None,
+            idle_polls: IdlePolls::default(),
             round_trip: Duration::ZERO,
             server_time: Duration::ZERO,
             few_scheduled_until: Instant::now(),

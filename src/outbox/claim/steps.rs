@@ -3,6 +3,7 @@
 //! A claim finds its rows with a search, whose planning costs the server more than all else that an ordinary poll does.
 //! So a claim that expects few events lists the first unfinished ids as it begins. An empty list ends the claim, and the
 //! rows of a short list are locked directly. The later steps are the same, so the list has no say in what may be sent.
+//! A claim that expects no event asks whether there is one before it even opens its transaction.
 //!
 //! This file reaches the database only through [`ClaimQueries`], so the simulation runs the same steps on its model.
 
@@ -14,7 +15,7 @@ use crate::error::{Error, Kind, Result};
 use crate::event::Row;
 
 use super::batch::{
-    Batch, CHEAP_TIME, ClaimRequest, ClaimScope, FEW_EVENTS, LeftEvent, ScanKind, SpanSummary,
+    Batch, CHEAP_TIME, ClaimRequest, ClaimScope, Expected, FEW_EVENTS, LeftEvent, ScanKind, SpanSummary,
 };
 use super::order::{self, Locked, Sendable};
 
@@ -25,6 +26,9 @@ const MANY_ROWS: usize = 256;
 /// The statements that a claim runs. `queries.rs` sends them to PostgreSQL, and the simulation answers them from its
 /// model.
 pub(crate) trait ClaimQueries {
+    /// Returns true if the table certainly has no unfinished event, without opening a transaction. Also returns the
+    /// server's time for the answer.
+    fn is_idle(&mut self) -> Result<(bool, Duration)>;
     /// Opens the claim's transaction.
     fn begin(&mut self) -> Result<()>;
     /// Opens the claim's transaction, and in the same round trip lists the first [`FEW_EVENTS`] unfinished ids in their
@@ -48,6 +52,9 @@ pub(crate) trait ClaimQueries {
 
 /// Runs the steps of a claim. The transaction stays open if the batch has events, and ends if it has none.
 pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Search) -> Result<Batch> {
+    if search.finds_table_idle(queries)? {
+        return Ok(search.batch);
+    }
     // Lock due rows with `for no key update skip locked`, within the row and byte limits. See `sql::claim::SEARCH`.
     let locked = match search.begin(queries)? {
         Some(few) => search.lock_few(queries, &few)?,
@@ -87,9 +94,19 @@ impl Search {
         }
     }
 
+    /// Returns true if the claim expects no unfinished event, and the server quickly confirms that.
+    fn finds_table_idle(&self, queries: &mut impl ClaimQueries) -> Result<bool> {
+        if !matches!(self.scope, ClaimScope::Span { expected: Expected::Nothing, .. }) {
+            return Ok(false);
+        }
+        let (is_idle, took) = queries.is_idle()?;
+        // A slow answer may have stepped over many dead rows. Only a search tells the relay to skip those at its next polls.
+        Ok(is_idle && took < CHEAP_TIME)
+    }
+
     /// Opens the claim's transaction. Returns the ids of all unfinished rows, if the claim expects few and finds few.
     fn begin(&self, queries: &mut impl ClaimQueries) -> Result<Option<Vec<i64>>> {
-        if !matches!(self.scope, ClaimScope::Span { expects_few: true, .. }) {
+        if !matches!(self.scope, ClaimScope::Span { expected: Expected::Nothing | Expected::Few, .. }) {
             return queries.begin().map(|()| None);
         }
         let (ids, took) = queries.begin_and_list()?;
@@ -253,6 +270,11 @@ mod tests {
     }
 
     impl ClaimQueries for Table {
+        fn is_idle(&mut self) -> Result<(bool, Duration)> {
+            self.statements.push("ask");
+            Ok((self.ids.is_empty(), self.listing))
+        }
+
         fn begin(&mut self) -> Result<()> {
             Ok(())
         }
@@ -296,14 +318,9 @@ mod tests {
     }
 
     /// Runs the first claim of a poll on a table with `rows` rows. Returns the claim's statements and its batch.
-    fn poll(expects_few: bool, rows: usize, listing: Duration) -> (Vec<&'static str>, Batch) {
-        let scope = ClaimScope::Span {
-            scan: ScanKind::Pass,
-            after: i64::MIN,
-            rows: 100,
-            is_first: true,
-            expects_few,
-        };
+    fn poll(expected: Expected, rows: usize, listing: Duration) -> (Vec<&'static str>, Batch) {
+        let scope =
+            ClaimScope::Span { scan: ScanKind::Pass, after: i64::MIN, rows: 100, is_first: true, expected };
         let request = ClaimRequest::new(scope, 100, crate::clock::now());
         let config = Settings::from(Config::new("postgres://h/d", "amqp://h").unwrap());
         let mut table = Table { ids: (1..).take(rows).collect(), listing, statements: Vec::new() };
@@ -314,16 +331,19 @@ mod tests {
     #[test]
     fn a_claim_that_expects_few_events_searches_only_after_a_long_or_slow_list() {
         let quick = CHEAP_TIME - Duration::from_millis(1);
-        for (name, expects_few, rows, listing, expected) in [
-            ("no event", true, 0, quick, &["list"][..]),
-            ("one event", true, 1, quick, &["list", "lock"]),
-            ("few events", true, FEW_EVENTS - 1, quick, &["list", "lock"]),
-            ("a long list", true, FEW_EVENTS, quick, &["list", "search"]),
-            ("a slow list", true, 0, CHEAP_TIME, &["list", "search"]),
-            ("many are expected", false, 1, quick, &["search"]),
+        for (name, expected, rows, listing, wanted) in [
+            ("no event", Expected::Few, 0, quick, &["list"][..]),
+            ("one event", Expected::Few, 1, quick, &["list", "lock"]),
+            ("few events", Expected::Few, FEW_EVENTS - 1, quick, &["list", "lock"]),
+            ("a long list", Expected::Few, FEW_EVENTS, quick, &["list", "search"]),
+            ("a slow list", Expected::Few, 0, CHEAP_TIME, &["list", "search"]),
+            ("many are expected", Expected::Unknown, 1, quick, &["search"]),
+            ("still idle", Expected::Nothing, 0, quick, &["ask"]),
+            ("no longer idle", Expected::Nothing, 1, quick, &["ask", "list", "lock"]),
+            ("idle among dead rows", Expected::Nothing, 0, CHEAP_TIME, &["ask", "list", "search"]),
         ] {
-            let (statements, batch) = poll(expects_few, rows, listing);
-            assert_eq!(statements, expected, "{name}");
+            let (statements, batch) = poll(expected, rows, listing);
+            assert_eq!(statements, wanted, "{name}");
             assert_eq!(batch.events.len(), rows, "{name}");
         }
     }
@@ -331,8 +351,10 @@ mod tests {
     /// With any other report, the relay's next claim would be a search.
     #[test]
     fn a_claim_without_a_search_reports_a_cheap_read_of_the_whole_table() {
-        for rows in [0, 1, 3] {
-            let (_, batch) = poll(true, rows, Duration::ZERO);
+        for (expected, rows) in
+            [(Expected::Nothing, 0), (Expected::Few, 0), (Expected::Few, 1), (Expected::Few, 3)]
+        {
+            let (_, batch) = poll(expected, rows, Duration::ZERO);
             assert_eq!((batch.span.rows, batch.rows_in_vain, batch.more_after), (rows, 0, None));
             assert!(batch.span.took < CHEAP_TIME && !batch.span.skips_scheduled, "{batch:?}");
         }

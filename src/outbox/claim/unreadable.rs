@@ -102,6 +102,10 @@ impl BisectingQueries<'_> {
 }
 
 impl ClaimQueries for BisectingQueries<'_> {
+    fn is_idle(&mut self) -> Result<(bool, Duration)> {
+        self.queries.is_idle()
+    }
+
     fn begin(&mut self) -> Result<()> {
         self.queries.begin()
     }

@@ -52,6 +52,8 @@ pub(crate) enum Step {
     Frequent(String),
     /// The statement is prepared in the same way, but is only explained.
     Explain(String),
+    /// The statement is prepared after a few runs, because each poll repeats it.
+    OfEachPoll(String),
 }
 
 impl Prepared {
@@ -62,7 +64,7 @@ impl Prepared {
         }
     }
 
-    /// Runs a statement with numbered parameters. `is_of_each_poll` is true for the first claim of a poll.
+    /// Runs a statement with numbered parameters. `is_of_each_poll` is true for a statement that each poll repeats.
     pub(crate) fn query<'a>(
         &self,
         client: &'a mut Client,
@@ -114,15 +116,16 @@ impl Prepared {
     ) -> Result<Vec<SimpleQueryRow>, postgres::Error> {
         let (mut statements, mut new_names) = (Vec::new(), Vec::new());
         for step in steps {
-            let (is_explained, text) = match step {
+            let (is_explained, runs_before, text) = match step {
                 Step::Text(text) => {
                     statements.push(text);
                     continue;
                 }
-                Step::Frequent(text) => (false, text),
-                Step::Explain(text) => (true, text),
+                Step::Frequent(text) => (false, RUNS_BEFORE_PREPARING, text),
+                Step::Explain(text) => (true, RUNS_BEFORE_PREPARING, text),
+                Step::OfEachPoll(text) => (false, POLLS_BEFORE_PREPARING, text),
             };
-            let (mut name, is_due) = self.count_run(&text);
+            let (mut name, is_due) = self.count_run(&text, runs_before);
             if is_due {
                 let name = name.insert(new_name(&text, is_explained));
                 statements.push(filled(session::PREPARE, &[("name", name), ("statement", &text)]));
@@ -148,13 +151,13 @@ impl Prepared {
     }
 
     /// Counts a run of a [`Step`]. Returns the step's name if it is prepared, and whether to prepare it now.
-    fn count_run(&self, text: &str) -> (Option<String>, bool) {
+    fn count_run(&self, text: &str, runs_before: u32) -> (Option<String>, bool) {
         let mut uses = self.uses();
         let Some(uses) = uses.as_mut().filter(|_| !has_moving_constant(text)) else { return (None, false) };
         let known = uses.entry(hash(text)).or_default();
         known.runs = known.runs.saturating_add(1);
         // A try that fails may leave a prepared statement behind, so tries are as far apart as the first one is late.
-        let is_due = known.name.is_none() && known.runs % (RUNS_BEFORE_PREPARING + 1) == 0;
+        let is_due = known.name.is_none() && known.runs % (runs_before + 1) == 0;
         (known.name.clone(), is_due)
     }
 

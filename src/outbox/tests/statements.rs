@@ -127,6 +127,11 @@ impl ModelQueries<'_, '_> {
 }
 
 impl ClaimQueries for ModelQueries<'_, '_> {
+    fn is_idle(&mut self) -> Result<(bool, Duration)> {
+        let is_idle = self.round_trip(|rows| !rows.rows.iter().any(ModelRow::is_unfinished))?;
+        Ok((is_idle, self.time_of_search(&self.request.scope, &SpanSummary::default())))
+    }
+
     fn begin(&mut self) -> Result<()> {
         self.round_trip(|_| ())
     }

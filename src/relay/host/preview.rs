@@ -9,7 +9,7 @@ use crate::error::finding::Finding;
 use crate::event::Event;
 use crate::event::Row;
 use crate::message::Message;
-use crate::outbox::{Claim, ClaimRequest, ClaimScope, Outbox, SPAN_MAX, ScanKind};
+use crate::outbox::{Claim, ClaimRequest, ClaimScope, Expected, Outbox, SPAN_MAX, ScanKind};
 use crate::policy::{Settlement, decide, end_unsent};
 use crate::source;
 
@@ -152,7 +152,7 @@ pub(crate) fn preview_each(
             after,
             rows: SPAN_MAX.max(limit),
             is_first: look == 0,
-            expects_few: false,
+            expected: Expected::Unknown,
         };
         let (claim, batch) =
             outbox.claim_batch(ClaimRequest::new(scope, limit, std::time::Instant::now()))?;

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use crate::clock;
-use crate::outbox::{Batch, CHEAP_TIME, ClaimScope, FEW_EVENTS, ScanKind};
+use crate::outbox::{Batch, CHEAP_TIME, ClaimScope, Expected, FEW_EVENTS, ScanKind};
 
 use super::COMMIT_DELAY;
 
@@ -40,8 +40,8 @@ pub(super) struct Scan {
     /// True if the last claim was filled with events that had nearly consecutive ids and could all be sent. The next
     /// claim then simply takes the next range of ids, which saves the database a search.
     is_amid_backlog: bool,
-    /// True if the next claim may try to do without a search. Only the first claim of a pass over the whole table does.
-    pub(super) expects_few: bool,
+    /// The events that the next claim expects. They are known only for the first claim of a pass over the whole table.
+    pub(super) expected: Expected,
 }
 
 impl Scan {
@@ -55,7 +55,7 @@ impl Scan {
             time_in_vain: Duration::ZERO,
             first_left: None,
             is_amid_backlog: false,
-            expects_few: false,
+            expected: Expected::Unknown,
         }
     }
 
@@ -65,13 +65,9 @@ impl Scan {
             true => {
                 ClaimScope::Range { scan, after, last: after.saturating_add_unsigned(2 * rows_max as u64) }
             }
-            false => ClaimScope::Span {
-                scan,
-                after,
-                rows,
-                is_first: after == self.start,
-                expects_few: self.expects_few,
-            },
+            false => {
+                ClaimScope::Span { scan, after, rows, is_first: after == self.start, expected: self.expected }
+            }
         }
     }
 
@@ -88,7 +84,7 @@ impl Scan {
         self.is_amid_backlog = (1..batch.events.len() as u64 * 5 / 4).contains(&ids_passed)
             && batch.rows_in_vain == 0
             && open_keys <= batch.events.len() / FEW_EVENTS;
-        (self.position, self.expects_few) = (position, false);
+        (self.position, self.expected) = (position, Expected::Unknown);
         self.rows_in_vain += batch.rows_in_vain;
         self.time_in_vain += batch.span.took.saturating_sub(time_for(batch.events.len()));
     }

@@ -49,6 +49,13 @@ enum State {
     YoungUntil(Instant),
 }
 
+fn expected_by(scope: &ClaimScope) -> Expected {
+    match scope {
+        ClaimScope::Span { expected, .. } => *expected,
+        _ => Expected::Unknown,
+    }
+}
+
 /// One relay and the unfinished rows of its table. An event is published as soon as it is claimed.
 struct Model {
     walk: Walk,
@@ -133,7 +140,7 @@ impl Model {
         self.rows.retain(|id, _| !locked.contains(id));
         self.rows_read += span.len();
         self.claims += 1;
-        self.searches += usize::from(!matches!(scope, ClaimScope::Span { expects_few: true, .. }));
+        self.searches += usize::from(expected_by(scope) == Expected::Unknown);
         batch
     }
 
@@ -308,16 +315,33 @@ fn a_poll_needs_only_one_claim_again_once_the_blocked_rows_are_gone() {
 
 #[test]
 fn a_poll_expects_few_events_only_after_a_pass_that_could_send_each_of_its_few_rows() {
-    for (due, blocked, expected) in
-        [(0, 0, true), (5, 0, true), (5, 1, false), (80, 0, false), (500, 0, false)]
-    {
+    for (due, blocked, expected) in [
+        (0, 0, Expected::Nothing),
+        (5, 0, Expected::Few),
+        (0, 1, Expected::Unknown),
+        (5, 1, Expected::Unknown),
+        (80, 0, Expected::Unknown),
+        (500, 0, Expected::Unknown),
+    ] {
         let mut model = Model::beside(0);
         model.rows.extend((1..=due).map(|id| (id, State::Due)));
         model.rows.extend((1..=blocked).map(|number| (due + number, State::Blocked)));
         model.drain();
         model.walk.begin();
         let scope = model.walk.next(ROWS_MAX, &HashSet::new).unwrap();
-        assert_eq!(matches!(scope, ClaimScope::Span { expects_few: true, .. }), expected, "{due}, {blocked}");
+        assert_eq!(expected_by(&scope), expected, "{due}, {blocked}");
+    }
+}
+
+#[test]
+fn an_idle_relay_expects_events_after_a_nudge_or_a_failure_and_in_a_thorough_drain() {
+    let causes: [fn(&mut Walk); 3] = [Walk::nudged, Walk::rewind, |walk| walk.is_thorough = true];
+    for (number, cause) in causes.into_iter().enumerate() {
+        let mut model = Model::beside(0);
+        cause(&mut model.walk);
+        model.walk.begin();
+        let scope = model.walk.next(ROWS_MAX, &HashSet::new).unwrap();
+        assert_eq!(expected_by(&scope), Expected::Few, "cause {number}");
     }
 }
 

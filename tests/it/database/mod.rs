@@ -6,6 +6,7 @@ mod distance;
 mod environment;
 mod full_disk;
 mod hosts;
+mod idle;
 mod migrations;
 mod ordinary_day;
 mod overwriting;

@@ -14,6 +14,7 @@ use crate::world::{DEADLINE, World};
 const BEGIN: &str = "set local plan_cache_mode";
 const TABLE_LOCK: &str = "explain (costs off)";
 const END_OF_EMPTY: &str = "set local synchronous_commit = off";
+pub const IDLE: &str = "set local statement_timeout = '2s'";
 pub const LIST: &str = "select id::bigint as first_id";
 pub const SEARCH: &str = "with span as materialized";
 pub const LOCK: &str = "for no key update skip locked";
@@ -60,13 +61,21 @@ impl Day {
     }
 
     /// Begins a new count, and waits for [`POLLS`] further polls.
-    fn idle(&mut self) {
+    pub fn idle(&mut self) {
         self.begin_count();
-        wait_until("the relay polls", DEADLINE, || (self.count(BEGIN) >= POLLS).then_some(()));
+        wait_until("the relay polls", DEADLINE, || {
+            (self.count(BEGIN) + self.count(IDLE) >= POLLS).then_some(())
+        });
+    }
+
+    /// Ends the sessions of a relay's role, which would otherwise last for 30 seconds.
+    pub fn end_sessions_of(&mut self, role: &str) {
+        self.world
+            .sql(&format!("select pg_terminate_backend(pid) from pg_stat_activity where usename = '{role}'"));
     }
 
     /// Begins a new count, and lets the relay publish one event. `key` is its ordering key, as SQL.
-    fn publish(&mut self, relay: &Proc, key: &str) {
+    pub fn publish(&mut self, relay: &Proc, key: &str) {
         let published = self.world.published();
         self.begin_count();
         self.world.insert_with(&self.queue, "{}", "ordering_key", key);
@@ -83,8 +92,9 @@ impl Day {
 
 /// Shows that each kind of claim without a search runs on a real server, however rarely that server answers quickly.
 fn wait_for_claims_without_a_search(day: &mut Day, relay: &Proc) {
-    day.begin_count();
-    wait_until("an idle poll tries to lock no row", DEADLINE, || {
+    wait_until("the poll after an event tries to lock no row", DEADLINE, || {
+        day.publish(relay, "null");
+        wait_until("a claim finds nothing", DEADLINE, || (day.count(END_OF_EMPTY) > 0).then_some(()));
         let log = day.log();
         let mut polls = log.split(TABLE_LOCK).skip(1).filter_map(|rest| rest.split_once(END_OF_EMPTY));
         polls.any(|(statements, _)| !statements.contains(LOCK)).then_some(())
@@ -210,6 +220,7 @@ fn an_idle_relay_expires_an_event_and_notices_a_missing_privilege_and_a_missing_
 
     day.idle();
     day.world.sql(&format!("revoke update on event_outbox from {}", role.name));
+    day.end_sessions_of(&role.name);
     relay.wait_for_line("permission denied", DEADLINE);
     day.world.sql(&grant);
 

@@ -1,10 +1,10 @@
 //! Keeps `docs/poll.sql` equal to the statements that a relay sends, which this test reads from the server's log.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 use std::{env, fs};
 
-use super::ordinary_day::{Day, LIST, LOCK, SEARCH};
-use super::sql_texts::STATEMENTS;
+use super::ordinary_day::{Day, IDLE, LIST, LOCK, SEARCH};
+use super::sql_texts::{STATEMENTS, Texts, filled, find, numbered};
 use crate::harness::{Pooler, Proc, wait_until};
 use crate::world::DEADLINE;
 
@@ -12,7 +12,19 @@ const PATH: &str = "docs/poll.sql";
 
 const HEAD: &str = "\
 -- The statements of an ordinary poll, as PostgreSQL gets them from a relay on a table that `outboxd init` has made.
--- Each paragraph is one round trip. This file is for reading; `make poll-sql` writes it, and sql/claim.sql explains it.
+-- Each paragraph is one round trip. This file is for reading; `make poll-sql` writes it.
+--
+-- Most kinds of plan are switched off, so that each query reads its own partial index even with outdated statistics.
+-- An UPDATE is explained to test the privilege and take the table lock of the settle now, which avoids a deadlock with DDL.
+--
+-- The server gets numbered parameters. Here they have their names from sql/, and times are in seconds:
+--   $min_age, $max_age, $max_failures, $payload_max   the settings with these names
+--   $first_id, $last_id, $span, $rows_max             the ids to look at, and how many rows to read and to lock
+--   $headers_max, $share                              limits in bytes, on the headers and on a row that is fetched at once
+--   $drain_age                                        how long this poll has run, so that it tries no event twice
+--   $skipped, $confirmed                              rows that this relay is sending, or has sent and not yet marked
+--   $keys, $locked                                    the batch's ordering keys, and the number of its rows for each
+--   $ids                                              the rows whose events the broker has confirmed
 --
 -- On a direct connection, the relay prepares the statements that it repeats. From PostgreSQL 17 on, a claim also sets
 -- transaction_timeout to 0. Left out are the checks of a new session, the write probe, and the statements that keep a
@@ -21,6 +33,26 @@ const HEAD: &str = "\
 
 /// A line with the values of a statement's parameters begins with this text. Such lines differ from run to run.
 const EXAMPLE: &str = "-- For example: ";
+
+/// The statements with parameters, each with a text that the statements after it in this list lack, and with the parts that
+/// the relay fills in.
+const WITH_PARAMETERS: [(&str, &str, Texts); 4] = [
+    (
+        SEARCH,
+        "claim::search",
+        &[
+            ("claimed", "claim::lock_and_fetch"),
+            ("is_wanted", "{found}"),
+            ("among", "true"),
+            ("is_paused", "false"),
+        ],
+    ),
+    (LOCK, "claim::lock_and_fetch", &[]),
+    ("as claimed (key", "order::unfinished", &[]),
+    (SETTLE, "settle::published", &[("changed_rows", "{rows_by_id {column}}")]),
+];
+
+const SETTLE: &str = "set status = 'PUBLISHED'";
 
 /// The texts of a transaction's round trips.
 type Transaction = Vec<String>;
@@ -33,23 +65,38 @@ fn the_manual_has_the_statements_that_a_poll_sends() {
     day.world.database.url = pooler.url(&day.world.database.name);
     let relay = day.start();
 
-    let idle = claim(&mut day, &relay, 0, "null", |text| !text.contains(LOCK));
+    let (idle, first_idle) = (idle_poll(&day, IDLE), idle_poll(&day, "set transaction"));
+    let mut empty = claim(&mut day, &relay, 1, "null", |text| !text.contains(LOCK));
     let mut few = claim(&mut day, &relay, 3, "null", |text| has_settle(text) && !text.contains(SEARCH));
     let mut many =
         claim(&mut day, &relay, 64, "'order-' || n % 3", |text| has_settle(text) && text.contains(SEARCH));
     let settle = split_off_settle(&mut few);
     split_off_settle(&mut many);
+    let beginning = empty.remove(0);
+    assert_eq!([few.remove(0), many.remove(0)], [beginning.as_str(); 2]);
 
     let mut sent = HEAD.to_owned();
     for (title, statements) in [
-        ("An idle poll finds no unfinished id, and ends.", idle),
-        ("A poll that finds a few events locks them without a search.", few),
         (
-            "A poll that finds many events searches. If they have ordering keys, it then checks their order.",
+            "If the last poll found no unfinished event, a poll asks whether there is one now. If not, it ends.",
+            idle,
+        ),
+        ("The first such poll of each session also tests that the relay could write.", first_idle),
+        (
+            "Every other poll begins a claim. If it already knows that it has to search, it leaves out the list of ids,\n\
+             -- and may ask in its place whether many events are scheduled.",
+            vec![beginning],
+        ),
+        ("A claim that finds nothing to lock ends here.", empty),
+        ("After a short list of ids, the claim locks the due events among them.", few),
+        (
+            "The claim searches instead after a long or slow list, or if the last poll has left an event in the table.\n\
+             -- One scheduled, blocked or young event is enough for that. Either claim then checks the order of any keys.",
             many,
         ),
         ("After the broker's confirms, the settle ends either claim.", settle),
     ] {
+        let statements = Vec::from_iter(statements.iter().map(|text| with_names(text)));
         sent += &format!("\n\n-- ==== {title}\n\n{}\n", statements.join("\n\n"));
     }
     if without_examples(&sent) != without_examples(&fs::read_to_string(PATH).unwrap_or_default()) {
@@ -61,14 +108,41 @@ fn the_manual_has_the_statements_that_a_poll_sends() {
     }
 }
 
+/// Returns an idle poll whose text has this beginning.
+fn idle_poll(day: &Day, beginning: &str) -> Transaction {
+    wait_until("an idle poll is logged", DEADLINE, || {
+        transactions(&day.log()).into_iter().find(|it| it[0].contains(IDLE) && it[0].starts_with(beginning))
+    })
+}
+
+/// Replaces the numbers of the parameters with their names, which come in the same order in the statement's source.
+fn with_names(sent: &str) -> String {
+    let Some((statement, _)) = sent.split_once(EXAMPLE) else { return sent.into() };
+    let (_, name, parts) = WITH_PARAMETERS.iter().find(|(text, ..)| sent.contains(text)).unwrap();
+    let parts = [*parts, &[("lock", "claim::lock_wanted")]].concat();
+    let source = filled(find(STATEMENTS, name).unwrap().1, "claim", &parts).text;
+    let (_, parameters) = numbered(&source);
+    assert_eq!(statement.matches('$').count(), parameters.len(), "{name}: {parameters:?}\n{sent}");
+
+    let mut names = BTreeMap::new();
+    for (rest, (name, _)) in statement.split('$').skip(1).zip(parameters) {
+        let number: u32 = String::from_iter(rest.chars().take_while(char::is_ascii_digit)).parse().unwrap();
+        assert_eq!(*names.entry(number).or_insert(name), name, "{sent}");
+        assert!(HEAD.contains(&format!("${name}")), "the file's head does not explain ${name}");
+    }
+    // The highest number goes first, because $1 is also the beginning of $10.
+    let replace = |text: String, (number, name)| text.replace(&format!("${number}"), &format!("${name}"));
+    names.into_iter().rev().fold(sent.into(), replace)
+}
+
 /// Writes `count` events with the ordering key `key`, and returns a poll's first claim whose text is wanted. After a slow
 /// answer the relay chooses another kind of claim, so the events may have to be written several times.
 fn claim(day: &mut Day, relay: &Proc, count: i64, key: &str, is_wanted: fn(&str) -> bool) -> Transaction {
     day.begin_count();
     wait_until(&format!("the usual claim for {count} events is logged"), DEADLINE, || {
         // A relay lists the first ids only if its last poll has found little.
-        let polls = day.count(LIST);
-        wait_until("the relay is idle", DEADLINE, || (day.count(LIST) > polls + 1).then_some(()));
+        let polls = day.count(IDLE);
+        wait_until("the relay is idle", DEADLINE, || (day.count(IDLE) > polls + 1).then_some(()));
         let published = day.world.published();
         day.world.sql(&format!(
             "select outbox_append('{}', '{{}}', ordering_key => {key}) from generate_series(1, {count}) as n",
@@ -80,7 +154,7 @@ fn claim(day: &mut Day, relay: &Proc, count: i64, key: &str, is_wanted: fn(&str)
 }
 
 fn has_settle(text: &str) -> bool {
-    text.contains("set status = 'PUBLISHED'")
+    text.contains(SETTLE)
 }
 
 fn split_off_settle(claim: &mut Transaction) -> Transaction {
@@ -98,7 +172,7 @@ fn transactions(log: &str) -> Vec<Transaction> {
         let [level, _kind, text] = entry.splitn(3, ": ").collect::<Vec<_>>()[..] else { continue };
         let text = text.replace('\0', "\n").replace("set local transaction_timeout = 0;\n", "");
         let transaction = open.entry(session.into()).or_default();
-        if text.starts_with("begin") {
+        if text.starts_with("begin") || text.contains(IDLE) {
             transaction.clear();
         }
         match (level, transaction.last_mut()) {
@@ -106,7 +180,7 @@ fn transactions(log: &str) -> Vec<Transaction> {
             ("DETAIL", Some(statement)) => *statement += &format!("\n{EXAMPLE}{text}"),
             _ => {}
         }
-        if text.ends_with("commit") {
+        if text.ends_with("commit") || text.contains(IDLE) {
             committed.extend(open.remove(session));
         }
     }

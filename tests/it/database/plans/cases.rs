@@ -151,6 +151,13 @@ impl Case {
     }
 }
 
+/// Publishes all events, and leaves the statistics as they are.
+pub fn publish_the_backlog(database: &Database) {
+    let sql =
+        "update event_outbox set status = 'PUBLISHED', published_at = now() where status <> 'PUBLISHED'";
+    database.connect().batch_execute(sql).unwrap();
+}
+
 /// Vacuums and analyses the outbox. A snapshot in this database, such as that of an autovacuum worker, can keep a vacuum from
 /// removing the dead rows. The first statement to meet them would then be blamed for reading their pages.
 fn remove_dead_rows(database: &Database) {

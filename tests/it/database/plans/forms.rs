@@ -151,9 +151,10 @@ impl Form {
         self.samples.contains(&BY_ID)
     }
 
-    /// Only a claim's transaction has generic plans, which a session keeps.
+    /// Only a claim's transaction has generic plans, which a session keeps. An idle poll has no parameters, so its plan is
+    /// kept too.
     pub fn may_be_prepared(&self) -> bool {
-        self.begin.contains("force_generic_plan")
+        self.begin.contains("force_generic_plan") || self.name.starts_with("idle::")
     }
 }
 
@@ -191,6 +192,7 @@ fn begin(name: &str) -> String {
         "operate" if name == "operate::named" => {
             [text("session::begin"), text("session::by_index"), text("operate::without_loops")].join(";")
         }
+        "idle" => ["begin", text("idle::settings")].join(";"),
         "sequence" => text("session::begin").into(),
         _ => [text("session::begin"), text("session::by_index")].join(";"),
     }

@@ -9,6 +9,7 @@ mod scans;
 
 use std::collections::BTreeSet;
 
+use crate::harness::Database;
 use cases::{BACKLOG, Case, DAYS, HISTORY, OtherIndexes, Statistics, Table};
 use forms::Form;
 use headers::PRIMARY_KEY;
@@ -97,7 +98,23 @@ fn faults_of(case: Case) -> Vec<String> {
             }
         }
     }
+    faults.extend(faults_after_the_backlog(&database, &forms));
     faults
+}
+
+/// The statistics of a backlog outlast it. They promise an idle poll an unfinished row at the start of any scan, but a scan
+/// of the table or of its primary key would now read the whole history.
+fn faults_after_the_backlog(database: &Database, forms: &[Form]) -> Vec<String> {
+    let form = forms.iter().find(|form| form.name == "idle::first_id").unwrap();
+    let fault = |when: &str| {
+        let work = Session::open(database).work(form, Planning::ForEachCall);
+        index_fault(form, &work.scans).map(|fault| format!("{form}, {when}, {fault}"))
+    };
+    database.connect().batch_execute("analyze event_outbox").unwrap();
+    cases::publish_the_backlog(database);
+    let before_vacuum = fault("after the backlog");
+    database.connect().batch_execute("vacuum event_outbox").unwrap();
+    [before_vacuum, fault("after the backlog and a vacuum")].into_iter().flatten().collect()
 }
 
 fn index_fault(form: &Form, scans: &[Scan]) -> Option<String> {

@@ -2,6 +2,7 @@
 
 mod drains;
 mod frozen;
+mod idle;
 mod mute;
 mod plans;
 mod silence;

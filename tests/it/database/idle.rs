@@ -1,0 +1,180 @@
+//! A relay without unfinished events asks the server little, and still notices what would keep it from publishing.
+//!
+//! After a slow answer a relay rightly claims, so these tests wait until its polls have the expected statements.
+
+use std::fs;
+
+use super::ordinary_day::{Day, IDLE, LIST, LOCK};
+use crate::harness::{Pooler, wait_until};
+use crate::world::{DEADLINE, temp_path};
+
+const SETTINGS: &str = "set local statement_timeout = '2s';\nset local enable_sort = off;\n";
+const GUARDS: &str = "set transaction isolation level read committed read write;\nset local jit = off;\n";
+const SOURCE: &str =
+    "[[source]]\ntable = 'app'\npending = 'not sent'\ndone = 'sent = true'\npayload = 'id'\n";
+
+/// Returns the text of each round trip since the count began.
+fn round_trips(day: &Day) -> Vec<String> {
+    // The server indents an entry's further lines with a tab.
+    let log = day.log().replace("\n\t", "\0");
+    let text = |entry: &str| Some(entry.split_once("LOG: ")?.1.split_once(": ")?.1.replace('\0', "\n"));
+    log.lines().filter_map(text).collect()
+}
+
+/// Waits for round trips in a row that begin with these texts, and returns them.
+fn wait_for_round_trips(day: &Day, beginnings: &[&str]) -> Vec<String> {
+    let fits = |texts: &&[String]| texts.iter().zip(beginnings).all(|(text, it)| text.starts_with(it));
+    wait_until(&format!("the relay sends {beginnings:?}"), DEADLINE, || {
+        round_trips(day).windows(beginnings.len()).find(fits).map(Vec::from)
+    })
+}
+
+#[test]
+fn an_idle_poll_is_one_round_trip_with_a_prepared_query() {
+    let day = Day::new();
+    let _relay = day.start();
+    let poll = format!("{SETTINGS}execute ");
+    let polls = wait_for_round_trips(&day, &[&poll, &poll, &poll]);
+    assert!(polls.iter().all(|text| text.split(';').count() == 3), "{polls:?}");
+}
+
+#[test]
+fn an_idle_poll_leaves_nothing_on_a_poolers_session_and_causes_no_warning() {
+    let mut day = Day::new();
+    let pooler = Pooler::to(day.server.port(), &["default_pool_size = 1"]);
+    day.world.database.url = pooler.url(&day.world.database.name);
+    let _relay = day.start();
+    let poll = format!("{SETTINGS}select id from");
+    wait_for_round_trips(&day, &[&poll, &poll, &poll]);
+    let sql = "select current_setting('statement_timeout') || ' ' || current_setting('enable_sort')";
+    let rows = day.world.database.connect().query_typed(sql, &[]).unwrap();
+    assert_eq!(rows[0].get::<_, &str>(0), "0 on");
+    assert_eq!(day.count("WARNING"), 0);
+}
+
+#[test]
+fn each_idle_poll_overrides_a_serializable_default_and_avoids_jit_where_it_may_sort() {
+    for set_up in [
+        "alter role current_user set default_transaction_isolation = serializable",
+        "create table archive () inherits (event_outbox)",
+    ] {
+        let mut day = Day::new();
+        day.world.sql(set_up);
+        let _relay = day.start();
+        wait_for_round_trips(&day, &[&format!("{GUARDS}{SETTINGS}execute ")]);
+        assert!(!round_trips(&day).iter().any(|text| text.starts_with(SETTINGS)), "{set_up}");
+    }
+}
+
+#[test]
+fn the_first_idle_poll_of_a_session_finds_a_lost_privilege() {
+    let mut day = Day::new();
+    let role = day.world.create_role("select, update");
+    day.world.database.url = role.url;
+    let mut relay = day.start();
+    wait_for_round_trips(&day, &[&format!("{GUARDS}{SETTINGS}explain (costs off) update")]);
+    assert!(!relay.output().1.contains("permission denied"), "{relay}");
+    day.world.sql(&format!("revoke update on event_outbox from {}", role.name));
+    day.end_sessions_of(&role.name);
+    relay.wait_for_line("permission denied", DEADLINE);
+}
+
+/// The relay replaces its lost session at once, so no outage makes it claim.
+#[test]
+fn the_first_idle_poll_of_a_session_finds_a_standby() {
+    let mut day = Day::new();
+    let standby = day.server.standby();
+    let (port, url) = (day.server.port(), &mut day.world.database.url);
+    *url = url.replace(&format!(":{port}/"), &format!(":{port},127.0.0.1:{}/", standby.port()));
+    *url += "?target_session_attrs=any";
+    let mut relay = day.start();
+    wait_for_round_trips(&day, &[SETTINGS]);
+    day.server.kill();
+    relay.wait_for_line("the server takes no writes", DEADLINE);
+}
+
+/// The policy is slow only under the timeout of an idle poll.
+#[test]
+fn an_idle_poll_that_times_out_is_followed_by_a_claim_and_is_no_outage() {
+    let mut day = Day::new();
+    day.world.database.url = day.world.create_role("select, update").url;
+    day.world.sql(
+        "alter table event_outbox enable row level security;
+        create policy slow on event_outbox using (
+            case when current_setting('statement_timeout') = '2s' then pg_sleep(60)::text = '' else true end
+        )",
+    );
+    let relay = day.start();
+    wait_until("an idle poll meets an event", DEADLINE, || {
+        day.idle();
+        day.publish(&relay, "null");
+        (day.count("statement timeout") > 0).then_some(())
+    });
+    assert_eq!(day.count("statement timeout"), 1);
+    assert!(!relay.output().1.contains("timeout (SQLSTATE"), "{relay}");
+}
+
+#[test]
+fn a_wake_up_and_a_poll_beside_a_scheduled_event_do_not_ask_whether_the_table_is_idle() {
+    let mut day = Day::new();
+    assert_eq!(day.world.outboxd(&["init", "--notify"]).code, Some(0));
+    let relay = day.world.start(&["--listen", "--interval", "1h"]);
+    wait_until("the relay has polled", DEADLINE, || (day.count(LOCK) > 0).then_some(()));
+    day.publish(&relay, "null");
+    assert_eq!(day.count(IDLE), 0);
+    drop(relay);
+
+    day.world.insert_with(&day.queue, "{}", "available_at", "now() + interval '1 day'");
+    let _relay = day.start();
+    day.idle();
+    assert_eq!(day.count(IDLE), 0);
+}
+
+#[test]
+fn an_idle_poll_of_a_source_has_one_transaction_block_and_a_moved_row_is_claimed_directly() {
+    let mut day = Day::new();
+    day.world.sql("create table app (id serial, sent bool default false)");
+    day.world.configure(&format!("{SOURCE}event_type = \"'{}'\"", day.queue));
+    let relay = day.start();
+    let poll = wait_for_round_trips(&day, &[SETTINGS, "select", "begin", SETTINGS]);
+    for text in ["lock_timeout", "jit", "\ncommit"] {
+        assert_eq!(poll.concat().matches(text).count(), 1, "{text} in {poll:?}");
+    }
+
+    wait_until("a claim directly follows a move", DEADLINE, || {
+        day.idle();
+        let published = day.world.published();
+        day.world.sql("insert into app default values");
+        day.world.wait_for_published_by(&relay, published + 1);
+        let log = day.log();
+        let (until_claim, _) = log.split_once("outboxd_read")?.1.split_once("as identity")?;
+        (until_claim.contains(LIST) && !until_claim.contains(IDLE)).then_some(())
+    });
+}
+
+#[test]
+fn the_metrics_read_the_backlog_only_if_an_event_is_unfinished_or_dead() {
+    let of_backlog = ["with oldest as materialized", "refused as materialized", "as strays"];
+    for (status, is_read) in [("SKIPPED", false), ("DEAD", true)] {
+        let mut day = Day::new();
+        day.world.insert_with(&day.queue, "{}", "status", &format!("'{status}'"));
+        let path = temp_path();
+        day.begin_count();
+        let _relay = day.world.start(&["--metrics-file", path.to_str().unwrap()]);
+        wait_until("the metrics are written", DEADLINE, || {
+            fs::read_to_string(&path).ok().filter(|text| text.contains("\noutboxd_blocked_keys"))
+        });
+        assert_eq!(of_backlog.map(|text| day.count(text) > 0), [is_read; 3], "{status}");
+    }
+}
+
+#[test]
+fn the_check_of_the_table_does_not_read_its_columns_again() {
+    let mut day = Day::new();
+    day.begin_count();
+    let _relay = day.start();
+    wait_until("the indexes are checked", DEADLINE, || (day.count("as is_valid") > 0).then_some(()));
+    let log = day.log();
+    let sessions = log.matches("as has_transaction_timeout").count();
+    assert!((1..=sessions).contains(&log.matches("as holds_words").count()), "{log}");
+}
