@@ -1,4 +1,6 @@
-//! What does a relay without a backlog cost the database, beside the loop that one would write by hand (`versus/steady.js`)?
+//! What do warm polls cost the database, beside those of the loop that one would write by hand (`versus/steady.js`)?
+//!
+//! A round is shorter than a session, and has no metrics and no retention. The group `footprint` counts those too.
 
 use std::collections::HashMap;
 use std::path::Path;
@@ -8,22 +10,19 @@ use std::time::{Duration, Instant};
 use postgres::Client;
 
 use crate::floor;
-use crate::harness::{Direction, Pooler, Proc, Proxy};
+use crate::harness::{Pooler, Proc};
 use crate::latency::consume;
-use crate::process::{backend_cpu_seconds, cpu_seconds, server_cpu_seconds};
+use crate::process::backend_cpu_seconds;
 use crate::rounds::{Rounds, in_turns, scaled};
 use crate::table::{Table, number, spread};
 use crate::versus::{PLAIN_SOURCE, PLAIN_TABLE, install_loop};
-use crate::world::{Events, PAYLOAD_BYTES, QUEUE, World, binary, payload, write_file};
+use crate::world::{PAYLOAD_BYTES, QUEUE, World, binary, payload, write_file};
 
 const ROUNDS: usize = 3;
 const SECONDS: usize = 4;
 
 /// By this time a relay has prepared its statements.
 const WARM_UP: Duration = Duration::from_millis(3500);
-
-/// A relay replaces its sessions after this many seconds, so this time includes all that an idle relay does.
-const SESSION_SECONDS: usize = 30;
 
 const PLAIN_TRIGGER: &str = "
     create function notify_loop() returns trigger language plpgsql as 'begin notify plain_outbox; return null; end';
@@ -82,27 +81,19 @@ struct Cost {
 pub fn measure(world: &World) -> Vec<Table> {
     let pooler = Pooler::to(world.postgres.port(), &[]);
     let pooler_url = pooler.url(&world.database.name);
-    vec![
-        beside_the_loop(world, &pooler_url),
-        idle_in_all(world, &pooler_url),
-        as_deployed(world),
-        transfer(world),
-    ]
-}
-
-fn beside_the_loop(world: &World, pooler_url: &str) -> Table {
     let script = install_loop("steady.js", include_str!("versus/steady.js"));
     world.execute(PLAIN_TABLE);
     let mut table = Table::new(
         &format!(
             "PostgreSQL's CPU time for the sessions of `run` and of [the loop](relay/versus/steady.js), over {} s in {ROUNDS} rounds.\n\
-             Without `listen`, both poll every 100 ms. The relay has prepared its statements before.",
+             Without `listen`, both poll every 100 ms. The relay has logged in, checked the table and prepared its statements before.\n\
+             [An ordinary day](#an-ordinary-day) has the whole cost.",
             scaled(SECONDS)
         ),
         &["shape", "outboxd, % of a core", "the loop", "ratio", "outboxd's median latency, ms", "the loop's"],
     );
     for shape in SHAPES {
-        let url = if shape.has_pooler { pooler_url } else { &world.database.url };
+        let url = if shape.has_pooler { &pooler_url } else { &world.database.url };
         let costs = in_turns(ROUNDS, &[None, Some(&*script)], |script| cost(world, &shape, url, *script));
         let [ours, theirs] = costs.each_ref().map(|costs| Rounds::of(costs, |it| it.percent_of_core));
         let [our_delay, their_delay] = costs.each_ref().map(|costs| match shape.events_per_second {
@@ -114,7 +105,7 @@ fn beside_the_loop(world: &World, pooler_url: &str) -> Table {
         table.row(shape.name, &cells);
         floor::at_most("the ratio", ratios.median(), shape.ratio_max);
     }
-    table
+    vec![table]
 }
 
 /// Measures the loop if its `script` is given, and otherwise the relay.
@@ -206,90 +197,4 @@ impl Writer<'_> {
         thread::sleep(time.saturating_sub(began.elapsed()));
         commits
     }
-}
-
-fn idle_in_all(world: &World, pooler_url: &str) -> Table {
-    let seconds = scaled(SESSION_SECONDS);
-    world.notify(false);
-    world.fill(&Events::new(100_000).published());
-    let mut table = Table::new(
-        &format!(
-            "The CPU time of the whole server over {seconds} s, beside 100,000 published events. This includes the relay's new\n\
-             session, the polls before it has prepared its statements, and its checks of the table."
-        ),
-        &["an idle relay that polls every 100 ms", "PostgreSQL, % of a core", "the relay, % of a core"],
-    );
-    let cases =
-        [("no relay", None), ("direct", Some(&*world.database.url)), ("behind a pooler", Some(pooler_url))];
-    for (name, url) in cases {
-        let relay = url.map(|url| start(world, &IDLE, url, None));
-        table.row(name, &percent_of_core(world, relay.as_ref(), seconds).map(|it| format!("{it:.1}")));
-    }
-    table
-}
-
-/// Measures the table that `idle_in_all` has filled.
-fn as_deployed(world: &World) -> Table {
-    // The purge runs once a minute.
-    let seconds = scaled(60);
-    let mut table = Table::new(
-        &format!(
-            "The same over {seconds} s for [the recommended configuration](../docs/deploy.md#checklist-for-production): a poll a second,\n\
-             metrics and retention."
-        ),
-        &["an idle relay", "PostgreSQL, % of a core", "the relay, % of a core"],
-    );
-    let mut measure = |name: &str| {
-        let relay = world.outboxd(&[
-            "run",
-            "--interval=1s",
-            "--min-age=0s",
-            "--retention=30d",
-            "--metrics-addr=127.0.0.1:0",
-        ]);
-        table.row(name, &percent_of_core(world, Some(&relay), seconds).map(number));
-    };
-    measure("no unfinished event");
-    world.execute(&format!("select outbox_append('{QUEUE}', '{{}}', available_in => '1 day')"));
-    measure("one event scheduled for tomorrow");
-    table
-}
-
-/// Counts bytes, so the relays can run side by side.
-fn transfer(world: &World) -> Table {
-    const MONTH_SECONDS: f64 = 30.0 * 24.0 * 3600.0;
-    let seconds = scaled(2 * SESSION_SECONDS);
-    world.empty();
-    let mut table = Table::new(
-        &format!(
-            "The transfer of an idle relay in 30 days, from its bytes over {seconds} s. The headers of TCP and TLS are not counted."
-        ),
-        &["`interval`", "from PostgreSQL, GB", "to PostgreSQL, GB"],
-    );
-    let relays = ["30s", "1s", "100ms"].map(|interval| {
-        let (proxy, url) = Proxy::in_front_of(&world.database.url);
-        let relay = world.outboxd(&["run", "--min-age=0s", "--interval", interval, "--database-url", &url]);
-        (interval, proxy, relay)
-    });
-    thread::sleep(WARM_UP);
-    let bytes = |proxy: &Proxy| [Direction::ToClient, Direction::ToServer].map(|it| proxy.bytes(it));
-    let before = relays.each_ref().map(|(_, proxy, _)| bytes(proxy));
-    thread::sleep(Duration::from_secs(seconds as u64));
-    for ((interval, proxy, _), before) in relays.iter().zip(before) {
-        let after = bytes(proxy);
-        let gigabytes =
-            [0, 1].map(|it| (after[it] - before[it]) as f64 / seconds as f64 * MONTH_SECONDS / 1e9);
-        table.row(interval, &gigabytes.map(number));
-    }
-    table
-}
-
-/// Returns the CPU time of the whole server and that of the relay, after the relay has warmed up.
-fn percent_of_core(world: &World, relay: Option<&Proc>, seconds: usize) -> [f64; 2] {
-    thread::sleep(WARM_UP);
-    let used = || [server_cpu_seconds(world.postgres), relay.map_or(0.0, cpu_seconds)];
-    let before = used();
-    thread::sleep(Duration::from_secs(seconds as u64));
-    let after = used();
-    [0, 1].map(|it| (after[it] - before[it]).max(0.0) * 100.0 / seconds as f64)
 }

@@ -28,6 +28,7 @@ mod backlog;
 mod blocked;
 mod database;
 mod day;
+mod footprint;
 mod indexes;
 mod latency;
 mod order;
@@ -54,13 +55,14 @@ use world::World;
 type Measure = fn(&World) -> Vec<Table>;
 
 /// Name, heading and code. The manual links to the headings.
-const GROUPS: [(&str, &str, Measure); 20] = [
+const GROUPS: [(&str, &str, Measure); 21] = [
     ("versus", "Beside a hand-written loop", versus::measure),
     ("size", "Memory and size", size::measure),
     ("latency", "Latency", latency::measure),
     ("stages", "Both stages together", stages::measure),
     ("database", "Load on the database", database::measure),
-    ("day", "An ordinary day", day::measure),
+    ("footprint", "An ordinary day", footprint::measure),
+    ("day", "Warm polls, without logins, metrics or retention", day::measure),
     ("scheduled", "Events that are not due", scheduled::measure),
     ("alerts", "The command alerts", alerts::measure),
     ("writers", "Cost to writers", writers::measure),

@@ -45,11 +45,7 @@ pub fn memory_mib(program: &Proc, field: &str) -> Option<f64> {
     Some(line.split_whitespace().next()?.parse::<f64>().ok()? / 1024.0)
 }
 
-pub fn cpu_seconds(program: &Proc) -> f64 {
-    stat(program.id()).unwrap().own
-}
-
-/// Returns the CPU time of the server process of one session, or zero if that has just ended. The scheduler counts
+/// Returns the CPU time of one of the server's processes, or zero if that has just ended. The scheduler counts
 /// nanoseconds, whereas an idle session would hardly reach one tick.
 pub fn backend_cpu_seconds(backend: u32) -> f64 {
     let Ok(schedstat) = fs::read_to_string(format!("/proc/{backend}/schedstat")) else { return 0.0 };
@@ -60,25 +56,31 @@ pub fn backend_cpu_seconds(backend: u32) -> f64 {
 pub fn server_cpu_seconds(server: &Postgres) -> f64 {
     let lock = fs::read_to_string(server.folder().join("data/postmaster.pid")).unwrap();
     let postmaster: u32 = lock.lines().next().unwrap().trim().parse().unwrap();
-    let Stat { own, ended_children, .. } = stat(postmaster).unwrap();
-    let all =
-        fs::read_dir("/proc").unwrap().filter_map(|it| stat(it.ok()?.file_name().to_str()?.parse().ok()?));
-    own + ended_children + all.filter(|it| it.parent == postmaster).map(|it| it.own).sum::<f64>()
+    let ended = || stat(postmaster).unwrap().ended_children;
+    loop {
+        let ended_before = ended();
+        let all = fs::read_dir("/proc").unwrap().filter_map(|it| it.ok()?.file_name().to_str()?.parse().ok());
+        let children = all.filter(|process| stat(*process).is_some_and(|it| it.parent == postmaster));
+        let running: f64 = children.chain([postmaster]).map(backend_cpu_seconds).sum();
+        // A session that has ended meanwhile may be in neither sum, so the count is then repeated.
+        if ended() == ended_before {
+            return ended_before + running;
+        }
+    }
 }
 
 /// CPU times are in seconds.
 struct Stat {
     parent: u32,
-    own: f64,
     ended_children: f64,
 }
 
 fn stat(process: u32) -> Option<Stat> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The second field is the name in parentheses and may hold spaces. The parent is the 4th, and the times are the 14th
-    // to the 17th.
+    // The second field is the name in parentheses and may hold spaces. The parent is the 4th, and the times of ended
+    // children are the 16th and the 17th.
     let fields: Vec<&str> = stat.rsplit(')').next()?.split_whitespace().collect();
     let seconds = |at: usize| fields[at].parse::<f64>().unwrap() / TICKS_PER_SECOND;
     let parent = fields.get(1)?.parse().ok()?;
-    Some(Stat { parent, own: seconds(11) + seconds(12), ended_children: seconds(13) + seconds(14) })
+    Some(Stat { parent, ended_children: seconds(13) + seconds(14) })
 }
