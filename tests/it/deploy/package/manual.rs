@@ -22,6 +22,7 @@ pub(super) fn verify(share: &Path) {
     for name in SETTINGS.iter().map(|it| it.name).chain(ROUTE_KEYS.iter().map(|it| it.name)) {
         assert!(settings.contains(&format!(".TP\n\\fB{name}\\fR")), "{name}");
     }
+    assert!(settings.contains("\n.nf\n[Service]\n"), "a block of code is not kept as it is: {settings}");
     let read = |path: &str| fs::read_to_string(share.join(path)).unwrap();
     let (zsh, fish) =
         (read("zsh/vendor-completions/_outboxd"), read("fish/vendor_completions.d/outboxd.fish"));
