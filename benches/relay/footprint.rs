@@ -18,14 +18,14 @@ use crate::versus::{PLAIN_SOURCE, PLAIN_TABLE, install_loop};
 use crate::world::{Events, PAYLOAD_BYTES, QUEUE, World, binary, payload, write_file};
 
 /// The warm-up outlasts a relay's first sessions, so that the cost of its start is not scaled to a day.
-const WARM_UP_SECONDS: usize = 40;
+const WARM_UP_SECONDS: usize = 70;
 const MEASURED_SECONDS: usize = 300;
 const SECONDS_PER_EVENT: usize = 5;
 const SECONDS_PER_DAY: f64 = 86_400.0;
 const HISTORY_EVENTS: usize = 100_000;
 
-/// A floor is a goal times this factor. The measured time holds only about ten sessions in a row, and ten polls at the
-/// defaults, so one more of them can add a tenth.
+/// A floor is a goal times this factor. The measured time holds only a few sessions and checks of the table, so it matters
+/// whether one more of them falls into it.
 const ROOM_FOR_NOISE: f64 = 1.15;
 
 const OUTBOX: &str = "event_outbox";
@@ -153,7 +153,8 @@ fn new_table() -> Table {
         &format!(
             "What `run` and [the loop](relay/versus/steady.js) cost PostgreSQL in a day, scaled from {} s beside {} published events.\n\
              This includes logins, checks of the table, metrics and retention. Both poll every 30 s at the defaults. The other rows\n\
-             have [the recommended configuration](../docs/deploy.md#checklist-for-production): a poll a second, metrics and retention.",
+             have [the recommended configuration](../docs/deploy.md#checklist-for-production): a poll a second, metrics and retention.\n\
+             The purge finds no event that is old enough, and vacuum is not counted. The loop has neither metrics nor retention.",
             scaled(MEASURED_SECONDS),
             count(scaled(HISTORY_EVENTS))
         ),

@@ -24,7 +24,7 @@ const EMPTY_SCAN_THROTTLE: Throttle = Throttle::new(500, PAUSE);
 
 /// After a scan that deleted nothing, the pause is also at least `retention` divided by this number. Each scan reads
 /// thousands of rows, which is not worth repeating every minute for events that are kept for weeks.
-const EMPTY_SCANS_PER_RETENTION: u32 = 5000;
+const EMPTY_SCANS_PER_RETENTION: u32 = 10_000;
 
 /// The longest pause between two scans of the table.
 const PAUSE_MAX: Duration = Duration::from_secs(3600);
@@ -150,7 +150,7 @@ mod tests {
         retention.record(Ok(Changes { changed: 2, ..Changes::default() }), DAY, now);
         assert_eq!((retention.after, retention.purged, retention.paused_until), (None, 0, Some(now + PAUSE)));
         for (changed, took, days, pause) in
-            [(0, 1, 1, 500), (1, 1, 1, 60), (0, 60, 1, 3600), (0, 0, 1, 60), (0, 0, 25, 432), (1, 0, 25, 60)]
+            [(0, 1, 1, 500), (1, 1, 1, 60), (0, 60, 1, 3600), (0, 0, 1, 60), (0, 0, 25, 216), (1, 0, 25, 60)]
         {
             retention.took += Duration::from_secs(took);
             retention.record(Ok(Changes { changed, ..Changes::default() }), days * DAY, now);
