@@ -2,7 +2,7 @@
 -- Each paragraph is one round trip. This file is for reading; `make poll-sql` writes it.
 --
 -- Most kinds of plan are switched off, so that each query reads its own partial index even with outdated statistics.
--- An UPDATE is explained to test the privilege and take the table lock of the settle now, which avoids a deadlock with DDL.
+-- An UPDATE is explained to test the privilege and to take the later update's table lock early, or DDL could deadlock.
 --
 -- The server gets numbered parameters. Here they have their names from sql/, and times are in seconds:
 --   $min_age, $max_age, $max_failures, $payload_max   the settings with these names
@@ -14,29 +14,32 @@
 --   $ids                                              the rows whose events the broker has confirmed
 --
 -- On a direct connection, the relay prepares the statements that it repeats. From PostgreSQL 17 on, a claim also sets
--- transaction_timeout to 0. Left out are the checks of a new session, the write probe, and the statements that keep a
--- long claim open.
+-- transaction_timeout to 0. Left out are the checks of a new session and of the table, an UPDATE that a new relay tries and
+-- rolls back, and the statements that keep a long claim open. So are metrics, retention and sources.
 
 
 -- ==== If the last poll found no unfinished event, a poll asks whether there is one now. If not, it ends.
+-- The server runs the statements of one message as one transaction.
 
 set local statement_timeout = '2s';
 set local enable_sort = off;
-select id from "event_outbox" where status in ('WAITING', 'FAILED') order by id limit 1;
+select true as found from "event_outbox" where status in ('WAITING', 'FAILED') order by id limit 1;
 
 
 -- ==== The first such poll of each session also tests that the relay could write.
+-- With partitions, the setting time_zone, or SERIALIZABLE as the default, each such poll has the first three lines.
 
 set transaction isolation level read committed read write;
 set local jit = off;
+set local time zone default;
 set local statement_timeout = '2s';
 set local enable_sort = off;
 explain (costs off) update "event_outbox" set status = status where false;
-select id from "event_outbox" where status in ('WAITING', 'FAILED') order by id limit 1;
+select true as found from "event_outbox" where status in ('WAITING', 'FAILED') order by id limit 1;
 
 
--- ==== Every other poll begins a claim. If it already knows that it has to search, it leaves out the list of ids,
--- and may ask in its place whether many events are scheduled.
+-- ==== A poll that expects or has found an event begins a claim. If it already knows that it has to search,
+-- it leaves out the list of ids, and may ask in its place whether many events are scheduled.
 
 begin isolation level read committed read write;
 set local statement_timeout = '15s';
@@ -63,7 +66,7 @@ order by id
 limit 64;
 
 
--- ==== A claim that finds nothing to lock ends here.
+-- ==== A claim that finds nothing to lock ends here. It has changed no event, so it need not wait for the disk.
 
 set local synchronous_commit = off;
 commit;
@@ -145,11 +148,12 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.037410127', $min_age = '0', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.022309069', $min_age = '0', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
--- One scheduled, blocked or young event is enough for that. Either claim then checks the order of any keys.
+-- One scheduled, blocked or young event is enough for that.
+-- With or without a search, a claim that has locked events with ordering keys then checks their order.
 
 with span as materialized (
     select id, key, state, state not in ('backing_off', 'scheduled', 'young', 'tried') and not (is_paused and state = 'due') as is_due
@@ -332,7 +336,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.020432497', $min_age = '0', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.018200729', $min_age = '0', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,
@@ -351,7 +355,7 @@ cross join lateral (
 -- For example: $keys = '{order-1,order-2,order-0}', $locked = '{22,21,21}', $confirmed = '{}'
 
 
--- ==== After the broker's confirms, the settle ends either claim.
+-- ==== After the broker's confirms, the relay marks the events and commits.
 
 update "event_outbox" as outbox
 set status = 'PUBLISHED',
@@ -369,6 +373,6 @@ where outbox.id = any($ids) and (status in ('WAITING', 'FAILED')) is true
     )
 )
 returning coalesce(status = 'PUBLISHED', false);
--- For example: $ids = '{4,3,5}'
+-- For example: $ids = '{3,4,5}'
 
 commit;

@@ -4,19 +4,19 @@
 -- an error. So SET LOCAL leaves nothing on a pooler's session, and the session is never idle in a transaction.
 
 -- name: settings
--- Limits the wait, also for a lock, and keeps `first_id` on its index (see indexes.sql). Every other kind of scan would
--- need a sort. The timeout can be short, because it only makes the poll go on with a claim.
+-- Limits the wait, also for a lock. The timeout can be short, because after a timeout the poll goes on with a claim.
+-- Disabling sorts keeps `has_unfinished` on its index (see indexes.sql), because any other scan would need a sort.
 set local statement_timeout = '2s';
 set local enable_sort = off
 
 -- name: guards
--- Runs before `settings` in the few polls that need it (see claim/idle.rs).
--- READ WRITE fails on a standby. A SERIALIZABLE read would take predicate locks, which can fail the application's
--- transactions. If no index returns the order, the disabled sort has such a high cost that the server would compile it.
+-- Runs before `settings` in the first idle poll of a session, and in every one of an unusual session (`IdlePolls::new`).
+-- READ WRITE makes the poll fail on a standby.
 set transaction isolation level read committed read write;
-set local jit = off
+set local jit = off;
+set local time zone {time_zone}
 
--- name: first_id
+-- name: has_unfinished
 -- Returns a row if any event is unfinished, whether or not it is due.
 -- Index: the partial index on the ids of unfinished rows. Locks: none.
-select id from {table} where status in ('WAITING', 'FAILED') order by id limit 1
+select true as found from {table} where status in ('WAITING', 'FAILED') order by id limit 1

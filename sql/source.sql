@@ -182,7 +182,8 @@ set local enable_mergejoin = off
 
 -- name: tables
 -- Returns a row for each schema that matches $schema, and says whether the schema has a table named $name.
--- Locks: none, so a poll sends this statement without a transaction block and its settings.
+-- Reads the catalog only, so a poll sends this statement without a transaction block and its settings. If the catalog itself
+-- is locked, the wait is bounded only by the relay's deadline for a call, as it is during a login.
 -- $schema text: a pattern in which * matches any characters, or null to use the search path
 -- $name text: the table's name without its schema
 select
@@ -211,7 +212,7 @@ select exists (
 )
 
 -- name: releasing_locks
--- Runs {statement}, and releases its locks on a table, the partitions and their indexes. The locks of many tables together
+-- Runs {statement}, and then releases the locks that it has taken. The locks of many tables, partitions and indexes together
 -- could fill the server's lock table, and fail the application's transactions.
 savepoint outboxd_has_pending;
 {statement};

@@ -102,8 +102,8 @@ const NUDGE_PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
 const IDLE_WAKE_UP: Duration = Duration::from_secs(1);
 
 /// The relay checks the table for problems, such as a missing index, once in this many poll intervals, but within the
-/// two limits below. The check is rare because it costs as much as dozens of idle polls. It is no rarer, because nothing
-/// else tells the relay that row security has begun to hide its events.
+/// two limits below. The check is rare because it costs as much as dozens of idle polls. It still has to run about once a
+/// minute, because nothing else tells the relay that row security has begun to hide its events.
 const INSPECT_POLLS: u32 = 50;
 const INSPECT_MIN: Duration = Duration::from_secs(15);
 const INSPECT_MAX: Duration = Duration::from_secs(50);

@@ -4,23 +4,37 @@
 use postgres::Client;
 use postgres::error::Severity;
 
+use crate::config::Database;
 use crate::error::Result;
 use crate::outbox::connect::failure::{failure, outdated};
-use crate::outbox::sql::{self, Statements, Step};
+use crate::outbox::connect::session::DatabaseSession;
+use crate::outbox::sql::{self, Fit, Statements, Step};
 
 use super::queries::WHAT;
 
 /// The facts about one session that decide which statements its idle polls need.
 #[derive(Clone, Copy, Default)]
 pub(in crate::outbox) struct IdlePolls {
-    /// True if the session's transactions are SERIALIZABLE by default.
-    pub(in crate::outbox) is_serializable: bool,
+    /// True if every poll sends `sql::idle::GUARDS`, and not only the first.
+    needs_guards: bool,
     /// True once an idle poll has shown that the session may update the table. Sessions end regularly, so an idle relay
     /// still notices a standby or a lost privilege.
-    pub(in crate::outbox) may_update: bool,
+    may_update: bool,
 }
 
 impl IdlePolls {
+    pub(in crate::outbox) fn new(session: &DatabaseSession, database: &Database, fit: Fit) -> Self {
+        let reasons = [
+            // A SERIALIZABLE read takes predicate locks, which can fail the application's transactions.
+            session.is_serializable,
+            // Without a unique index on id, the plan may need the disabled sort, whose high cost causes JIT compilation.
+            fit.loose_ids,
+            // A row security policy may compare times, and must show the poll the same rows as a claim.
+            database.time_zone.is_some(),
+        ];
+        Self { needs_guards: reasons.contains(&true), may_update: false }
+    }
+
     /// Returns true if no event is unfinished. Returns false if the server fails a statement, so that a claim follows. That
     /// claim has more time, and reports the error if it remains.
     ///
@@ -31,7 +45,7 @@ impl IdlePolls {
             Ok(rows) => {
                 self.may_update = true;
                 // The rows of EXPLAIN have no such column.
-                Ok(rows.iter().all(|row| row.try_get("id").is_err()))
+                Ok(rows.iter().all(|row| row.try_get("found").is_err()))
             }
             Err(error) => match outdated(WHAT, &error, &sql.prepared) {
                 Some(outdated) => Err(outdated),
@@ -43,15 +57,14 @@ impl IdlePolls {
 
     fn steps(self, sql: &Statements) -> Vec<Step> {
         let mut steps = Vec::new();
-        // Only a unique index on id makes sure that some index returns the order of the ids.
-        if !self.may_update || self.is_serializable || sql.fit.loose_ids {
-            steps.push(Step::Text(sql::idle::GUARDS.into()));
+        if !self.may_update || self.needs_guards {
+            steps.push(Step::Text(sql.of(sql::idle::GUARDS)));
         }
         steps.push(Step::Text(sql::idle::SETTINGS.into()));
         if !self.may_update {
             steps.push(Step::Explain(sql.of("{empty_update}")));
         }
-        steps.push(Step::OfEachPoll(sql.of(sql::idle::FIRST_ID)));
+        steps.push(Step::OfEachPoll(sql.of(sql::idle::HAS_UNFINISHED)));
         steps
     }
 }

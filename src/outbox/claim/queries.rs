@@ -154,7 +154,7 @@ pub(super) struct PostgresQueries<'a> {
 impl ClaimQueries for PostgresQueries<'_> {
     fn is_idle(&mut self) -> Result<(bool, Duration)> {
         let began = Instant::now();
-        // Only a claim ends a transaction that was opened in advance.
+        // If a transaction was opened in advance, the question is skipped, because only a claim ends that transaction.
         let is_idle = self.begun.is_none() && self.idle_polls.is_idle(self.client, self.statements)?;
         Ok((is_idle, began.elapsed().saturating_sub(self.round_trip)))
     }

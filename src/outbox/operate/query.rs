@@ -94,8 +94,8 @@ impl Query {
     }
 }
 
-/// Runs a statement that reads no table and returns one row. It waits for no table's lock and has only one plan, so it is
-/// sent without the dozen statements that surround a [`Query`].
+/// Runs a statement that reads no table and returns one row. It waits for no migration and has only one plan, so it is
+/// sent without the dozen settings of a [`Query`]. The session's deadline for a call still bounds the wait.
 pub(super) fn read_fact(
     outbox: &mut Outbox,
     what: &'static str,

@@ -9,7 +9,7 @@ use crate::harness::{Pooler, wait_until};
 use crate::world::{DEADLINE, temp_path};
 
 const SETTINGS: &str = "set local statement_timeout = '2s';\nset local enable_sort = off;\n";
-const GUARDS: &str = "set transaction isolation level read committed read write;\nset local jit = off;\n";
+const GUARDS: &str = "set transaction isolation level read committed read write;\nset local jit = off;\nset local time zone default;\n";
 const SOURCE: &str =
     "[[source]]\ntable = 'app'\npending = 'not sent'\ndone = 'sent = true'\npayload = 'id'\n";
 
@@ -44,7 +44,7 @@ fn an_idle_poll_leaves_nothing_on_a_poolers_session_and_causes_no_warning() {
     let pooler = Pooler::to(day.server.port(), &["default_pool_size = 1"]);
     day.world.database.url = pooler.url(&day.world.database.name);
     let _relay = day.start();
-    let poll = format!("{SETTINGS}select id from");
+    let poll = format!("{SETTINGS}select true as found");
     wait_for_round_trips(&day, &[&poll, &poll, &poll]);
     let sql = "select current_setting('statement_timeout') || ' ' || current_setting('enable_sort')";
     let rows = day.world.database.connect().query_typed(sql, &[]).unwrap();
@@ -64,6 +64,17 @@ fn each_idle_poll_overrides_a_serializable_default_and_avoids_jit_where_it_may_s
         wait_for_round_trips(&day, &[&format!("{GUARDS}{SETTINGS}execute ")]);
         assert!(!round_trips(&day).iter().any(|text| text.starts_with(SETTINGS)), "{set_up}");
     }
+}
+
+#[test]
+fn each_idle_poll_has_the_configured_time_zone() {
+    let day = Day::new();
+    day.world.configure("time_zone = 'Asia/Tokyo'");
+    let _relay = day.start();
+    wait_for_round_trips(
+        &day,
+        &[&format!("{}{SETTINGS}execute ", GUARDS.replace("default", "'Asia/Tokyo'"))],
+    );
 }
 
 #[test]
@@ -88,7 +99,7 @@ fn the_first_idle_poll_of_a_session_finds_a_standby() {
     *url = url.replace(&format!(":{port}/"), &format!(":{port},127.0.0.1:{}/", standby.port()));
     *url += "?target_session_attrs=any";
     let mut relay = day.start();
-    wait_for_round_trips(&day, &[SETTINGS]);
+    wait_for_round_trips(&day, &[&format!("{GUARDS}{SETTINGS}explain")]);
     day.server.kill();
     relay.wait_for_line("the server takes no writes", DEADLINE);
 }
@@ -106,7 +117,8 @@ fn an_idle_poll_that_times_out_is_followed_by_a_claim_and_is_no_outage() {
     );
     let relay = day.start();
     wait_until("an idle poll meets an event", DEADLINE, || {
-        day.idle();
+        day.begin_count();
+        wait_for_round_trips(&day, &[SETTINGS]);
         day.publish(&relay, "null");
         (day.count("statement timeout") > 0).then_some(())
     });
@@ -142,7 +154,8 @@ fn an_idle_poll_of_a_source_has_one_transaction_block_and_a_moved_row_is_claimed
     }
 
     wait_until("a claim directly follows a move", DEADLINE, || {
-        day.idle();
+        day.begin_count();
+        wait_for_round_trips(&day, &[SETTINGS]);
         let published = day.world.published();
         day.world.sql("insert into app default values");
         day.world.wait_for_published_by(&relay, published + 1);
@@ -155,9 +168,14 @@ fn an_idle_poll_of_a_source_has_one_transaction_block_and_a_moved_row_is_claimed
 #[test]
 fn the_metrics_read_the_backlog_only_if_an_event_is_unfinished_or_dead() {
     let of_backlog = ["with oldest as materialized", "refused as materialized", "as strays"];
-    for (status, is_read) in [("SKIPPED", false), ("DEAD", true)] {
+    for (status, is_read) in [("SKIPPED", false), ("WAITING", true), ("DEAD", true)] {
         let mut day = Day::new();
-        day.world.insert_with(&day.queue, "{}", "status", &format!("'{status}'"));
+        day.world.insert_with(
+            &day.queue,
+            "{}",
+            "status, available_at",
+            &format!("'{status}', now() + interval '1 day'"),
+        );
         let path = temp_path();
         day.begin_count();
         let _relay = day.world.start(&["--metrics-file", path.to_str().unwrap()]);

@@ -63,9 +63,9 @@ impl Day {
     /// Begins a new count, and waits for [`POLLS`] further polls.
     pub fn idle(&mut self) {
         self.begin_count();
-        wait_until("the relay polls", DEADLINE, || {
-            (self.count(BEGIN) + self.count(IDLE) >= POLLS).then_some(())
-        });
+        // The log repeats the text of a prepared statement's message as a detail, which must not count as another poll.
+        let polls = || self.count(BEGIN) + self.count(&format!("statement: {IDLE}"));
+        wait_until("the relay polls", DEADLINE, || (polls() >= POLLS).then_some(()));
     }
 
     /// Ends the sessions of a relay's role, which would otherwise last for 30 seconds.

@@ -15,7 +15,7 @@ const HEAD: &str = "\
 -- Each paragraph is one round trip. This file is for reading; `make poll-sql` writes it.
 --
 -- Most kinds of plan are switched off, so that each query reads its own partial index even with outdated statistics.
--- An UPDATE is explained to test the privilege and take the table lock of the settle now, which avoids a deadlock with DDL.
+-- An UPDATE is explained to test the privilege and to take the later update's table lock early, or DDL could deadlock.
 --
 -- The server gets numbered parameters. Here they have their names from sql/, and times are in seconds:
 --   $min_age, $max_age, $max_failures, $payload_max   the settings with these names
@@ -27,8 +27,8 @@ const HEAD: &str = "\
 --   $ids                                              the rows whose events the broker has confirmed
 --
 -- On a direct connection, the relay prepares the statements that it repeats. From PostgreSQL 17 on, a claim also sets
--- transaction_timeout to 0. Left out are the checks of a new session, the write probe, and the statements that keep a
--- long claim open.
+-- transaction_timeout to 0. Left out are the checks of a new session and of the table, an UPDATE that a new relay tries and
+-- rolls back, and the statements that keep a long claim open. So are metrics, retention and sources.
 ";
 
 /// A line with the values of a statement's parameters begins with this text. Such lines differ from run to run.
@@ -78,23 +78,32 @@ fn the_manual_has_the_statements_that_a_poll_sends() {
     let mut sent = HEAD.to_owned();
     for (title, statements) in [
         (
-            "If the last poll found no unfinished event, a poll asks whether there is one now. If not, it ends.",
+            "If the last poll found no unfinished event, a poll asks whether there is one now. If not, it ends.\n\
+             -- The server runs the statements of one message as one transaction.",
             idle,
         ),
-        ("The first such poll of each session also tests that the relay could write.", first_idle),
         (
-            "Every other poll begins a claim. If it already knows that it has to search, it leaves out the list of ids,\n\
-             -- and may ask in its place whether many events are scheduled.",
+            "The first such poll of each session also tests that the relay could write.\n\
+             -- With partitions, the setting time_zone, or SERIALIZABLE as the default, each such poll has the first three lines.",
+            first_idle,
+        ),
+        (
+            "A poll that expects or has found an event begins a claim. If it already knows that it has to search,\n\
+             -- it leaves out the list of ids, and may ask in its place whether many events are scheduled.",
             vec![beginning],
         ),
-        ("A claim that finds nothing to lock ends here.", empty),
+        (
+            "A claim that finds nothing to lock ends here. It has changed no event, so it need not wait for the disk.",
+            empty,
+        ),
         ("After a short list of ids, the claim locks the due events among them.", few),
         (
             "The claim searches instead after a long or slow list, or if the last poll has left an event in the table.\n\
-             -- One scheduled, blocked or young event is enough for that. Either claim then checks the order of any keys.",
+             -- One scheduled, blocked or young event is enough for that.\n\
+             -- With or without a search, a claim that has locked events with ordering keys then checks their order.",
             many,
         ),
-        ("After the broker's confirms, the settle ends either claim.", settle),
+        ("After the broker's confirms, the relay marks the events and commits.", settle),
     ] {
         let statements = Vec::from_iter(statements.iter().map(|text| with_names(text)));
         sent += &format!("\n\n-- ==== {title}\n\n{}\n", statements.join("\n\n"));

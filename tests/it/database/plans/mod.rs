@@ -102,10 +102,10 @@ fn faults_of(case: Case) -> Vec<String> {
     faults
 }
 
-/// The statistics of a backlog outlast it. They promise an idle poll an unfinished row at the start of any scan, but a scan
-/// of the table or of its primary key would now read the whole history.
+/// The statistics of a backlog outlast it. So the planner expects that a scan of the table or of its primary key soon meets
+/// an unfinished row, although that scan would now read the whole history.
 fn faults_after_the_backlog(database: &Database, forms: &[Form]) -> Vec<String> {
-    let form = forms.iter().find(|form| form.name == "idle::first_id").unwrap();
+    let form = forms.iter().find(|form| form.name == "idle::has_unfinished").unwrap();
     let fault = |when: &str| {
         let work = Session::open(database).work(form, Planning::ForEachCall);
         index_fault(form, &work.scans).map(|fault| format!("{form}, {when}, {fault}"))
