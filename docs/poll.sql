@@ -27,7 +27,8 @@ select true as found from "event_outbox" where status in ('WAITING', 'FAILED') o
 
 
 -- ==== The first such poll of each session also tests that the relay could write.
--- With partitions, the setting time_zone, or SERIALIZABLE as the default, each such poll has the first three lines.
+-- Without a primary key on id alone, with the setting time_zone, or with SERIALIZABLE as the default,
+-- each such poll has the first three lines.
 
 set transaction isolation level read committed read write;
 set local jit = off;

@@ -238,8 +238,8 @@ impl Walk {
 
     /// Begins a pass at the first row. That pass finds all that the other searches would.
     fn begin_whole_pass(&mut self) {
-        // An application may call for a thorough drain right after its commit. Events are also likely if rows have just
-        // been moved from a source.
+        // Events are likely in a thorough drain, which an application may call right after its commit. They are also
+        // likely after rows were moved from a source.
         if self.is_thorough || self.unsettled.get() > 0 {
             self.expect_events();
         }

@@ -84,7 +84,8 @@ fn the_manual_has_the_statements_that_a_poll_sends() {
         ),
         (
             "The first such poll of each session also tests that the relay could write.\n\
-             -- With partitions, the setting time_zone, or SERIALIZABLE as the default, each such poll has the first three lines.",
+             -- Without a primary key on id alone, with the setting time_zone, or with SERIALIZABLE as the default,\n\
+             -- each such poll has the first three lines.",
             first_idle,
         ),
         (
