@@ -99,12 +99,14 @@ fn notes(page: &mut Roff, name: &str) -> io::Result<()> {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("packaging/man/{name}.md"));
     let text = fs::read_to_string(&path)
         .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
+    // A hyphenated command or name could not be pasted. The register keeps the macros from turning hyphenation on again.
+    page.control("nr", ["HY", "0"]).control("nh", []);
     let mut lines = text.lines().skip_while(|line| !line.starts_with("## "));
     while let Some(line) = lines.next() {
         if let Some(heading) = line.strip_prefix("## ") {
             page.control("SH", [heading.to_uppercase().as_str()]);
         } else if line.starts_with("```") {
-            // A command that was hyphenated or wrapped could not be pasted.
+            // A command that was wrapped could not be pasted.
             page.control("nf", []);
             for code in lines.by_ref().take_while(|line| *line != "```") {
                 page.text([roman(code)]);

@@ -33,7 +33,8 @@ pub(super) fn verify(share: &Path) {
         let (page, bash) = (man(&format!("man1/outboxd-{command}.1")), completed(share, &[command, "--"]));
         let notes = fs::read_to_string(format!("packaging/man/outboxd-{command}.md")).unwrap();
         let heading = notes.lines().find_map(|line| line.strip_prefix("## ")).unwrap();
-        assert!(page.contains(&heading.to_uppercase()), "{heading} in {page}");
+        let (_, unhyphenated) = page.split_once("\n.nh\n").expect("hyphenation is turned off");
+        assert!(unhyphenated.contains(&heading.to_uppercase()), "{heading} in {page}");
         let help = succeeds(Command::new(OUTBOXD).args([command, "--help"]));
         for flag in help.lines().filter_map(|it| it.strip_prefix("      --")?.split([' ', '[']).next()) {
             for (text, prefix) in [(&page, "--"), (&bash, "--"), (&zsh, "--"), (&fish, "-l ")] {
