@@ -27,8 +27,8 @@ select true as found from "event_outbox" where status in ('WAITING', 'FAILED') o
 
 
 -- ==== The first such poll of each session also tests that the relay could write.
--- Without a primary key on id alone, with the setting time_zone, or with SERIALIZABLE as the default,
--- each such poll has the first three lines.
+-- Each such poll has the first three lines if the table allows duplicate or null ids, if time_zone is set,
+-- or if SERIALIZABLE is the default.
 
 set transaction isolation level read committed read write;
 set local jit = off;

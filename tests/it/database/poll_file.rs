@@ -84,8 +84,8 @@ fn the_manual_has_the_statements_that_a_poll_sends() {
         ),
         (
             "The first such poll of each session also tests that the relay could write.\n\
-             -- Without a primary key on id alone, with the setting time_zone, or with SERIALIZABLE as the default,\n\
-             -- each such poll has the first three lines.",
+             -- Each such poll has the first three lines if the table allows duplicate or null ids, if time_zone is set,\n\
+             -- or if SERIALIZABLE is the default.",
             first_idle,
         ),
         (
