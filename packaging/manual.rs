@@ -101,6 +101,8 @@ fn notes(page: &mut Roff, name: &str) -> io::Result<()> {
         .map_err(|error| io::Error::other(format!("{}: {error}", path.display())))?;
     // A hyphenated command or name could not be pasted. The register keeps the macros from turning hyphenation on again.
     page.control("nr", ["HY", "0"]).control("nh", []);
+    // Without hyphenation, justified lines would have wide gaps.
+    page.control("ds", ["AD", "l"]).control("ad", ["l"]);
     let mut lines = text.lines().skip_while(|line| !line.starts_with("## "));
     while let Some(line) = lines.next() {
         if let Some(heading) = line.strip_prefix("## ") {
