@@ -6,7 +6,7 @@
 use super::column::{Coverage, FIRST_REAL_TIME, MARKS, SourceColumn, WORDS, joined};
 use super::line::Line;
 use super::roles::{EVENT_ID, EVENT_ID_KINDS, Roles, is_state};
-use super::{content, due, order, progress};
+use super::{content, due, order, progress, status};
 
 /// A column with one of these names says where a row is sent, but the name does not show whether the value is an
 /// exchange or a routing key.
@@ -88,8 +88,8 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         pending = due::waiting_for(pending, due);
     }
     // A flag or an enum with another name is probably no mark, unless one of its values means that a row was sent.
-    let has_no_mark =
-        !progress::states_that_may_mark(roles).into_iter().any(is_state) && !progress::may_keep_rows(&done);
+    let is_mark = |it: &SourceColumn| is_state(it) || status::can_mean_sent(it);
+    let has_no_mark = !progress::states_that_may_mark(roles).into_iter().any(is_mark);
     let mut lines = vec![pending, done, content::event_type(roles), content::payload(roles)];
     lines.extend(optional.into_iter().filter_map(unless_null));
 

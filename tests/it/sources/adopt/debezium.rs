@@ -28,7 +28,12 @@ fn adopt_names_the_slots_and_publications_only_for_a_table_without_a_mark() {
         create table parted (type text, payload text) partition by list (type);
         create table part partition of parted default;
         create table marked (type text, payload text, sent_at timestamptz);
-        create table with_status (type text, payload text, status text)",
+        create table with_status (type text, payload text, status text);
+        create type delivery as enum ('NEW', 'SENT');
+        create table with_delivery as select 't' as type, 'x' as payload, 'NEW'::delivery as delivery;
+        create type change as enum ('CREATED', 'UPDATED');
+        create table with_change as select 't' as type, 'x' as payload, unnest(enum_range(null::change)) as op;
+        create table with_flag as select 't' as type, 'x' as payload, unnest(array[true, false]) as tombstone",
     );
     server
         .database()
@@ -48,7 +53,10 @@ fn adopt_names_the_slots_and_publications_only_for_a_table_without_a_mark() {
     for text in [&output.stdout, &output.stderr] {
         says(text, &[WARNING, "slot connector or the publication everything;", "Replace Debezium"]);
     }
-    for table in ["marked", "with_status"] {
+    for table in ["with_change", "with_flag"] {
+        says(&told(&world, table), &[WARNING]);
+    }
+    for table in ["marked", "with_status", "with_delivery"] {
         assert!(!told(&world, table).contains(WARNING), "{table}");
     }
 }
