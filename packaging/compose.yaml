@@ -32,7 +32,7 @@ services:
     #volumes: ["./outboxd-config:/etc/outboxd:ro"]
     # The relay waits for its servers by itself. If they are in your file, depend on them, so that it stops before them.
     depends_on: { init: { condition: service_completed_successfully } } # only here
-    # The status page and the metrics have no password. To publish them for two replicas, write 9790-9791:9790.
+    # The status page and the metrics have no password. For two replicas, write 127.0.0.1:9790-9791:9790.
     ports: ["127.0.0.1:9790:9790"] # only here
     # The relay is healthy while it can publish. `docker inspect` shows why it cannot.
     healthcheck:
