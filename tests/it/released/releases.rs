@@ -16,7 +16,7 @@ pub struct Release {
 }
 
 /// The newest release comes last, and `make semver` takes its commit as the baseline.
-pub const RELEASES: [Release; 12] = [
+pub const RELEASES: [Release; 13] = [
     Release {
         commit: "b8339dc",
         version: "0.1.0",
@@ -86,6 +86,12 @@ pub const RELEASES: [Release; 12] = [
     Release {
         commit: "b84153d7",
         version: "0.1.11",
+        surface: "b84153d7/surface.json",
+        table: "bc84988/table-v3.sql",
+    },
+    Release {
+        commit: "40c5fb3f",
+        version: "0.1.12",
         surface: "b84153d7/surface.json",
         table: "bc84988/table-v3.sql",
     },
