@@ -49,7 +49,7 @@ compat: ## run the tests of what was released, also with the earlier relays; nee
 	$(CARGO) test --locked --test compat -- --skip harness::
 
 # The last release is the last entry of RELEASES.
-BASELINE = $$(sed -n 's/^ *commit: "\(.*\)",$$/\1/p' tests/it/released/releases.rs | tail -n 1)
+BASELINE = $$(sed -n 's/.*commit: "\([^"]*\)".*/\1/p' tests/it/released/releases.rs | tail -n 1)
 
 # Always as a patch release: before 1.0 the tool lets a minor version break anything. Cargo.toml switches some lints off.
 semver: ## compare the public API with that of the last release; needs cargo-semver-checks

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::Value;
 
-use super::releases::{RELEASES, frozen, world};
+use super::releases::{frozen, world};
 use crate::harness::{Output, Proc, wait_until};
 use crate::monitoring::{Response, address, get};
 use crate::world::{DEADLINE, OUTBOXD, World};
@@ -14,14 +14,12 @@ const COMMANDS: [&str; 16] = [
     "audit", "replay", "adopt", "alerts",
 ];
 
-/// Asserts that `found` has every entry that a release had in this `part` of its `surface.json`.
+/// Asserts that `found` has every entry in this `part` of `surface.json`.
 fn holds(part: &str, found: &BTreeSet<String>) {
-    for release in RELEASES {
-        let surface: Value = serde_json::from_str(&frozen(release.surface)).unwrap();
-        let promised: BTreeSet<String> = serde_json::from_value(surface[part].clone()).unwrap();
-        let gone: Vec<_> = promised.difference(found).collect();
-        assert!(promised.len() > 5 && gone.is_empty(), "gone since {}: {gone:#?}", release.commit);
-    }
+    let surface: Value = serde_json::from_str(&frozen("surface.json")).unwrap();
+    let promised: BTreeSet<String> = serde_json::from_value(surface[part].clone()).unwrap();
+    let gone: Vec<_> = promised.difference(found).collect();
+    assert!(promised.len() > 5 && gone.is_empty(), "released, but gone: {gone:#?}");
 }
 
 fn run(arguments: &[&str], environment: &[(&str, &str)]) -> Output {

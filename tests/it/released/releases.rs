@@ -7,94 +7,28 @@ use crate::world::World;
 
 pub const FROZEN: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/released");
 
-/// A release, and its files in `FROZEN`.
+/// A release, and the file of its table in `FROZEN`.
 pub struct Release {
     pub commit: &'static str,
     pub version: &'static str,
-    pub surface: &'static str,
     pub table: &'static str,
 }
 
 /// The newest release comes last, and `make semver` takes its commit as the baseline.
 pub const RELEASES: [Release; 13] = [
-    Release {
-        commit: "b8339dc",
-        version: "0.1.0",
-        surface: "0.1.0/surface.json",
-        table: "0.1.0/table-v1.sql",
-    },
-    Release {
-        commit: "ccd660d",
-        version: "0.1.0",
-        surface: "ccd660d/surface.json",
-        table: "ccd660d/table-v2.sql",
-    },
-    Release {
-        commit: "bc84988",
-        version: "0.1.0",
-        surface: "bc84988/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
-    Release {
-        commit: "0263ad9",
-        version: "0.1.0",
-        surface: "0263ad9/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
-    Release {
-        commit: "a36dda2",
-        version: "0.1.0",
-        surface: "a36dda2/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
-    Release {
-        commit: "b2641053",
-        version: "0.1.5",
-        surface: "b2641053/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
-    Release {
-        commit: "3017d9f1",
-        version: "0.1.6",
-        surface: "b2641053/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
-    Release {
-        commit: "e1ad0d77",
-        version: "0.1.7",
-        surface: "b2641053/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
-    Release {
-        commit: "cb5e2dd0",
-        version: "0.1.8",
-        surface: "b2641053/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
-    Release {
-        commit: "45875126",
-        version: "0.1.9",
-        surface: "b2641053/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
-    Release {
-        commit: "92f9413b",
-        version: "0.1.10",
-        surface: "92f9413b/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
-    Release {
-        commit: "b84153d7",
-        version: "0.1.11",
-        surface: "b84153d7/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
-    Release {
-        commit: "40c5fb3f",
-        version: "0.1.12",
-        surface: "b84153d7/surface.json",
-        table: "bc84988/table-v3.sql",
-    },
+    Release { commit: "b8339dc", version: "0.1.0", table: "0.1.0/table-v1.sql" },
+    Release { commit: "ccd660d", version: "0.1.0", table: "ccd660d/table-v2.sql" },
+    Release { commit: "bc84988", version: "0.1.0", table: "bc84988/table-v3.sql" },
+    Release { commit: "0263ad9", version: "0.1.0", table: "bc84988/table-v3.sql" },
+    Release { commit: "a36dda2", version: "0.1.0", table: "bc84988/table-v3.sql" },
+    Release { commit: "b2641053", version: "0.1.5", table: "bc84988/table-v3.sql" },
+    Release { commit: "3017d9f1", version: "0.1.6", table: "bc84988/table-v3.sql" },
+    Release { commit: "e1ad0d77", version: "0.1.7", table: "bc84988/table-v3.sql" },
+    Release { commit: "cb5e2dd0", version: "0.1.8", table: "bc84988/table-v3.sql" },
+    Release { commit: "45875126", version: "0.1.9", table: "bc84988/table-v3.sql" },
+    Release { commit: "92f9413b", version: "0.1.10", table: "bc84988/table-v3.sql" },
+    Release { commit: "b84153d7", version: "0.1.11", table: "bc84988/table-v3.sql" },
+    Release { commit: "40c5fb3f", version: "0.1.12", table: "bc84988/table-v3.sql" },
 ];
 
 /// Returns the first release of each table format. A release that keeps the format names the file of the one before it.
