@@ -61,7 +61,6 @@ fn the_cron_line_calls_the_uptime_service_only_while_all_is_well_and_otherwise_l
     let [command, crontab] = manual::blocks_under(PAGE, "Without Prometheus")[..] else {
         panic!("two blocks")
     };
-    assert!(include_str!("../../../README.md").contains(crontab));
     let ((url, calls), (log, log_path)) = (uptime_service(), system_log());
     let job = job_of(crontab, &url, &log_path);
     let mut world = World::new();

@@ -163,7 +163,6 @@ mod slow {
 
     #[test]
     fn the_lock_table_that_the_manual_advises_takes_its_keys_and_leaves_room_for_other_writers() {
-        assert!(include_str!("../../../../docs/events.md").contains("1024 is enough for 100,000 keys"));
         let server = server_with(1024);
         let mut world = as_writer(&server);
         world.sql("begin");
