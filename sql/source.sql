@@ -132,10 +132,12 @@ outboxd_read as (
         where number < jsonb_array_length({batch}::jsonb) and bytes < {batch_bytes} and {column}
         offset 0
     ) as outboxd_given
+    -- The ctid is extracted outside the lookup, for the reason that `rows_of` gives.
+    cross join lateral (select split_part(outboxd_row, ' ', 1)::tid as outboxd_ctid offset 0) as outboxd_place
     left join lateral (
         select {source_event}
         from {source}
-        where ctid = split_part(outboxd_row, ' ', 1)::tid and case when {row_version} = outboxd_row then ({pending}) end
+        where ctid = outboxd_ctid and case when {row_version} = outboxd_row then ({pending}) end
         offset 0 {row_lock}
     ) as event on true
 ), outboxd_batch as not materialized (
