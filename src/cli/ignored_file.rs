@@ -14,13 +14,13 @@ const NAME: &str = "outboxd.toml";
 
 /// Returns a warning if an `outboxd.toml` seems to be meant for this command, but is not read. `read` is the path of the
 /// configuration file in use, if there is one.
-pub(super) fn find(read: Option<&Path>) -> Option<Finding> {
-    in_current_folder(read).or_else(|| read.is_none().then(in_etc)?)
+pub(super) fn find(etc: &Path, read: Option<&Path>) -> Option<Finding> {
+    in_current_folder(read).or_else(|| read.is_none().then(|| in_etc(etc))?)
 }
 
 /// A container usually has its URLs in variables, and its file at the package's path.
-fn in_etc() -> Option<Finding> {
-    let file = Some(Service::Main.file()).filter(|it| it.is_file())?;
+fn in_etc(etc: &Path) -> Option<Finding> {
+    let file = Some(Service::Main.file(etc)).filter(|it| it.is_file())?;
     let file = file.display();
     let text = format!("{file} is not read, so its settings, routes and sources do not apply");
     let remedy =

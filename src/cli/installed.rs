@@ -7,11 +7,14 @@ use crate::config::url::may_be_secret;
 use crate::config::{Problem, read_text};
 use crate::shell;
 
-/// The folder of the configuration files.
-const FOLDER: &str = "/etc/outboxd";
+/// The folder that holds all of these settings. Functions take it as `etc`, so that a unit test can give them its own.
+pub(super) const ETC: &str = "/etc";
 
-/// The folder from which the systemd units load their credentials.
-pub(super) const STORE: &str = "/etc/credstore";
+/// The folder of the configuration files, within [`ETC`].
+const FOLDER: &str = "outboxd";
+
+/// The folder from which the systemd units load their credentials, within [`ETC`].
+pub(super) const STORE: &str = "credstore";
 
 /// The limit in bytes for reading a unit's `EnvironmentFile` or one of its drop-in files.
 pub(super) const UNIT_FILE_MAX: u64 = 64 * 1024;
@@ -26,10 +29,10 @@ pub(super) enum Service {
 
 impl Service {
     /// Returns the service whose configuration is `file`, which may be a relative path.
-    pub(super) fn of_file(file: &Path) -> Option<Self> {
+    pub(super) fn of_file(etc: &Path, file: &Path) -> Option<Self> {
         // Only the folder is resolved. If the file is a link, its own name still says which service reads it.
         let folder = std::path::absolute(file).ok()?.parent()?.canonicalize().ok()?;
-        if folder != Path::new(FOLDER).canonicalize().ok()? {
+        if folder != etc.join(FOLDER).canonicalize().ok()? {
             return None;
         }
         Some(match file.file_name()?.to_str()?.strip_suffix(".toml")? {
@@ -53,39 +56,40 @@ impl Service {
     }
 
     /// Returns the path of the configuration file.
-    pub(super) fn file(&self) -> PathBuf {
+    pub(super) fn file(&self, etc: &Path) -> PathBuf {
         match self {
-            Self::Main => format!("{FOLDER}/outboxd.toml").into(),
-            Self::Instance(name) => format!("{FOLDER}/{name}.toml").into(),
+            Self::Main => etc.join(format!("{FOLDER}/outboxd.toml")),
+            Self::Instance(name) => etc.join(format!("{FOLDER}/{name}.toml")),
         }
     }
 
     /// Returns the files that may hold the URL of this `setting`. The first one that can be read counts.
-    pub(super) fn url_files(&self, setting: &str) -> Vec<PathBuf> {
+    pub(super) fn url_files(&self, etc: &Path, setting: &str) -> Vec<PathBuf> {
         match self {
             // The second file is that of the cron recipe, which knows no instances.
             Self::Main => {
-                vec![format!("{STORE}/outboxd.{setting}").into(), format!("{FOLDER}/{setting}").into()]
+                vec![etc.join(format!("{STORE}/outboxd.{setting}")), etc.join(format!("{FOLDER}/{setting}"))]
             }
-            Self::Instance(name) => vec![format!("{STORE}/outboxd.{name}.{setting}").into()],
+            Self::Instance(name) => vec![etc.join(format!("{STORE}/outboxd.{name}.{setting}"))],
         }
     }
 
     /// Warns if the units' `EnvironmentFile` sets variables for which `is_lacking` is true. This command does not get those
     /// variables, so it may use a different table or server than the service does.
-    pub(super) fn warn_of_variables(&self, is_lacking: impl Fn(&str) -> bool) {
+    pub(super) fn warn_of_variables(&self, etc: &Path, is_lacking: impl Fn(&str) -> bool) {
         let path = match self {
-            Self::Main => "/etc/default/outboxd".into(),
-            Self::Instance(name) => format!("/etc/default/outboxd-{name}"),
+            Self::Main => etc.join("default/outboxd"),
+            Self::Instance(name) => etc.join(format!("default/outboxd-{name}")),
         };
-        let text = read_text(Path::new(&path), UNIT_FILE_MAX).unwrap_or_default();
+        let text = read_text(&path, UNIT_FILE_MAX).unwrap_or_default();
         let names = text.lines().filter_map(|line| line.split_once('=')).map(|(name, _)| name.trim());
         let names: Vec<_> = names.filter(|name| is_lacking(name)).collect();
         if !names.is_empty() {
             log::warn!(
-                "the service also gets {} from {path}, which this command does not read: export the same variables here, or move the settings to {}",
+                "the service also gets {} from {}, which this command does not read: export the same variables here, or move the settings to {}",
                 names.join(", "),
-                self.file().display()
+                path.display(),
+                self.file(etc).display()
             );
         }
     }

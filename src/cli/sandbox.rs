@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::installed::{STORE, Service, UNIT_FILE_MAX};
+use super::installed::{ETC, STORE, Service, UNIT_FILE_MAX};
 use crate::config::url::broker::BrokerAddress;
 use crate::config::url::database::DatabaseAddress;
 use crate::config::url::database::tls::{RootCertificates, TlsMode};
@@ -79,8 +79,9 @@ pub(super) fn unreadable_files(
 
 /// The cron recipe gives the configuration to the group of cron's user, and keeps no URL in the credential store.
 fn runs_from_cron(service: &Service, installed: &[PathBuf]) -> bool {
-    let has_root_group = fs::metadata(service.file()).is_ok_and(|file| file.gid() == 0);
-    !has_root_group && !installed.iter().any(|path| path.starts_with(STORE))
+    let etc = Path::new(ETC);
+    let has_root_group = fs::metadata(service.file(etc)).is_ok_and(|file| file.gid() == 0);
+    !has_root_group && !installed.iter().any(|path| path.starts_with(etc.join(STORE)))
 }
 
 /// One of the two units that can run a service's relay.

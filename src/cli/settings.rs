@@ -9,7 +9,7 @@ use clap::ArgMatches;
 
 use super::environment::{Environment, variable};
 use super::ignored_file;
-use super::installed::{self, Service};
+use super::installed::{self, ETC, Service};
 use super::invocation::{self, Process};
 use super::logging;
 use super::secrets::{self, why};
@@ -19,7 +19,7 @@ use crate::config::{
     is_libpq_variable, read_text,
 };
 use crate::error::finding::Finding;
-use crate::shell::INVOCATION;
+use crate::shell::{INVOCATION, Invocation};
 
 /// Collects the values of all settings, and passes them to `build`, which validates them.
 ///
@@ -67,6 +67,8 @@ pub(super) fn exposed_passwords(matches: &ArgMatches) -> Vec<Finding> {
 /// The values collected from flags, environment variables and files, before they are validated.
 #[derive(Default)]
 pub(super) struct Gathered {
+    /// The folder of the package's settings.
+    etc: PathBuf,
     pub(super) input: Input,
     problems: Vec<Problem>,
     /// This is true if the configuration file or an environment variable could not be read, so that `input` is
@@ -84,15 +86,13 @@ pub(super) struct Gathered {
 
 /// Collects the values of all settings. From then on, suggested commands are written so that they find the same values.
 pub(super) fn gather(matches: &ArgMatches, environment: &Environment) -> Gathered {
-    let gathered = collect(matches, environment);
-    let uses_package = gathered.service.is_some();
-    let process = Process { matches, environment, given: &gathered.input.given, uses_package };
-    INVOCATION.get_or_init(|| invocation::of(&super::command(), &process));
+    let gathered = collect(Path::new(ETC), matches, environment);
+    INVOCATION.get_or_init(|| gathered.invocation(matches, environment));
     gathered
 }
 
-fn collect(matches: &ArgMatches, environment: &Environment) -> Gathered {
-    let mut gathered = Gathered::default();
+fn collect(etc: &Path, matches: &ArgMatches, environment: &Environment) -> Gathered {
+    let mut gathered = Gathered { etc: etc.into(), ..Gathered::default() };
     gathered.input.given = flags(matches);
     gathered.add_environment(environment);
     let names = || environment.iter().filter(|it| !it.1.is_empty()).filter_map(|it| it.0.to_str());
@@ -103,17 +103,17 @@ fn collect(matches: &ArgMatches, environment: &Environment) -> Gathered {
         && !names().any(|it| is_libpq_variable(it) || is_ignored_variable(it))
         && !secrets::has_url(environment, &gathered.input.given);
     if let Some((given_as, path)) = file {
-        gathered.service = Service::of_file(path).filter(|_| names_no_server);
+        gathered.service = Service::of_file(etc, path).filter(|_| names_no_server);
         gathered.add_named_file(given_as, path, environment);
-    } else if names_no_server && gathered.may_read(&Service::Main.file()) {
+    } else if names_no_server && gathered.may_read(&Service::Main.file(etc)) {
         gathered.service = Some(Service::Main);
-        gathered.add_file("the service's file", &Service::Main.file(), &Service::Main.file());
+        gathered.add_file("the service's file", &Service::Main.file(etc), &Service::Main.file(etc));
     }
     gathered.add_urls_of_service(matches);
     // A user who passes `--config` knows which file is read, and needs no warning about an ignored one.
     if flag.is_none() {
         let installed = gathered.installed.first().map(PathBuf::as_path);
-        gathered.ignored_file = ignored_file::find(variable.as_deref().or(installed));
+        gathered.ignored_file = ignored_file::find(etc, variable.as_deref().or(installed));
     }
     gathered.problems.extend(secrets::add(matches, environment, &mut gathered.input.given));
     // The log format can be set only here, because any of the inputs above may contain it.
@@ -153,6 +153,14 @@ impl Gathered {
         Err(Problems(self.problems.iter().chain(denied).cloned().chain(more).collect()))
     }
 
+    /// Returns the flags and variables with which a suggested command finds these values.
+    fn invocation(&self, matches: &ArgMatches, environment: &Environment) -> Invocation {
+        let uses_package = self.service.is_some();
+        let process =
+            Process { etc: &self.etc, matches, environment, given: &self.input.given, uses_package };
+        invocation::of(&super::command(), &process)
+    }
+
     /// Reads each required URL that is not given yet from the files of the packaged service, if there is one.
     fn add_urls_of_service(&mut self, matches: &ArgMatches) {
         // A configuration file that could not be read may name other servers, so the stored URLs could be the wrong
@@ -162,7 +170,9 @@ impl Gathered {
             if setting.default.is_some() {
                 continue;
             }
-            if let Some(path) = service.url_files(setting.name).iter().find(|path| self.may_read(path)) {
+            if let Some(path) =
+                service.url_files(&self.etc, setting.name).iter().find(|path| self.may_read(path))
+            {
                 match secrets::read(path, setting.name, Origin::Credential) {
                     Ok(entries) => self.input.given.extend(entries),
                     Err(error) => self.problems.push(Problem::new(path.display(), why(&error))),
@@ -181,7 +191,7 @@ impl Gathered {
             // A cron job may name this file, with both URLs in it. Cron would mail a warning each minute.
             return;
         }
-        service.warn_of_variables(|name| {
+        service.warn_of_variables(&self.etc, |name| {
             is_ours(name.trim_end_matches("_FILE")) && variable(environment, name).is_none()
         });
     }
@@ -237,7 +247,8 @@ impl Gathered {
         }
         // A packaged unit reads a private copy of its file. Messages name the original, which is the one to edit.
         let credentials = variable(environment, secrets::CREDENTIALS_VARIABLE).map(Path::new);
-        let original = credentials.and_then(|folder| Service::of_copy(path, folder)).map(|it| it.file());
+        let original =
+            credentials.and_then(|folder| Service::of_copy(path, folder)).map(|it| it.file(&self.etc));
         self.add_file(given_as, path, original.as_deref().unwrap_or(path));
     }
 
@@ -278,19 +289,21 @@ mod tests {
     use std::ffi::OsString;
     use std::fs;
     use std::os::unix::ffi::OsStringExt;
+    use std::process::Command;
 
     use super::*;
     use crate::cli::args;
     use crate::config::Settings;
     use crate::config::{Database, TableName};
 
-    /// This replaces [`super::read`], which would change the commands that other tests of this process suggest.
+    /// This replaces [`super::read`], which would read the settings of a package on this machine, and change the commands
+    /// that other tests of this process suggest.
     fn read<T>(
         matches: &ArgMatches,
         environment: &Environment,
         build: impl FnOnce(&Input) -> Result<T, Problems>,
     ) -> Result<T, Problems> {
-        collect(matches, environment).read(build)
+        collect(Path::new("/nonexistent"), matches, environment).read(build)
     }
 
     fn database(
@@ -454,5 +467,100 @@ mod tests {
             ["enqueue", "order.paid", "--exchange", "orders", "--routing-key", "{", "--table", "app.events"];
         let database = database(&matches(&line), environment(&[])).unwrap();
         assert_eq!(database.table.to_string(), "app.events");
+    }
+
+    const PRODUCTION: &str = "postgres://db/production";
+    const STAGING: &str = "postgres://db/staging";
+
+    /// A folder that stands for `/etc`. It has the package's configuration, and a file with the URL of staging.
+    struct Etc(tempfile::TempDir);
+
+    impl Etc {
+        /// `file` is the one that has the URL of production.
+        fn with_production_in(file: &str) -> Self {
+            let etc = Self(tempfile::tempdir().unwrap());
+            etc.write("outboxd/outboxd.toml", "interval = '1m'");
+            etc.write("staging/database_url", STAGING);
+            let setting = format!("database_url = '{PRODUCTION}'");
+            etc.write(file, if file.ends_with(".toml") { &setting } else { PRODUCTION });
+            etc
+        }
+
+        fn path(&self, name: &str) -> String {
+            self.0.path().join(name).display().to_string()
+        }
+
+        fn write(&self, name: &str, text: &str) {
+            let path = self.0.path().join(name);
+            fs::create_dir_all(path.parent().unwrap()).unwrap();
+            fs::write(path, text).unwrap();
+        }
+
+        /// Returns the `list` command that a relay with these variables suggests.
+        fn suggested(&self, variables: &[(&str, &str)]) -> String {
+            let matches = matches(&["run"]);
+            let environment =
+                Vec::from_iter(variables.iter().map(|(name, value)| (name.into(), value.into())));
+            let invocation =
+                collect(self.0.path(), &matches, &environment).invocation(&matches, &environment);
+            format!("{}outboxd list{}", invocation.variables["list"], invocation.flags["list"])
+        }
+
+        /// Returns the URL that `command` uses in a shell without variables, or `None` if it fails there.
+        fn url_when_pasted(&self, command: &str) -> Option<String> {
+            // This function stands for the binary. It prints its arguments, an empty line, and its variables.
+            let script = format!("outboxd() {{ printf '%s\\n' \"$@\" ''; /usr/bin/env; }}; {command}");
+            let output = Command::new("/bin/sh").env_clear().args(["-c", &script]).output().unwrap();
+            let printed = String::from_utf8(output.stdout).unwrap();
+            let (arguments, variables) = printed.split_once("\n\n")?;
+            let variables = variables.lines().filter_map(|line| line.split_once('='));
+            let environment = Vec::from_iter(variables.map(|(name, value)| (name.into(), value.into())));
+            let gathered = collect(self.0.path(), &matches(&Vec::from_iter(arguments.lines())), &environment);
+            let database = gathered.read(|input| Database::from_given(&input.given)).ok()?;
+            Some(database.url.expose().into())
+        }
+    }
+
+    #[test]
+    fn a_suggested_command_acts_on_its_own_outbox_or_fails() {
+        for file in ["outboxd/outboxd.toml", "outboxd/database_url", "credstore/outboxd.database_url"] {
+            let etc = Etc::with_production_in(file);
+            let config = ("OUTBOXD_CONFIG", &*etc.path("outboxd/outboxd.toml"));
+            let url_file = ("DATABASE_URL_FILE", &*etc.path("staging/database_url"));
+            let url = ("DATABASE_URL", STAGING);
+            for (variables, expected) in [
+                (&[][..], Some(PRODUCTION)),
+                (&[config], Some(PRODUCTION)),
+                (&[config, url_file], Some(STAGING)),
+                (&[config, url], None),
+                (&[url_file], None),
+                (&[url], None),
+                (&[("PGHOST", "staging")], None),
+                (&[("OUTBOXD_CONFIG", "/dev/null"), url], None),
+            ] {
+                let command = etc.suggested(variables);
+                assert_eq!(
+                    etc.url_when_pasted(&command).as_deref(),
+                    expected,
+                    "{file}, {variables:?}: {command}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_suggested_command_is_plain_on_a_machine_without_the_package() {
+        let etc = Etc(tempfile::tempdir().unwrap());
+        assert_eq!(etc.suggested(&[("DATABASE_URL", STAGING)]), "outboxd list");
+    }
+
+    #[test]
+    fn an_instance_gets_its_own_url_and_never_that_of_the_main_service() {
+        let etc = Etc::with_production_in("credstore/outboxd.database_url");
+        etc.write("outboxd/shop.toml", "");
+        let command = etc.suggested(&[("OUTBOXD_CONFIG", &etc.path("outboxd/shop.toml"))]);
+        assert_eq!(etc.url_when_pasted(&command), None);
+        etc.write("credstore/outboxd.shop.database_url", STAGING);
+        assert_eq!(etc.url_when_pasted(&command).as_deref(), Some(STAGING));
     }
 }

@@ -19,6 +19,8 @@ const REPEATED: [&str; 2] = ["time_zone", "on_dead"];
 
 /// The places from which this process has its settings.
 pub(super) struct Process<'a> {
+    /// The folder of the package's settings.
+    pub(super) etc: &'a Path,
     pub(super) matches: &'a ArgMatches,
     pub(super) environment: &'a Environment,
     pub(super) given: &'a [Given],
@@ -49,15 +51,15 @@ impl Process<'_> {
     /// Returns the path at which a suggested command finds this process's configuration file. Returns `None` if there is
     /// no such file, or if it cannot be read again.
     fn lasting_file(&self) -> Option<PathBuf> {
-        let Some(file) = self.unit().map(|it| it.file()).or(self.named_file()) else {
-            return self.uses_package.then(|| Service::Main.file());
+        let Some(file) = self.unit().map(|it| it.file(self.etc)).or(self.named_file()) else {
+            return self.uses_package.then(|| Service::Main.file(self.etc));
         };
         // A file of length 0 is left out, because it may be a pipe, which cannot be read again. But even an empty file of
         // the package says whose URLs the command takes.
         let is_needed = |it: &PathBuf| {
             self.unit().is_some()
                 || it.metadata().is_ok_and(|it| it.len() > 0)
-                || Service::of_file(it).is_some()
+                || Service::of_file(self.etc, it).is_some()
         };
         std::path::absolute(file).ok().filter(is_needed)
     }
@@ -67,7 +69,7 @@ impl Process<'_> {
     fn config_to_name(&self, names_server: bool) -> Option<PathBuf> {
         let Some(file) = self.lasting_file() else {
             // Without any file or server, the command would take the package's settings, which may be another outbox's.
-            return (!names_server && may_exist(&Service::Main.file())).then(|| "/dev/null".into());
+            return (!names_server && may_exist(&Service::Main.file(self.etc))).then(|| "/dev/null".into());
         };
         let is_default = self.named_file().is_none() || self.unit() == Some(Service::Main);
         (names_server || !is_default).then_some(file)
@@ -117,6 +119,7 @@ fn is_plain_url(text: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::cli::installed::ETC;
 
     #[test]
     fn a_suggested_command_repeats_the_flags_that_it_accepts_and_hides_passwords() {
@@ -134,8 +137,11 @@ mod tests {
         ] {
             let matches = program.clone().get_matches_from(format!("outboxd run {line}").split(' '));
             let matches = matches.subcommand().unwrap().1;
-            let flags =
-                of(&program, &Process { matches, environment: &[], given: &[], uses_package: true }).flags;
+            let flags = of(
+                &program,
+                &Process { etc: Path::new(ETC), matches, environment: &[], given: &[], uses_package: true },
+            )
+            .flags;
             // The package's file is named only beside a URL, with which a command would not look for it.
             let of_package =
                 if expected.contains("-url") { " --config /etc/outboxd/outboxd.toml" } else { "" };
@@ -155,7 +161,13 @@ mod tests {
                 ("CREDENTIALS_DIRECTORY".into(), folder.into()),
             ];
             let matches = matches.subcommand().unwrap().1;
-            let process = Process { matches, environment: &environment, given: &[], uses_package: false };
+            let process = Process {
+                etc: Path::new(ETC),
+                matches,
+                environment: &environment,
+                given: &[],
+                uses_package: false,
+            };
             let invocation = of(&program, &process);
             assert_eq!([&invocation.variables["list"], &invocation.flags["list"]], ["", expected]);
         }

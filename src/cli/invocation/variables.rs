@@ -31,7 +31,7 @@ pub(super) fn assignments(process: &Process<'_>, urls: &[&Setting]) -> String {
     let finds_other_url = places.iter().any(|(url, place)| finds_other_url(process, url, place));
     let mut assignments = Vec::new();
     if finds_other_url {
-        assignments.extend(places.iter().filter_map(|(url, place)| of_url(url, place)));
+        assignments.extend(places.iter().filter_map(|(url, place)| of_url(process, url, place)));
     }
     if finds_other_url || has_lasting_database_url(process) {
         assignments.extend(OF_LIBPQ.iter().filter_map(|name| of_libpq(process, name)));
@@ -52,7 +52,7 @@ fn place_of(process: &Process<'_>, url: &Setting) -> Option<Place> {
     match effective(process.given, url.name) {
         // The credentials of a packaged unit are private copies of the files in the credential store.
         Some(given) if given.origin == Origin::Credential => match process.unit() {
-            Some(unit) => unit.url_files(url.name).into_iter().next().map(Place::File),
+            Some(unit) => unit.url_files(process.etc, url.name).into_iter().next().map(Place::File),
             None => Some(Place::File(given.path(process.given)?.into())),
         },
         None if url.name == "database_url" && process.variable("PGHOST").is_some() => Some(Place::Libpq),
@@ -66,8 +66,9 @@ fn finds_other_url(process: &Process<'_>, url: &Setting, place: &Place) -> bool 
     let Some(file) = process.lasting_file() else { return false };
     let is_in_file =
         process.given.iter().any(|it| it.name == url.name && matches!(it.origin, Origin::File { .. }));
-    let service = process.unit().or_else(|| Service::of_file(&file));
-    let stored = service.and_then(|it| it.url_files(url.name).into_iter().find(|path| may_exist(path)));
+    let service = process.unit().or_else(|| Service::of_file(process.etc, &file));
+    let stored =
+        service.and_then(|it| it.url_files(process.etc, url.name).into_iter().find(|path| may_exist(path)));
     // Even the same URL may lead elsewhere without the variables that complete it.
     let has_libpq = OF_LIBPQ.iter().any(|name| process.variable(name).is_some());
     is_in_file || stored.is_some_and(|path| has_libpq || *place != Place::File(path))
@@ -79,11 +80,12 @@ fn has_lasting_database_url(process: &Process<'_>) -> bool {
         .is_some_and(|it| matches!(it.origin, Origin::Flag | Origin::File { .. }))
 }
 
-fn of_url(url: &Setting, place: &Place) -> Option<String> {
+fn of_url(process: &Process<'_>, url: &Setting, place: &Place) -> Option<String> {
     // A path that is no regular file may be a pipe, which cannot be read again, or a URL that was put there by mistake.
     // A unit's user may not look into the credential store.
     let can_be_shown = |path: &Path| {
-        (path.is_file() && !path.starts_with(DEVICES)) || (path.starts_with(STORE) && may_exist(path))
+        (path.is_file() && !path.starts_with(DEVICES))
+            || (path.starts_with(process.etc.join(STORE)) && may_exist(path))
     };
     match place {
         Place::File(path) if can_be_shown(path) => {
