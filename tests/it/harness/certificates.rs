@@ -10,7 +10,30 @@ use super::rabbit::RabbitOptions;
 use super::root::find_in_path;
 
 /// The configuration for every `openssl` call, so that the machine's own configuration does not matter.
-const CONFIG: &str = "[req]\ndistinguished_name = name\nprompt = no\n[name]\nCN = unnamed\n";
+const CONFIG: &str = "
+[req]
+distinguished_name = name
+prompt = no
+[name]
+CN = unnamed
+[ca]
+default_ca = signer
+[signer]
+database = issued
+new_certs_dir = .
+rand_serial = yes
+default_md = sha256
+unique_subject = no
+copy_extensions = copy
+policy = subject
+[subject]
+commonName = supplied
+";
+
+/// These arguments of `openssl ca` say when a certificate is valid. `openssl x509` takes no dates before version 3.4, and
+/// no negative number of days since then.
+const VALID: &[&str] = &["-days", "3650"];
+const EXPIRED: &[&str] = &["-startdate", "200101000000Z", "-enddate", "210101000000Z"];
 
 /// The password of the PKCS#12 files.
 pub const PKCS12_PASSWORD: &str = "pkcs12-password";
@@ -66,7 +89,7 @@ impl Certificates {
         &self.wrong_name
     }
 
-    /// Returns a server certificate for `localhost` and 127.0.0.1 that expired yesterday.
+    /// Returns a server certificate for `localhost` and 127.0.0.1 that has expired.
     pub fn expired(&self) -> &Identity {
         &self.expired
     }
@@ -86,17 +109,18 @@ impl Certificates {
         let guard = Guard::for_server("");
         let maker = Maker { folder: guard.folder() };
         fs::write(maker.path("config"), CONFIG).expect("the private folder can be written");
+        fs::write(maker.path("issued"), "").expect("the private folder can be written");
         let authority = maker.authority("authority");
         let other_authority = maker.authority("other-authority");
         let here = "subjectAltName=DNS:localhost,IP:127.0.0.1";
         let there = "subjectAltName=DNS:elsewhere.example";
         let user = "extendedKeyUsage=clientAuth";
         Certificates {
-            server: maker.signed("server", "localhost", here, 3650, &authority),
-            wrong_name: maker.signed("wrong-name", "elsewhere.example", there, 3650, &authority),
-            expired: maker.signed("expired", "localhost", here, -1, &authority),
-            client: maker.signed("client", "outboxd", user, 3650, &authority),
-            stranger: maker.signed("stranger", "outboxd", user, 3650, &other_authority),
+            server: maker.signed("server", "localhost", here, VALID, &authority),
+            wrong_name: maker.signed("wrong-name", "elsewhere.example", there, VALID, &authority),
+            expired: maker.signed("expired", "localhost", here, EXPIRED, &authority),
+            client: maker.signed("client", "outboxd", user, VALID, &authority),
+            stranger: maker.signed("stranger", "outboxd", user, VALID, &other_authority),
             authority,
             other_authority,
             guard,
@@ -162,15 +186,24 @@ impl Maker<'_> {
         identity
     }
 
-    fn signed(&self, name: &str, subject: &str, extension: &str, days: i32, by: &Identity) -> Identity {
+    fn signed(
+        &self,
+        name: &str,
+        subject: &str,
+        extension: &str,
+        validity: &[&str],
+        by: &Identity,
+    ) -> Identity {
         let identity = self.identity(name);
         let request = self.path(&format!("{name}.csr"));
         let mut command = self.request(subject, &identity);
         run(command.args(["-addext", extension, "-out"]).arg(&request));
         let mut command = Command::new("openssl");
-        command.args(["x509", "-req", "-copy_extensions", "copy", "-days", &days.to_string(), "-in"]);
-        command.arg(&request).arg("-CA").arg(&by.certificate).arg("-CAkey").arg(&by.key);
-        command.arg("-CAserial").arg(self.path("serial")).arg("-CAcreateserial");
+        command
+            .current_dir(self.folder)
+            .args(["ca", "-config", "config", "-batch", "-notext"])
+            .args(validity);
+        command.arg("-in").arg(&request).arg("-cert").arg(&by.certificate).arg("-keyfile").arg(&by.key);
         run(command.arg("-out").arg(&identity.certificate));
         identity
     }
