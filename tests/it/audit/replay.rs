@@ -25,6 +25,8 @@ fn events_lost_with_a_deleted_queue_are_found_and_replayed_to_that_queue_only() 
     let mut shop = Shop::new();
     let (exchange, other) = fan_out(&shop);
     shop.world.broker.bind(&shop.queue, &exchange, "");
+    // The checksum below covers `xmax`, to show that no row was locked. A vacuum may reset that column.
+    shop.world.sql("alter table event_outbox set (autovacuum_enabled = false)");
     shop.world.insert_many("order.paid", 1000);
     shop.world.once(&[], 0);
     let handled = shop.handle(&shop.world.broker.drain(&shop.queue, 300, DEADLINE));
