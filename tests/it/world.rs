@@ -1,13 +1,13 @@
 //! What most tests start from: an outbox in a database of its own, a broker, and the relay as a process.
 
+use std::fs;
 use std::path::Path;
 use std::time::Duration;
-use std::{env, fs};
 
 use postgres::Client;
 use tempfile::{NamedTempFile, TempPath};
 
-use crate::harness::{Broker, Database, Output, Proc, Proxy, Servers, poll, unique, wait_until};
+use crate::harness::{Broker, Database, Output, Proc, Proxy, Servers, poll, search_path, unique, wait_until};
 
 /// The deadline is generous, because the machines are shared and a missed deadline fails the test.
 pub const DEADLINE: Duration = Duration::from_secs(60);
@@ -67,7 +67,7 @@ pub fn outboxd_on(database_url: &str, arguments: &[&str]) -> Output {
 /// test. A line must never hold the binary's path, which may have spaces or quotes.
 pub fn start_shell(program: &str, arguments: &[&str], environment: &[(&str, &str)]) -> Proc {
     let folder = Path::new(OUTBOXD).parent().unwrap().display();
-    let path = format!("{folder}:{}", env::var("PATH").unwrap());
+    let path = format!("{folder}:{}", search_path());
     Proc::spawn(program, arguments, &[&[("PATH", path.as_str())], environment].concat())
 }
 

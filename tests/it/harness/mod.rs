@@ -35,13 +35,15 @@ pub use self::breakable::{Breakable, breakable};
 pub use self::broker::{Broker, Message, drain_queue};
 pub use self::certificates::{Certificates, Identity, PKCS12_PASSWORD};
 pub use self::database::{Cluster, Database, describe};
+pub use self::guard::folder_for_servers;
 pub use self::hostile::{Behaviour, Hostile};
 pub use self::nodes::Nodes;
 pub use self::pooler::Pooler;
 pub use self::postgres::{Postgres, PostgresOptions};
-pub use self::process::{Output, Proc};
+pub use self::process::{Output, Proc, as_without_package};
 pub use self::proxy::{Direction, Proxy};
 pub use self::rabbit::{Rabbit, RabbitOptions};
+pub use self::root::search_path;
 pub use self::server::free_port;
 pub use self::wait::{poll, wait_until};
 

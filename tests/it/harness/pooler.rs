@@ -1,9 +1,8 @@
 //! PgBouncer, a transaction pooler, in front of a PostgreSQL server.
 
 use std::path::PathBuf;
-use std::process::Command;
 
-use super::postgres::{AS_POSTGRES, as_server_user, run};
+use super::postgres::{AS_NOBODY, as_server_user, hand_over};
 use super::root::{Root, find_in_path};
 use super::server::{Failure, Server, free_port, is_root, retry_lost_ports, write_private};
 
@@ -31,7 +30,7 @@ impl Pooler {
             .or_else(|| debian.is_file().then_some(debian))
             .unwrap_or_else(|| panic!("PgBouncer is not installed; run: make prepare"));
         let started = retry_lost_ports(|| {
-            let mut server = Server::new("PgBouncer", if is_root() { AS_POSTGRES } else { "" });
+            let mut server = Server::new("PgBouncer", if is_root() { AS_NOBODY } else { "" });
             let port = free_port();
             let text = format!(
                 "[databases]\n* = host=127.0.0.1 port={postgres} user={role}\n[pgbouncer]\n\
@@ -41,10 +40,7 @@ impl Pooler {
             );
             let file = server.folder().join("pgbouncer.ini");
             write_private(&file, &text).map_err(|error| Failure::Other(error.to_string()))?;
-            if is_root() {
-                let mut owner = Command::new("chown");
-                run(owner.args(["-R", "postgres:postgres"]).arg(server.folder())).map_err(Failure::Other)?;
-            }
+            hand_over(server.folder()).map_err(Failure::Other)?;
             let mut command = as_server_user(&Root::Machine, &program);
             command.arg(&file);
             server.start(command, READY)?;

@@ -11,8 +11,9 @@ use super::database::{Cluster, Database};
 use super::root::Root;
 use super::server::{Failure, Server, free_port, is_root, retry_lost_ports, write_private};
 
-/// PostgreSQL refuses to run as root, so root hands over to the user that the package has made.
-pub(super) const AS_POSTGRES: &str = "setpriv --reuid postgres --regid postgres --clear-groups";
+/// PostgreSQL refuses to run as root, so root hands over to `nobody`. The user `postgres` exists only where a package has
+/// made it, and owns that machine's real databases. The ids are numbers, because the group's name differs among systems.
+pub(super) const AS_NOBODY: &str = "setpriv --reuid 65534 --regid 65534 --clear-groups";
 
 /// Names a folder with the `/usr` of another Debian release, whose PostgreSQL is then taken.
 const ROOT_VARIABLE: &str = "OUTBOXD_TEST_POSTGRES_ROOT";
@@ -71,7 +72,7 @@ impl Postgres {
             .ok_or("the PostgreSQL server is not installed; run: make prepare")?;
         let programs = Programs { root, folder };
         retry_lost_ports(|| {
-            let mut server = Server::new("PostgreSQL", if is_root() { AS_POSTGRES } else { "" });
+            let mut server = Server::new("PostgreSQL", if is_root() { AS_NOBODY } else { "" });
             init(&server, &programs, options).map_err(Failure::Other)?;
             let port = free_port();
             server.start(command(&server, &programs, port), READY)?;
@@ -126,7 +127,7 @@ impl Postgres {
     /// A standby of this server: a copy that follows it, and takes no writes until it is promoted.
     pub fn standby(&self) -> Postgres {
         let started = retry_lost_ports(|| {
-            let mut server = Server::new("PostgreSQL (standby)", if is_root() { AS_POSTGRES } else { "" });
+            let mut server = Server::new("PostgreSQL (standby)", if is_root() { AS_NOBODY } else { "" });
             copy(&server, &self.programs, self.port).map_err(Failure::Other)?;
             let port = free_port();
             server.start(command(&server, &self.programs, port), STANDBY_READY)?;
@@ -187,7 +188,7 @@ fn init(server: &Server, programs: &Programs, options: &PostgresOptions) -> Resu
     if cfg!(test) {
         static TEMPLATE: OnceLock<Result<Server, String>> = OnceLock::new();
         let template = TEMPLATE.get_or_init(|| {
-            let template = Server::new("PostgreSQL (template)", if is_root() { AS_POSTGRES } else { "" });
+            let template = Server::new("PostgreSQL (template)", if is_root() { AS_NOBODY } else { "" });
             hand_over(template.folder())?;
             initdb(&template, programs).map(|()| template)
         });
@@ -227,8 +228,8 @@ fn initdb(server: &Server, programs: &Programs) -> Result<(), String> {
 }
 
 /// Gives a folder to the server's user.
-fn hand_over(folder: &Path) -> Result<(), String> {
-    if is_root() { run(Command::new("chown").args(["-R", "postgres:postgres"]).arg(folder)) } else { Ok(()) }
+pub(super) fn hand_over(folder: &Path) -> Result<(), String> {
+    if is_root() { run(Command::new("chown").args(["-R", "65534:65534"]).arg(folder)) } else { Ok(()) }
 }
 
 /// Copies a running server's data, and makes it a standby's.
@@ -257,7 +258,7 @@ fn command(server: &Server, programs: &Programs, port: u16) -> Command {
 /// A command with a clean environment, run by the server's user. Messages are in English, for `READY`.
 pub(super) fn as_server_user(root: &Root, program: &Path) -> Command {
     let mut command = if is_root() {
-        let mut words = AS_POSTGRES.split(' ');
+        let mut words = AS_NOBODY.split(' ');
         let mut command = root.command(words.next().unwrap_or_default());
         command.args(words).arg(program);
         command
@@ -268,7 +269,7 @@ pub(super) fn as_server_user(root: &Root, program: &Path) -> Command {
     command
 }
 
-pub(super) fn run(command: &mut Command) -> Result<(), String> {
+fn run(command: &mut Command) -> Result<(), String> {
     let output = command.output().map_err(|error| format!("cannot run {command:?}: {error}"))?;
     if output.status.success() {
         return Ok(());

@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::guard::Guard;
+use super::root::search_path;
 use super::server::signal_process;
 use super::wait::{poll, wait_until};
 
@@ -46,8 +47,9 @@ impl Proc {
     ) -> Proc {
         let program = program.as_ref();
         let mut command = Command::new(program);
-        command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
         command
+            .env_clear()
+            .env("PATH", search_path())
             .env("HOME", "/nonexistent")
             // This keeps the program from reading the settings of a package that is installed on this machine.
             .env("OUTBOXD_CONFIG", "/dev/null")
@@ -58,8 +60,10 @@ impl Proc {
         GUARD.get_or_init(Guard::for_programs).adopt(&mut command);
         let mut process =
             command.spawn().unwrap_or_else(|error| panic!("cannot start {}: {error}", program.display()));
-        let stdout = Capture::start(process.stdout.take());
-        let stderr = Capture::start(process.stderr.take());
+        // A test that names the configuration itself sees the output as it is.
+        let is_verbatim = environment.iter().any(|(name, _)| *name == "OUTBOXD_CONFIG");
+        let stdout = Capture::start(process.stdout.take(), is_verbatim);
+        let stderr = Capture::start(process.stderr.take(), is_verbatim);
         Proc { process, stdout, stderr }
     }
 
@@ -160,19 +164,28 @@ impl Drop for Proc {
     }
 }
 
+/// Returns outboxd's output as it would be on a machine without the package. Where that is installed, each suggested
+/// command repeats the empty configuration that [`Proc`] gives its program.
+pub fn as_without_package(output: String) -> String {
+    let may_be_installed = Path::new("/etc/outboxd/outboxd.toml").try_exists().unwrap_or(true);
+    if may_be_installed { output.replace(" --config /dev/null", "") } else { output }
+}
+
 /// The bytes that came out of a pipe so far; a thread reads them, so that the program never blocks.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 struct Capture(Arc<Mutex<Captured>>);
 
 #[derive(Default)]
 struct Captured {
     bytes: Vec<u8>,
     ended: bool,
+    /// If this is false, the text is read through [`as_without_package`].
+    is_verbatim: bool,
 }
 
 impl Capture {
-    fn start(pipe: Option<impl Read + Send + 'static>) -> Capture {
-        let capture = Capture::default();
+    fn start(pipe: Option<impl Read + Send + 'static>, is_verbatim: bool) -> Capture {
+        let capture = Capture(Arc::new(Mutex::new(Captured { is_verbatim, ..Captured::default() })));
         let writer = capture.clone();
         std::thread::spawn(move || {
             let mut buffer = [0; 8192];
@@ -191,7 +204,10 @@ impl Capture {
     }
 
     fn text(&self) -> String {
-        self.with(|captured| String::from_utf8_lossy(&captured.bytes).into_owned())
+        self.with(|captured| {
+            let text = String::from_utf8_lossy(&captured.bytes).into_owned();
+            if captured.is_verbatim { text } else { as_without_package(text) }
+        })
     }
 
     fn ended(&self) -> bool {

@@ -27,12 +27,8 @@ pub enum Root {
 impl Root {
     /// The Debian root that this environment variable names; without it the prefix, or else the machine.
     pub fn given_by(variable: &str) -> Root {
-        let folder = |variable: &str| {
-            let path = env::var_os(variable).filter(|path| !path.is_empty())?;
-            Some(fs::canonicalize(&path).unwrap_or_else(|error| panic!("{variable}={path:?}: {error}")))
-        };
-        let debian = folder(variable).map(Root::Debian);
-        debian.or_else(|| folder(PREFIX_VARIABLE).map(Root::Prefix)).unwrap_or(Root::Machine)
+        let debian = folder_named_by(variable).map(Root::Debian);
+        debian.or_else(|| folder_named_by(PREFIX_VARIABLE).map(Root::Prefix)).unwrap_or(Root::Machine)
     }
 
     /// A command that sees the variable PATH and no other.
@@ -85,6 +81,20 @@ impl Root {
         });
         versions.max().map(|(_, folder)| folder)
     }
+}
+
+/// Returns the PATH for the programs that tests run. A prefix comes first, because the machine may have no `psql`.
+pub fn search_path() -> String {
+    let path = env::var("PATH").expect("PATH is set");
+    match folder_named_by(PREFIX_VARIABLE) {
+        Some(prefix) => format!("{}/bin:{path}", prefix.display()),
+        None => path,
+    }
+}
+
+fn folder_named_by(variable: &str) -> Option<PathBuf> {
+    let path = env::var_os(variable).filter(|path| !path.is_empty())?;
+    Some(fs::canonicalize(&path).unwrap_or_else(|error| panic!("{variable}={path:?}: {error}")))
 }
 
 /// A program in one of the folders of PATH.

@@ -136,7 +136,7 @@ fn the_printed_sql_builds_each_index_in_a_transaction_of_its_own_and_accepts_con
         std::fs::write(&file, sql).unwrap();
         let arguments =
             ["--no-psqlrc", "--set=ON_ERROR_STOP=1", "--file", file.to_str().unwrap(), &database.url];
-        let output = Proc::run("psql", &arguments, &[("PATH", &std::env::var("PATH").unwrap())], DEADLINE);
+        let output = Proc::run("psql", &arguments, &[], DEADLINE);
         assert_eq!(output.code, Some(0), "{output:?}");
         let transactions = "select count(distinct pg_class.xmin::text)
             from pg_class join pg_index on indexrelid = pg_class.oid

@@ -71,9 +71,8 @@ fn printed(table: &str) -> String {
 /// Pipes the SQL for `table` into psql, which goes on after an error. Returns psql's errors and notices.
 fn pipe_into_psql(database: &Database, table: &str) -> String {
     let script = r#""$0" init --print --notify --table "$1" | psql --no-psqlrc "$2""#;
-    let path = std::env::var("PATH").unwrap();
     let arguments = ["-c", script, OUTBOXD, table, &database.url];
-    let output = Proc::run("/bin/sh", &arguments, &[("PATH", &path)], DEADLINE);
+    let output = Proc::run("/bin/sh", &arguments, &[], DEADLINE);
     assert_eq!(output.code, Some(0), "{output:?}");
     output.stderr
 }
