@@ -1,42 +1,45 @@
 # The one place that knows how this repository is built and tested. `make` alone lists the targets.
 
 .POSIX:
+# Two targets at once would install packages at the same time, and overload the tests that measure a time.
+.NOTPARALLEL:
 .PHONY: help prepare build check test test-slow lint poll-sql compat semver chaos chaos-cluster chaos-mutants interop interop-newest fuzz demo servers page matrix bench newest oldest install deb dist dist-check clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
 SECONDS_MAX ?= 60
 # Where rustup puts cargo, for a shell that was not told.
-export PATH := $(PATH):$(HOME)/.cargo/bin
+export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 CARGO ?= cargo
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1	\2/p' Makefile
 
-prepare: ## install what is missing on Debian (as root), or say what to install
-	@sh tests/prerequisites.sh
+prepare: ## install what `make test` needs on Debian, with sudo unless you are root; elsewhere, name it
+	@sh tests/prerequisites.sh test
 
 build: ## build the release binary
-	@sh tests/prerequisites.sh build
-	$(CARGO) build --release --locked
+	@sh packaging/from-source.sh build
 
 CLIPPY = $(CARGO) clippy --all-targets --locked -- -D warnings
 
 check: ## check format and lints, and run the unit tests; needs no servers
-	@sh tests/prerequisites.sh build
+	@sh tests/prerequisites.sh lint
 	$(CARGO) fmt --check
 	$(CLIPPY)
 	SIM_SEEDS="$${SIM_SEEDS:-300}" PROPTEST_RNG_SEED="$${PROPTEST_RNG_SEED:-1}" \
 		$(CARGO) test --locked --lib --test tidy --test checker --quiet
 
-test: prepare ## check format, lints and documentation; run the unit tests, the quick tests on real servers and a short chaos run
+test: prepare ## run the unit tests, the documentation's examples and the quick tests on real servers
 	@CARGO="$(CARGO)" bash tests/suite.sh fast
 
-test-slow: prepare ## run the tests that wait for real timeouts or start servers, the whole simulation and a minute of chaos
+test-slow: ## run the tests that take long or need namespaces or further tools, the whole simulation and a minute of chaos
+	@sh tests/prerequisites.sh test-slow
 	@CARGO="$(CARGO)" bash tests/suite.sh slow
 
-lint: ## run clippy, and check the documentation and its examples
-	$(CARGO) test --locked --doc
+lint: ## check format and lints, and build the documentation
+	@sh tests/prerequisites.sh lint
+	$(CARGO) fmt --check
 	$(CLIPPY)
 	RUSTDOCFLAGS="-D warnings" $(CARGO) doc --no-deps --locked
 
@@ -81,7 +84,7 @@ DIESEL_CLI_VERSION = ~2.3
 NPM_INSTALL = CHECKPOINT_DISABLE=1 npm install --loglevel error --no-audit --no-fund --prefix
 
 # This installs packages of Python, Node.js, PHP, Ruby, Java, Go and Rust. CI does not run it.
-interop: prepare ## run the recipes of docs/stacks.md, rust.md, consumers.md and first-stage.md with the real tools, which it installs
+interop: ## run the recipes of docs/stacks.md, rust.md, consumers.md and first-stage.md with the real tools, which it installs
 	@sh tests/prerequisites.sh interop
 	python3 -m venv target/interop
 	target/interop/bin/pip install --quiet --upgrade $(PYPI_PACKAGES)
@@ -158,9 +161,8 @@ oldest: ## compile with the lowest version of every direct dependency, with and 
 	cd target/oldest/copy && $(CARGO) check --locked --target-dir ../build
 	cd target/oldest/copy && $(CARGO) check --locked --target-dir ../build --no-default-features
 
-install: build ## install the binary; PREFIX and DESTDIR say where
-	install -d "$(DESTDIR)$(PREFIX)/bin"
-	install -m 755 "$${CARGO_TARGET_DIR:-target}/release/outboxd" "$(DESTDIR)$(PREFIX)/bin/outboxd"
+install: ## install the binary, with sudo only after `make build`; PREFIX and DESTDIR say where
+	@sh packaging/from-source.sh install "$(DESTDIR)$(PREFIX)/bin"
 
 deb: build ## build a Debian package of the release binary, and say where it is
 	@sh packaging/deb.sh

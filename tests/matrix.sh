@@ -91,7 +91,7 @@ for pair in $pairs; do
     export OUTBOXD_TEST_POSTGRES_ROOT OUTBOXD_TEST_RABBITMQ_ROOT RUST_TEST_THREADS
     log=$logs/$(echo "$pair" | tr '/' '-').log
     # The servers themselves say what they are. Where they do not start, there is nothing to test.
-    suite --nocapture deploy::versions:: >"$log" 2>&1 || { cat "$log" && exit 1; }
+    suite --nocapture deploy::slow::versions:: >"$log" 2>&1 || { cat "$log" && exit 1; }
     versions=$(sed -n 's/.*servers: PostgreSQL \([^ ]*\), RabbitMQ \([^ ]*\)$/\1 \2/p' "$log")
     echo "testing on PostgreSQL and RabbitMQ $versions; all that is said: $log"
     begin=$(date +%s)

@@ -1,175 +1,226 @@
 #!/bin/sh
-# Checks what building and testing need, on Debian 12 or newer. As root it installs what is missing;
-# otherwise it prints the line to run. It says nothing when nothing is missing. With the word `build`, it checks only
-# what building needs, with `dist` what building static binaries needs, and with `demo` what building and the two servers
-# need. With `page`, `matrix`, `compat`, `bench`, `interop` or `dist-check`, it also checks what that target of the
-# Makefile needs.
+# Checks what a target of the Makefile needs; the argument is that target. It says nothing when nothing is missing.
+# Where there is apt-get, tests/install-packages.sh then installs the missing packages.
 set -eu
 
+target=${1:-test}
+cargo=${CARGO:-cargo}
+prefix=${OUTBOXD_TEST_PREFIX:-}
 packages=
 missing=
 
-# need WHAT PACKAGE: remembers something that is missing, and the package that brings it.
+# stop LINE...: prints the lines, and fails.
+stop() {
+    printf '%s\n' "$@" >&2
+    exit 1
+}
+
+# need WHAT PACKAGE: remembers something that is missing, and the Debian package that brings it.
 need() {
     missing="$missing
-  $1 (package $2)"
+  $1 (Debian package $2)"
     packages="$packages $2"
 }
 
+works() {
+    "$@" >/dev/null 2>&1
+}
+
 has() {
-    command -v "$1" >/dev/null 2>&1
+    works command -v "$1"
 }
 
-# Debian keeps the servers' programs out of PATH.
-has_postgres() {
-    for program in /usr/lib/postgresql/*/bin/postgres; do
-        [ -x "$program" ] && [ -x "${program%/*}/initdb" ] && return 0
-    done
-    has postgres && has initdb
+# Only the compiler knows where this system keeps its headers.
+has_header() {
+    echo "#include <$1>" | ${CC:-cc} -E -x c - >/dev/null 2>&1
 }
 
-has_rabbitmq() {
-    for program in /usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin/rabbitmq-server; do
-        [ -x "$program" ] && return 0
-    done
-    has rabbitmq-server
+# server PROGRAM FOLDER_IN_PREFIX FOLDER_ON_DEBIAN...: prints the path of the program that the tests would start, if
+# there is one. tests/it/harness/root.rs searches in the same order.
+server() {
+    program=$1 in_prefix=$2
+    shift 2
+    if [ -n "$prefix" ]; then
+        find "$prefix/$in_prefix/$program" 2>/dev/null || true
+    else
+        newest=$(find "$@" -name "$program" 2>/dev/null | sort -V | tail -n 1)
+        readlink -f "${newest:-$(command -v "$program")}" || true
+    fi
 }
 
-has cc || need "a C compiler and linker" gcc
-# The linker needs the C library's own files, which a compiler without its recommended packages lacks.
-[ -n "$(find /usr/include -maxdepth 2 -name stdio.h 2>/dev/null)" ] || need "the C library's headers" libc6-dev
-has pkg-config || need "pkg-config" pkg-config
-{ has pkg-config && pkg-config --exists openssl; } || [ -e /usr/include/openssl/ssl.h ] ||
-    need "OpenSSL's headers" libssl-dev
-if [ "${1:-}" != build ] && [ "${1:-}" != dist ]; then
-    has_postgres || need "the PostgreSQL server" postgresql
-    has_rabbitmq || need "the RabbitMQ broker" rabbitmq-server
+advise_other_servers() {
+    stop "$1; take both servers from conda-forge:" \
+        "  micromamba create --prefix /var/tmp/servers --channel conda-forge postgresql rabbitmq-server" \
+        "  export OUTBOXD_TEST_PREFIX=/var/tmp/servers"
+}
+
+# at_least SERVER MINIMUM VERSION: stops if the version is known, and below the minimum.
+at_least() {
+    [ -z "$3" ] || printf '%s\n' "$2" "$3" | sort -V -C ||
+        advise_other_servers "$1 $3 is too old, since outboxd needs $2 or later"
+}
+
+for_building() {
+    $cargo --version >/dev/null 2>&1 || stop "cargo is missing: install a Rust toolchain (1.85 or newer) from rustup.rs"
+    has_header stdio.h || need "a C compiler with the C library's headers" "gcc libc6-dev"
+    # macOS has a TLS library of its own, and the two variables name an OpenSSL without pkg-config.
+    if [ "$(uname)" = Linux ] && [ -z "${OPENSSL_DIR:-}${OPENSSL_LIB_DIR:-}" ]; then
+        pkg_config=${PKG_CONFIG:-pkg-config}
+        has "$pkg_config" || need "pkg-config" pkg-config
+        works "$pkg_config" --exists openssl || has_header openssl/ssl.h || need "OpenSSL's headers" libssl-dev
+    fi
+}
+
+# rust_tool SUBCOMMAND RUSTUP_COMPONENT DEBIAN_PACKAGE
+rust_tool() {
+    $cargo "$1" --version >/dev/null 2>&1 && return
+    echo "$2 is missing; add it with: rustup component add $2" >&2
+    has rustup || echo "  Without rustup, take it from where your Rust came. Debian's package is $3." >&2
+    return 1
+}
+
+for_lints() {
+    status=0
+    rust_tool fmt rustfmt rustfmt || status=1
+    rust_tool clippy clippy rust-clippy || status=1
+    return $status
+}
+
+for_servers() {
+    [ "$(uname)" = Linux ] || stop "the demo and the tests need Linux; to try outboxd here, run:" \
+        "  docker compose -f packaging/compose.yaml up --wait"
+    postgres=$(server postgres bin /usr/lib/postgresql/*/bin)
+    rabbitmq=$(server rabbitmq-server lib/rabbitmq/sbin /usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin)
+    if [ -n "$prefix" ]; then
+        [ -n "$postgres" ] || advise_other_servers "OUTBOXD_TEST_PREFIX=$prefix has no PostgreSQL"
+        [ -n "$rabbitmq" ] || advise_other_servers "OUTBOXD_TEST_PREFIX=$prefix has no RabbitMQ"
+    fi
+    if [ -n "$postgres" ]; then
+        at_least PostgreSQL 15 "$("$postgres" --version | sed -n 's/.*(PostgreSQL) \([0-9.]*\).*/\1/p')"
+    else
+        need "the PostgreSQL server" postgresql
+    fi
+    if [ -n "$rabbitmq" ]; then
+        # RabbitMQ's tools take seconds to tell the version, which is also in the names of its folders.
+        plugin=$(echo "${rabbitmq%/*}"/../plugins/rabbit_common-*)
+        at_least RabbitMQ 3.10 "$(echo "$plugin" | sed -nE 's/.*rabbit[a-z_]*-([0-9]+\.[0-9]+).*/\1/p')"
+    else
+        need "the RabbitMQ broker" rabbitmq-server
+    fi
     has setpriv || need "setpriv" util-linux
-    [ -x /bin/kill ] || need "the kill program" procps
-fi
-if [ "${1:-}" != build ] && [ "${1:-}" != dist ] && [ "${1:-}" != demo ]; then
+    # `env` looks past the shell's own kill.
+    works env kill -0 $$ || need "the kill program" procps
+}
+
+for_tests() {
+    for_servers
     has pgbouncer || [ -x /usr/sbin/pgbouncer ] || need "the PgBouncer pooler" pgbouncer
-    has psql || need "psql" postgresql-client
-    has amqp-get || need "the amqp- commands of the tutorial" amqp-tools
+    # Debian's psql is a wrapper, which may be installed without the client.
+    works "${prefix:+$prefix/bin/}psql" --version || need "psql" postgresql-client
+    has amqp-get || need "the amqp- commands of the manual" amqp-tools
     has curl || need "curl" curl
     has openssl || need "the openssl program" openssl
+    has script || need "script" bsdutils
+}
+
+for_namespaces() {
+    works unshare --map-root-user --mount --net true ||
+        stop "make $target needs namespaces, but this fails here: unshare --map-root-user --mount --net true" \
+            "  With Docker, start the container with --privileged. A chroot cannot have user namespaces." \
+            "  With AppArmor, run: sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0" \
+            "  Otherwise, the sysctl user.max_user_namespaces must be above 0." \
+            "make test needs no namespace."
+}
+
+for_slow_tests() {
+    for_tests
+    for_namespaces
     has ip || need "the ip program" iproute2
     has promtool || need "promtool" prometheus
     has systemd-analyze || need "systemd-analyze" systemd
-    has dpkg-deb && has strip || need "dpkg-deb and strip" "dpkg binutils"
-    has script || need "script" bsdutils
-fi
-[ "${1:-}" != page ] || has chromium || need "the Chromium browser" "chromium fonts-dejavu-core"
-[ "${1:-}" != matrix ] || has mmdebstrap || need "mmdebstrap" mmdebstrap
-[ "${1:-}" != compat ] || has git || need "git" git
-[ "${1:-}" != bench ] || { has npm && has git; } || need "Node.js and git" "npm git"
-if [ "${1:-}" = dist ]; then
-    python3 -c 'import ensurepip' 2>/dev/null || need "Python with venv" python3-venv
-    perl -MIPC::Cmd -e '' 2>/dev/null || need "Perl, which configures OpenSSL" perl
-fi
-[ "${1:-}" != dist-check ] || has qemu-aarch64-static || need "qemu-user" qemu-user-static
-if [ "${1:-}" = interop ]; then
-    python3 -c 'import ensurepip' 2>/dev/null || need "Python with venv" python3-venv
+    has dpkg-deb || need "dpkg-deb" dpkg
+    has strip || need "strip" binutils
+}
+
+for_recipes() {
+    for_tests
+    works python3 -c 'import ensurepip' || need "Python with venv" python3-venv
     has npm || need "Node.js" npm
     for package in cli xml amqp symfony-amqp-messenger symfony-event-dispatcher symfony-serializer symfony-property-access symfony-yaml; do
-        dpkg -s "php-$package" >/dev/null 2>&1 || need "a part of PHP or Symfony" "php-$package"
+        works dpkg -s "php-$package" || need "a part of PHP or Symfony" "php-$package"
     done
     for package in activerecord railties pg; do
-        dpkg -s "ruby-$package" >/dev/null 2>&1 || need "a part of Rails" "ruby-$package"
+        works dpkg -s "ruby-$package" || need "a part of Rails" "ruby-$package"
     done
     has sql-migrate || need "sql-migrate" sql-migrate
-    dpkg -s libpq-dev >/dev/null 2>&1 || need "libpq, which Diesel links to" libpq-dev
+    works dpkg -s libpq-dev || need "libpq, which Diesel links to" libpq-dev
     has javac || need "a Java compiler" default-jdk-headless
     for package in rabbitmq-client postgresql-jdbc hikaricp tomcat10 spring-aop spring-jdbc spring-transaction eclipselink hibernate3 javassist; do
-        dpkg -s "lib$package-java" >/dev/null 2>&1 || need "a library for Java" "lib$package-java"
+        works dpkg -s "lib$package-java" || need "a library for Java" "lib$package-java"
     done
-    dpkg -s golang-go >/dev/null 2>&1 || need "a Go compiler" golang-go
+    works dpkg -s golang-go || need "a Go compiler" golang-go
     for package in lib-pq jackc-pgx-v4 jinzhu-gorm; do
-        dpkg -s "golang-github-$package-dev" >/dev/null 2>&1 || need "a library for Go" "golang-github-$package-dev"
-    done
-fi
-
-# A folder's name is in PATH only after the next login, so rustup's own folder is looked at too.
-if ! has cargo && [ ! -x "${CARGO_HOME:-${HOME:-/root}/.cargo}/bin/cargo" ]; then
-    echo "cargo is missing: install a Rust toolchain (1.85 or newer) from rustup.rs" >&2
-    exit 1
-fi
-
-[ -n "$packages" ] || exit 0
-
-echo "missing:$missing" >&2
-install="apt-get install -y --no-install-recommends$packages"
-
-if [ "$(id -u)" -ne 0 ]; then
-    echo "install it with:" >&2
-    echo "  sudo apt-get update && sudo $install" >&2
-    exit 1
-fi
-
-if ! has apt-get; then
-    echo "this system has no apt-get: install the above with its own package manager" >&2
-    exit 1
-fi
-
-has_unfinished_packages() {
-    dpkg-query --show --showformat '${db:Status-Status}\n' | grep -q -e unpacked -e half-
-}
-
-# apt-get would also finish these packages, and their services would then be disabled as if they were ours.
-if has_unfinished_packages; then
-    echo "an earlier installation is unfinished; first run: dpkg --configure -a && apt-get install -f" >&2
-    exit 1
-fi
-
-# Lists the links with which systemd and SysV init start services, sockets and timers.
-boot_links() {
-    find /etc/systemd /etc/rc?.d -type l ! -path '/etc/rc?.d/K*' 2>/dev/null || true
-}
-
-# Only new links are changed, so a service that was there before stays as it is.
-disable_new_services() {
-    boot_links | grep -vxF "$links_before" | while read -r link; do
-        case $link in
-        # An upgrade would enable a SysV service again if it had no link at all, so its start link becomes a stop link.
-        /etc/rc?.d/S*) mv "$link" "${link%/*}/K${link#/etc/rc?.d/S}" ;;
-        *) rm "$link" && echo "disabled ${link##*/}" ;;
-        esac
+        works dpkg -s "golang-github-$package-dev" || need "a library for Go" "golang-github-$package-dev"
     done
 }
 
-export DEBIAN_FRONTEND=noninteractive
-apt-get update
+for_target() {
+    for_building
+    case $target in
+    build) ;;
+    lint) for_lints ;;
+    demo) for_servers ;;
+    test) for_tests ;;
+    test-slow) for_slow_tests ;;
+    interop) for_recipes ;;
+    compat)
+        for_tests
+        has git || need "git" git
+        ;;
+    bench)
+        for_tests
+        has git || need "git" git
+        has npm || need "Node.js" npm
+        ;;
+    page)
+        for_servers
+        has chromium || need "the Chromium browser" "chromium fonts-dejavu-core"
+        ;;
+    matrix)
+        for_slow_tests
+        has mmdebstrap || need "mmdebstrap" mmdebstrap
+        ;;
+    dist)
+        works python3 -c 'import ensurepip' || need "Python with venv" python3-venv
+        works perl -MIPC::Cmd -e '' || need "Perl, which configures OpenSSL" perl
+        ;;
+    dist-check)
+        for_tests
+        for_namespaces
+        has qemu-aarch64-static || need "qemu-user" qemu-user-static
+        ;;
+    *) stop "$0 knows no target $target" ;;
+    esac
+}
 
-# The tests start servers of their own, so the packages must not start or enable system services, nor create a
-# database cluster.
-links_before=$(boot_links)
-policy=/usr/sbin/policy-rc.d
-cluster=/etc/postgresql-common/createcluster.d/outboxd-tests.conf
-made_policy=
-
-restore() {
-    # Neither a second Ctrl-C nor a failed step may keep the later steps from running.
-    trap '' HUP INT PIPE TERM
-    set +e
-    # After an interruption, the next use of apt-get would finish the packages, and so start and enable their services.
-    if has_unfinished_packages; then
-        dpkg --configure --pending ||
-            echo "some packages are unfinished: remove them, or apt-get may later enable their services" >&2
+# install_packages PACKAGE...
+install_packages() {
+    has apt-get || stop "install the above with this system's package manager"
+    if [ "$(id -u)" -eq 0 ]; then
+        sh tests/install-packages.sh "$@"
+        return
     fi
-    disable_new_services
-    [ -z "$made_policy" ] || rm -f "$policy"
-    rm -f "$cluster"
+    if has sudo; then
+        echo "installing with sudo; no service is started or enabled" >&2
+        sudo sh tests/install-packages.sh "$@" && return
+    fi
+    stop "let root run this line, and then try again:" "  sh '$PWD/tests/install-packages.sh' $*"
 }
-trap restore EXIT
-trap 'exit 1' HUP INT PIPE TERM
 
-if [ ! -e "$policy" ]; then
-    made_policy=yes
-    printf '#!/bin/sh\nexit 101\n' >"$policy"
-    chmod 755 "$policy"
-fi
-mkdir -p "${cluster%/*}"
-echo "create_main_cluster = false" >"$cluster"
-
+for_target
+[ -n "$packages" ] || exit 0
+echo "missing:$missing" >&2
 # shellcheck disable=SC2086 # This is a list of words.
-$install
+install_packages $packages
+# The servers that were just installed may be too old.
+for_target

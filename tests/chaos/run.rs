@@ -30,8 +30,8 @@ const RECOVERY: Duration = Duration::from_secs(3);
 /// The relays are sampled for at least this long after the last fault.
 const REST: Duration = Duration::from_secs(22);
 
-/// A run with at most this much time for faults leaves out the opening faults that wait for a timeout, so that `make test`
-/// stays quick.
+/// A run with at most this much time for faults leaves out the opening faults that wait for a timeout, so that a short
+/// run stays short.
 const SHORT_RUN: Duration = Duration::from_secs(10);
 
 /// How often a run that may end early is judged.

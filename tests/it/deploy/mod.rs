@@ -3,6 +3,5 @@
 mod alarm;
 mod containers;
 mod package;
-mod prerequisites;
+mod slow;
 mod systemd;
-mod versions;

@@ -110,46 +110,6 @@ fn the_example_config_is_valid_both_as_shipped_and_with_all_examples_uncommented
 }
 
 #[test]
-fn packaging_a_prebuilt_binary_warns_that_the_package_has_no_man_pages() {
-    let folder = tempfile::tempdir().unwrap();
-    let packed = output(
-        Command::new("sh")
-            .arg("packaging/deb.sh")
-            // Any program will do, and a small one is packed sooner.
-            .env("BINARY", "/bin/true")
-            .env("CARGO", "false")
-            .env("OUT", folder.path())
-            .env("COMPRESSION", "none"),
-    );
-    let warning = String::from_utf8_lossy(&packed.stderr);
-    assert!(packed.status.success() && warning.contains("no man pages"), "{packed:?}");
-    let package = Package { folder, path: String::from_utf8_lossy(&packed.stdout).trim_end().into() };
-    let contents = package.deb(&["-c"]);
-    assert!(contents.contains("/usr/bin/outboxd\n") && !contents.contains("/usr/share/man"), "{contents}");
-}
-
-#[test]
-fn a_package_has_the_architecture_of_its_binary_and_not_that_of_the_machine() {
-    let folder = tempfile::tempdir().unwrap();
-    let binary = folder.path().join("outboxd");
-    fs::copy("/bin/true", &binary).unwrap();
-    let mut bytes = fs::read(&binary).unwrap();
-    for (elf_machine, architecture) in [(62, "amd64"), (183, "arm64")] {
-        bytes[18] = elf_machine;
-        fs::write(&binary, &bytes).unwrap();
-        let path = succeeds(
-            Command::new("sh")
-                .arg("packaging/deb.sh")
-                .env("BINARY", &binary)
-                .env("OUT", folder.path())
-                .env("COMPRESSION", "none"),
-        );
-        let field = succeeds(Command::new("dpkg-deb").args(["-f", path.trim_end(), "Architecture"]));
-        assert_eq!(field.trim_end(), architecture);
-    }
-}
-
-#[test]
 fn a_purge_disables_the_packaged_units_and_no_others() {
     let root = tempfile::tempdir().unwrap();
     let units = root.path().join("etc/systemd/system");
@@ -173,7 +133,7 @@ fn a_purge_disables_the_packaged_units_and_no_others() {
     }
 }
 
-/// These tests take several seconds each.
+/// These tests need dpkg.
 mod slow {
     use super::*;
 
@@ -277,5 +237,48 @@ mod slow {
         assert!(restarts.contains("try-restart outboxd.service 'outboxd@*.service'"), "{restarts}");
         says_its_version(&root.join("usr/bin/outboxd"));
         verify(&root.join("usr/lib/systemd/system"), &root.join("usr/bin/outboxd"));
+    }
+
+    #[test]
+    fn packaging_a_prebuilt_binary_warns_that_the_package_has_no_man_pages() {
+        let folder = tempfile::tempdir().unwrap();
+        let packed = output(
+            Command::new("sh")
+                .arg("packaging/deb.sh")
+                // Any program will do, and a small one is packed sooner.
+                .env("BINARY", "/bin/true")
+                .env("CARGO", "false")
+                .env("OUT", folder.path())
+                .env("COMPRESSION", "none"),
+        );
+        let warning = String::from_utf8_lossy(&packed.stderr);
+        assert!(packed.status.success() && warning.contains("no man pages"), "{packed:?}");
+        let package = Package { folder, path: String::from_utf8_lossy(&packed.stdout).trim_end().into() };
+        let contents = package.deb(&["-c"]);
+        assert!(
+            contents.contains("/usr/bin/outboxd\n") && !contents.contains("/usr/share/man"),
+            "{contents}"
+        );
+    }
+
+    #[test]
+    fn a_package_has_the_architecture_of_its_binary_and_not_that_of_the_machine() {
+        let folder = tempfile::tempdir().unwrap();
+        let binary = folder.path().join("outboxd");
+        fs::copy("/bin/true", &binary).unwrap();
+        let mut bytes = fs::read(&binary).unwrap();
+        for (elf_machine, architecture) in [(62, "amd64"), (183, "arm64")] {
+            bytes[18] = elf_machine;
+            fs::write(&binary, &bytes).unwrap();
+            let path = succeeds(
+                Command::new("sh")
+                    .arg("packaging/deb.sh")
+                    .env("BINARY", &binary)
+                    .env("OUT", folder.path())
+                    .env("COMPRESSION", "none"),
+            );
+            let field = succeeds(Command::new("dpkg-deb").args(["-f", path.trim_end(), "Architecture"]));
+            assert_eq!(field.trim_end(), architecture);
+        }
     }
 }

@@ -22,7 +22,7 @@ fn analyze(arguments: &[&str]) -> String {
     let output = Command::new("systemd-analyze")
         .args(arguments)
         .output()
-        .unwrap_or_else(|error| panic!("systemd-analyze is not there ({error}); run: make prepare"));
+        .unwrap_or_else(|error| panic!("systemd-analyze is not there ({error}); make test-slow installs it"));
     let said =
         format!("{}{}", String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "systemd-analyze {arguments:?}: {said}");
@@ -48,11 +48,6 @@ pub fn verify(units: &Path, binary: &Path) {
         let said = analyze(&["security", "--offline=true", "--threshold=13", service]);
         assert!(said.contains("exposure level"), "{said}");
     }
-}
-
-#[test]
-fn the_units_pass_systemd_analyze_verify_and_security() {
-    verify(Path::new("packaging"), Path::new(OUTBOXD));
 }
 
 #[test]
@@ -88,7 +83,7 @@ fn the_exec_start_line_of_each_service_is_a_valid_command() {
     }
 }
 
-/// These tests take several seconds each.
+/// These tests take several seconds, or need systemd.
 mod slow {
     use super::*;
 
@@ -122,5 +117,10 @@ mod slow {
         assert!(most > 32, "{most}");
         // The margin allows for threads that take longer to exit on a slower machine.
         assert!(most * 3 / 2 <= allowed, "{most} of {allowed}");
+    }
+
+    #[test]
+    fn the_units_pass_systemd_analyze_verify_and_security() {
+        verify(Path::new("packaging"), Path::new(OUTBOXD));
     }
 }

@@ -1,5 +1,5 @@
-//! `tests/prerequisites.sh` as root, on a machine that lacks the servers. Each run has an `/etc` and a `/usr/sbin` of its
-//! own, and stand-ins for the package tools.
+//! `tests/install-packages.sh` as root, on a machine that lacks the servers. Each run has an `/etc` and a `/usr/sbin` of
+//! its own, and stand-ins for the package tools.
 
 use std::fs;
 use std::os::unix::fs::{PermissionsExt, symlink};
@@ -8,12 +8,12 @@ use std::path::PathBuf;
 use crate::harness::{Output, Proc};
 use crate::world::DEADLINE;
 
-const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/prerequisites.sh");
+const SCRIPT: &str = "tests/prerequisites.sh";
 
 /// This script hides the servers, and all programs but a few basic ones. Its `$0` is the folder of a [`Machine`].
 const ON_OWN_MACHINE: &str = r#"
-    for program in cat chmod cp find grep id ln mkdir mv rm; do
-        ln -s "$(command -v $program)" "$0/bin"
+    for program in cat chmod cp env find grep id kill ln mkdir mv readlink rm sh sort tail uname; do
+        ln -s "$(which $program)" "$0/bin"
     done
     mount --bind "$0/etc" /etc
     mount --bind "$0/sbin" /usr/sbin
