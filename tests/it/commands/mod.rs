@@ -11,7 +11,6 @@ mod help;
 mod ignored_file;
 mod in_effect;
 mod input;
-mod installed;
 mod once;
 mod oversized;
 mod passwords;
@@ -20,8 +19,7 @@ mod paths;
 mod progress;
 mod recipes;
 mod rotation;
-mod sandbox;
-mod second_outbox;
+mod slow;
 mod status;
 mod unusable;
 

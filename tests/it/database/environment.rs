@@ -156,7 +156,7 @@ fn an_unsupported_pg_variable_is_named_in_the_error() {
     assert!(!output.stderr.contains("PGSSLCRL") && output.stderr.contains("PGHOST"), "{output:?}");
 }
 
-/// These tests take several seconds each.
+/// These tests take several seconds each, or need a user namespace.
 mod slow {
     use super::*;
 
@@ -235,24 +235,24 @@ mod slow {
         home.write("*:*:*:app:changed");
         goes_on(&mut world, &queue, &relay);
     }
-}
 
-/// OpenShift runs a container under a user id that `/etc/passwd` does not have.
-#[test]
-fn a_user_id_without_a_passwd_entry_must_give_the_database_user_explicitly() {
-    let world = World::new();
-    let mut url = url::Url::parse(&world.database.url).unwrap();
-    let user = url.username().to_owned();
-    url.set_username("").unwrap();
-    let list = |environment: &[(&str, &str)]| {
-        Proc::run("unshare", &["--map-user=1000360000", OUTBOXD, "list"], environment, DEADLINE)
-    };
-    let output = list(&[("DATABASE_URL", url.as_str())]);
-    assert_eq!(output.code, Some(78), "{output:?}");
-    assert!(
-        output.stderr.contains("the URL names no user") && output.stderr.contains("PGUSER"),
-        "{output:?}"
-    );
-    let output = list(&[("DATABASE_URL", url.as_str()), ("PGUSER", &user)]);
-    assert_eq!(output.code, Some(0), "{output:?}");
+    /// OpenShift runs a container under a user id that `/etc/passwd` does not have.
+    #[test]
+    fn a_user_id_without_a_passwd_entry_must_give_the_database_user_explicitly() {
+        let world = World::new();
+        let mut url = url::Url::parse(&world.database.url).unwrap();
+        let user = url.username().to_owned();
+        url.set_username("").unwrap();
+        let list = |environment: &[(&str, &str)]| {
+            Proc::run("unshare", &["--map-user=1000360000", OUTBOXD, "list"], environment, DEADLINE)
+        };
+        let output = list(&[("DATABASE_URL", url.as_str())]);
+        assert_eq!(output.code, Some(78), "{output:?}");
+        assert!(
+            output.stderr.contains("the URL names no user") && output.stderr.contains("PGUSER"),
+            "{output:?}"
+        );
+        let output = list(&[("DATABASE_URL", url.as_str()), ("PGUSER", &user)]);
+        assert_eq!(output.code, Some(0), "{output:?}");
+    }
 }

@@ -41,20 +41,7 @@ fn known() -> BTreeSet<String> {
     names
 }
 
-#[test]
-fn the_alerts_and_the_dashboard_use_only_existing_metrics() {
-    let known = known();
-    for path in [ALERTS, DASHBOARD] {
-        let named = named(&fs::read_to_string(path).unwrap());
-        assert!(named.len() > 5, "{path}: {named:?}");
-        let unknown: Vec<_> = named.difference(&known).collect();
-        assert!(unknown.is_empty(), "{path}: {unknown:?}, but there are {known:?}");
-    }
-    let dashboard: serde_json::Value = serde_json::from_str(&fs::read_to_string(DASHBOARD).unwrap()).unwrap();
-    assert!(dashboard["panels"].as_array().unwrap().len() > 10);
-}
-
-/// These tests have `promtool` evaluate hours of samples.
+/// These tests need `promtool`.
 mod slow {
     use super::*;
 
@@ -168,5 +155,19 @@ mod slow {
         fs::write(&file, &text).unwrap();
         let said = promtool(&["test", "rules", file.to_str().unwrap()], "");
         assert!(said.contains("SUCCESS"), "{said}");
+    }
+
+    #[test]
+    fn the_alerts_and_the_dashboard_use_only_existing_metrics() {
+        let known = known();
+        for path in [ALERTS, DASHBOARD] {
+            let named = named(&fs::read_to_string(path).unwrap());
+            assert!(named.len() > 5, "{path}: {named:?}");
+            let unknown: Vec<_> = named.difference(&known).collect();
+            assert!(unknown.is_empty(), "{path}: {unknown:?}, but there are {known:?}");
+        }
+        let dashboard: serde_json::Value =
+            serde_json::from_str(&fs::read_to_string(DASHBOARD).unwrap()).unwrap();
+        assert!(dashboard["panels"].as_array().unwrap().len() > 10);
     }
 }

@@ -149,32 +149,40 @@ fn an_http_client_that_does_not_read_delays_nobody_and_is_disconnected() {
     });
 }
 
-#[test]
-fn the_relay_exits_if_metrics_addr_is_unusable_and_warns_if_it_is_public() {
-    let world = World::new();
-    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
-    let addr = taken.local_addr().unwrap().to_string();
-    let output = world.start(&["--metrics-addr", &addr]).wait(DEADLINE);
-    assert_eq!(output.code, Some(69), "{output:?}");
-    assert!(output.stderr.contains(&format!("listening on metrics_addr {addr} failed")), "{output:?}");
-    assert!(output.stderr.contains("another program, or another relay, already listens there"), "{output:?}");
-    // In a network namespace of its own, the relay opens nothing to the machine's network.
-    let isolated = |addr: &str| {
-        let arguments = ["--map-root-user", "--net", OUTBOXD, "run", "--metrics-addr", addr];
-        Proc::spawn("unshare", &arguments, &world.env())
-    };
-    let output = isolated("[2001:db8::1]:9790").wait(DEADLINE);
-    assert_eq!(output.code, Some(69), "{output:?}");
-    let output = world.start(&["--metrics-addr", "localhost:9790"]).wait(DEADLINE);
-    assert_eq!(output.code, Some(78), "{output:?}");
-    let mut open = isolated("0.0.0.0:0");
-    open.wait_for_line("is open to others", DEADLINE);
-}
+/// These tests need a network namespace.
+mod slow {
+    use super::*;
 
-/// In namespaces of its own the relay is not root, and the ports below 1024 are reserved for root.
-#[test]
-fn the_relay_exits_with_77_if_it_may_not_listen_on_the_port_of_metrics_addr() {
-    let arguments = ["--user", "--net", OUTBOXD, "run", "--metrics-addr", "127.0.0.1:80"];
-    let output = Proc::run("unshare", &arguments, &World::new().env(), DEADLINE);
-    assert!(output.code == Some(77) && output.stderr.contains("use a port above 1023"), "{output:?}");
+    #[test]
+    fn the_relay_exits_if_metrics_addr_is_unusable_and_warns_if_it_is_public() {
+        let world = World::new();
+        let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+        let addr = taken.local_addr().unwrap().to_string();
+        let output = world.start(&["--metrics-addr", &addr]).wait(DEADLINE);
+        assert_eq!(output.code, Some(69), "{output:?}");
+        assert!(output.stderr.contains(&format!("listening on metrics_addr {addr} failed")), "{output:?}");
+        assert!(
+            output.stderr.contains("another program, or another relay, already listens there"),
+            "{output:?}"
+        );
+        // In a network namespace of its own, the relay opens nothing to the machine's network.
+        let isolated = |addr: &str| {
+            let arguments = ["--map-root-user", "--net", OUTBOXD, "run", "--metrics-addr", addr];
+            Proc::spawn("unshare", &arguments, &world.env())
+        };
+        let output = isolated("[2001:db8::1]:9790").wait(DEADLINE);
+        assert_eq!(output.code, Some(69), "{output:?}");
+        let output = world.start(&["--metrics-addr", "localhost:9790"]).wait(DEADLINE);
+        assert_eq!(output.code, Some(78), "{output:?}");
+        let mut open = isolated("0.0.0.0:0");
+        open.wait_for_line("is open to others", DEADLINE);
+    }
+
+    /// In namespaces of its own the relay is not root, and the ports below 1024 are reserved for root.
+    #[test]
+    fn the_relay_exits_with_77_if_it_may_not_listen_on_the_port_of_metrics_addr() {
+        let arguments = ["--user", "--net", OUTBOXD, "run", "--metrics-addr", "127.0.0.1:80"];
+        let output = Proc::run("unshare", &arguments, &World::new().env(), DEADLINE);
+        assert!(output.code == Some(77) && output.stderr.contains("use a port above 1023"), "{output:?}");
+    }
 }

@@ -17,34 +17,6 @@ fn builder(world: &World) -> Builder {
 }
 
 #[test]
-fn a_monitor_has_every_metric_that_the_alerts_need_of_a_running_relay() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert(&queue, "{}");
-    let mut relay = Relay::with(builder(&world).build().unwrap());
-    let monitor = Monitor::start(&mut relay).unwrap();
-    assert_eq!(monitor.readiness(), Err("the first poll has not ended".into()));
-    let relay = relay.spawn().unwrap();
-    let text = wait_until("the event and the backlog are counted", DEADLINE, || {
-        let text = monitor.readiness().map(|()| monitor.metrics()).ok()?;
-        let all = samples(&text);
-        (all["outboxd_events_published_total"] == 1.0
-            && all.contains_key("outboxd_backlog_timestamp_seconds"))
-        .then_some(text)
-    });
-    promtool(&["check", "metrics"], &text);
-    let mut needed = named(&fs::read_to_string(ALERTS).unwrap());
-    needed.retain(|name| !name.starts_with("outboxd_last_run_") && !name.starts_with("outboxd_audit_"));
-    assert_eq!(Vec::from_iter(needed.difference(&named(&text))), Vec::<&String>::new());
-
-    assert_eq!(monitor.health(), Ok(()));
-    assert!(matches!(relay.stop(DEADLINE), Stopped::Ended(_)));
-    assert_eq!(monitor.health(), Err("the relay has ended".into()));
-    assert_eq!(samples(&monitor.metrics())["outboxd_up{server=\"broker\"}"], 0.0);
-    assert_eq!(samples(&monitor.metrics())["outboxd_up{server=\"database\"}"], 0.0);
-}
-
-#[test]
 fn a_monitor_serves_while_its_relay_runs_and_then_frees_its_port_and_session() {
     let mut world = World::new();
     let mut relay = Relay::with(builder(&world).build().unwrap());
@@ -69,4 +41,37 @@ fn the_settings_alone_start_no_monitoring() {
     wait_until("the relay has polled", DEADLINE, || relay.status().last_tick);
     TcpListener::bind(&addr).unwrap();
     assert_eq!(fs::read_to_string(&file).unwrap_or_default(), "");
+}
+
+/// This test needs `promtool`.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_monitor_has_every_metric_that_the_alerts_need_of_a_running_relay() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert(&queue, "{}");
+        let mut relay = Relay::with(builder(&world).build().unwrap());
+        let monitor = Monitor::start(&mut relay).unwrap();
+        assert_eq!(monitor.readiness(), Err("the first poll has not ended".into()));
+        let relay = relay.spawn().unwrap();
+        let text = wait_until("the event and the backlog are counted", DEADLINE, || {
+            let text = monitor.readiness().map(|()| monitor.metrics()).ok()?;
+            let all = samples(&text);
+            (all["outboxd_events_published_total"] == 1.0
+                && all.contains_key("outboxd_backlog_timestamp_seconds"))
+            .then_some(text)
+        });
+        promtool(&["check", "metrics"], &text);
+        let mut needed = named(&fs::read_to_string(ALERTS).unwrap());
+        needed.retain(|name| !name.starts_with("outboxd_last_run_") && !name.starts_with("outboxd_audit_"));
+        assert_eq!(Vec::from_iter(needed.difference(&named(&text))), Vec::<&String>::new());
+
+        assert_eq!(monitor.health(), Ok(()));
+        assert!(matches!(relay.stop(DEADLINE), Stopped::Ended(_)));
+        assert_eq!(monitor.health(), Err("the relay has ended".into()));
+        assert_eq!(samples(&monitor.metrics())["outboxd_up{server=\"broker\"}"], 0.0);
+        assert_eq!(samples(&monitor.metrics())["outboxd_up{server=\"database\"}"], 0.0);
+    }
 }

@@ -35,72 +35,6 @@ fn read(path: &Path) -> BTreeMap<String, f64> {
 }
 
 #[test]
-fn once_writes_its_results_and_the_backlog_to_the_metrics_file() {
-    let mut world = World::new();
-    let (queue, folder) = (world.queue(), Folder::new());
-    world.insert_many(&queue, 3);
-    world.insert("nobody.asks", "{}");
-    world.insert_with("x", "{}", "status, fail_count", "'DEAD', 3");
-    let path = folder.file();
-    world.once(&["--metrics-file", path.to_str().unwrap()], 75);
-    let found = read(&path);
-    for (name, expected) in [
-        ("outboxd_last_run_success", 1.0),
-        ("outboxd_last_run_exit_code", 75.0),
-        ("outboxd_last_run_events{outcome=\"claimed\"}", 4.0),
-        ("outboxd_last_run_events{outcome=\"published\"}", 3.0),
-        ("outboxd_last_run_events{outcome=\"failed\"}", 1.0),
-        ("outboxd_last_run_events{outcome=\"dead\"}", 0.0),
-        ("outboxd_events{status=\"dead\"}", 1.0),
-        ("outboxd_events{status=\"failed\"}", 1.0),
-        ("outboxd_backlog_events{state=\"backing_off\"}", 1.0),
-    ] {
-        assert_eq!(found.get(name), Some(&expected), "{name}: {found:?}");
-    }
-    assert!(!found.keys().any(|name| name.contains("_total")), "a run's counters start over: {found:?}");
-    let ended = found["outboxd_last_run_timestamp_seconds"];
-    assert_eq!(found["outboxd_last_success_timestamp_seconds"], ended);
-    assert!(found["outboxd_last_run_duration_seconds"] > 0.0);
-    assert_eq!(folder.entries(), ["outboxd.prom"]);
-    assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o644);
-}
-
-#[test]
-fn a_failed_run_of_once_keeps_the_last_success_time_in_the_metrics_file() {
-    let world = World::new();
-    let folder = Folder::new();
-    let (path, file) = (folder.file(), folder.file().to_str().unwrap().to_owned());
-    let broken = format!("postgres://app@127.0.0.1:{}/app", free_port());
-    world.once(&["--metrics-file", &file, "--database-url", &broken], 69);
-    let never = read(&path);
-    assert_eq!((never["outboxd_last_run_success"], never["outboxd_last_run_exit_code"]), (0.0, 69.0));
-    assert!(!never.contains_key("outboxd_last_success_timestamp_seconds"), "{never:?}");
-
-    world.once(&["--metrics-file", &file], 0);
-    let success = read(&path)["outboxd_last_success_timestamp_seconds"];
-    for more in [["--database-url", &broken], ["--amqp-url", &format!("amqp://127.0.0.1:{}", free_port())]] {
-        world.once(&[&["--metrics-file", file.as_str()], &more[..]].concat(), 69);
-        let failed = read(&path);
-        assert_eq!(failed["outboxd_last_run_success"], 0.0);
-        assert_eq!(failed["outboxd_last_success_timestamp_seconds"], success);
-        // The file still has the table's counts if only the broker is down.
-        assert_eq!(failed.contains_key("outboxd_events{status=\"waiting\"}"), more[0] == "--amqp-url");
-    }
-}
-
-#[test]
-fn a_run_of_once_with_an_unusable_source_is_no_success_in_the_metrics_file() {
-    let (world, folder) = (World::new(), Folder::new());
-    world.configure(
-        "[[source]]\ntable = 'missing'\npending = 'true'\ndone = 'delete'\norder_by = 'id'\n\
-         event_type = 'type'\npayload = 'body'",
-    );
-    world.once(&["--metrics-file", folder.file().to_str().unwrap()], 78);
-    let found = read(&folder.file());
-    assert_eq!((found["outboxd_last_run_success"], found["outboxd_last_run_exit_code"]), (0.0, 78.0));
-}
-
-#[test]
 fn an_unwritable_metrics_file_is_logged_and_does_not_fail_the_run() {
     let mut world = World::new();
     let queue = world.queue();
@@ -140,7 +74,7 @@ fn a_reader_never_sees_a_partly_written_metrics_file() {
     assert_eq!(folder.entries(), ["outboxd.prom"]);
 }
 
-/// These tests wait for the next writing of the file, 15 s later.
+/// These tests need `promtool`. A running relay also writes the file only every 15 s.
 mod slow {
     use super::*;
 
@@ -158,5 +92,73 @@ mod slow {
         assert!(read(&path).contains_key("outboxd_confirm_duration_seconds_count"));
         // Process metrics would clash with those of the node exporter.
         assert!(!fs::read_to_string(&path).unwrap().contains("process_"));
+    }
+
+    #[test]
+    fn once_writes_its_results_and_the_backlog_to_the_metrics_file() {
+        let mut world = World::new();
+        let (queue, folder) = (world.queue(), Folder::new());
+        world.insert_many(&queue, 3);
+        world.insert("nobody.asks", "{}");
+        world.insert_with("x", "{}", "status, fail_count", "'DEAD', 3");
+        let path = folder.file();
+        world.once(&["--metrics-file", path.to_str().unwrap()], 75);
+        let found = read(&path);
+        for (name, expected) in [
+            ("outboxd_last_run_success", 1.0),
+            ("outboxd_last_run_exit_code", 75.0),
+            ("outboxd_last_run_events{outcome=\"claimed\"}", 4.0),
+            ("outboxd_last_run_events{outcome=\"published\"}", 3.0),
+            ("outboxd_last_run_events{outcome=\"failed\"}", 1.0),
+            ("outboxd_last_run_events{outcome=\"dead\"}", 0.0),
+            ("outboxd_events{status=\"dead\"}", 1.0),
+            ("outboxd_events{status=\"failed\"}", 1.0),
+            ("outboxd_backlog_events{state=\"backing_off\"}", 1.0),
+        ] {
+            assert_eq!(found.get(name), Some(&expected), "{name}: {found:?}");
+        }
+        assert!(!found.keys().any(|name| name.contains("_total")), "a run's counters start over: {found:?}");
+        let ended = found["outboxd_last_run_timestamp_seconds"];
+        assert_eq!(found["outboxd_last_success_timestamp_seconds"], ended);
+        assert!(found["outboxd_last_run_duration_seconds"] > 0.0);
+        assert_eq!(folder.entries(), ["outboxd.prom"]);
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o644);
+    }
+
+    #[test]
+    fn a_failed_run_of_once_keeps_the_last_success_time_in_the_metrics_file() {
+        let world = World::new();
+        let folder = Folder::new();
+        let (path, file) = (folder.file(), folder.file().to_str().unwrap().to_owned());
+        let broken = format!("postgres://app@127.0.0.1:{}/app", free_port());
+        world.once(&["--metrics-file", &file, "--database-url", &broken], 69);
+        let never = read(&path);
+        assert_eq!((never["outboxd_last_run_success"], never["outboxd_last_run_exit_code"]), (0.0, 69.0));
+        assert!(!never.contains_key("outboxd_last_success_timestamp_seconds"), "{never:?}");
+
+        world.once(&["--metrics-file", &file], 0);
+        let success = read(&path)["outboxd_last_success_timestamp_seconds"];
+        for more in
+            [["--database-url", &broken], ["--amqp-url", &format!("amqp://127.0.0.1:{}", free_port())]]
+        {
+            world.once(&[&["--metrics-file", file.as_str()], &more[..]].concat(), 69);
+            let failed = read(&path);
+            assert_eq!(failed["outboxd_last_run_success"], 0.0);
+            assert_eq!(failed["outboxd_last_success_timestamp_seconds"], success);
+            // The file still has the table's counts if only the broker is down.
+            assert_eq!(failed.contains_key("outboxd_events{status=\"waiting\"}"), more[0] == "--amqp-url");
+        }
+    }
+
+    #[test]
+    fn a_run_of_once_with_an_unusable_source_is_no_success_in_the_metrics_file() {
+        let (world, folder) = (World::new(), Folder::new());
+        world.configure(
+            "[[source]]\ntable = 'missing'\npending = 'true'\ndone = 'delete'\norder_by = 'id'\n\
+             event_type = 'type'\npayload = 'body'",
+        );
+        world.once(&["--metrics-file", folder.file().to_str().unwrap()], 78);
+        let found = read(&folder.file());
+        assert_eq!((found["outboxd_last_run_success"], found["outboxd_last_run_exit_code"]), (0.0, 78.0));
     }
 }

@@ -62,23 +62,6 @@ fn metrics_count_events_by_outcome_and_reason() {
 }
 
 #[test]
-fn the_metrics_response_passes_promtool_and_has_the_prometheus_content_type() {
-    let world = World::new();
-    let (_relay, addr) = shown(&world, &[]);
-    wait_for_samples(addr, &[("outboxd_events{status=\"dead\"}", 0.0)]);
-    let response = get(addr, "/metrics");
-    assert!(response.head.contains("Content-Type: text/plain; version=0.0.4"), "{}", response.head);
-    // `promtool` must not even warn about names or help texts.
-    assert_eq!(promtool(&["check", "metrics"], &response.body), "");
-    let samples = samples(&response.body);
-    for name in ["cpu_seconds_total", "resident_memory_bytes", "open_fds", "max_fds", "start_time_seconds"] {
-        assert!(samples[&format!("process_{name}")] > 0.0 || name == "cpu_seconds_total", "{name}");
-    }
-    let version = format!("outboxd_build_info{{version=\"{}\",tls=\"", env!("CARGO_PKG_VERSION"));
-    assert!(samples.keys().any(|name| name.starts_with(&version)), "{samples:?}");
-}
-
-#[test]
 fn backlog_metrics_count_events_by_status_and_by_reason_for_waiting() {
     let mut world = World::new();
     let hour = "now() - interval '1 hour'";
@@ -149,7 +132,7 @@ fn the_oldest_refused_age_metric_counts_events_that_are_still_backing_off() {
     assert!((89.0..190.0).contains(&age), "{age}");
 }
 
-/// These tests need a large table.
+/// These tests need a large table, or `promtool`.
 mod slow {
     use super::*;
 
@@ -185,5 +168,24 @@ mod slow {
         );
         assert!(samples["outboxd_batch_events_count"] >= 10.0, "{samples:?}");
         assert_eq!(world.published(), 20_000);
+    }
+
+    #[test]
+    fn the_metrics_response_passes_promtool_and_has_the_prometheus_content_type() {
+        let world = World::new();
+        let (_relay, addr) = shown(&world, &[]);
+        wait_for_samples(addr, &[("outboxd_events{status=\"dead\"}", 0.0)]);
+        let response = get(addr, "/metrics");
+        assert!(response.head.contains("Content-Type: text/plain; version=0.0.4"), "{}", response.head);
+        // `promtool` must not even warn about names or help texts.
+        assert_eq!(promtool(&["check", "metrics"], &response.body), "");
+        let samples = samples(&response.body);
+        for name in
+            ["cpu_seconds_total", "resident_memory_bytes", "open_fds", "max_fds", "start_time_seconds"]
+        {
+            assert!(samples[&format!("process_{name}")] > 0.0 || name == "cpu_seconds_total", "{name}");
+        }
+        let version = format!("outboxd_build_info{{version=\"{}\",tls=\"", env!("CARGO_PKG_VERSION"));
+        assert!(samples.keys().any(|name| name.starts_with(&version)), "{samples:?}");
     }
 }

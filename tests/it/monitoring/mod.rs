@@ -4,15 +4,14 @@ mod alerts;
 mod clients;
 mod dashboard;
 mod embedded;
-mod families;
 mod file;
 mod health;
 mod logs;
 mod metrics;
 mod page;
-mod paging;
 mod rollout;
 mod secrets;
+mod slow;
 mod sources;
 mod trigger_errors;
 
@@ -23,7 +22,7 @@ use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::process::{Command, Stdio};
 use std::time::Duration;
 
-use crate::harness::{Proc, wait_until};
+use crate::harness::{Proc, as_without_package, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// These flags make the relay serve HTTP on a free port.
@@ -74,7 +73,7 @@ fn response(addr: SocketAddr, request: &[u8]) -> Response {
     let text = exchange(addr, request);
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {text:?}"));
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    Response { status, head: head.into(), body: body.into() }
+    Response { status, head: head.into(), body: as_without_package(body.into()) }
 }
 
 pub fn get(addr: SocketAddr, path: &str) -> Response {
@@ -136,7 +135,7 @@ fn promtool(arguments: &[&str], input: &str) -> String {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .unwrap_or_else(|error| panic!("promtool is not there ({error}); run: make prepare"));
+        .unwrap_or_else(|error| panic!("promtool is not there ({error}); make test-slow installs it"));
     process.stdin.take().unwrap().write_all(input.as_bytes()).unwrap();
     let output = process.wait_with_output().unwrap();
     let said =

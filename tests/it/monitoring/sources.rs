@@ -59,27 +59,32 @@ fn the_status_and_check_commands_report_the_backlog_and_the_outages_of_sources()
     assert_eq!(["outages", "warnings"].map(|it| source[it].as_array().unwrap().len()), [1, 1]);
 }
 
-#[test]
-fn an_outage_of_a_source_fails_readiness_and_a_stuck_row_does_not() {
-    let mut world = tenants();
-    let (_relay, addr) = shown(&world, &[]);
-    let all = wait_for_samples(
-        addr,
-        &[(PENDING, 2.0), ("outboxd_source_warnings", 2.0), ("outboxd_source_outages", 0.0)],
-    );
-    assert!(all[OLDEST] >= 3600.0);
-    let text = get(addr, "/metrics").body;
-    assert_eq!(text.matches("tenant_").count(), 3, "{text}");
-    promtool(&["check", "metrics"], &text);
-    wait_for_status(addr, "/readyz", 200);
+/// This test needs `promtool`.
+mod slow {
+    use super::*;
 
-    world.sql(RENAME);
-    assert!(wait_for_status(addr, "/readyz", 503).contains("tenant_b.outbox"));
-    wait_for_samples(addr, &[("outboxd_source_outages", 1.0)]);
-    let page = get(addr, "/").body;
-    for part in ["bad\"><b>Source tenant_b.outbox", "bad\"><b>Source tenant_a.outbox", "pending rows"] {
-        assert!(page.contains(part), "{part} in {:?}", page.split("<body>").nth(1));
+    #[test]
+    fn an_outage_of_a_source_fails_readiness_and_a_stuck_row_does_not() {
+        let mut world = tenants();
+        let (_relay, addr) = shown(&world, &[]);
+        let all = wait_for_samples(
+            addr,
+            &[(PENDING, 2.0), ("outboxd_source_warnings", 2.0), ("outboxd_source_outages", 0.0)],
+        );
+        assert!(all[OLDEST] >= 3600.0);
+        let text = get(addr, "/metrics").body;
+        assert_eq!(text.matches("tenant_").count(), 3, "{text}");
+        promtool(&["check", "metrics"], &text);
+        wait_for_status(addr, "/readyz", 200);
+
+        world.sql(RENAME);
+        assert!(wait_for_status(addr, "/readyz", 503).contains("tenant_b.outbox"));
+        wait_for_samples(addr, &[("outboxd_source_outages", 1.0)]);
+        let page = get(addr, "/").body;
+        for part in ["bad\"><b>Source tenant_b.outbox", "bad\"><b>Source tenant_a.outbox", "pending rows"] {
+            assert!(page.contains(part), "{part} in {:?}", page.split("<body>").nth(1));
+        }
+        world.sql("alter table tenant_b.outbox rename content to body");
+        wait_for_status(addr, "/readyz", 200);
     }
-    world.sql("alter table tenant_b.outbox rename content to body");
-    wait_for_status(addr, "/readyz", 200);
 }

@@ -64,47 +64,6 @@ fn check_second_address(first: &str, second: &str, port: u16, open_timeout: &str
 }
 
 #[test]
-fn a_host_is_reached_at_its_second_address_if_the_first_refuses_connections() {
-    // Nothing listens on this port of the IPv6 loopback address.
-    let port = free_port();
-    let target = address_of(&World::new().amqp_url);
-    hand_on(SocketAddr::from(([127, 0, 0, 1], port)), target);
-    check_second_address("::1", "127.0.0.1", port, "20s");
-}
-
-#[test]
-fn check_tests_each_address_of_a_host_name_as_a_separate_node() {
-    let (world, port) = (World::new(), free_port());
-    for last in [2, 3] {
-        hand_on(SocketAddr::from(([127, 0, 0, last], port)), address_of(&world.amqp_url));
-    }
-    let names = Names::new("::1 mq\n127.0.0.2 mq\n127.0.0.3 mq\n127.0.0.4 mq\n", "");
-    let url = changed(&super::with_port(&world.amqp_url, port), |url| url.set_host(Some("mq")).unwrap());
-    let told = names.run(&[OUTBOXD, "check"], &servers_env(&world.database.url, &url));
-    for words in ["(127.0.0.2) accepts the login", "(127.0.0.3) accepts the login", "(127.0.0.4) failed"] {
-        assert!(told.stdout.contains(&format!("mq:{port} {words}")), "{told:?}");
-    }
-    assert!(!told.stdout.contains("(::1)"), "a broker need not listen on IPv6: {told:?}");
-}
-
-#[test]
-fn an_unresolvable_broker_host_exits_with_69_in_time_and_is_named_in_the_error() {
-    let mut world = World::new();
-    let id = world.insert("x", "{}");
-    let before = world.row(id);
-    let names = Names::new("127.0.0.1 localhost\n", "");
-    let url = format!("amqp://app:{PASSWORD}@nowhere.invalid/%2F");
-    let environment = servers_env(&world.database.url, &url);
-    let output = names.run(&[OUTBOXD, "once", "--open-timeout", "8s"], &environment);
-    assert_eq!(output.code, Some(69), "{output:?}");
-    let last = output.stderr.lines().last().unwrap();
-    let expected = "outboxd: connecting to broker nowhere.invalid:5672/ failed: its name does not resolve: ";
-    assert!(last.starts_with(expected), "{last}");
-    assert!(!output.stderr.contains(PASSWORD), "{output:?}");
-    assert_eq!(world.row(id), before);
-}
-
-#[test]
 fn user_password_and_virtual_host_may_hold_any_character() {
     let rabbit = rabbit();
     let (user, vhost) = (unique("a:b@c/d é%"), unique("x/y z?#é"));
@@ -134,24 +93,6 @@ fn user_password_and_virtual_host_may_hold_any_character() {
 }
 
 #[test]
-fn a_broker_is_reached_at_an_ipv6_address() {
-    let rabbit = rabbit();
-    let port = free_port();
-    rabbit.eval(&format!("rabbit_networking:start_tcp_listener({{\"::1\", {port}}}, 10)."));
-    let mut world = World::new();
-    world.broker = Broker::open(&rabbit.url());
-    let queue = world.queue();
-    let id = world.insert(&queue, "{}");
-    once(&world.database.url, &format!("amqp://guest:guest@[::1]:{port}/%2F"), &[], 0);
-    assert_published(&world.row(id));
-    assert_eq!(world.arrivals(&queue).len(), 1);
-    // If nothing listens, the error shows the address in brackets, so that it can be copied into a URL.
-    let nobody = free_port();
-    let output = once(&world.database.url, &format!("amqp://app:{PASSWORD}@[::1]:{nobody}/%2F"), &[], 69);
-    assert!(output.stderr.contains(&format!("broker [::1]:{nobody}/ failed")), "{output:?}");
-}
-
-#[test]
 fn the_heartbeat_comes_from_the_url_and_defaults_to_ten_seconds() {
     let rabbit = rabbit();
     for (parameter, seconds) in [("", "10"), ("?heartbeat=7", "7"), ("?heartbeat=0", "0")] {
@@ -173,7 +114,7 @@ fn the_heartbeat_comes_from_the_url_and_defaults_to_ten_seconds() {
     }
 }
 
-/// These tests wait for `open_timeout`, or for an address's share of it.
+/// These tests need a namespace for their host names, or IPv6, which a container may lack.
 mod slow {
     use super::*;
 
@@ -247,5 +188,66 @@ mod slow {
             );
         }
         assert!(!output.stderr.contains(PASSWORD), "{output:?}");
+    }
+
+    #[test]
+    fn a_host_is_reached_at_its_second_address_if_the_first_refuses_connections() {
+        // Nothing listens on this port of the IPv6 loopback address.
+        let port = free_port();
+        let target = address_of(&World::new().amqp_url);
+        hand_on(SocketAddr::from(([127, 0, 0, 1], port)), target);
+        check_second_address("::1", "127.0.0.1", port, "20s");
+    }
+
+    #[test]
+    fn check_tests_each_address_of_a_host_name_as_a_separate_node() {
+        let (world, port) = (World::new(), free_port());
+        for last in [2, 3] {
+            hand_on(SocketAddr::from(([127, 0, 0, last], port)), address_of(&world.amqp_url));
+        }
+        let names = Names::new("::1 mq\n127.0.0.2 mq\n127.0.0.3 mq\n127.0.0.4 mq\n", "");
+        let url = changed(&super::with_port(&world.amqp_url, port), |url| url.set_host(Some("mq")).unwrap());
+        let told = names.run(&[OUTBOXD, "check"], &servers_env(&world.database.url, &url));
+        for words in ["(127.0.0.2) accepts the login", "(127.0.0.3) accepts the login", "(127.0.0.4) failed"]
+        {
+            assert!(told.stdout.contains(&format!("mq:{port} {words}")), "{told:?}");
+        }
+        assert!(!told.stdout.contains("(::1)"), "a broker need not listen on IPv6: {told:?}");
+    }
+
+    #[test]
+    fn an_unresolvable_broker_host_exits_with_69_in_time_and_is_named_in_the_error() {
+        let mut world = World::new();
+        let id = world.insert("x", "{}");
+        let before = world.row(id);
+        let names = Names::new("127.0.0.1 localhost\n", "");
+        let url = format!("amqp://app:{PASSWORD}@nowhere.invalid/%2F");
+        let environment = servers_env(&world.database.url, &url);
+        let output = names.run(&[OUTBOXD, "once", "--open-timeout", "8s"], &environment);
+        assert_eq!(output.code, Some(69), "{output:?}");
+        let last = output.stderr.lines().last().unwrap();
+        let expected =
+            "outboxd: connecting to broker nowhere.invalid:5672/ failed: its name does not resolve: ";
+        assert!(last.starts_with(expected), "{last}");
+        assert!(!output.stderr.contains(PASSWORD), "{output:?}");
+        assert_eq!(world.row(id), before);
+    }
+
+    #[test]
+    fn a_broker_is_reached_at_an_ipv6_address() {
+        let rabbit = rabbit();
+        let port = free_port();
+        rabbit.eval(&format!("rabbit_networking:start_tcp_listener({{\"::1\", {port}}}, 10)."));
+        let mut world = World::new();
+        world.broker = Broker::open(&rabbit.url());
+        let queue = world.queue();
+        let id = world.insert(&queue, "{}");
+        once(&world.database.url, &format!("amqp://guest:guest@[::1]:{port}/%2F"), &[], 0);
+        assert_published(&world.row(id));
+        assert_eq!(world.arrivals(&queue).len(), 1);
+        // If nothing listens, the error shows the address in brackets, so that it can be copied into a URL.
+        let nobody = free_port();
+        let output = once(&world.database.url, &format!("amqp://app:{PASSWORD}@[::1]:{nobody}/%2F"), &[], 69);
+        assert!(output.stderr.contains(&format!("broker [::1]:{nobody}/ failed")), "{output:?}");
     }
 }

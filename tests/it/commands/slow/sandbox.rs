@@ -3,7 +3,7 @@
 use std::fs;
 
 use super::installed::{DEPLOY, FILE, ends, install};
-use super::{Folder, no_broker, no_database};
+use crate::commands::{Folder, no_broker, no_database};
 use crate::harness::{Proc, manual};
 use crate::world::{DEADLINE, OUTBOXD, run_in_shell};
 

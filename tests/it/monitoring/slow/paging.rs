@@ -8,9 +8,9 @@ use std::ops::Range;
 
 use serde_json::{Value, json};
 
-use super::alerts::ALERTS;
-use super::{metrics, promtool, samples, shown};
 use crate::harness::{free_port, unique, wait_until};
+use crate::monitoring::alerts::ALERTS;
+use crate::monitoring::{metrics, promtool, samples, shown};
 use crate::world::{DEADLINE, World, temp_path};
 
 /// The minute at which each scenario ends.

@@ -2,7 +2,7 @@
 //! command that was printed for staging acts on staging, or fails.
 
 use super::installed::{FILE, ends, on_machine};
-use super::{Folder, PASSWORD, changed};
+use crate::commands::{Folder, PASSWORD, changed};
 use crate::world::World;
 
 const CONFIG: (&str, &str) = ("OUTBOXD_CONFIG", "/etc/outboxd/outboxd.toml");

@@ -1,17 +1,20 @@
 //! Commands that are given no settings use those of the packaged service. Each run has an `/etc` of its own.
 
-use super::{Folder, PASSWORD, no_broker, no_database};
 use crate::alerts::recipe::{job_of, system_log, uptime_service};
+use crate::commands::{Folder, PASSWORD, no_broker, no_database};
 use crate::harness::{Output, manual};
 use crate::world::{DEADLINE, OUTBOXD, World, start_shell};
 
 pub(super) const FILE: &str = "outboxd/outboxd.toml";
 const SHOP: &str = "/etc/outboxd/shop.toml";
-pub(super) const DEPLOY: &str = include_str!("../../../docs/deploy.md");
+pub(super) const DEPLOY: &str = include_str!("../../../../docs/deploy.md");
 
-/// This script drops all capabilities, so that file modes also apply to root.
-const WITH_OWN_ETC: &str =
-    r#"mount --bind "$0" /etc && exec setpriv --bounding-set=-all --inh-caps=-all "$@""#;
+/// This script also hides the units of an installed package. It drops all capabilities, so that file modes also apply
+/// to root.
+const WITH_OWN_ETC: &str = r#"
+    mount -t tmpfs none /usr/lib/systemd/system &&
+    mount --bind "$0" /etc &&
+    exec setpriv --bounding-set=-all --inh-caps=-all "$@""#;
 
 pub(super) fn ends(etc: &Folder, code: i32, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
     program_ends(etc, code, &[&[OUTBOXD], arguments].concat(), environment)

@@ -4,8 +4,8 @@
 
 use std::fs;
 
-use super::address;
 use crate::harness::Proc;
+use crate::monitoring::address;
 use crate::world::{DEADLINE, OUTBOXD, servers_env};
 
 /// Starts a relay on `[::]:9790`, after the shell has run `setup` in its namespace.
@@ -43,37 +43,31 @@ fn ipv4_is_served_where_ipv6_is_disabled() {
     assert!(!is_healthy_at(&relay, "::1"), "{relay}");
 }
 
-/// This test runs the C compiler.
-mod slow {
-    use super::*;
+/// This library makes `socket` fail as it does on a kernel without IPv6.
+const WITHOUT_IPV6: &str = "
+    #include <errno.h>
+    #include <sys/socket.h>
+    #include <sys/syscall.h>
+    #include <unistd.h>
 
-    /// This library makes `socket` fail as it does on a kernel without IPv6.
-    const WITHOUT_IPV6: &str = "
-        #include <errno.h>
-        #include <sys/socket.h>
-        #include <sys/syscall.h>
-        #include <unistd.h>
-
-        int socket(int domain, int type, int protocol) {
-            if (domain == AF_INET6) {
-                errno = EAFNOSUPPORT;
-                return -1;
-            }
-            return syscall(SYS_socket, domain, type, protocol);
+    int socket(int domain, int type, int protocol) {
+        if (domain == AF_INET6) {
+            errno = EAFNOSUPPORT;
+            return -1;
         }
-    ";
-
-    #[test]
-    fn ipv4_is_served_where_the_kernel_has_no_ipv6() {
-        let folder = tempfile::tempdir().unwrap();
-        let [source, library] =
-            ["socket.c", "socket.so"].map(|it| format!("{}/{it}", folder.path().display()));
-        fs::write(&source, WITHOUT_IPV6).unwrap();
-        let compiled = Proc::run("cc", &["-shared", "-fPIC", "-o", &library, &source], &[], DEADLINE);
-        assert_eq!(compiled.code, Some(0), "{compiled:?}");
-
-        let mut relay = start(&format!("export LD_PRELOAD='{library}'"));
-        assert_eq!(address(&mut relay).to_string(), "0.0.0.0:9790");
-        assert!(is_healthy_at(&relay, "127.0.0.1"), "{relay}");
+        return syscall(SYS_socket, domain, type, protocol);
     }
+";
+
+#[test]
+fn ipv4_is_served_where_the_kernel_has_no_ipv6() {
+    let folder = tempfile::tempdir().unwrap();
+    let [source, library] = ["socket.c", "socket.so"].map(|it| format!("{}/{it}", folder.path().display()));
+    fs::write(&source, WITHOUT_IPV6).unwrap();
+    let compiled = Proc::run("cc", &["-shared", "-fPIC", "-o", &library, &source], &[], DEADLINE);
+    assert_eq!(compiled.code, Some(0), "{compiled:?}");
+
+    let mut relay = start(&format!("export LD_PRELOAD='{library}'"));
+    assert_eq!(address(&mut relay).to_string(), "0.0.0.0:9790");
+    assert!(is_healthy_at(&relay, "127.0.0.1"), "{relay}");
 }

@@ -1,0 +1,4 @@
+//! These tests need a network namespace or `promtool`.
+
+mod families;
+mod paging;
