@@ -40,7 +40,8 @@ tests() {
 
 unit_tests() {
     local status=0
-    SIM_SEEDS=${SIM_SEEDS:-300} tests --lib || status=1
+    # The two parts that are left out take long even for one seed. `slow` runs the whole simulation.
+    SIM_SEEDS=${SIM_SEEDS:-300} tests --lib --skip simulation::stages --skip simulation::incidents || status=1
     tests --test=tidy || status=1
     tests --test=checker || status=1
     return $status

@@ -50,16 +50,6 @@ fn refused_ends_when_the_events_are_retried() {
 }
 
 #[test]
-fn dead_ends_with_a_retry_or_a_skip() {
-    for command in ["retry", "skip"] {
-        let mut world = World::new();
-        write(&mut world, 2, "status, created_at", &format!("'DEAD', {LAST_WEEK}"));
-        follow(&world, &raised(&world, "dead"), command);
-        assert_quiet(&world, &[]);
-    }
-}
-
-#[test]
 fn held_back_ends_when_the_scheduled_event_is_skipped_which_can_then_be_sent_at_once() {
     let mut world = World::new();
     let queue = world.queue();
@@ -75,53 +65,12 @@ fn held_back_ends_when_the_scheduled_event_is_skipped_which_can_then_be_sent_at_
 }
 
 #[test]
-fn expired_ends_an_hour_after_the_last_expiry_once_a_later_event_is_published() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let publish_one = |world: &mut World| {
-        world.insert(&queue, "{}");
-        world.once(&[], 0);
-    };
-    publish_one(&mut world);
-    write(&mut world, 6, "expired_at", "now()");
-    world.once(&[], 0);
-    let_pass(&mut world, "2 hours");
-    assert!(follow(&world, &raised(&world, "expired"), "list").contains("EXPIRED"));
-    publish_one(&mut world);
-    assert_quiet(&world, &[]);
-
-    // While events keep expiring, one that is published in between does not end the alert.
-    write(&mut world, 1, "expired_at", "now()");
-    publish_one(&mut world);
-    publish_one(&mut world);
-    assert_alerts(&world, &[], 75, &["expired"]);
-    let_pass(&mut world, "61 minutes");
-    assert_quiet(&world, &[]);
-}
-
-#[test]
 fn unknown_status_ends_when_the_status_is_corrected() {
     let mut world = World::new();
     world.sql("alter table event_outbox alter status drop not null");
     write(&mut world, 1, "status", "null");
     assert!(follow(&world, &raised(&world, "unknown_status"), "show").contains("set its status to WAITING"));
     world.sql("update event_outbox set status = 'WAITING'");
-    assert_quiet(&world, &[]);
-}
-
-#[test]
-fn future_ends_when_the_events_are_corrected_or_skipped() {
-    let mut world = World::new();
-    write(
-        &mut world,
-        2,
-        "created_at, available_at",
-        "now() + interval '9 hours', now() + interval '9 hours'",
-    );
-    follow(&world, &raised(&world, "future"), "show");
-    world.sql("update event_outbox set created_at = now(), available_at = now() where id = 1");
-    assert_alerts(&world, &[], 75, &["future"]);
-    assert_eq!(world.outboxd(&["skip", "row:2"]).code, Some(0));
     assert_quiet(&world, &[]);
 }
 
@@ -151,16 +100,6 @@ fn source_ends_when_the_stuck_row_is_corrected_and_source_late_when_a_relay_runs
     assert_quiet(&world, &[]);
 }
 
-/// The man page gives this advice for a source whose old rows become pending by an update.
-#[test]
-fn an_update_that_writes_the_time_keeps_an_old_row_of_a_source_from_being_late() {
-    let mut world = with_source("not is_sent");
-    world.sql("insert into mails (is_sent) values (true); update mails set is_sent = false");
-    assert_alerts(&world, &[], 75, &["source_late"]);
-    world.sql("update mails set send_at = now()");
-    assert_quiet(&world, &[]);
-}
-
 #[test]
 fn read_only_is_about_the_whole_database_and_ends_when_the_parameter_is_reset() {
     let mut world = World::new();
@@ -187,23 +126,89 @@ fn read_only_is_about_the_whole_database_and_ends_when_the_parameter_is_reset() 
     assert_quiet(&world, &[]);
 }
 
-#[test]
-fn an_ignored_alert_hides_no_other_and_check_names_it() {
-    let mut world = World::new();
-    let check = |world: &World| world.outboxd(&["check", "--config", world.config_path()]).stdout;
-    assert!(!check(&world).contains("switches off"));
-    world.configure("alert_ignore = ['due', 'expired']");
-    assert!(check(&world).contains("switches off these alerts: due, expired"));
-    world.insert("t", "{}");
-    write(&mut world, 1, "status", "'DEAD'");
-    assert_alerts(&world, &[], 75, &["dead"]);
-    for name in ["expird", "broker"] {
-        world.configure(&format!("alert_ignore = ['{name}']"));
-        let output = run(&world, &[]);
-        assert!(output.code == Some(78) && output.stderr.contains("held_back, expired"), "{output:?}");
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn dead_ends_with_a_retry_or_a_skip() {
+        for command in ["retry", "skip"] {
+            let mut world = World::new();
+            write(&mut world, 2, "status, created_at", &format!("'DEAD', {LAST_WEEK}"));
+            follow(&world, &raised(&world, "dead"), command);
+            assert_quiet(&world, &[]);
+        }
     }
-    world.configure("alerts_ignore = ['dead']");
-    assert!(run(&world, &[]).stderr.contains("did you mean alert_ignore?"));
-    world.configure("routes = []");
-    assert!(run(&world, &[]).stderr.contains("write [[route]] above each route"));
+
+    #[test]
+    fn expired_ends_an_hour_after_the_last_expiry_once_a_later_event_is_published() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let publish_one = |world: &mut World| {
+            world.insert(&queue, "{}");
+            world.once(&[], 0);
+        };
+        publish_one(&mut world);
+        write(&mut world, 6, "expired_at", "now()");
+        world.once(&[], 0);
+        let_pass(&mut world, "2 hours");
+        assert!(follow(&world, &raised(&world, "expired"), "list").contains("EXPIRED"));
+        publish_one(&mut world);
+        assert_quiet(&world, &[]);
+
+        // While events keep expiring, one that is published in between does not end the alert.
+        write(&mut world, 1, "expired_at", "now()");
+        publish_one(&mut world);
+        publish_one(&mut world);
+        assert_alerts(&world, &[], 75, &["expired"]);
+        let_pass(&mut world, "61 minutes");
+        assert_quiet(&world, &[]);
+    }
+
+    #[test]
+    fn an_ignored_alert_hides_no_other_and_check_names_it() {
+        let mut world = World::new();
+        let check = |world: &World| world.outboxd(&["check", "--config", world.config_path()]).stdout;
+        assert!(!check(&world).contains("switches off"));
+        world.configure("alert_ignore = ['due', 'expired']");
+        assert!(check(&world).contains("switches off these alerts: due, expired"));
+        world.insert("t", "{}");
+        write(&mut world, 1, "status", "'DEAD'");
+        assert_alerts(&world, &[], 75, &["dead"]);
+        for name in ["expird", "broker"] {
+            world.configure(&format!("alert_ignore = ['{name}']"));
+            let output = run(&world, &[]);
+            assert!(output.code == Some(78) && output.stderr.contains("held_back, expired"), "{output:?}");
+        }
+        world.configure("alerts_ignore = ['dead']");
+        assert!(run(&world, &[]).stderr.contains("did you mean alert_ignore?"));
+        world.configure("routes = []");
+        assert!(run(&world, &[]).stderr.contains("write [[route]] above each route"));
+    }
+
+    #[test]
+    fn future_ends_when_the_events_are_corrected_or_skipped() {
+        let mut world = World::new();
+        write(
+            &mut world,
+            2,
+            "created_at, available_at",
+            "now() + interval '9 hours', now() + interval '9 hours'",
+        );
+        follow(&world, &raised(&world, "future"), "show");
+        world.sql("update event_outbox set created_at = now(), available_at = now() where id = 1");
+        assert_alerts(&world, &[], 75, &["future"]);
+        assert_eq!(world.outboxd(&["skip", "row:2"]).code, Some(0));
+        assert_quiet(&world, &[]);
+    }
+
+    /// The man page gives this advice for a source whose old rows become pending by an update.
+    #[test]
+    fn an_update_that_writes_the_time_keeps_an_old_row_of_a_source_from_being_late() {
+        let mut world = with_source("not is_sent");
+        world.sql("insert into mails (is_sent) values (true); update mails set is_sent = false");
+        assert_alerts(&world, &[], 75, &["source_late"]);
+        world.sql("update mails set send_at = now()");
+        assert_quiet(&world, &[]);
+    }
 }

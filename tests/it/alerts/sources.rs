@@ -42,26 +42,6 @@ fn a_row_is_late_after_five_minutes_and_two_intervals() {
 }
 
 #[test]
-fn a_row_with_a_due_time_is_late_by_that_time_and_not_by_its_age() {
-    for clock in ["now()", "current_timestamp(3)", "pg_catalog.clock_timestamp()", "localtimestamp"] {
-        let mut world = with_source(&format!("not is_sent and send_at <= {clock} -- it is due"));
-        world.sql(
-            "insert into mails (send_at) values (now() - interval '6 seconds'), (now() + interval '1 day')",
-        );
-        assert_quiet(&world, &[]);
-        let source = status_of_source(&world);
-        assert!(
-            source["late"] == 0 && source["oldest_pending_age_seconds"].as_f64() > Some(600_000.0),
-            "{source}"
-        );
-
-        world.sql("update mails set send_at = send_at - interval '1 hour'");
-        assert_alerts(&world, &[], 75, &["source_late"]);
-        assert_eq!(status_of_source(&world)["late"], 1);
-    }
-}
-
-#[test]
 fn the_metrics_count_the_late_rows() {
     let mut world = with_source("not is_sent and send_at <= now()");
     world.sql("insert into mails (send_at) values (now()), (now() - interval '1 hour')");
@@ -138,4 +118,29 @@ fn the_command_reads_only_the_first_pending_rows_and_runs_no_trigger() {
     let sql = "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'mails'";
     let rows: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
     assert!((1000..5000).contains(&rows), "{rows} rows");
+}
+
+/// This test takes several seconds.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_row_with_a_due_time_is_late_by_that_time_and_not_by_its_age() {
+        for clock in ["now()", "current_timestamp(3)", "pg_catalog.clock_timestamp()", "localtimestamp"] {
+            let mut world = with_source(&format!("not is_sent and send_at <= {clock} -- it is due"));
+            world.sql(
+                "insert into mails (send_at) values (now() - interval '6 seconds'), (now() + interval '1 day')",
+            );
+            assert_quiet(&world, &[]);
+            let source = status_of_source(&world);
+            assert!(
+                source["late"] == 0 && source["oldest_pending_age_seconds"].as_f64() > Some(600_000.0),
+                "{source}"
+            );
+
+            world.sql("update mails set send_at = send_at - interval '1 hour'");
+            assert_alerts(&world, &[], 75, &["source_late"]);
+            assert_eq!(status_of_source(&world)["late"], 1);
+        }
+    }
 }

@@ -209,36 +209,7 @@ fn a_replay_stopped_by_sigterm_says_how_to_resume() {
     assert!(replay.wait(DEADLINE).stderr.contains("resumes it"));
 }
 
-#[test]
-fn replay_reads_ids_from_common_export_formats_and_sends_nothing_from_others() {
-    let shop = Shop::with(4);
-    let line = |input: &str| format!("printf -- '{input}' | {REPLAY} --ids -");
-    for input in [
-        r"\xef\xbb\xbfe2\r\ne3\r\n",
-        r#"\xef\xbb\xbf{"events": [{"id": 2, "event_id": "e2"}, {"id": 3, "event_id": "e3"}]}"#,
-        r#""e2"\n"e3"\n"#,
-        r#"id,note,event_id\n1,"a, ""b""",e2\n4,,"e3"\n,,\n"#,
-        r"Event ID;Amount\ne2;1,5\ne3;2\n",
-        r" id \n----\n  2\n  3\n(2 rows)\n\n",
-        r"+---+----------+\n| n | event_id |\n+---+----------+\n| 1 | e2       |\n| 4 | e3       |\n+---+----------+\n",
-    ] {
-        shop.run(0, &line(input));
-        assert_eq!(shop.arrivals(), named([2, 3]), "{input}");
-    }
-    for (code, input, words) in [
-        (64, r"\xff\xfe2\0\n\0", "UTF-16"),
-        (64, r"2|e2\n", "under a header"),
-        (64, r"Lost events\ne2\n", "\"Lost events\" is not an id"),
-        (64, r"n,id\n1,2\n1,3,4\n", "line 3"),
-        (66, r"event_id\n2\n", "sent 0"),
-        (0, r" id \n----\n(0 rows)\n", "sent 0"),
-    ] {
-        shop.says(code, &line(input), &[words]);
-    }
-    assert!(shop.take().is_empty());
-}
-
-/// These tests wait for real timeouts.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
     use crate::harness::rabbit;
@@ -302,5 +273,34 @@ mod slow {
             true
         });
         assert_eq!(replayed.map(|it| (it.dropped, it.is_complete())), Ok((5, false)));
+    }
+
+    #[test]
+    fn replay_reads_ids_from_common_export_formats_and_sends_nothing_from_others() {
+        let shop = Shop::with(4);
+        let line = |input: &str| format!("printf -- '{input}' | {REPLAY} --ids -");
+        for input in [
+            r"\xef\xbb\xbfe2\r\ne3\r\n",
+            r#"\xef\xbb\xbf{"events": [{"id": 2, "event_id": "e2"}, {"id": 3, "event_id": "e3"}]}"#,
+            r#""e2"\n"e3"\n"#,
+            r#"id,note,event_id\n1,"a, ""b""",e2\n4,,"e3"\n,,\n"#,
+            r"Event ID;Amount\ne2;1,5\ne3;2\n",
+            r" id \n----\n  2\n  3\n(2 rows)\n\n",
+            r"+---+----------+\n| n | event_id |\n+---+----------+\n| 1 | e2       |\n| 4 | e3       |\n+---+----------+\n",
+        ] {
+            shop.run(0, &line(input));
+            assert_eq!(shop.arrivals(), named([2, 3]), "{input}");
+        }
+        for (code, input, words) in [
+            (64, r"\xff\xfe2\0\n\0", "UTF-16"),
+            (64, r"2|e2\n", "under a header"),
+            (64, r"Lost events\ne2\n", "\"Lost events\" is not an id"),
+            (64, r"n,id\n1,2\n1,3,4\n", "line 3"),
+            (66, r"event_id\n2\n", "sent 0"),
+            (0, r" id \n----\n(0 rows)\n", "sent 0"),
+        ] {
+            shop.says(code, &line(input), &[words]);
+        }
+        assert!(shop.take().is_empty());
     }
 }

@@ -3,10 +3,8 @@
 mod confirms;
 mod connecting;
 mod declare;
-mod denied;
 mod jobs;
 mod late_confirms;
-mod moving;
 mod outages;
 mod recovery;
 mod returns;

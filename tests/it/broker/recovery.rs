@@ -69,39 +69,6 @@ fn events_unconfirmed_twice_are_sent_again_without_an_extra_channel() {
 }
 
 #[test]
-fn events_that_an_earlier_relay_left_unconfirmed_are_resent_in_growing_groups() {
-    for last_error in
-        ["unconfirmed x3: connection lost: reset", "unconfirmed x1: no confirm within 30s, alone"]
-    {
-        let (mut world, _proxy) = far_world(ROUND_TRIP);
-        let queue = world.queue();
-        world.insert_many(&queue, EVENTS);
-        world.client.execute("update event_outbox set last_error = $1", &[&last_error]).unwrap();
-        world.once(&OPTIONS, 0);
-        assert_eq!(duplicates(&world, &queue, EVENTS), 0, "{last_error}");
-    }
-}
-
-#[test]
-fn repeated_connection_cuts_do_not_make_any_event_back_off() {
-    const CUTS: u64 = 4;
-    let (mut world, proxy) = far_world(ROUND_TRIP);
-    let queue = world.queue();
-    world.insert_many(&queue, 2 * EVENTS);
-    world.sql("update event_outbox set last_error = 'unconfirmed x3: connection lost'");
-    // A message takes over 100 bytes, so each cut comes while a group of dozens is in flight.
-    proxy.cut_after(Direction::ToServer, 20_000);
-    let relay = world.start(&[&OPTIONS[..], &["--interval", "1s"]].concat());
-    for cut in 1..=CUTS {
-        wait_until("the relay has connected again", DEADLINE, || (proxy.accepted() > cut).then_some(()));
-        proxy.cut_after(Direction::ToServer, 20_000);
-    }
-    world.wait_for_published(2 * EVENTS);
-    assert_eq!(blamed(&mut world), [0_i64; 0], "{relay}");
-    duplicates(&world, &queue, 2 * EVENTS);
-}
-
-#[test]
 fn only_the_event_that_closes_the_channel_is_failed_in_a_full_window() {
     let (mut world, proxy) = far_world(ROUND_TRIP);
     let (user, name) = (unique("user"), world.queue());
@@ -146,5 +113,38 @@ mod slow {
         assert_eq!(blamed(&mut world), [guilty]);
         assert!(proxy.accepted() <= 15, "{} connections", proxy.accepted());
         duplicates(&world, &queue, EVENTS);
+    }
+
+    #[test]
+    fn repeated_connection_cuts_do_not_make_any_event_back_off() {
+        const CUTS: u64 = 4;
+        let (mut world, proxy) = far_world(ROUND_TRIP);
+        let queue = world.queue();
+        world.insert_many(&queue, 2 * EVENTS);
+        world.sql("update event_outbox set last_error = 'unconfirmed x3: connection lost'");
+        // A message takes over 100 bytes, so each cut comes while a group of dozens is in flight.
+        proxy.cut_after(Direction::ToServer, 20_000);
+        let relay = world.start(&[&OPTIONS[..], &["--interval", "1s"]].concat());
+        for cut in 1..=CUTS {
+            wait_until("the relay has connected again", DEADLINE, || (proxy.accepted() > cut).then_some(()));
+            proxy.cut_after(Direction::ToServer, 20_000);
+        }
+        world.wait_for_published(2 * EVENTS);
+        assert_eq!(blamed(&mut world), [0_i64; 0], "{relay}");
+        duplicates(&world, &queue, 2 * EVENTS);
+    }
+
+    #[test]
+    fn events_that_an_earlier_relay_left_unconfirmed_are_resent_in_growing_groups() {
+        for last_error in
+            ["unconfirmed x3: connection lost: reset", "unconfirmed x1: no confirm within 30s, alone"]
+        {
+            let (mut world, _proxy) = far_world(ROUND_TRIP);
+            let queue = world.queue();
+            world.insert_many(&queue, EVENTS);
+            world.client.execute("update event_outbox set last_error = $1", &[&last_error]).unwrap();
+            world.once(&OPTIONS, 0);
+            assert_eq!(duplicates(&world, &queue, EVENTS), 0, "{last_error}");
+        }
     }
 }

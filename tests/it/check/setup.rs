@@ -63,90 +63,6 @@ fn check_warns_of_an_unlogged_outbox_or_source() {
 }
 
 #[test]
-fn check_warns_of_unlogged_partitions_at_any_level_and_names_only_the_first() {
-    let page = include_str!("../../../docs/database.md");
-    let layout = manual::block(page, "sql");
-    let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    world.sql(layout);
-    init(&world.database.url);
-    for partition in ["event_outbox_unpublished", "event_outbox_published_default"] {
-        world.sql(&format!("alter table {partition} set unlogged"));
-        warns_until_fixed(&mut world, &format!("table public.{partition} is UNLOGGED"));
-    }
-    for year in 2001..=2022 {
-        world.sql(&format!(
-            "create unlogged table of_{year} partition of event_outbox_published \
-             for values from ('{year}-01-01') to ('{year}-12-31')"
-        ));
-    }
-    Told::of(&world, &[]).is("durability", "warning", &["public.of_2020 and 2 more are UNLOGGED"]);
-}
-
-#[test]
-fn check_warns_if_synchronous_commit_is_off_for_the_database_or_a_role() {
-    let (_server, _pooler, mut world) = behind_a_pooler(&[]);
-    let database = world.database.name.clone();
-    for (target, off) in [
-        ("role all".into(), "off"),
-        (format!("database {database}"), "false"),
-        ("role outbox_writer".into(), "'NO'"),
-        (format!("role outbox_writer in database {database}"), "0"),
-    ] {
-        world.sql(&format!("alter {target} set synchronous_commit = {off}"));
-        warns_until_fixed(&mut world, &format!("synchronous_commit is off for {target},"));
-    }
-    // None of these makes a commit in this database asynchronous. The remedies above override the first two.
-    world.sql(
-        "alter role all set synchronous_commit = off;
-        alter role outbox_writer set synchronous_commit = off;
-        alter role outbox_oncall set synchronous_commit = local;
-        alter role outbox_purger in database postgres set synchronous_commit = off;
-        alter database postgres set synchronous_commit = off;
-        create role without_login; alter role without_login set synchronous_commit = off",
-    );
-    Told::of(&world, &[]).is("durability", "ok", &["found no"]);
-}
-
-/// Every role may connect to every database by default, so the warning once named the roles of other applications.
-#[test]
-fn check_warns_of_an_asynchronous_role_only_if_it_may_write_events() {
-    let (_server, _pooler, mut world) = behind_a_pooler(&[]);
-    world.sql(
-        "create table outbox_messages (id int primary key, type text, content text, processed_at timestamptz);
-        grant select, update on outbox_messages to outbox_relay;
-        grant insert on event_outbox to outbox_relay;
-        create role other login; alter role other set synchronous_commit = off",
-    );
-    world.configure(manual::block(include_str!("../../../docs/sources.md"), "toml"));
-    Told::of(&world, &[]).is("durability", "ok", &["found no"]);
-
-    for (role, grant) in [
-        ("of_columns", "insert (event_id, event_type, payload) on event_outbox"),
-        ("of_source", "insert on outbox_messages"),
-        // A session keeps the settings of its login role after SET ROLE.
-        ("of_set_role", "outbox_writer"),
-    ] {
-        world.sql(&format!(
-            "create role {role} login noinherit; grant {grant} to {role};
-            alter role {role} set synchronous_commit = off"
-        ));
-        warns_until_fixed(&mut world, &format!("synchronous_commit is off for role {role},"));
-    }
-}
-
-#[test]
-fn check_warns_of_each_setting_of_the_server_that_loses_commits() {
-    for setting in ["synchronous_commit", "fsync", "full_page_writes"] {
-        let (_server, _pooler, world) = behind_a_pooler(&[&format!("{setting} = off")]);
-        let words = [&format!("{setting} is off"), "the server's configuration"];
-        let told = Told::of(&world, &[]);
-        told.ends(0).is("durability", "warning", &words);
-        // Neon runs with fsync off, and its users cannot change that.
-        assert_eq!(told.about("durability")[0].2.contains("Neon"), setting == "fsync");
-    }
-}
-
-#[test]
 fn check_does_not_take_its_own_synchronous_commit_for_that_of_the_server() {
     let world = World::new();
     let with = |value| {
@@ -155,36 +71,6 @@ fn check_does_not_take_its_own_synchronous_commit_for_that_of_the_server() {
     };
     with("on").is("durability", "ok", &["on for the relay's role or connection"]);
     with("off").is("durability", "warning", &["off for the relay's connection"]);
-}
-
-#[test]
-fn check_warns_of_an_exchange_that_was_declared_otherwise_and_leaves_it_alone() {
-    let world = World::new();
-    let durable = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };
-    let arguments = FieldTable::from([("alternate-exchange".into(), AmqpValue::LongString("rest".into()))]);
-    for (difference, kind, options) in [
-        ("'durable'", ExchangeType::Topic, ExchangeDeclareOptions::default()),
-        ("'type'", ExchangeType::Fanout, durable.clone()),
-        (
-            "'auto_delete'",
-            ExchangeType::Topic,
-            ExchangeDeclareOptions { auto_delete: true, ..durable.clone() },
-        ),
-        ("'alternate-exchange'", ExchangeType::Topic, ExchangeDeclareOptions { arguments, ..durable }),
-    ] {
-        let exchange = unique("theirs");
-        world.broker.declare_exchange_with(&exchange, kind.clone(), options.clone());
-        world.configure(&declaring(&exchange));
-        Told::of(&world, &[]).ends(0).is("exchange", "warning", &[difference, "remove declare"]);
-        // The consumer's declaration would fail if `check` had changed the exchange.
-        world.broker.declare_exchange_with(&exchange, kind, options);
-        world.configure(&declaring(&exchange).replace("declare = 'topic'", ""));
-        Told::of(&world, &[]).is("exchange", "ok", &["is there"]);
-    }
-    let alike = unique("alike");
-    world.broker.declare_exchange(&alike, ExchangeType::Topic);
-    world.configure(&declaring(&alike));
-    Told::of(&world, &[]).is("exchange", "ok", &["is there"]);
 }
 
 #[test]
@@ -213,7 +99,7 @@ fn run_logs_each_warning_once_and_goes_on_even_if_it_starts_during_an_outage() {
     }
 }
 
-/// This test creates many roles on a server of its own.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
     use crate::harness::wait_until;
@@ -235,5 +121,120 @@ mod slow {
         let read: i64 =
             wait_until("check has ended", DEADLINE, || world.client.query_opt(sql, &[]).unwrap()).get(0);
         assert!(read < ROLES * ROLES / 4, "{read} rows of pg_authid were read");
+    }
+
+    #[test]
+    fn check_warns_if_synchronous_commit_is_off_for_the_database_or_a_role() {
+        let (_server, _pooler, mut world) = behind_a_pooler(&[]);
+        let database = world.database.name.clone();
+        for (target, off) in [
+            ("role all".into(), "off"),
+            (format!("database {database}"), "false"),
+            ("role outbox_writer".into(), "'NO'"),
+            (format!("role outbox_writer in database {database}"), "0"),
+        ] {
+            world.sql(&format!("alter {target} set synchronous_commit = {off}"));
+            warns_until_fixed(&mut world, &format!("synchronous_commit is off for {target},"));
+        }
+        // None of these makes a commit in this database asynchronous. The remedies above override the first two.
+        world.sql(
+            "alter role all set synchronous_commit = off;
+            alter role outbox_writer set synchronous_commit = off;
+            alter role outbox_oncall set synchronous_commit = local;
+            alter role outbox_purger in database postgres set synchronous_commit = off;
+            alter database postgres set synchronous_commit = off;
+            create role without_login; alter role without_login set synchronous_commit = off",
+        );
+        Told::of(&world, &[]).is("durability", "ok", &["found no"]);
+    }
+
+    /// Every role may connect to every database by default, so the warning once named the roles of other applications.
+    #[test]
+    fn check_warns_of_an_asynchronous_role_only_if_it_may_write_events() {
+        let (_server, _pooler, mut world) = behind_a_pooler(&[]);
+        world.sql(
+            "create table outbox_messages (id int primary key, type text, content text, processed_at timestamptz);
+            grant select, update on outbox_messages to outbox_relay;
+            grant insert on event_outbox to outbox_relay;
+            create role other login; alter role other set synchronous_commit = off",
+        );
+        world.configure(manual::block(include_str!("../../../docs/sources.md"), "toml"));
+        Told::of(&world, &[]).is("durability", "ok", &["found no"]);
+
+        for (role, grant) in [
+            ("of_columns", "insert (event_id, event_type, payload) on event_outbox"),
+            ("of_source", "insert on outbox_messages"),
+            // A session keeps the settings of its login role after SET ROLE.
+            ("of_set_role", "outbox_writer"),
+        ] {
+            world.sql(&format!(
+                "create role {role} login noinherit; grant {grant} to {role};
+                alter role {role} set synchronous_commit = off"
+            ));
+            warns_until_fixed(&mut world, &format!("synchronous_commit is off for role {role},"));
+        }
+    }
+
+    #[test]
+    fn check_warns_of_each_setting_of_the_server_that_loses_commits() {
+        for setting in ["synchronous_commit", "fsync", "full_page_writes"] {
+            let (_server, _pooler, world) = behind_a_pooler(&[&format!("{setting} = off")]);
+            let words = [&format!("{setting} is off"), "the server's configuration"];
+            let told = Told::of(&world, &[]);
+            told.ends(0).is("durability", "warning", &words);
+            // Neon runs with fsync off, and its users cannot change that.
+            assert_eq!(told.about("durability")[0].2.contains("Neon"), setting == "fsync");
+        }
+    }
+
+    #[test]
+    fn check_warns_of_an_exchange_that_was_declared_otherwise_and_leaves_it_alone() {
+        let world = World::new();
+        let durable = ExchangeDeclareOptions { durable: true, ..ExchangeDeclareOptions::default() };
+        let arguments =
+            FieldTable::from([("alternate-exchange".into(), AmqpValue::LongString("rest".into()))]);
+        for (difference, kind, options) in [
+            ("'durable'", ExchangeType::Topic, ExchangeDeclareOptions::default()),
+            ("'type'", ExchangeType::Fanout, durable.clone()),
+            (
+                "'auto_delete'",
+                ExchangeType::Topic,
+                ExchangeDeclareOptions { auto_delete: true, ..durable.clone() },
+            ),
+            ("'alternate-exchange'", ExchangeType::Topic, ExchangeDeclareOptions { arguments, ..durable }),
+        ] {
+            let exchange = unique("theirs");
+            world.broker.declare_exchange_with(&exchange, kind.clone(), options.clone());
+            world.configure(&declaring(&exchange));
+            Told::of(&world, &[]).ends(0).is("exchange", "warning", &[difference, "remove declare"]);
+            // The consumer's declaration would fail if `check` had changed the exchange.
+            world.broker.declare_exchange_with(&exchange, kind, options);
+            world.configure(&declaring(&exchange).replace("declare = 'topic'", ""));
+            Told::of(&world, &[]).is("exchange", "ok", &["is there"]);
+        }
+        let alike = unique("alike");
+        world.broker.declare_exchange(&alike, ExchangeType::Topic);
+        world.configure(&declaring(&alike));
+        Told::of(&world, &[]).is("exchange", "ok", &["is there"]);
+    }
+
+    #[test]
+    fn check_warns_of_unlogged_partitions_at_any_level_and_names_only_the_first() {
+        let page = include_str!("../../../docs/database.md");
+        let layout = manual::block(page, "sql");
+        let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
+        world.sql(layout);
+        init(&world.database.url);
+        for partition in ["event_outbox_unpublished", "event_outbox_published_default"] {
+            world.sql(&format!("alter table {partition} set unlogged"));
+            warns_until_fixed(&mut world, &format!("table public.{partition} is UNLOGGED"));
+        }
+        for year in 2001..=2022 {
+            world.sql(&format!(
+                "create unlogged table of_{year} partition of event_outbox_published \
+                 for values from ('{year}-01-01') to ('{year}-12-31')"
+            ));
+        }
+        Told::of(&world, &[]).is("durability", "warning", &["public.of_2020 and 2 more are UNLOGGED"]);
     }
 }

@@ -13,44 +13,6 @@ fn list(ports: &[u16], database: &str) -> String {
 }
 
 #[test]
-fn the_relay_skips_a_standby_and_uses_it_after_its_promotion() {
-    let mut primary = Postgres::start(&PostgresOptions::default());
-    let mut world = World::on(primary.database_from("outbox", init), amqp_url());
-    let standby = primary.standby();
-    // The standby is first in the URL, and must not be used until it is promoted.
-    world.database.url = list(&[standby.port(), primary.port()], &world.database.name);
-    let queue = world.queue();
-    world.insert(&queue, "{}");
-    let mut relay = world.start(&[&RUN[..], &["-v"]].concat());
-    world.wait_for_published_by(&relay, 1);
-    // The test waits until the standby has replayed the update.
-    let mut follower =
-        postgres::Client::connect(&standby.url(&world.database.name), postgres::NoTls).unwrap();
-    let published = "select count(*) from event_outbox where status = 'PUBLISHED'";
-    wait_until("the standby has followed", DEADLINE, || {
-        (follower.query_one(published, &[]).unwrap().get::<_, i64>(0) == 1).then_some(())
-    });
-    let outage_began = Instant::now();
-    primary.kill();
-    let line = relay.wait_for_line("sending is paused until it ends", DEADLINE);
-    let (last, of_standby) = (world.database.url.clone(), format!("127.0.0.1:{}", standby.port()));
-    wait_until(&format!("both are tried:\n{relay}"), DEADLINE, || {
-        (lines(&relay, "msg=\"outage continues\"") >= 10).then_some(())
-    });
-    let told = relay.output().1;
-    assert!(told.contains(&of_standby) && told.contains("database does not allow writes"), "{line}\n{told}");
-    assert!(!told.contains(&last), "{told}");
-    // The relay tries once at each poll, which is every 200 ms. A few more attempts may come as the outage begins.
-    let attempts = lines(&relay, "msg=\"outage continues\"") as u128;
-    assert!(attempts <= outage_began.elapsed().as_millis() / 200 + 3, "{relay}");
-    follower.query_one("select pg_promote()", &[]).unwrap();
-    relay.wait_for_line("the database is usable again after", DEADLINE);
-    world.client = follower;
-    goes_on(&mut world, &queue, &relay);
-    assert_eq!(world.arrivals(&queue).len(), 2);
-}
-
-#[test]
 fn the_error_for_a_url_with_only_a_standby_says_that_it_is_a_standby() {
     let primary = Postgres::start(&PostgresOptions::default());
     let database = primary.database_from("outbox", init);
@@ -109,7 +71,7 @@ fn a_read_only_primary_is_not_used_while_another_host_is_unreachable() {
     }
 }
 
-/// These tests wait for real timeouts, or for a session's lifetime.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -176,5 +138,46 @@ mod slow {
         ] {
             assert!(line.contains(&expected), "{expected}: {line}");
         }
+    }
+
+    #[test]
+    fn the_relay_skips_a_standby_and_uses_it_after_its_promotion() {
+        let mut primary = Postgres::start(&PostgresOptions::default());
+        let mut world = World::on(primary.database_from("outbox", init), amqp_url());
+        let standby = primary.standby();
+        // The standby is first in the URL, and must not be used until it is promoted.
+        world.database.url = list(&[standby.port(), primary.port()], &world.database.name);
+        let queue = world.queue();
+        world.insert(&queue, "{}");
+        let mut relay = world.start(&[&RUN[..], &["-v"]].concat());
+        world.wait_for_published_by(&relay, 1);
+        // The test waits until the standby has replayed the update.
+        let mut follower =
+            postgres::Client::connect(&standby.url(&world.database.name), postgres::NoTls).unwrap();
+        let published = "select count(*) from event_outbox where status = 'PUBLISHED'";
+        wait_until("the standby has followed", DEADLINE, || {
+            (follower.query_one(published, &[]).unwrap().get::<_, i64>(0) == 1).then_some(())
+        });
+        let outage_began = Instant::now();
+        primary.kill();
+        let line = relay.wait_for_line("sending is paused until it ends", DEADLINE);
+        let (last, of_standby) = (world.database.url.clone(), format!("127.0.0.1:{}", standby.port()));
+        wait_until(&format!("both are tried:\n{relay}"), DEADLINE, || {
+            (lines(&relay, "msg=\"outage continues\"") >= 10).then_some(())
+        });
+        let told = relay.output().1;
+        assert!(
+            told.contains(&of_standby) && told.contains("database does not allow writes"),
+            "{line}\n{told}"
+        );
+        assert!(!told.contains(&last), "{told}");
+        // The relay tries once at each poll, which is every 200 ms. A few more attempts may come as the outage begins.
+        let attempts = lines(&relay, "msg=\"outage continues\"") as u128;
+        assert!(attempts <= outage_began.elapsed().as_millis() / 200 + 3, "{relay}");
+        follower.query_one("select pg_promote()", &[]).unwrap();
+        relay.wait_for_line("the database is usable again after", DEADLINE);
+        world.client = follower;
+        goes_on(&mut world, &queue, &relay);
+        assert_eq!(world.arrivals(&queue).len(), 2);
     }
 }

@@ -185,27 +185,6 @@ fn an_idle_poll_of_a_source_has_one_transaction_block_and_a_moved_row_is_claimed
 }
 
 #[test]
-fn the_metrics_read_the_backlog_only_if_an_event_is_unfinished_or_dead() {
-    let of_backlog = ["with oldest as materialized", "refused as materialized", "as strays"];
-    for (status, is_read) in [("SKIPPED", false), ("WAITING", true), ("DEAD", true)] {
-        let mut day = Day::new();
-        day.world.insert_with(
-            &day.queue,
-            "{}",
-            "status, available_at",
-            &format!("'{status}', now() + interval '1 day'"),
-        );
-        let path = temp_path();
-        day.begin_count();
-        let _relay = day.world.start(&["--metrics-file", path.to_str().unwrap()]);
-        wait_until("the metrics are written", DEADLINE, || {
-            fs::read_to_string(&path).ok().filter(|text| text.contains("\noutboxd_blocked_keys"))
-        });
-        assert_eq!(of_backlog.map(|text| day.count(text) > 0), [is_read; 3], "{status}");
-    }
-}
-
-#[test]
 fn the_check_of_the_table_does_not_read_its_columns_again() {
     let mut day = Day::new();
     day.begin_count();
@@ -214,4 +193,30 @@ fn the_check_of_the_table_does_not_read_its_columns_again() {
     let log = day.log();
     let sessions = log.matches("as has_transaction_timeout").count();
     assert!((1..=sessions).contains(&log.matches("as holds_words").count()), "{log}");
+}
+
+/// This test takes several seconds.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn the_metrics_read_the_backlog_only_if_an_event_is_unfinished_or_dead() {
+        let of_backlog = ["with oldest as materialized", "refused as materialized", "as strays"];
+        for (status, is_read) in [("SKIPPED", false), ("WAITING", true), ("DEAD", true)] {
+            let mut day = Day::new();
+            day.world.insert_with(
+                &day.queue,
+                "{}",
+                "status, available_at",
+                &format!("'{status}', now() + interval '1 day'"),
+            );
+            let path = temp_path();
+            day.begin_count();
+            let _relay = day.world.start(&["--metrics-file", path.to_str().unwrap()]);
+            wait_until("the metrics are written", DEADLINE, || {
+                fs::read_to_string(&path).ok().filter(|text| text.contains("\noutboxd_blocked_keys"))
+            });
+            assert_eq!(of_backlog.map(|text| day.count(text) > 0), [is_read; 3], "{status}");
+        }
+    }
 }

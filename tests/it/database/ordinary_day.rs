@@ -205,66 +205,72 @@ fn beside_many_scheduled_events_a_poll_does_not_expect_few() {
     assert_eq!(day.count(LIST), 0);
 }
 
-#[test]
-fn an_idle_relay_expires_an_event_and_notices_a_missing_privilege_and_a_missing_table() {
-    let mut day = Day::new();
-    let (role, owner_url) = (day.world.create_role("select, update"), day.world.database.url.clone());
-    day.world.database.url = role.url;
-    let mut relay = day.start();
-    let grant = format!("grant select, update on event_outbox to {}", role.name);
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
 
-    day.idle();
-    let times = "now() + interval '1 hour', now() + interval '200 milliseconds'";
-    day.world.insert_with(&day.queue, "{}", "available_at, expired_at", times);
-    wait_until("the event expires", DEADLINE, || (day.world.count("EXPIRED") == 1).then_some(()));
-
-    day.idle();
-    day.world.sql(&format!("revoke update on event_outbox from {}", role.name));
-    day.end_sessions_of(&role.name);
-    relay.wait_for_line("permission denied", DEADLINE);
-    day.world.sql(&grant);
-
-    day.idle();
-    day.world.sql("drop table event_outbox");
-    relay.wait_for_line("does not exist", DEADLINE);
-    assert_eq!(day.world.outboxd(&["init", "--database-url", &owner_url]).code, Some(0));
-    day.world.sql(&grant);
-    day.trickle(&relay);
-}
-
-#[test]
-fn prepared_statements_follow_a_table_that_is_replaced_in_one_transaction() {
-    let mut day = Day::new();
-    let relay = day.start();
-    day.trickle(&relay);
-    let create = day.world.outboxd(&["init", "--print"]).stdout;
-    day.world.sql(&format!("create schema old; alter table event_outbox set schema old; {create}"));
-    day.trickle(&relay);
-    assert_eq!(day.world.arrivals(&day.queue).len(), 2 * POLLS);
-    assert!(!relay.output().1.contains("level=error "), "{relay}");
-}
-
-/// The view holds a limited number of entries, and would evict those of the application.
-#[test]
-fn further_batches_and_sessions_add_no_entries_to_pg_stat_statements() {
-    let mut day = Day::new();
-    day.world
-        .sql("create extension pg_stat_statements; create table app (id serial, sent bool default false)");
-    day.world.configure(&format!(
-        "[[source]]\ntable = 'app'\npending = 'not sent'\ndone = 'sent = true'\nevent_type = \"'{}'\"\npayload = 'id'",
-        day.queue
-    ));
-    for _ in 0..2 {
-        let relay = day.start();
-        for _ in 0..POLLS {
-            let published = day.world.published();
-            day.world.sql("insert into app default values");
-            day.world.wait_for_published_by(&relay, published + 1);
+    /// The view holds a limited number of entries, and would evict those of the application.
+    #[test]
+    fn further_batches_and_sessions_add_no_entries_to_pg_stat_statements() {
+        let mut day = Day::new();
+        day.world.sql(
+            "create extension pg_stat_statements; create table app (id serial, sent bool default false)",
+        );
+        day.world.configure(&format!(
+            "[[source]]\ntable = 'app'\npending = 'not sent'\ndone = 'sent = true'\nevent_type = \"'{}'\"\npayload = 'id'",
+            day.queue
+        ));
+        for _ in 0..2 {
+            let relay = day.start();
+            for _ in 0..POLLS {
+                let published = day.world.published();
+                day.world.sql("insert into app default values");
+                day.world.wait_for_published_by(&relay, published + 1);
+            }
+        }
+        for text in ["set local outboxd%", "explain (costs off) execute%"] {
+            let sql = "select count(*) from pg_stat_statements where query like $1";
+            let entries: i64 = day.world.client.query_one(sql, &[&text]).unwrap().get(0);
+            assert!(entries <= 1, "{entries} entries are like {text}");
         }
     }
-    for text in ["set local outboxd%", "explain (costs off) execute%"] {
-        let sql = "select count(*) from pg_stat_statements where query like $1";
-        let entries: i64 = day.world.client.query_one(sql, &[&text]).unwrap().get(0);
-        assert!(entries <= 1, "{entries} entries are like {text}");
+
+    #[test]
+    fn prepared_statements_follow_a_table_that_is_replaced_in_one_transaction() {
+        let mut day = Day::new();
+        let relay = day.start();
+        day.trickle(&relay);
+        let create = day.world.outboxd(&["init", "--print"]).stdout;
+        day.world.sql(&format!("create schema old; alter table event_outbox set schema old; {create}"));
+        day.trickle(&relay);
+        assert_eq!(day.world.arrivals(&day.queue).len(), 2 * POLLS);
+        assert!(!relay.output().1.contains("level=error "), "{relay}");
+    }
+
+    #[test]
+    fn an_idle_relay_expires_an_event_and_notices_a_missing_privilege_and_a_missing_table() {
+        let mut day = Day::new();
+        let (role, owner_url) = (day.world.create_role("select, update"), day.world.database.url.clone());
+        day.world.database.url = role.url;
+        let mut relay = day.start();
+        let grant = format!("grant select, update on event_outbox to {}", role.name);
+
+        day.idle();
+        let times = "now() + interval '1 hour', now() + interval '200 milliseconds'";
+        day.world.insert_with(&day.queue, "{}", "available_at, expired_at", times);
+        wait_until("the event expires", DEADLINE, || (day.world.count("EXPIRED") == 1).then_some(()));
+
+        day.idle();
+        day.world.sql(&format!("revoke update on event_outbox from {}", role.name));
+        day.end_sessions_of(&role.name);
+        relay.wait_for_line("permission denied", DEADLINE);
+        day.world.sql(&grant);
+
+        day.idle();
+        day.world.sql("drop table event_outbox");
+        relay.wait_for_line("does not exist", DEADLINE);
+        assert_eq!(day.world.outboxd(&["init", "--database-url", &owner_url]).code, Some(0));
+        day.world.sql(&grant);
+        day.trickle(&relay);
     }
 }

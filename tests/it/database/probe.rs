@@ -28,22 +28,6 @@ fn for_every_row(refusal: &str) -> String {
 }
 
 #[test]
-fn nothing_is_sent_until_a_missing_partition_is_created() {
-    for events in [1, 100] {
-        let mut world = World::new();
-        let queue = world.queue();
-        world.insert_many(&queue, events);
-        world.sql(NO_PARTITION);
-        assert_refused(&mut world, &queue, 78, &["no partition of relation", "create the missing partition"]);
-        let mut relay = world.start(&RUN);
-        relay.wait_for_line("nothing is sent until events can be marked", DEADLINE);
-        world.sql("create table rest partition of event_outbox default");
-        world.wait_for_published_by(&relay, events);
-        assert_eq!(world.arrivals(&queue).len() as i64, events);
-    }
-}
-
-#[test]
 fn one_updatable_row_is_published_even_if_the_table_rejects_all_rows_around_it() {
     let mut world = World::new();
     let queue = world.queue();
@@ -110,6 +94,27 @@ mod slow {
             world.insert_many(&queue, 3);
             world.sql(refusal);
             assert_refused(&mut world, &queue, 78, &["nothing is sent", words, "correct the"]);
+        }
+    }
+
+    #[test]
+    fn nothing_is_sent_until_a_missing_partition_is_created() {
+        for events in [1, 100] {
+            let mut world = World::new();
+            let queue = world.queue();
+            world.insert_many(&queue, events);
+            world.sql(NO_PARTITION);
+            assert_refused(
+                &mut world,
+                &queue,
+                78,
+                &["no partition of relation", "create the missing partition"],
+            );
+            let mut relay = world.start(&RUN);
+            relay.wait_for_line("nothing is sent until events can be marked", DEADLINE);
+            world.sql("create table rest partition of event_outbox default");
+            world.wait_for_published_by(&relay, events);
+            assert_eq!(world.arrivals(&queue).len() as i64, events);
         }
     }
 }

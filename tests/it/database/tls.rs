@@ -101,44 +101,6 @@ fn trusting(ca: &Path) -> String {
 }
 
 #[test]
-fn each_sslmode_verifies_the_database_server_as_libpq_does() {
-    let certificates = Certificates::make();
-    let (ca, other) = (trusting(certificates.ca()), trusting(certificates.other_ca()));
-    for mode in ["prefer", "allow", "require"] {
-        right().enqueue("app", "localhost", &format!("sslmode={mode}"), 0);
-        elsewhere().enqueue("app", "localhost", &format!("sslmode={mode}"), 0);
-    }
-    right().enqueue("app", "127.0.0.1", "", 0);
-    for mode in ["verify-ca", "verify-full", "require"] {
-        right().enqueue("app", "localhost", &format!("sslmode={mode}&{ca}"), 0);
-        let output = right().enqueue("app", "localhost", &format!("sslmode={mode}&{other}"), 78);
-        assert!(output.stderr.contains("certificate verify failed"), "{output:?}");
-        assert!(output.stderr.contains("check the server's certificate, and sslrootcert"), "{output:?}");
-    }
-    right().enqueue(
-        "app",
-        "127.0.0.1",
-        &format!("sslmode=verify-full&channel_binding=require&sslsni=0&{ca}"),
-        0,
-    );
-    // This certificate is from the right CA, but for another host name.
-    elsewhere().enqueue("app", "localhost", &format!("sslmode=verify-ca&{ca}"), 0);
-    let output = elsewhere().enqueue("app", "localhost", &format!("sslmode=verify-full&{ca}"), 78);
-    assert!(output.stderr.contains("mismatch"), "{output:?}");
-    // The certificate is checked against the host name, not against `hostaddr`.
-    elsewhere().enqueue(
-        "app",
-        "elsewhere.example",
-        &format!("sslmode=verify-full&hostaddr=127.0.0.1&{ca}"),
-        0,
-    );
-    // No CA that the system trusts has signed the certificate.
-    for parameters in ["sslmode=verify-full", "sslrootcert=system"] {
-        right().enqueue("app", "localhost", parameters, 78);
-    }
-}
-
-#[test]
 fn an_sslmode_that_does_not_match_the_servers_tls_support_gives_a_clear_error() {
     let output = right().enqueue("app", "localhost", "sslmode=disable", 77);
     assert!(output.stderr.contains("no encryption") || output.stderr.contains("pg_hba.conf"), "{output:?}");
@@ -286,5 +248,48 @@ fn the_tls_handshake_names_the_protocol_and_names_the_host_unless_sslsni_is_off(
         socket.read_exact(&mut hello).unwrap();
         let hello = String::from_utf8_lossy(&hello);
         assert_eq!((hello.contains("postgresql"), hello.contains("localhost")), (true, names_host));
+    }
+}
+
+/// This test takes several seconds.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn each_sslmode_verifies_the_database_server_as_libpq_does() {
+        let certificates = Certificates::make();
+        let (ca, other) = (trusting(certificates.ca()), trusting(certificates.other_ca()));
+        for mode in ["prefer", "allow", "require"] {
+            right().enqueue("app", "localhost", &format!("sslmode={mode}"), 0);
+            elsewhere().enqueue("app", "localhost", &format!("sslmode={mode}"), 0);
+        }
+        right().enqueue("app", "127.0.0.1", "", 0);
+        for mode in ["verify-ca", "verify-full", "require"] {
+            right().enqueue("app", "localhost", &format!("sslmode={mode}&{ca}"), 0);
+            let output = right().enqueue("app", "localhost", &format!("sslmode={mode}&{other}"), 78);
+            assert!(output.stderr.contains("certificate verify failed"), "{output:?}");
+            assert!(output.stderr.contains("check the server's certificate, and sslrootcert"), "{output:?}");
+        }
+        right().enqueue(
+            "app",
+            "127.0.0.1",
+            &format!("sslmode=verify-full&channel_binding=require&sslsni=0&{ca}"),
+            0,
+        );
+        // This certificate is from the right CA, but for another host name.
+        elsewhere().enqueue("app", "localhost", &format!("sslmode=verify-ca&{ca}"), 0);
+        let output = elsewhere().enqueue("app", "localhost", &format!("sslmode=verify-full&{ca}"), 78);
+        assert!(output.stderr.contains("mismatch"), "{output:?}");
+        // The certificate is checked against the host name, not against `hostaddr`.
+        elsewhere().enqueue(
+            "app",
+            "elsewhere.example",
+            &format!("sslmode=verify-full&hostaddr=127.0.0.1&{ca}"),
+            0,
+        );
+        // No CA that the system trusts has signed the certificate.
+        for parameters in ["sslmode=verify-full", "sslrootcert=system"] {
+            right().enqueue("app", "localhost", parameters, 78);
+        }
     }
 }

@@ -55,33 +55,6 @@ fn now_s() -> u64 {
 /// These zones lie ahead of the relay's and behind it, with and without daylight saving time.
 const ZONES: [&str; 4] = ["Asia/Tokyo", "Europe/Berlin", "America/Los_Angeles", "UTC"];
 
-#[test]
-fn event_age_and_expiry_are_computed_in_the_configured_time_zone() {
-    for zone in ZONES {
-        let mut world = world();
-        let queue = world.queue();
-        let due = write(&mut world, zone, &queue, "5 minutes", "null");
-        let young = write(&mut world, zone, &queue, "1 minute", "null");
-        let alive = write(&mut world, zone, &queue, "5 minutes", "'10 minutes'");
-        let over = write(&mut world, zone, &queue, "5 minutes", "'-1 second'");
-        let output = world.once(&["--min-age", "3m", "--time-zone", zone], 0);
-        let found = [due, young, alive, over].map(|id| status(&mut world, id));
-        assert_eq!(found, ["PUBLISHED", "WAITING", "PUBLISHED", "EXPIRED"], "{zone}: {output:?}");
-        for message in world.broker.drain_ready(&queue) {
-            // The message's timestamp is the true moment of the event's creation.
-            let age = now_s().abs_diff(message.timestamp.unwrap());
-            assert!((290..400).contains(&age), "{zone}: {age} s");
-            if let Some(expiration) = message.expiration {
-                let left: u64 = expiration.parse().unwrap();
-                assert!((500_000..=600_000).contains(&left), "{zone}: {left} ms");
-            }
-        }
-        assert!(distance(&mut world, zone, "last_retried_at", due).abs() < 60.0, "{zone}");
-        let output = world.once(&["--min-age", "0s", "--max-age", "50s", "--time-zone", zone], 0);
-        assert_eq!(status(&mut world, young), "EXPIRED", "{zone}: {output:?}");
-    }
-}
-
 /// This is the control for the test above: it shows that the zone matters.
 #[test]
 fn without_time_zone_the_zone_of_the_database_session_applies() {
@@ -216,4 +189,36 @@ fn a_running_relay_publishes_a_new_event_written_in_the_configured_time_zone() {
     wait_until(&format!("it is published:\n{relay}"), DEADLINE, || {
         (world.row(id).status == "PUBLISHED").then_some(())
     });
+}
+
+/// This test takes several seconds.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn event_age_and_expiry_are_computed_in_the_configured_time_zone() {
+        for zone in ZONES {
+            let mut world = world();
+            let queue = world.queue();
+            let due = write(&mut world, zone, &queue, "5 minutes", "null");
+            let young = write(&mut world, zone, &queue, "1 minute", "null");
+            let alive = write(&mut world, zone, &queue, "5 minutes", "'10 minutes'");
+            let over = write(&mut world, zone, &queue, "5 minutes", "'-1 second'");
+            let output = world.once(&["--min-age", "3m", "--time-zone", zone], 0);
+            let found = [due, young, alive, over].map(|id| status(&mut world, id));
+            assert_eq!(found, ["PUBLISHED", "WAITING", "PUBLISHED", "EXPIRED"], "{zone}: {output:?}");
+            for message in world.broker.drain_ready(&queue) {
+                // The message's timestamp is the true moment of the event's creation.
+                let age = now_s().abs_diff(message.timestamp.unwrap());
+                assert!((290..400).contains(&age), "{zone}: {age} s");
+                if let Some(expiration) = message.expiration {
+                    let left: u64 = expiration.parse().unwrap();
+                    assert!((500_000..=600_000).contains(&left), "{zone}: {left} ms");
+                }
+            }
+            assert!(distance(&mut world, zone, "last_retried_at", due).abs() < 60.0, "{zone}");
+            let output = world.once(&["--min-age", "0s", "--max-age", "50s", "--time-zone", zone], 0);
+            assert_eq!(status(&mut world, young), "EXPIRED", "{zone}: {output:?}");
+        }
+    }
 }

@@ -53,19 +53,6 @@ fn a_missing_queue_of_the_only_route_keeps_a_new_relay_unready() {
 }
 
 #[test]
-fn a_missing_write_permission_keeps_a_new_relay_unready() {
-    for has_exchange in [false, true] {
-        let (mut world, user) = (World::with_broker(&rabbit().url()), unique("user"));
-        let queue = if has_exchange { route_to_exchange(&world) } else { world.queue() };
-        rabbit().add_user(&user, "guest");
-        rabbit().set_permissions("/", &user, [".*", "^$", ".*"]);
-        world.amqp_url = world.amqp_url.replace("guest:", &format!("{user}:"));
-        let reason = if has_exchange { "write permission" } else { "default" };
-        waits_until_repaired(world, &queue, reason, |_| rabbit().set_permissions("/", &user, [".*"; 3]));
-    }
-}
-
-#[test]
 fn the_write_permission_check_delivers_no_message() {
     let world = World::new();
     let queue = route_to_exchange(&world);
@@ -103,4 +90,22 @@ fn a_missing_exchange_fails_its_events_under_the_once_command_or_if_another_rout
     let (_relay, addr) = shown(&world, &STRICT);
     wait_for_status(addr, "/readyz", 200);
     wait_until("it is refused", DEADLINE, || (world.row(id).status == "DEAD").then_some(()));
+}
+
+/// This test takes several seconds.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_missing_write_permission_keeps_a_new_relay_unready() {
+        for has_exchange in [false, true] {
+            let (mut world, user) = (World::with_broker(&rabbit().url()), unique("user"));
+            let queue = if has_exchange { route_to_exchange(&world) } else { world.queue() };
+            rabbit().add_user(&user, "guest");
+            rabbit().set_permissions("/", &user, [".*", "^$", ".*"]);
+            world.amqp_url = world.amqp_url.replace("guest:", &format!("{user}:"));
+            let reason = if has_exchange { "write permission" } else { "default" };
+            waits_until_repaired(world, &queue, reason, |_| rabbit().set_permissions("/", &user, [".*"; 3]));
+        }
+    }
 }

@@ -60,57 +60,63 @@ fn status_run_by_an_unprivileged_role_tells_certain_from_possible_vacuum_blocker
     );
 }
 
-#[test]
-fn a_snapshot_that_a_standby_holds_is_to_be_ended_on_the_standby() {
-    let server = Postgres::start(&Default::default());
-    let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-    let standby = server.standby();
-    let mut report = Client::connect(&standby.url("postgres"), postgres::NoTls).unwrap();
-    report.batch_execute("alter system set hot_standby_feedback = on").unwrap();
-    report.batch_execute("alter system set wal_receiver_status_interval = 1").unwrap();
-    report.batch_execute("select pg_reload_conf()").unwrap();
-    report.batch_execute("begin isolation level repeatable read; select 1").unwrap();
-    world.sql(&format!(
-        "do $$ begin for n in 0..{SNAPSHOT_TRANSACTIONS} loop perform pg_current_xact_id(); rollback; end loop; end $$"
-    ));
-    let watcher = world.create_role("select, update");
-    for url in [&world.database.url, &watcher.url] {
-        let environment = servers_env(url, Servers::shared().amqp_url());
-        let text = wait_until("the standby's feedback has come", DEADLINE, || {
-            let text = Proc::run(OUTBOXD, &["status"], &environment, DEADLINE).stdout;
-            text.contains("held by standby").then_some(text)
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn a_snapshot_that_slows_the_relay_is_logged_once_and_its_age_is_a_metric() {
+        let server = Postgres::start(&Default::default());
+        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+        let mut dump = world.database.connect();
+        dump.batch_execute("set application_name = dump; begin isolation level repeatable read; select 1")
+            .unwrap();
+        world.sql(
+            "insert into event_outbox (event_id, event_type, payload) select n, 't', repeat('x', 1000) from generate_series(1, 200000) as n",
+        );
+        world.sql("delete from event_outbox");
+        let file = temp_path();
+        let flags =
+            ["--interval", "100ms", "--publish-timeout", "1s", "--metrics-file", file.to_str().unwrap()];
+        let mut relay = world.start(&flags);
+        relay.wait_for_line("(dump)", DEADLINE);
+        let age = wait_until("the metrics are written", DEADLINE, || {
+            let metrics = std::fs::read_to_string(&file).ok()?;
+            metrics.lines().find_map(|line| {
+                line.strip_prefix("outboxd_oldest_snapshot_age_seconds ")?.parse::<f64>().ok()
+            })
         });
-        assert!(text.contains("end the long transaction on the standby"), "{text}");
-        assert!(!text.contains("pg_terminate_backend") && !text.contains("pg_read_all_stats"), "{text}");
+        assert!(age > 0.0);
+
+        // The relay looks for snapshots every five seconds, so it meets this one again.
+        std::thread::sleep(std::time::Duration::from_secs(6));
+        dump.batch_execute("rollback").unwrap();
+        relay.wait_for_line("(dump) no longer keeps vacuum", DEADLINE);
+        assert_eq!(relay.kill().stderr.matches("an old snapshot keeps vacuum").count(), 1);
     }
-}
 
-#[test]
-fn a_snapshot_that_slows_the_relay_is_logged_once_and_its_age_is_a_metric() {
-    let server = Postgres::start(&Default::default());
-    let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
-    let mut dump = world.database.connect();
-    dump.batch_execute("set application_name = dump; begin isolation level repeatable read; select 1")
-        .unwrap();
-    world.sql(
-        "insert into event_outbox (event_id, event_type, payload) select n, 't', repeat('x', 1000) from generate_series(1, 200000) as n",
-    );
-    world.sql("delete from event_outbox");
-    let file = temp_path();
-    let flags = ["--interval", "100ms", "--publish-timeout", "1s", "--metrics-file", file.to_str().unwrap()];
-    let mut relay = world.start(&flags);
-    relay.wait_for_line("(dump)", DEADLINE);
-    let age = wait_until("the metrics are written", DEADLINE, || {
-        let metrics = std::fs::read_to_string(&file).ok()?;
-        metrics
-            .lines()
-            .find_map(|line| line.strip_prefix("outboxd_oldest_snapshot_age_seconds ")?.parse::<f64>().ok())
-    });
-    assert!(age > 0.0);
-
-    // The relay looks for snapshots every five seconds, so it meets this one again.
-    std::thread::sleep(std::time::Duration::from_secs(6));
-    dump.batch_execute("rollback").unwrap();
-    relay.wait_for_line("(dump) no longer keeps vacuum", DEADLINE);
-    assert_eq!(relay.kill().stderr.matches("an old snapshot keeps vacuum").count(), 1);
+    #[test]
+    fn a_snapshot_that_a_standby_holds_is_to_be_ended_on_the_standby() {
+        let server = Postgres::start(&Default::default());
+        let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
+        let standby = server.standby();
+        let mut report = Client::connect(&standby.url("postgres"), postgres::NoTls).unwrap();
+        report.batch_execute("alter system set hot_standby_feedback = on").unwrap();
+        report.batch_execute("alter system set wal_receiver_status_interval = 1").unwrap();
+        report.batch_execute("select pg_reload_conf()").unwrap();
+        report.batch_execute("begin isolation level repeatable read; select 1").unwrap();
+        world.sql(&format!(
+            "do $$ begin for n in 0..{SNAPSHOT_TRANSACTIONS} loop perform pg_current_xact_id(); rollback; end loop; end $$"
+        ));
+        let watcher = world.create_role("select, update");
+        for url in [&world.database.url, &watcher.url] {
+            let environment = servers_env(url, Servers::shared().amqp_url());
+            let text = wait_until("the standby's feedback has come", DEADLINE, || {
+                let text = Proc::run(OUTBOXD, &["status"], &environment, DEADLINE).stdout;
+                text.contains("held by standby").then_some(text)
+            });
+            assert!(text.contains("end the long transaction on the standby"), "{text}");
+            assert!(!text.contains("pg_terminate_backend") && !text.contains("pg_read_all_stats"), "{text}");
+        }
+    }
 }

@@ -195,28 +195,6 @@ fn the_list_of_old_snapshots_has_an_idle_write_transaction_but_not_a_later_reade
     assert_eq!(old.iter().map(|it| it.name.clone()).collect::<Vec<_>>(), [pid.to_string()]);
 }
 
-/// A policy stands in for a history that cannot be read in time.
-#[test]
-fn status_counts_the_dead_events_even_if_the_history_cannot_be_counted() {
-    let mut world = World::new();
-    let role = world.create_role("select");
-    world.insert_with("t", "{}", "status", "'PUBLISHED'");
-    world.insert_with("t", "{}", "status", "'DEAD'");
-    world.sql(
-        "insert into event_outbox (event_id, event_type, payload, status) select n, 't', '{}', 'PUBLISHED' from generate_series(1, 15000) as n;
-        analyze event_outbox;
-        alter table event_outbox enable row level security;
-        create policy slow on event_outbox using (case when id = 2500 then pg_sleep(60) is not null else true end)",
-    );
-    world.database.url = role.url;
-    for (flags, is_warned) in [(&[][..], true), (&["--no-history"], false)] {
-        let output = world.outboxd(&[&["status", "--json"], flags].concat());
-        let status: serde_json::Value = serde_json::from_str(&output.stdout).unwrap();
-        assert!(status["counts"]["DEAD"] == 1 && status["counts"]["PUBLISHED"].is_null(), "{status}");
-        assert_eq!(status["warnings"].to_string().contains("are not counted"), is_warned, "{status}");
-    }
-}
-
 #[test]
 fn a_misspelt_reserved_header_gets_one_warning_from_a_dry_run_and_one_from_the_relay() {
     let mut world = World::new();
@@ -240,5 +218,32 @@ fn init_does_not_advise_renaming_the_function_that_outbox_and_event_outbox_would
         let output = init(second);
         let is_advice_safe = output.stderr.contains("another name") && !output.stderr.contains("rename");
         assert!(output.code == Some(78) && is_advice_safe, "{output:?}");
+    }
+}
+
+/// This test takes several seconds.
+mod slow {
+    use super::*;
+
+    /// A policy stands in for a history that cannot be read in time.
+    #[test]
+    fn status_counts_the_dead_events_even_if_the_history_cannot_be_counted() {
+        let mut world = World::new();
+        let role = world.create_role("select");
+        world.insert_with("t", "{}", "status", "'PUBLISHED'");
+        world.insert_with("t", "{}", "status", "'DEAD'");
+        world.sql(
+            "insert into event_outbox (event_id, event_type, payload, status) select n, 't', '{}', 'PUBLISHED' from generate_series(1, 15000) as n;
+            analyze event_outbox;
+            alter table event_outbox enable row level security;
+            create policy slow on event_outbox using (case when id = 2500 then pg_sleep(60) is not null else true end)",
+        );
+        world.database.url = role.url;
+        for (flags, is_warned) in [(&[][..], true), (&["--no-history"], false)] {
+            let output = world.outboxd(&[&["status", "--json"], flags].concat());
+            let status: serde_json::Value = serde_json::from_str(&output.stdout).unwrap();
+            assert!(status["counts"]["DEAD"] == 1 && status["counts"]["PUBLISHED"].is_null(), "{status}");
+            assert_eq!(status["warnings"].to_string().contains("are not counted"), is_warned, "{status}");
+        }
     }
 }

@@ -83,37 +83,6 @@ fn status_gives_no_pending_count_if_row_security_hides_rows() {
 }
 
 #[test]
-fn status_warns_of_a_faulty_done_expression_even_for_a_read_only_role() {
-    let mut app = App::new(&[]);
-    app.sql(
-        "alter table app add state text not null default 'new' constraint states check (state in ('new', 'out')),
-            add is_new bool generated always as (state = 'new') stored;
-        insert into app (body) values ('a')",
-    );
-    app.only_read();
-    for (pending, done, warning) in [
-        ("not sent", "body = 'sent'", Some("leaves rows pending")),
-        ("not app.sent", "(extra, sent) = ('a, b', default)", Some("leaves rows pending")),
-        ("is_new", "state = 'sent'", Some("violates the check constraint states")),
-        ("not sent", "sent = true, state = key", Some("not-null constraint of column state")),
-        ("not sent", "sent = true, extra = body::int", Some("`done` fails on a pending row")),
-        ("not app.sent", "extra = concat(1, 2), \"sent\" = id > 0 -- and, more", None),
-        ("is_new", "state = 'out'", None),
-        ("not sent", "(extra, sent) = (select 'a', true)", None),
-        ("not sent", "sent = true, extra = nextval('app_id_seq')", None),
-        ("true", "delete", None),
-    ] {
-        app.configure(&app.source(&[("pending", pending), ("done", done)]));
-        let status = app.status();
-        assert_eq!((&status["pending"], &status["outages"][0]), (&1.into(), &Value::Null), "{done}");
-        match warning {
-            Some(warning) => says(&status["warnings"].to_string(), &[warning]),
-            None => assert_eq!(status["warnings"][0], Value::Null, "{done}"),
-        }
-    }
-}
-
-#[test]
 fn status_does_not_warn_about_the_done_expression_if_a_trigger_may_mark_the_row_as_sent() {
     let mut app = App::new(&[("done", "extra = 'out'")]);
     let trigger = |body: &str| {
@@ -131,60 +100,6 @@ fn status_does_not_warn_about_the_done_expression_if_a_trigger_may_mark_the_row_
     app.sql(&trigger("new.sent := new.extra = 'out';"));
     assert_eq!(app.status()["warnings"][0], Value::Null);
     assert_eq!(app.number("select count(*) from calls where is_called"), 0);
-}
-
-#[test]
-fn check_stops_warning_once_the_suggested_source_index_is_created() {
-    let mut app = App::new(&[]);
-    app.sql(
-        "create table paused (key text);
-        alter table app add due timestamptz, drop constraint app_pkey;
-        create table parts (like app) partition by hash (id);
-        create table part partition of parts for values with (modulus 1, remainder 0);
-        create table parent (like app);
-        create table child () inherits (parent)",
-    );
-    for (table, pending, order_by, index) in [
-        ("app", "key = 'd' and (due is null or due <= now())", "id", "(due) where key = 'd'"),
-        (
-            "app",
-            "not sent -- yet\nand due <= now() - interval '1 minute'",
-            "app.id desc, random()",
-            "((app.id) desc) where not sent",
-        ),
-        ("app", "extra = 'a' and not exists (select from paused)", "due::date", "((1)) where extra = 'a'"),
-        (
-            "app",
-            "key = 'a' or (key = 'b' and due < now())",
-            "id + 1",
-            "((id + 1)) where key = 'a' or key = 'b'",
-        ),
-        (
-            "app",
-            "{schema} <> '' and id between 1 and 9 and age(xmin) > 0",
-            "(key, id)",
-            "where id between 1 and 9",
-        ),
-        (
-            "app",
-            "(body = {schema} or body is null) and id > 0",
-            "id",
-            "(body = 'public' or body is null) and id > 0",
-        ),
-        ("parts", "not parts.sent", "id", r#"index on "public"."parts""#),
-        ("parent", "not sent", "id", r#""child""#),
-    ] {
-        app.configure(&app.source(&[("table", table), ("pending", pending), ("order_by", order_by)]));
-        let (_, statements) = app.problem();
-        says(&statements, &[index]);
-        statements.split("; ").for_each(|statement| app.sql(statement));
-        assert_eq!(app.problems(), [], "{statements}");
-    }
-    // An index for only one side of an OR would not hold all pending rows.
-    for pending in ["due < now()", "key = 'c' or due < now()"] {
-        app.configure(&app.source(&[("pending", pending)]));
-        says(&app.problem().1, &["add a condition to `pending`"]);
-    }
 }
 
 #[test]
@@ -244,17 +159,114 @@ fn a_faulty_source_expression_is_reported_with_its_setting_and_a_quoting_hint() 
     }
 }
 
-#[test]
-fn check_warns_if_every_payload_is_the_oid_of_a_large_object() {
-    let mut app = App::new(&[]);
-    app.sql("create index on app (id) where not sent; insert into app (body) values (lo_from_bytea(0, 'a'))");
-    let (text, remedy) = app.problem();
-    says(&format!("{text}: {remedy}"), &["OIDs of large objects", "body::oid"]);
-    for other in ["7", "9999999999", "text"] {
-        app.sql(&format!("delete from app where id > 1; insert into app (body) values ('{other}')"));
-        assert_eq!(app.problems(), [], "{other}");
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn check_stops_warning_once_the_suggested_source_index_is_created() {
+        let mut app = App::new(&[]);
+        app.sql(
+            "create table paused (key text);
+            alter table app add due timestamptz, drop constraint app_pkey;
+            create table parts (like app) partition by hash (id);
+            create table part partition of parts for values with (modulus 1, remainder 0);
+            create table parent (like app);
+            create table child () inherits (parent)",
+        );
+        for (table, pending, order_by, index) in [
+            ("app", "key = 'd' and (due is null or due <= now())", "id", "(due) where key = 'd'"),
+            (
+                "app",
+                "not sent -- yet\nand due <= now() - interval '1 minute'",
+                "app.id desc, random()",
+                "((app.id) desc) where not sent",
+            ),
+            (
+                "app",
+                "extra = 'a' and not exists (select from paused)",
+                "due::date",
+                "((1)) where extra = 'a'",
+            ),
+            (
+                "app",
+                "key = 'a' or (key = 'b' and due < now())",
+                "id + 1",
+                "((id + 1)) where key = 'a' or key = 'b'",
+            ),
+            (
+                "app",
+                "{schema} <> '' and id between 1 and 9 and age(xmin) > 0",
+                "(key, id)",
+                "where id between 1 and 9",
+            ),
+            (
+                "app",
+                "(body = {schema} or body is null) and id > 0",
+                "id",
+                "(body = 'public' or body is null) and id > 0",
+            ),
+            ("parts", "not parts.sent", "id", r#"index on "public"."parts""#),
+            ("parent", "not sent", "id", r#""child""#),
+        ] {
+            app.configure(&app.source(&[("table", table), ("pending", pending), ("order_by", order_by)]));
+            let (_, statements) = app.problem();
+            says(&statements, &[index]);
+            statements.split("; ").for_each(|statement| app.sql(statement));
+            assert_eq!(app.problems(), [], "{statements}");
+        }
+        // An index for only one side of an OR would not hold all pending rows.
+        for pending in ["due < now()", "key = 'c' or due < now()"] {
+            app.configure(&app.source(&[("pending", pending)]));
+            says(&app.problem().1, &["add a condition to `pending`"]);
+        }
     }
-    app.sql("delete from app where id > 1");
-    app.configure(&app.source(&[("payload", "body::oid")]));
-    assert_eq!(app.problems(), []);
+
+    #[test]
+    fn check_warns_if_every_payload_is_the_oid_of_a_large_object() {
+        let mut app = App::new(&[]);
+        app.sql(
+            "create index on app (id) where not sent; insert into app (body) values (lo_from_bytea(0, 'a'))",
+        );
+        let (text, remedy) = app.problem();
+        says(&format!("{text}: {remedy}"), &["OIDs of large objects", "body::oid"]);
+        for other in ["7", "9999999999", "text"] {
+            app.sql(&format!("delete from app where id > 1; insert into app (body) values ('{other}')"));
+            assert_eq!(app.problems(), [], "{other}");
+        }
+        app.sql("delete from app where id > 1");
+        app.configure(&app.source(&[("payload", "body::oid")]));
+        assert_eq!(app.problems(), []);
+    }
+
+    #[test]
+    fn status_warns_of_a_faulty_done_expression_even_for_a_read_only_role() {
+        let mut app = App::new(&[]);
+        app.sql(
+            "alter table app add state text not null default 'new' constraint states check (state in ('new', 'out')),
+                add is_new bool generated always as (state = 'new') stored;
+            insert into app (body) values ('a')",
+        );
+        app.only_read();
+        for (pending, done, warning) in [
+            ("not sent", "body = 'sent'", Some("leaves rows pending")),
+            ("not app.sent", "(extra, sent) = ('a, b', default)", Some("leaves rows pending")),
+            ("is_new", "state = 'sent'", Some("violates the check constraint states")),
+            ("not sent", "sent = true, state = key", Some("not-null constraint of column state")),
+            ("not sent", "sent = true, extra = body::int", Some("`done` fails on a pending row")),
+            ("not app.sent", "extra = concat(1, 2), \"sent\" = id > 0 -- and, more", None),
+            ("is_new", "state = 'out'", None),
+            ("not sent", "(extra, sent) = (select 'a', true)", None),
+            ("not sent", "sent = true, extra = nextval('app_id_seq')", None),
+            ("true", "delete", None),
+        ] {
+            app.configure(&app.source(&[("pending", pending), ("done", done)]));
+            let status = app.status();
+            assert_eq!((&status["pending"], &status["outages"][0]), (&1.into(), &Value::Null), "{done}");
+            match warning {
+                Some(warning) => says(&status["warnings"].to_string(), &[warning]),
+                None => assert_eq!(status["warnings"][0], Value::Null, "{done}"),
+            }
+        }
+    }
 }

@@ -102,33 +102,6 @@ fn a_missing_index_is_built_while_a_relay_runs_and_an_application_writes() {
 }
 
 #[test]
-fn the_sql_from_init_print_creates_the_same_table_as_init() {
-    for (table, schema, name) in [
-        ("event_outbox", "public", "event_outbox"),
-        ("app.\"my.$body$$do$\"", "app", "my.$body$$do$"),
-        // These names are placeholders in outboxd's own SQL.
-        ("{table_name}.{due}{index_keys}{table}", "{table_name}", "{due}{index_keys}{table}"),
-    ] {
-        let servers = Servers::shared();
-        let (ours, theirs) = (servers.database(), servers.database());
-        init(&ours, &["--table", table], 0);
-        // `--print` gets no database URL, because users who run their own migrations may have no access to the
-        // database.
-        let printed = Proc::run(OUTBOXD, &["init", "--print", "--table", table], &[], DEADLINE);
-        assert_eq!((printed.code, printed.stderr.as_str()), (Some(0), ""), "{printed:?}");
-        theirs.connect().batch_execute(&printed.stdout).unwrap();
-        let regclass = format!("\"{schema}\".\"{name}\"");
-        let made = catalogue(&mut ours.connect(), &regclass);
-        assert!(made.len() > 20, "{made:#?}");
-        assert_eq!(catalogue(&mut theirs.connect(), &regclass), made);
-        // Migrations may be applied twice, and before or after an init.
-        theirs.connect().batch_execute(&printed.stdout).unwrap();
-        let again = init(&theirs, &["--table", table], 0);
-        assert!(again.stdout.contains("is complete already"), "{again:?}");
-    }
-}
-
-#[test]
 fn the_printed_sql_builds_each_index_in_a_transaction_of_its_own_and_accepts_concurrently() {
     let printed = Proc::run(OUTBOXD, &["init", "--print"], &[], DEADLINE).stdout;
     for sql in [printed.clone(), printed.replace("\ncreate index ", "\ncreate index concurrently ")] {
@@ -403,7 +376,7 @@ fn catalogue(client: &mut Client, table: &str) -> Vec<String> {
     client.query(sql, &[&table]).unwrap().iter().map(|row| row.get(0)).collect()
 }
 
-/// This test runs the program many times.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -443,6 +416,33 @@ mod slow {
             let sent = world.once(&["--table", &table, "--min-age", "0s"], 0);
             assert_eq!(sent.stdout, "claimed 1: published 1\n", "{sent:?}");
             assert_eq!(world.broker.drain_ready(&queue)[0].id(), event.stdout.trim());
+        }
+    }
+
+    #[test]
+    fn the_sql_from_init_print_creates_the_same_table_as_init() {
+        for (table, schema, name) in [
+            ("event_outbox", "public", "event_outbox"),
+            ("app.\"my.$body$$do$\"", "app", "my.$body$$do$"),
+            // These names are placeholders in outboxd's own SQL.
+            ("{table_name}.{due}{index_keys}{table}", "{table_name}", "{due}{index_keys}{table}"),
+        ] {
+            let servers = Servers::shared();
+            let (ours, theirs) = (servers.database(), servers.database());
+            init(&ours, &["--table", table], 0);
+            // `--print` gets no database URL, because users who run their own migrations may have no access to the
+            // database.
+            let printed = Proc::run(OUTBOXD, &["init", "--print", "--table", table], &[], DEADLINE);
+            assert_eq!((printed.code, printed.stderr.as_str()), (Some(0), ""), "{printed:?}");
+            theirs.connect().batch_execute(&printed.stdout).unwrap();
+            let regclass = format!("\"{schema}\".\"{name}\"");
+            let made = catalogue(&mut ours.connect(), &regclass);
+            assert!(made.len() > 20, "{made:#?}");
+            assert_eq!(catalogue(&mut theirs.connect(), &regclass), made);
+            // Migrations may be applied twice, and before or after an init.
+            theirs.connect().batch_execute(&printed.stdout).unwrap();
+            let again = init(&theirs, &["--table", table], 0);
+            assert!(again.stdout.contains("is complete already"), "{again:?}");
         }
     }
 }

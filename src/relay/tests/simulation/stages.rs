@@ -85,7 +85,7 @@ fn busy_keys_are_on_time_again_after_an_outage() {
         stages.play(5 * SECOND, 20, |_| ());
         lose_connections(&mut stages.world, true);
         stages.world.servers.hub.borrow_mut().broker.is_up = false;
-        // The first seed has a short outage, because `make test` plays only that one.
+        // The first seed has a short outage, because `make check` plays only that one.
         let outage = (1 + seed % 12) * 10 * SECOND;
         stages.play(outage, 20, |_| ());
         stages.world.servers.hub.borrow_mut().broker.is_up = true;

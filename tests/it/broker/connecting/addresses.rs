@@ -6,7 +6,7 @@ use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 
 use socket2::{Domain, Socket, Type};
 
-use super::{IN_TIME, PASSWORD, address_of, assert_published, changed, hand_on, once};
+use super::{IN_TIME, PASSWORD, address_of, assert_published, changed, hand_on, once, with_port};
 use crate::harness::{Broker, Output, Proc, free_port, rabbit, unique};
 use crate::world::{OUTBOXD, World, database_env, servers_env, temp_path};
 
@@ -206,7 +206,7 @@ mod slow {
             hand_on(SocketAddr::from(([127, 0, 0, last], port)), address_of(&world.amqp_url));
         }
         let names = Names::new("::1 mq\n127.0.0.2 mq\n127.0.0.3 mq\n127.0.0.4 mq\n", "");
-        let url = changed(&super::with_port(&world.amqp_url, port), |url| url.set_host(Some("mq")).unwrap());
+        let url = changed(&with_port(&world.amqp_url, port), |url| url.set_host(Some("mq")).unwrap());
         let told = names.run(&[OUTBOXD, "check"], &servers_env(&world.database.url, &url));
         for words in ["(127.0.0.2) accepts the login", "(127.0.0.3) accepts the login", "(127.0.0.4) failed"]
         {

@@ -17,81 +17,6 @@ const COLUMNS: &str =
     ordering_key, headers, exchange, routing_key, available_at, published_at, last_error";
 
 #[test]
-fn commands_use_no_index_of_the_application() {
-    for (table, statistics, other_indexes) in [
-        (Table::Original, Statistics::Idle, OtherIndexes::BeforeInit),
-        (Table::Ours, Statistics::Empty, OtherIndexes::WithId),
-        (Table::Partitioned, Statistics::Idle, OtherIndexes::AfterInit),
-        (Table::PartitionedByCreation, Statistics::Idle, OtherIndexes::AfterInit),
-    ] {
-        let case = Case { table, statistics, other_indexes };
-        let mut world = backlog(case);
-        for arguments in
-            [&["list", "--status", "waiting"][..], &["retry", "--status", "dead"], &["skip", "6001"]]
-        {
-            assert_eq!(world.outboxd(arguments).code, Some(0), "{case:?}: {arguments:?}");
-        }
-        drain(&world, &world.database.url);
-        world.wait_for_statistics();
-        let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
-        assert_eq!(scanned, [""; 0], "{case:?}");
-        assert!(world.count("EXPIRED") > BACKLOG as i64 / 3, "{case:?}");
-    }
-}
-
-#[test]
-fn a_drain_reads_no_old_partition_for_each_event() {
-    for other_indexes in [OtherIndexes::None, OtherIndexes::WithId] {
-        let mut world = backlog(Case {
-            table: Table::PartitionedByCreation,
-            statistics: Statistics::Idle,
-            other_indexes,
-        });
-        drain(&world, &world.database.url);
-        world.wait_for_statistics();
-        let pages = pages_of_recent_days(&mut world);
-        assert!(pages < BACKLOG as i64, "{other_indexes:?}: {pages} pages");
-        assert!(world.published() > (HISTORY + BACKLOG / 3) as i64, "{other_indexes:?}");
-    }
-}
-
-#[test]
-fn a_purge_or_retry_of_the_oldest_day_reads_no_other_day_for_each_event() {
-    let case =
-        Case { table: Table::Partitioned, statistics: Statistics::Idle, other_indexes: OtherIndexes::None };
-    for command in
-        [&["purge", "--older-than", "1d"][..], &["retry", "--status", "published", "--no-deadline"]]
-    {
-        let mut world = backlog(case);
-        let ids = Vec::from_iter((1..=300).flat_map(|id| ["--id".to_owned(), id.to_string()]));
-        let output = world.outboxd(&[command, &Vec::from_iter(ids.iter().map(String::as_str))].concat());
-        assert!(output.stdout.contains("ed 300 events"), "{output:?}");
-        world.wait_for_statistics();
-        let pages = pages_of_recent_days(&mut world);
-        assert!(pages < 300, "{command:?}: {pages} pages");
-    }
-}
-
-#[test]
-fn partitions_by_creation_are_searched_by_id_beside_an_index_on_status() {
-    let own_keys = "alter table event_outbox drop constraint event_outbox_pkey;
-        do $$ declare leaf regclass; begin
-            for leaf in select relid from pg_partition_tree('event_outbox') where isleaf loop
-                execute format('alter table %s add primary key (id)', leaf);
-            end loop;
-        end $$";
-    for (other_indexes, change) in [(OtherIndexes::AfterInit, own_keys), (OtherIndexes::WithId, "")] {
-        let case = Case { table: Table::PartitionedByCreation, statistics: Statistics::Idle, other_indexes };
-        let mut world = World::on(case.before_the_backlog(), Servers::shared().amqp_url());
-        world.sql(change);
-        case.add_the_backlog(&world.database);
-        let pages = index_pages_of(&mut world, &["skip", "--type", "mail", "--limit", "10"]);
-        let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
-        assert_eq!(scanned, [""; 0], "{other_indexes:?}: {pages} pages");
-    }
-}
-
-#[test]
 fn a_purge_uses_a_primary_key_that_begins_with_the_status() {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
     world.sql(&format!(
@@ -108,30 +33,6 @@ fn a_purge_uses_a_primary_key_that_begins_with_the_status() {
     let pages = index_pages_of(&mut world, &["purge", "--older-than", "1d", "--limit", "200"]);
     assert_eq!(world.published(), 19_800);
     assert!(pages < 10_000, "{pages} pages");
-}
-
-/// With a grant on some columns the relay may not read a ctid, and must still not scan the table.
-#[test]
-fn a_drain_does_not_scan_a_table_without_a_primary_key() {
-    for (select, other_indexes) in
-        [("select".into(), OtherIndexes::AfterInit), (format!("select ({COLUMNS})"), OtherIndexes::None)]
-    {
-        let mut world =
-            backlog(Case { table: Table::WithoutPrimaryKey, statistics: Statistics::Idle, other_indexes });
-        let role = world.create_role(&format!("{select}, update"));
-        world.wait_for_statistics();
-        world.sql("select pg_stat_reset()");
-        drain(&world, &role.url);
-        world.wait_for_statistics();
-        let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
-        let sql = "select seq_tup_read from pg_stat_user_tables where relname = 'event_outbox'";
-        let rows: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
-        assert!(
-            scanned.is_empty() && rows <= (HISTORY + BACKLOG) as i64,
-            "{select}: {scanned:?}, {rows} rows"
-        );
-        assert!(world.published() > (HISTORY + BACKLOG / 3) as i64, "{select}");
-    }
 }
 
 #[test]
@@ -213,19 +114,6 @@ fn check_names_the_indexes_that_a_statement_cannot_avoid() {
 }
 
 #[test]
-fn check_names_an_index_on_status_only_if_partitions_by_creation_cannot_be_searched_by_id() {
-    for (primary_key, expected) in [("id, created_at", &[][..]), ("created_at, id", &["by_status"])] {
-        let database = Servers::shared().database();
-        let sql = format!("{}; create index by_status on event_outbox (status)", by_creation(primary_key));
-        database.connect().batch_execute(&sql).unwrap();
-        init(&database.url);
-        assert_eq!(named(&database.url), expected, "{primary_key}");
-        database.connect().batch_execute("create index by_id on event_outbox (available_at, id)").unwrap();
-        assert!(named(&database.url).contains(&"by_id".into()), "{primary_key}");
-    }
-}
-
-#[test]
 fn check_names_an_index_that_a_purge_of_the_manuals_partitions_may_take_for_the_primary_key() {
     let database = Servers::shared().database();
     let indexes = "create index by_status on event_outbox (status, created_at);
@@ -274,4 +162,132 @@ fn drain(world: &World, database_url: &str) {
     let flags = ["--database-url", database_url, "--routing-key", &world.queue(), "--batch-rows", "200"];
     let output = world.outboxd(&[&["once"], &flags[..]].concat());
     assert!(output.stdout.contains("published"), "{output:?}");
+}
+
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn commands_use_no_index_of_the_application() {
+        for (table, statistics, other_indexes) in [
+            (Table::Original, Statistics::Idle, OtherIndexes::BeforeInit),
+            (Table::Ours, Statistics::Empty, OtherIndexes::WithId),
+            (Table::Partitioned, Statistics::Idle, OtherIndexes::AfterInit),
+            (Table::PartitionedByCreation, Statistics::Idle, OtherIndexes::AfterInit),
+        ] {
+            let case = Case { table, statistics, other_indexes };
+            let mut world = backlog(case);
+            for arguments in
+                [&["list", "--status", "waiting"][..], &["retry", "--status", "dead"], &["skip", "6001"]]
+            {
+                assert_eq!(world.outboxd(arguments).code, Some(0), "{case:?}: {arguments:?}");
+            }
+            drain(&world, &world.database.url);
+            world.wait_for_statistics();
+            let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
+            assert_eq!(scanned, [""; 0], "{case:?}");
+            assert!(world.count("EXPIRED") > BACKLOG as i64 / 3, "{case:?}");
+        }
+    }
+
+    #[test]
+    fn a_drain_reads_no_old_partition_for_each_event() {
+        for other_indexes in [OtherIndexes::None, OtherIndexes::WithId] {
+            let mut world = backlog(Case {
+                table: Table::PartitionedByCreation,
+                statistics: Statistics::Idle,
+                other_indexes,
+            });
+            drain(&world, &world.database.url);
+            world.wait_for_statistics();
+            let pages = pages_of_recent_days(&mut world);
+            assert!(pages < BACKLOG as i64, "{other_indexes:?}: {pages} pages");
+            assert!(world.published() > (HISTORY + BACKLOG / 3) as i64, "{other_indexes:?}");
+        }
+    }
+
+    #[test]
+    fn partitions_by_creation_are_searched_by_id_beside_an_index_on_status() {
+        let own_keys = "alter table event_outbox drop constraint event_outbox_pkey;
+            do $$ declare leaf regclass; begin
+                for leaf in select relid from pg_partition_tree('event_outbox') where isleaf loop
+                    execute format('alter table %s add primary key (id)', leaf);
+                end loop;
+            end $$";
+        for (other_indexes, change) in [(OtherIndexes::AfterInit, own_keys), (OtherIndexes::WithId, "")] {
+            let case =
+                Case { table: Table::PartitionedByCreation, statistics: Statistics::Idle, other_indexes };
+            let mut world = World::on(case.before_the_backlog(), Servers::shared().amqp_url());
+            world.sql(change);
+            case.add_the_backlog(&world.database);
+            let pages = index_pages_of(&mut world, &["skip", "--type", "mail", "--limit", "10"]);
+            let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
+            assert_eq!(scanned, [""; 0], "{other_indexes:?}: {pages} pages");
+        }
+    }
+
+    /// With a grant on some columns the relay may not read a ctid, and must still not scan the table.
+    #[test]
+    fn a_drain_does_not_scan_a_table_without_a_primary_key() {
+        for (select, other_indexes) in
+            [("select".into(), OtherIndexes::AfterInit), (format!("select ({COLUMNS})"), OtherIndexes::None)]
+        {
+            let mut world = backlog(Case {
+                table: Table::WithoutPrimaryKey,
+                statistics: Statistics::Idle,
+                other_indexes,
+            });
+            let role = world.create_role(&format!("{select}, update"));
+            world.wait_for_statistics();
+            world.sql("select pg_stat_reset()");
+            drain(&world, &role.url);
+            world.wait_for_statistics();
+            let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
+            let sql = "select seq_tup_read from pg_stat_user_tables where relname = 'event_outbox'";
+            let rows: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+            assert!(
+                scanned.is_empty() && rows <= (HISTORY + BACKLOG) as i64,
+                "{select}: {scanned:?}, {rows} rows"
+            );
+            assert!(world.published() > (HISTORY + BACKLOG / 3) as i64, "{select}");
+        }
+    }
+
+    #[test]
+    fn check_names_an_index_on_status_only_if_partitions_by_creation_cannot_be_searched_by_id() {
+        for (primary_key, expected) in [("id, created_at", &[][..]), ("created_at, id", &["by_status"])] {
+            let database = Servers::shared().database();
+            let sql =
+                format!("{}; create index by_status on event_outbox (status)", by_creation(primary_key));
+            database.connect().batch_execute(&sql).unwrap();
+            init(&database.url);
+            assert_eq!(named(&database.url), expected, "{primary_key}");
+            database
+                .connect()
+                .batch_execute("create index by_id on event_outbox (available_at, id)")
+                .unwrap();
+            assert!(named(&database.url).contains(&"by_id".into()), "{primary_key}");
+        }
+    }
+
+    #[test]
+    fn a_purge_or_retry_of_the_oldest_day_reads_no_other_day_for_each_event() {
+        let case = Case {
+            table: Table::Partitioned,
+            statistics: Statistics::Idle,
+            other_indexes: OtherIndexes::None,
+        };
+        for command in
+            [&["purge", "--older-than", "1d"][..], &["retry", "--status", "published", "--no-deadline"]]
+        {
+            let mut world = backlog(case);
+            let ids = Vec::from_iter((1..=300).flat_map(|id| ["--id".to_owned(), id.to_string()]));
+            let output = world.outboxd(&[command, &Vec::from_iter(ids.iter().map(String::as_str))].concat());
+            assert!(output.stdout.contains("ed 300 events"), "{output:?}");
+            world.wait_for_statistics();
+            let pages = pages_of_recent_days(&mut world);
+            assert!(pages < 300, "{command:?}: {pages} pages");
+        }
+    }
 }

@@ -43,16 +43,6 @@ fn statements_keep_to_their_indexes_on_a_table_without_a_primary_key() {
     assert_plans(Table::WithoutPrimaryKey, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
 }
 
-#[test]
-fn statements_keep_to_their_indexes_on_the_partitions_of_the_manual() {
-    assert_plans(Table::Partitioned, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
-}
-
-#[test]
-fn statements_keep_to_their_indexes_on_partitions_by_creation() {
-    assert_plans(Table::PartitionedByCreation, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
-}
-
 /// Runs every statement in each combination of these statistics and indexes.
 pub fn assert_plans(table: Table, statistics: &[Statistics], other_indexes: &[OtherIndexes]) {
     let mut faults = BTreeSet::new();
@@ -139,4 +129,19 @@ fn join_fault(Work { scans, rejected_by_joins, .. }: &Work) -> Option<String> {
     let rows: u64 = scans.iter().map(|scan| scan.rows).sum();
     (*rejected_by_joins > 2 * rows + 1)
         .then(|| format!("read {rows} rows, and its joins rejected {rejected_by_joins}"))
+}
+
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn statements_keep_to_their_indexes_on_partitions_by_creation() {
+        assert_plans(Table::PartitionedByCreation, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
+    }
+
+    #[test]
+    fn statements_keep_to_their_indexes_on_the_partitions_of_the_manual() {
+        assert_plans(Table::Partitioned, &[Statistics::Idle], &[OtherIndexes::AfterInit]);
+    }
 }

@@ -86,35 +86,6 @@ fn versions(client: &mut Client) -> Vec<String> {
 }
 
 #[test]
-fn printed_sql_in_psql_replaces_no_function_of_another_table() {
-    // These two tables would share `append_ordered`, but not `append`.
-    let [long, similar] = ["a", "b"].map(|last| "x".repeat(55) + last);
-    for (first, second) in [
-        ("event_outbox", "outbox"),
-        ("outbox", "event_outbox"),
-        ("event_outbox", "public.outbox"),
-        (&long, &similar),
-    ] {
-        let database = Servers::shared().database();
-        let mut client = database.connect();
-        for _ in 0..2 {
-            let said = pipe_into_psql(&database, first);
-            assert!(!said.contains("ERROR"), "{said}");
-        }
-        let before = versions(&mut client);
-        // The first run creates the second table, and the next run finds that table.
-        for _ in 0..2 {
-            let said = pipe_into_psql(&database, second);
-            assert!(said.contains(&format!("belongs to table {first},")), "{said}");
-            let after = versions(&mut client);
-            let mut changed = before.iter().filter(|it| !after.contains(it));
-            // The function of the trigger is the same for every table, so two tables may share it.
-            assert!(changed.all(|it| it.contains("_notify ")), "{before:?} {after:?}");
-        }
-    }
-}
-
-#[test]
 fn printed_sql_does_not_replace_the_functions_of_a_payload_that_is_not_text() {
     let mut world = World::new();
     world.sql("create domain document as jsonb; create domain words as text");
@@ -240,4 +211,38 @@ fn init_updates_the_append_functions_after_their_schema_was_renamed() {
     let made = world.outboxd(&["init", "--table", "app.event_outbox"]);
     assert_eq!((made.code, made.stderr.as_str()), (Some(0), ""));
     world.sql("select app.outbox_lock_keys('{k}'), app.outbox_append_ordered('t', '{}', 'k')");
+}
+
+/// This test takes several seconds.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn printed_sql_in_psql_replaces_no_function_of_another_table() {
+        // These two tables would share `append_ordered`, but not `append`.
+        let [long, similar] = ["a", "b"].map(|last| "x".repeat(55) + last);
+        for (first, second) in [
+            ("event_outbox", "outbox"),
+            ("outbox", "event_outbox"),
+            ("event_outbox", "public.outbox"),
+            (&long, &similar),
+        ] {
+            let database = Servers::shared().database();
+            let mut client = database.connect();
+            for _ in 0..2 {
+                let said = pipe_into_psql(&database, first);
+                assert!(!said.contains("ERROR"), "{said}");
+            }
+            let before = versions(&mut client);
+            // The first run creates the second table, and the next run finds that table.
+            for _ in 0..2 {
+                let said = pipe_into_psql(&database, second);
+                assert!(said.contains(&format!("belongs to table {first},")), "{said}");
+                let after = versions(&mut client);
+                let mut changed = before.iter().filter(|it| !after.contains(it));
+                // The function of the trigger is the same for every table, so two tables may share it.
+                assert!(changed.all(|it| it.contains("_notify ")), "{before:?} {after:?}");
+            }
+        }
+    }
 }

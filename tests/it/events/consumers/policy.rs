@@ -80,15 +80,6 @@ fn leave_out_quorum_keys(definition: &mut Definition) {
     definition.remove("dead-letter-strategy").unwrap();
 }
 
-#[test]
-fn the_printed_policy_keeps_the_dead_letter_exchange_that_a_quorum_queue_was_declared_with() {
-    let mut queue =
-        ExistingQueue::declare(&[("x-queue-type", "quorum"), ("x-dead-letter-exchange", "amq.direct")]);
-    let errors = queue.bind_own_dead_letter_queue(&queue.name);
-    assert!(queue.set_printed_policy(|_| {}));
-    queue.assert_rejected_event_reaches(&errors);
-}
-
 /// These tests are slow because each of them starts `rabbitmqctl` several times.
 mod slow {
     use super::*;
@@ -133,5 +124,14 @@ mod slow {
         assert!(!queue.set_printed_policy(|_| {}));
         assert!(queue.set_printed_policy(leave_out_quorum_keys));
         queue.assert_rejected_event_reaches(&recipes::dead_letter_queue(&queue.name));
+    }
+
+    #[test]
+    fn the_printed_policy_keeps_the_dead_letter_exchange_that_a_quorum_queue_was_declared_with() {
+        let mut queue =
+            ExistingQueue::declare(&[("x-queue-type", "quorum"), ("x-dead-letter-exchange", "amq.direct")]);
+        let errors = queue.bind_own_dead_letter_queue(&queue.name);
+        assert!(queue.set_printed_policy(|_| {}));
+        queue.assert_rejected_event_reaches(&errors);
     }
 }

@@ -25,27 +25,6 @@ fn blocked(keys: usize) -> (World, String) {
 }
 
 #[test]
-fn a_running_relay_does_not_rescan_blocked_keys_for_each_new_event() {
-    let (mut world, queue) = blocked(30_000);
-    let (_, one_search) = share_read(&mut world, |world| world.once(&["--min-age", "0s"], 0));
-    let began = Instant::now();
-    let (_, forty_events) = share_read(&mut world, |world| {
-        let relay = world.start(&RUN);
-        for count in 1..=40 {
-            let id = world.insert_with(&queue, "{}", "ordering_key", &format!("'new-{count}'"));
-            wait_until("the new event leaves", DEADLINE, || {
-                (world.row(id).status == "PUBLISHED").then_some(())
-            });
-        }
-        relay.kill();
-    });
-    // The sweep reads these rows again at most every twelve seconds, however few events are sent in that time.
-    let sweeps = began.elapsed().as_secs_f64() / 12.0;
-    let read_max = (4.0 + sweeps) * one_search;
-    assert!(forty_events < read_max, "{forty_events} against {one_search}, with {sweeps} sweeps");
-}
-
-#[test]
 fn a_relay_finds_late_commits_and_unblocked_keys_below_the_newest_id() {
     let (mut world, queue) = blocked(6000);
     let mut writer = world.database.connect();
@@ -68,68 +47,100 @@ fn a_relay_finds_late_commits_and_unblocked_keys_below_the_newest_id() {
     assert_eq!(arrived, expected);
 }
 
-/// The sweep would need 80 seconds to come back to these rows.
-#[test]
-fn a_relay_takes_over_the_keys_and_rows_that_another_session_has_held_for_a_while() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let held = ["null", "'a'", "'b'"].map(|key| world.insert_with(&queue, "{}", "ordering_key", key));
-    world.insert_with(&queue, "{}", "ordering_key", "'a'");
-    world.sql(&format!(
-        "insert into event_outbox (event_id, event_type, payload, ordering_key, status)
-        select 'e' || n, '{queue}', '{{}}', 'blocked', case n when 0 then 'DEAD' else 'WAITING' end
-        from generate_series(0, 200000) as n"
-    ));
-    let (mut first, mut second) = (world.database.connect(), world.database.connect());
-    let lock = "select from event_outbox where id = any($1) for update";
-    let (mut without_key, mut with_keys) = (first.transaction().unwrap(), second.transaction().unwrap());
-    without_key.execute(lock, &[&&held[..1]]).unwrap();
-    with_keys.execute(lock, &[&&held[1..]]).unwrap();
-    let relay = world.start(&["--interval", "200ms", "--min-age", "0s"]);
-    let mut published = 0;
-    for (holder, events) in [(without_key, 1), (with_keys, 3)] {
-        // New events are sent for a while, so that the relay's passes have left the locked rows behind.
-        let began = Instant::now();
-        while began.elapsed() < Duration::from_secs(4) {
-            world.insert(&queue, "{}");
-            published += 1;
+/// These tests take several seconds each.
+mod slow {
+    use super::*;
+
+    /// The sweep would need 80 seconds to come back to these rows.
+    #[test]
+    fn a_relay_takes_over_the_keys_and_rows_that_another_session_has_held_for_a_while() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let held = ["null", "'a'", "'b'"].map(|key| world.insert_with(&queue, "{}", "ordering_key", key));
+        world.insert_with(&queue, "{}", "ordering_key", "'a'");
+        world.sql(&format!(
+            "insert into event_outbox (event_id, event_type, payload, ordering_key, status)
+            select 'e' || n, '{queue}', '{{}}', 'blocked', case n when 0 then 'DEAD' else 'WAITING' end
+            from generate_series(0, 200000) as n"
+        ));
+        let (mut first, mut second) = (world.database.connect(), world.database.connect());
+        let lock = "select from event_outbox where id = any($1) for update";
+        let (mut without_key, mut with_keys) = (first.transaction().unwrap(), second.transaction().unwrap());
+        without_key.execute(lock, &[&&held[..1]]).unwrap();
+        with_keys.execute(lock, &[&&held[1..]]).unwrap();
+        let relay = world.start(&["--interval", "200ms", "--min-age", "0s"]);
+        let mut published = 0;
+        for (holder, events) in [(without_key, 1), (with_keys, 3)] {
+            // New events are sent for a while, so that the relay's passes have left the locked rows behind.
+            let began = Instant::now();
+            while began.elapsed() < Duration::from_secs(4) {
+                world.insert(&queue, "{}");
+                published += 1;
+                world.wait_for_published_by(&relay, published);
+            }
+            holder.rollback().unwrap();
+            published += events;
             world.wait_for_published_by(&relay, published);
         }
-        holder.rollback().unwrap();
-        published += events;
-        world.wait_for_published_by(&relay, published);
     }
-}
 
-/// Each attempt to lock a row reads one entry of an index on id, so those entries are an upper limit for the attempts.
-#[test]
-fn a_relay_looks_up_a_key_once_for_each_attempt_to_lock_its_head() {
-    const KEYS: i64 = 4000;
-    let mut world = World::new();
-    world.sql(&format!(
-        "insert into event_outbox (event_id, event_type, payload, ordering_key)
-        select 'e' || n, 't', '{{}}', n from generate_series(1, {KEYS}) as n"
-    ));
-    let mut other = world.database.connect();
-    other.batch_execute("begin; select from event_outbox for update").unwrap();
-    let _relay = world.start(&["--interval", "500ms", "--min-age", "0s"]);
-    let counts = "select sum(idx_scan) filter (where is_by_key)::int8, sum(idx_tup_read) filter (where not is_by_key)::int8
-        from pg_stat_user_indexes, lateral (select pg_get_indexdef(indexrelid) like '%ordering_key%' as is_by_key) as kind
-        where relname = 'event_outbox'";
-    let (lookups, attempts_max) = wait_until("the relay has asked for the keys many times", DEADLINE, || {
-        let row = world.client.query_one(counts, &[]).unwrap();
-        Some((row.get::<_, i64>(0), row.get::<_, i64>(1))).filter(|(lookups, _)| *lookups >= 12 * KEYS)
-    });
-    assert!(lookups <= attempts_max, "{lookups} lookups for at most {attempts_max} attempts");
-}
+    #[test]
+    fn an_idle_once_counts_only_a_part_of_very_many_blocked_events() {
+        let mut world = World::new();
+        world.sql(
+            "insert into event_outbox (event_id, event_type, payload, ordering_key, status)
+            select 'e' || n, 't', '{}', 'k', case n when 0 then 'DEAD' else 'WAITING' end from generate_series(0, 201000) as n",
+        );
+        let summary: Value =
+            serde_json::from_str(&world.once(&["--json", "--min-age", "0s"], 0).stdout).unwrap();
+        assert_eq!(
+            (&summary["not_due"]["held_back"], &summary["not_due_more"]),
+            (&json!(200_000), &json!(true))
+        );
+    }
 
-#[test]
-fn an_idle_once_counts_only_a_part_of_very_many_blocked_events() {
-    let mut world = World::new();
-    world.sql(
-        "insert into event_outbox (event_id, event_type, payload, ordering_key, status)
-        select 'e' || n, 't', '{}', 'k', case n when 0 then 'DEAD' else 'WAITING' end from generate_series(0, 201000) as n",
-    );
-    let summary: Value = serde_json::from_str(&world.once(&["--json", "--min-age", "0s"], 0).stdout).unwrap();
-    assert_eq!((&summary["not_due"]["held_back"], &summary["not_due_more"]), (&json!(200_000), &json!(true)));
+    #[test]
+    fn a_running_relay_does_not_rescan_blocked_keys_for_each_new_event() {
+        let (mut world, queue) = blocked(30_000);
+        let (_, one_search) = share_read(&mut world, |world| world.once(&["--min-age", "0s"], 0));
+        let began = Instant::now();
+        let (_, forty_events) = share_read(&mut world, |world| {
+            let relay = world.start(&RUN);
+            for count in 1..=40 {
+                let id = world.insert_with(&queue, "{}", "ordering_key", &format!("'new-{count}'"));
+                wait_until("the new event leaves", DEADLINE, || {
+                    (world.row(id).status == "PUBLISHED").then_some(())
+                });
+            }
+            relay.kill();
+        });
+        // The sweep reads these rows again at most every twelve seconds, however few events are sent in that time.
+        let sweeps = began.elapsed().as_secs_f64() / 12.0;
+        let read_max = (4.0 + sweeps) * one_search;
+        assert!(forty_events < read_max, "{forty_events} against {one_search}, with {sweeps} sweeps");
+    }
+
+    /// Each attempt to lock a row reads one entry of an index on id, so those entries are an upper limit for the attempts.
+    #[test]
+    fn a_relay_looks_up_a_key_once_for_each_attempt_to_lock_its_head() {
+        const KEYS: i64 = 4000;
+        let mut world = World::new();
+        world.sql(&format!(
+            "insert into event_outbox (event_id, event_type, payload, ordering_key)
+            select 'e' || n, 't', '{{}}', n from generate_series(1, {KEYS}) as n"
+        ));
+        let mut other = world.database.connect();
+        other.batch_execute("begin; select from event_outbox for update").unwrap();
+        let _relay = world.start(&["--interval", "500ms", "--min-age", "0s"]);
+        let counts = "select sum(idx_scan) filter (where is_by_key)::int8, sum(idx_tup_read) filter (where not is_by_key)::int8
+            from pg_stat_user_indexes, lateral (select pg_get_indexdef(indexrelid) like '%ordering_key%' as is_by_key) as kind
+            where relname = 'event_outbox'";
+        let (lookups, attempts_max) =
+            wait_until("the relay has asked for the keys many times", DEADLINE, || {
+                let row = world.client.query_one(counts, &[]).unwrap();
+                Some((row.get::<_, i64>(0), row.get::<_, i64>(1)))
+                    .filter(|(lookups, _)| *lookups >= 12 * KEYS)
+            });
+        assert!(lookups <= attempts_max, "{lookups} lookups for at most {attempts_max} attempts");
+    }
 }

@@ -27,31 +27,36 @@ fn rows_with_negative_zero_or_extreme_ids_are_sent_in_id_order() {
     assert_eq!(world.arrivals(&queue), expected);
 }
 
-#[test]
-fn a_claim_by_event_id_uses_the_index_for_every_text_column_type() {
-    for kind in ["char(26)", "varchar(26)", "text", "bpchar"] {
-        let mut world = World::new();
-        world.insert_many("t", 3000);
-        let change = format!("alter table event_outbox alter event_id type {kind}; analyze event_outbox");
-        world.sql(&change);
-        let id = world.insert("t", "{}");
-        let event_id = world.row(id).event_id;
+/// This test takes several seconds.
+mod slow {
+    use super::*;
 
-        let config = Config::new(&world.database.url, "amqp://localhost").unwrap();
-        let mut outbox = Outbox::new(config.database, config.claim);
-        let asked = Scope::Events(vec![event_id.clone(), "missing".into()]);
-        let look = outbox.claim(&asked, Duration::ZERO).unwrap();
-        let found: Vec<_> = look.claimed.iter().flat_map(|it| &it.events).map(|(it, _)| it.id).collect();
-        assert_eq!((found, &look.left), (vec![id], &vec![("missing".into(), Left::NotFound)]), "{kind}");
-        drop((look, outbox));
+    #[test]
+    fn a_claim_by_event_id_uses_the_index_for_every_text_column_type() {
+        for kind in ["char(26)", "varchar(26)", "text", "bpchar"] {
+            let mut world = World::new();
+            world.insert_many("t", 3000);
+            let change = format!("alter table event_outbox alter event_id type {kind}; analyze event_outbox");
+            world.sql(&change);
+            let id = world.insert("t", "{}");
+            let event_id = world.row(id).event_id;
 
-        // PostgreSQL publishes a session's statistics soon after it ends. Two index scans look for the events, and one
-        // finds out why the missing event was not claimed.
-        let sql =
-            "select idx_scan from pg_stat_user_indexes where indexrelname = 'event_outbox_event_id_key'";
-        wait_until(&format!("three looks into the index on {kind}"), DEADLINE, || {
-            let looks: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
-            (looks >= 3).then_some(())
-        });
+            let config = Config::new(&world.database.url, "amqp://localhost").unwrap();
+            let mut outbox = Outbox::new(config.database, config.claim);
+            let asked = Scope::Events(vec![event_id.clone(), "missing".into()]);
+            let look = outbox.claim(&asked, Duration::ZERO).unwrap();
+            let found: Vec<_> = look.claimed.iter().flat_map(|it| &it.events).map(|(it, _)| it.id).collect();
+            assert_eq!((found, &look.left), (vec![id], &vec![("missing".into(), Left::NotFound)]), "{kind}");
+            drop((look, outbox));
+
+            // PostgreSQL publishes a session's statistics soon after it ends. Two index scans look for the events, and one
+            // finds out why the missing event was not claimed.
+            let sql =
+                "select idx_scan from pg_stat_user_indexes where indexrelname = 'event_outbox_event_id_key'";
+            wait_until(&format!("three looks into the index on {kind}"), DEADLINE, || {
+                let looks: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+                (looks >= 3).then_some(())
+            });
+        }
     }
 }

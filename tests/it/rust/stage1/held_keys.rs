@@ -44,33 +44,6 @@ fn a_call_that_is_held_back_makes_stage_1_send_the_whole_key() {
 }
 
 #[test]
-fn several_threads_and_stages_that_leave_calls_out_send_a_key_once_and_in_order() {
-    const EACH: i64 = 50;
-    let mut world = World::new();
-    let queue = world.queue();
-    let stages = [stage1(&world), stage1(&world)];
-    thread::scope(|scope| {
-        for stage1 in stages.iter().chain(&stages) {
-            let mut client = world.database.connect();
-            let event = NewEvent::new(&queue).ordering_key("k").ordered();
-            scope.spawn(move || {
-                for number in 0..EACH {
-                    let mut tx = client.transaction().unwrap();
-                    let event_id = append(&mut tx, &event).unwrap();
-                    tx.commit().unwrap();
-                    if number % 10 != 0 {
-                        now(stage1, &event_id);
-                    }
-                }
-            });
-        }
-    });
-    world.wait_for_published(4 * EACH);
-    let rows = world.client.query("select event_id from event_outbox order by id", &[]).unwrap();
-    assert_eq!(world.arrivals(&queue), Vec::<String>::from_iter(rows.iter().map(|row| row.get(0))));
-}
-
-#[test]
 fn stage_1_sends_no_event_of_a_type_that_no_caller_has_handed_to_it() {
     let mut world = World::new();
     let (own, foreign, stage1) = (world.queue(), world.queue(), stage1(&world));
@@ -133,7 +106,7 @@ fn an_ordinary_call_takes_one_claim_and_a_blocked_key_one_more() {
     assert_eq!(world.arrivals(&queue).len(), 1);
 }
 
-/// This test needs a large table.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -156,5 +129,32 @@ mod slow {
             assert_eq!(now(&stage1, &other[0]), Answer::Published);
         }
         wait_for_earlier_keys(&mut world, &stage1);
+    }
+
+    #[test]
+    fn several_threads_and_stages_that_leave_calls_out_send_a_key_once_and_in_order() {
+        const EACH: i64 = 50;
+        let mut world = World::new();
+        let queue = world.queue();
+        let stages = [stage1(&world), stage1(&world)];
+        thread::scope(|scope| {
+            for stage1 in stages.iter().chain(&stages) {
+                let mut client = world.database.connect();
+                let event = NewEvent::new(&queue).ordering_key("k").ordered();
+                scope.spawn(move || {
+                    for number in 0..EACH {
+                        let mut tx = client.transaction().unwrap();
+                        let event_id = append(&mut tx, &event).unwrap();
+                        tx.commit().unwrap();
+                        if number % 10 != 0 {
+                            now(stage1, &event_id);
+                        }
+                    }
+                });
+            }
+        });
+        world.wait_for_published(4 * EACH);
+        let rows = world.client.query("select event_id from event_outbox order by id", &[]).unwrap();
+        assert_eq!(world.arrivals(&queue), Vec::<String>::from_iter(rows.iter().map(|row| row.get(0))));
     }
 }

@@ -126,39 +126,6 @@ fn adopt_warns_of_abandoned_rows_scheduled_rows_and_equal_timestamps() {
 }
 
 #[test]
-fn a_reminder_stays_in_its_table_until_it_is_due_so_that_the_application_can_cancel_or_postpone_it() {
-    for (kind, is_zoneless) in [("timestamptz", false), ("timestamp", true)] {
-        let (mut world, queue) = application(&format!(
-            "create table outbox (id serial primary key, type text default 'QUEUE', payload text, send_at {kind},
-                sent_at timestamptz, created_at timestamptz default now() - interval '7 days');
-            insert into outbox (payload, send_at, sent_at) values ('old', null, now());
-            insert into outbox (payload, send_at) select payload, now() + interval '1 day'
-                from unnest(array['kept', 'cancelled', 'postponed']) as payload;
-            insert into outbox (payload, created_at) values ('at once', now())"
-        ));
-        let file = format!("max_age = '1h'\n{}", adopt(&world, "outbox").stdout);
-        assert_eq!(file.contains("set time_zone"), is_zoneless, "{file}");
-        assert_eq!(relayed(&world, &queue, &file), ["at once"]);
-
-        let check = |world: &World| world.outboxd(&["check", "--config", world.config_path()]).stdout;
-        let proposed = check(&world);
-        let index = proposed.lines().find_map(|line| line.trim().strip_prefix("-> create index"));
-        assert!(index.is_some_and(|it| it.contains("(send_at) where sent_at is null")), "{proposed}");
-        world.sql(&format!("create index{}", index.unwrap()));
-        let checked = check(&world);
-        assert!(!checked.contains("create index"), "{checked}");
-        assert_eq!(checked.contains("without a time zone (in"), is_zoneless, "{checked}");
-
-        world.sql(
-            "delete from outbox where payload = 'cancelled';
-            update outbox set send_at = now() where payload = 'kept';
-            update outbox set send_at = now() + interval '2 days' where payload = 'postponed'",
-        );
-        assert_eq!(relayed(&world, &queue, &file), ["kept"]);
-    }
-}
-
-#[test]
 fn adopt_suggests_header_columns_and_a_dry_run_to_check_the_message() {
     let (world, _) = application(
         r#"create table outbox (type text, payload text, "org
@@ -226,5 +193,38 @@ mod slow {
         assert!(world.outboxd(&["init"]).stderr.contains("outboxd adopt event_outbox"));
         assert!(world.outboxd(&["check"]).stdout.contains("outboxd adopt event_outbox"));
         assert_eq!(relayed(&world, &queue, &adopt(&world, "event_outbox").stdout), ["x"]);
+    }
+
+    #[test]
+    fn a_reminder_stays_in_its_table_until_it_is_due_so_that_the_application_can_cancel_or_postpone_it() {
+        for (kind, is_zoneless) in [("timestamptz", false), ("timestamp", true)] {
+            let (mut world, queue) = application(&format!(
+                "create table outbox (id serial primary key, type text default 'QUEUE', payload text, send_at {kind},
+                    sent_at timestamptz, created_at timestamptz default now() - interval '7 days');
+                insert into outbox (payload, send_at, sent_at) values ('old', null, now());
+                insert into outbox (payload, send_at) select payload, now() + interval '1 day'
+                    from unnest(array['kept', 'cancelled', 'postponed']) as payload;
+                insert into outbox (payload, created_at) values ('at once', now())"
+            ));
+            let file = format!("max_age = '1h'\n{}", adopt(&world, "outbox").stdout);
+            assert_eq!(file.contains("set time_zone"), is_zoneless, "{file}");
+            assert_eq!(relayed(&world, &queue, &file), ["at once"]);
+
+            let check = |world: &World| world.outboxd(&["check", "--config", world.config_path()]).stdout;
+            let proposed = check(&world);
+            let index = proposed.lines().find_map(|line| line.trim().strip_prefix("-> create index"));
+            assert!(index.is_some_and(|it| it.contains("(send_at) where sent_at is null")), "{proposed}");
+            world.sql(&format!("create index{}", index.unwrap()));
+            let checked = check(&world);
+            assert!(!checked.contains("create index"), "{checked}");
+            assert_eq!(checked.contains("without a time zone (in"), is_zoneless, "{checked}");
+
+            world.sql(
+                "delete from outbox where payload = 'cancelled';
+                update outbox set send_at = now() where payload = 'kept';
+                update outbox set send_at = now() + interval '2 days' where payload = 'postponed'",
+            );
+            assert_eq!(relayed(&world, &queue, &file), ["kept"]);
+        }
     }
 }

@@ -176,7 +176,7 @@ fn adopt_warns_of_an_id_sequence_with_a_cache() {
     assert!(!adopt(&world, "plain").stderr.contains("cache"));
 }
 
-/// These tests wait for a timeout.
+/// These tests take several seconds each.
 mod slow {
     use super::*;
 
@@ -191,18 +191,20 @@ mod slow {
             &["rows could not be read to verify this proposal", "# pending = \"sent is not true\""],
         );
     }
-}
 
-#[test]
-fn rows_with_a_blank_destination_follow_their_route() {
-    for columns in ["exchange text default '', routing_key text default ''", "routing_key text default ''"] {
-        let (world, queue) = application(&format!(
-            "create table outbox (payload text, sent_at timestamptz, type text default 'QUEUE', {columns});
-            insert into outbox values ('blank')"
-        ));
-        world.broker.bind(&queue, "amq.topic", &queue);
-        let route = "[[route]]\nevent_type = '*'\nexchange = 'amq.topic'\nunroutable = 'accept'";
-        let configuration = format!("{}\n{route}", adopt(&world, "outbox").stdout);
-        assert_eq!(relayed(&world, &queue, &configuration), ["blank"], "{columns}");
+    #[test]
+    fn rows_with_a_blank_destination_follow_their_route() {
+        for columns in
+            ["exchange text default '', routing_key text default ''", "routing_key text default ''"]
+        {
+            let (world, queue) = application(&format!(
+                "create table outbox (payload text, sent_at timestamptz, type text default 'QUEUE', {columns});
+                insert into outbox values ('blank')"
+            ));
+            world.broker.bind(&queue, "amq.topic", &queue);
+            let route = "[[route]]\nevent_type = '*'\nexchange = 'amq.topic'\nunroutable = 'accept'";
+            let configuration = format!("{}\n{route}", adopt(&world, "outbox").stdout);
+            assert_eq!(relayed(&world, &queue, &configuration), ["blank"], "{columns}");
+        }
     }
 }

@@ -22,7 +22,7 @@ fn append(world: &mut World, first: u32, last: u32) {
 
 /// Runs the printed command, and returns the number of messages that it shows for `billing`.
 fn listed_messages(vhost: &str) -> usize {
-    let section = manual::section(include_str!("../../../docs/connections.md"), "Move to another broker");
+    let section = manual::section(include_str!("../../../../docs/connections.md"), "Move to another broker");
     let command = manual::block(section, "sh").replace("shop", vhost);
     let words = Vec::from_iter(command.split_whitespace());
     let list = rabbit().tool(words[0], &words[1..]);
