@@ -12,6 +12,10 @@ SECONDS_MAX ?= 60
 export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
 CARGO ?= cargo
 
+# These targets start servers, which cannot work in every TMPDIR.
+WITH_SERVERS = test test-slow poll-sql compat chaos chaos-cluster chaos-mutants interop demo servers page matrix bench dist-check
+$(WITH_SERVERS): export TMPDIR := $(shell sh tests/temp-folder.sh)
+
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1	\2/p' Makefile
 

@@ -113,7 +113,7 @@ fn a_wrong_database_password_exits_with_77() {
 fn a_refused_password_with_a_percent_sign_gets_advice_that_works() {
     let (server, database) = guarded();
     database.connect().batch_execute(&format!("alter role app password '{PASSWORD}%4e'")).unwrap();
-    let folder = Folder(tempfile::tempdir_in(crate::harness::folder_for_servers()).unwrap());
+    let folder = Folder::new();
     let users = folder.write("users", &format!(r#""app" "{PASSWORD}%4e""#));
     folder.set_mode("", 0o755);
     folder.set_mode("users", 0o644);

@@ -9,10 +9,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::{fs, io};
 
-use std::os::unix::fs::MetadataExt;
 use std::os::unix::process::CommandExt;
-
-use super::server::is_root;
 
 /// The variable that carries the mark.
 pub const MARK: &str = "HARNESS_MARK";
@@ -39,7 +36,7 @@ impl Guard {
     pub fn for_server(prefix: &str) -> Guard {
         loop {
             let mark = unique_name();
-            let folder = folder_for_servers().join(&mark);
+            let folder = std::env::temp_dir().join(&mark);
             match fs::create_dir(&folder) {
                 Ok(()) => return Guard::start(mark, Some(folder), prefix.to_owned()),
                 // The folder is left from an earlier process with the same id, after a crash of the machine.
@@ -99,19 +96,6 @@ impl Drop for Guard {
     fn drop(&mut self) {
         self.finish();
     }
-}
-
-/// Returns the user's temporary folder if servers can work there, and otherwise `/tmp`. The path becomes part of URLs, of
-/// configuration files and of a socket's address, which has room for 107 bytes. Root runs PostgreSQL as another user.
-pub fn folder_for_servers() -> PathBuf {
-    let folder = std::env::temp_dir();
-    let path = folder.to_string_lossy();
-    let is_plain = folder.is_absolute()
-        && path.len() <= 60
-        && path.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-    let others_may_enter = |folder: &Path| fs::metadata(folder).is_ok_and(|it| it.mode() & 0o001 != 0);
-    let is_reachable = !is_root() || folder.ancestors().all(others_may_enter);
-    if is_plain && is_reachable { folder } else { "/tmp".into() }
 }
 
 fn script(mode: &str, mark: &str, folder: Option<&Path>, prefix: &str) -> Command {

@@ -5,15 +5,13 @@ use std::io::{BufRead, BufReader};
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
-use std::{fs, thread};
+use std::{env, fs, thread};
 
 use outboxd::config::Config;
 use outboxd::outbox;
 use postgres::{Client, NoTls};
 
-use crate::harness::{
-    AmqpValue, Broker, Message, Output, Proc, Servers, folder_for_servers, unique, wait_until,
-};
+use crate::harness::{AmqpValue, Broker, Message, Output, Proc, Servers, unique, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// Returns the path of a built example. `cargo test` builds the examples; `cargo test --test it` uses those already
@@ -148,7 +146,7 @@ impl Demo {
     /// Counts the data folders of the demo's servers, whose names contain its process id.
     fn folders(&self) -> usize {
         let mine = format!("outboxd-{}-", self.process.id());
-        let entries = fs::read_dir(folder_for_servers()).unwrap().flatten();
+        let entries = fs::read_dir(env::temp_dir()).unwrap().flatten();
         entries.filter(|entry| entry.file_name().to_string_lossy().starts_with(&mine)).count()
     }
 
@@ -177,7 +175,7 @@ mod slow {
     /// check.
     #[test]
     fn the_demo_succeeds_and_removes_its_servers() {
-        let prefix = std::env::var("OUTBOXD_TEST_PREFIX").unwrap_or_default();
+        let prefix = env::var("OUTBOXD_TEST_PREFIX").unwrap_or_default();
         let output = Proc::run(example("demo"), &[], &[("OUTBOXD_TEST_PREFIX", &prefix)], DEADLINE * 2);
         assert_eq!(output.code, Some(0), "{output:?}");
         assert!(output.stdout.contains("Both servers and their data are gone."), "{output:?}");

@@ -9,7 +9,7 @@ use crate::world::DEADLINE;
 
 /// This script copies the files into the folder `$0`, and links the only real programs that they get.
 const COPY: &str = r#"
-    cp --parents Makefile tests/prerequisites.sh packaging/from-source.sh "$0"
+    cp --parents Makefile tests/prerequisites.sh tests/temp-folder.sh packaging/from-source.sh "$0"
     cd "$0"
     mkdir bin sql src
     touch Cargo.toml Cargo.lock build.rs sql/claim.sql
