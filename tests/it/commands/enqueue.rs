@@ -179,7 +179,12 @@ fn a_compressed_payload_arrives_from_a_bytea_table_with_its_properties() {
     let it = world.broker.drain_ready(&queue).remove(0);
     assert_eq!(
         it.body,
-        std::process::Command::new("gzip").args(["-nc", "Cargo.toml"]).output().unwrap().stdout
+        std::process::Command::new("gzip")
+            .env_remove("GZIP")
+            .args(["-nc", "Cargo.toml"])
+            .output()
+            .unwrap()
+            .stdout
     );
     assert_eq!(
         json!([

@@ -73,11 +73,12 @@ fn response(addr: SocketAddr, request: &[u8]) -> Response {
     let text = exchange(addr, request);
     let (head, body) = text.split_once("\r\n\r\n").unwrap_or_else(|| panic!("no response: {text:?}"));
     let status = head.split(' ').nth(1).unwrap().parse().unwrap();
-    Response { status, head: head.into(), body: as_without_package(body.into()) }
+    Response { status, head: head.into(), body: body.into() }
 }
 
 pub fn get(addr: SocketAddr, path: &str) -> Response {
-    response(addr, format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\n\r\n").as_bytes())
+    let response = response(addr, format!("GET {path} HTTP/1.1\r\nHost: {addr}\r\n\r\n").as_bytes());
+    Response { body: as_without_package(response.body), ..response }
 }
 
 /// Parses Prometheus text into values by metric name and labels.
