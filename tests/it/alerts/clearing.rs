@@ -35,94 +35,12 @@ fn due_ends_when_a_relay_runs() {
 }
 
 #[test]
-fn refused_ends_when_the_events_are_retried() {
-    let (mut world, queue) = (World::new(), unique("late"));
-    world.insert(&queue, "{}");
-    for _ in 0..2 {
-        world.end_backoff();
-        world.once(&["--backoff-base", "10m"], 75);
-    }
-    let line = raised(&world, "refused");
-    assert!(follow(&world, &line, "list").contains("there is no queue"));
-    world.broker.declare_queue(&queue, &[]);
-    follow(&world, &line, "retry");
-    assert_quiet(&world, &[]);
-}
-
-#[test]
-fn held_back_ends_when_the_scheduled_event_is_skipped_which_can_then_be_sent_at_once() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let reminder =
-        world.insert_with(&queue, "{}", "ordering_key, available_at", "'k', now() + interval '30 days'");
-    world.insert_with(&queue, "{}", "ordering_key, created_at", &format!("'k', {LAST_WEEK}"));
-    let shown = follow(&world, &raised(&world, "held_back"), "show");
-    follow(&world, &shown, "skip");
-    assert_quiet(&world, &[]);
-    follow(&world, &shown.replace(" can send it at once", ""), "retry");
-    world.once(&[], 0);
-    assert_eq!((world.row(reminder).status.as_str(), world.published()), ("PUBLISHED", 2));
-}
-
-#[test]
 fn unknown_status_ends_when_the_status_is_corrected() {
     let mut world = World::new();
     world.sql("alter table event_outbox alter status drop not null");
     write(&mut world, 1, "status", "null");
     assert!(follow(&world, &raised(&world, "unknown_status"), "show").contains("set its status to WAITING"));
     world.sql("update event_outbox set status = 'WAITING'");
-    assert_quiet(&world, &[]);
-}
-
-#[test]
-fn row_security_ends_with_the_statement_in_its_line() {
-    let mut world = World::new();
-    write(&mut world, 1, "status", "'SKIPPED'");
-    world.database.url = world.create_role("select, update").url;
-    world.sql(
-        "alter table event_outbox enable row level security;
-        create policy visible on event_outbox using (event_type = 't')",
-    );
-    let line = raised(&world, "row_security");
-    let statement = &line[line.find("create policy").unwrap_or_else(|| panic!("{line}"))..];
-    world.sql(statement.split(';').next().unwrap());
-    assert_quiet(&world, &[]);
-}
-
-#[test]
-fn source_ends_when_the_stuck_row_is_corrected_and_source_late_when_a_relay_runs() {
-    let mut world = with_source("not is_sent");
-    world.sql("insert into mails (body, created_at) values (null, now())");
-    assert!(raised(&world, "source").contains("payload"));
-    world.sql(&format!("update mails set body = '{{}}', created_at = {LAST_WEEK}"));
-    assert!(raised(&world, "source_late").contains("is a relay running"));
-    world.once(&["--routing-key", &world.queue()], 0);
-    assert_quiet(&world, &[]);
-}
-
-#[test]
-fn read_only_is_about_the_whole_database_and_ends_when_the_parameter_is_reset() {
-    let mut world = World::new();
-    let (name, role) = (world.database.name.clone(), world.create_role("select, update"));
-    let check = |world: &World| world.outboxd(&["check"]).stdout;
-    let owner = std::mem::replace(&mut world.database.url, role.url);
-    world.sql(&format!("alter role {} set default_transaction_read_only = on", role.name));
-    assert_quiet(&world, &[]);
-    assert!(!check(&world).contains("read-only"));
-
-    world.database.url = owner;
-    world.sql(&format!("alter database {name} set default_transaction_read_only = on"));
-    assert!(raised(&world, "read_only").starts_with("the database is read-only by default"));
-    assert!(check(&world).contains("warning  writable          the database is read-only by default"));
-
-    // A site may make its database read-only for people, and writable for the roles of its programs.
-    let program = world.create_role("select, update");
-    world.sql(&format!("alter role {} set default_transaction_read_only = off", program.name));
-    let owner = std::mem::replace(&mut world.database.url, program.url);
-    assert_quiet(&world, &[]);
-
-    world.database.url = owner;
-    world.sql(&format!("alter database {name} reset default_transaction_read_only"));
     assert_quiet(&world, &[]);
 }
 
@@ -209,6 +127,88 @@ mod slow {
         world.sql("insert into mails (is_sent) values (true); update mails set is_sent = false");
         assert_alerts(&world, &[], 75, &["source_late"]);
         world.sql("update mails set send_at = now()");
+        assert_quiet(&world, &[]);
+    }
+
+    #[test]
+    fn read_only_is_about_the_whole_database_and_ends_when_the_parameter_is_reset() {
+        let mut world = World::new();
+        let (name, role) = (world.database.name.clone(), world.create_role("select, update"));
+        let check = |world: &World| world.outboxd(&["check"]).stdout;
+        let owner = std::mem::replace(&mut world.database.url, role.url);
+        world.sql(&format!("alter role {} set default_transaction_read_only = on", role.name));
+        assert_quiet(&world, &[]);
+        assert!(!check(&world).contains("read-only"));
+
+        world.database.url = owner;
+        world.sql(&format!("alter database {name} set default_transaction_read_only = on"));
+        assert!(raised(&world, "read_only").starts_with("the database is read-only by default"));
+        assert!(check(&world).contains("warning  writable          the database is read-only by default"));
+
+        // A site may make its database read-only for people, and writable for the roles of its programs.
+        let program = world.create_role("select, update");
+        world.sql(&format!("alter role {} set default_transaction_read_only = off", program.name));
+        let owner = std::mem::replace(&mut world.database.url, program.url);
+        assert_quiet(&world, &[]);
+
+        world.database.url = owner;
+        world.sql(&format!("alter database {name} reset default_transaction_read_only"));
+        assert_quiet(&world, &[]);
+    }
+
+    #[test]
+    fn source_ends_when_the_stuck_row_is_corrected_and_source_late_when_a_relay_runs() {
+        let mut world = with_source("not is_sent");
+        world.sql("insert into mails (body, created_at) values (null, now())");
+        assert!(raised(&world, "source").contains("payload"));
+        world.sql(&format!("update mails set body = '{{}}', created_at = {LAST_WEEK}"));
+        assert!(raised(&world, "source_late").contains("is a relay running"));
+        world.once(&["--routing-key", &world.queue()], 0);
+        assert_quiet(&world, &[]);
+    }
+
+    #[test]
+    fn held_back_ends_when_the_scheduled_event_is_skipped_which_can_then_be_sent_at_once() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let reminder =
+            world.insert_with(&queue, "{}", "ordering_key, available_at", "'k', now() + interval '30 days'");
+        world.insert_with(&queue, "{}", "ordering_key, created_at", &format!("'k', {LAST_WEEK}"));
+        let shown = follow(&world, &raised(&world, "held_back"), "show");
+        follow(&world, &shown, "skip");
+        assert_quiet(&world, &[]);
+        follow(&world, &shown.replace(" can send it at once", ""), "retry");
+        world.once(&[], 0);
+        assert_eq!((world.row(reminder).status.as_str(), world.published()), ("PUBLISHED", 2));
+    }
+
+    #[test]
+    fn refused_ends_when_the_events_are_retried() {
+        let (mut world, queue) = (World::new(), unique("late"));
+        world.insert(&queue, "{}");
+        for _ in 0..2 {
+            world.end_backoff();
+            world.once(&["--backoff-base", "10m"], 75);
+        }
+        let line = raised(&world, "refused");
+        assert!(follow(&world, &line, "list").contains("there is no queue"));
+        world.broker.declare_queue(&queue, &[]);
+        follow(&world, &line, "retry");
+        assert_quiet(&world, &[]);
+    }
+
+    #[test]
+    fn row_security_ends_with_the_statement_in_its_line() {
+        let mut world = World::new();
+        write(&mut world, 1, "status", "'SKIPPED'");
+        world.database.url = world.create_role("select, update").url;
+        world.sql(
+            "alter table event_outbox enable row level security;
+            create policy visible on event_outbox using (event_type = 't')",
+        );
+        let line = raised(&world, "row_security");
+        let statement = &line[line.find("create policy").unwrap_or_else(|| panic!("{line}"))..];
+        world.sql(statement.split(';').next().unwrap());
         assert_quiet(&world, &[]);
     }
 }

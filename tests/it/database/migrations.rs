@@ -104,60 +104,7 @@ fn a_migration_runs_after_the_open_claim_and_before_the_next_one() {
     }
 }
 
-#[test]
-fn a_stopping_relay_does_not_wait_for_a_silent_database_while_connecting_or_claiming() {
-    for has_session in [true, false] {
-        let (mut world, proxy) = behind_a_proxy();
-        world.sql(if has_session { "" } else { "begin; lock table event_outbox" });
-        let mut direct = world.database.connect();
-        let mut relay = world.start(&[&RUN[..], &["--open-timeout", "1m", "--grace", "1m"]].concat());
-        if has_session {
-            wait_for_sessions(&mut direct, 1, "query like '%synchronous_commit = off%'");
-            world.sql("begin; lock table event_outbox");
-        }
-        wait_for_sessions(&mut direct, 1, "wait_event_type = 'Lock'");
-        drop(direct);
-        proxy.stall(Direction::ToClient);
-        relay.signal("TERM");
-        let ended = relay.wait(SOON);
-        // On a busy machine the relay's lock_timeout may expire before the signal comes.
-        let (_, stopping) = ended.stderr.split_once("stopping: ").unwrap();
-        assert!(ended.code == Some(0) && !stopping.contains("level=error"), "{ended:?}");
-    }
-}
-
-#[test]
-fn a_stopping_relay_gives_up_writing_late_confirms_before_its_grace_ends() {
-    let (world, database) = behind_a_proxy();
-    let mut batch = Batch::unconfirmed(world, &["--grace", "6s"]);
-    batch.world.sql(TERMINATE_CLAIMS);
-    let mut other = batch.world.database.connect();
-    batch.world.sql("begin; lock table event_outbox");
-    batch.broker.heal();
-    wait_for_sessions(&mut other, 1, "wait_event_type = 'Lock'");
-    drop(other);
-    database.stall(Direction::ToClient);
-    batch.relay.signal("TERM");
-    let ended = batch.relay.wait(DEADLINE);
-    assert!(ended.code == Some(0) && ended.stderr.contains("sent again"), "{ended:?}");
-}
-
-#[test]
-fn a_stop_does_not_wait_for_a_running_retention_purge() {
-    let mut world = World::new();
-    world.insert("old", "{}");
-    let sql = "update event_outbox set status = 'PUBLISHED', created_at = 'epoch', published_at = 'epoch';
-        create function linger() returns trigger language plpgsql as $$ begin perform pg_sleep(14); return old; end $$;
-        create trigger linger before delete on event_outbox for each row execute function linger()";
-    world.sql(sql);
-    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    config.retention = Some(Duration::from_secs(3600));
-    let relay = Relay::start(config).unwrap();
-    wait_for_sessions(&mut world.client, 1, "wait_event = 'PgSleep'");
-    assert!(matches!(relay.stop(SOON), Stopped::Ended(_)));
-}
-
-/// This test waits until a claim is old enough to give way.
+/// These tests limit the time of a stop, or take several seconds.
 mod slow {
     use super::*;
 
@@ -174,6 +121,59 @@ mod slow {
         batch.broker.heal();
         client.batch_execute("commit").unwrap();
         batch.recovers(EVENTS as usize);
+    }
+
+    #[test]
+    fn a_stopping_relay_does_not_wait_for_a_silent_database_while_connecting_or_claiming() {
+        for has_session in [true, false] {
+            let (mut world, proxy) = behind_a_proxy();
+            world.sql(if has_session { "" } else { "begin; lock table event_outbox" });
+            let mut direct = world.database.connect();
+            let mut relay = world.start(&[&RUN[..], &["--open-timeout", "1m", "--grace", "1m"]].concat());
+            if has_session {
+                wait_for_sessions(&mut direct, 1, "query like '%synchronous_commit = off%'");
+                world.sql("begin; lock table event_outbox");
+            }
+            wait_for_sessions(&mut direct, 1, "wait_event_type = 'Lock'");
+            drop(direct);
+            proxy.stall(Direction::ToClient);
+            relay.signal("TERM");
+            let ended = relay.wait(SOON);
+            // On a busy machine the relay's lock_timeout may expire before the signal comes.
+            let (_, stopping) = ended.stderr.split_once("stopping: ").unwrap();
+            assert!(ended.code == Some(0) && !stopping.contains("level=error"), "{ended:?}");
+        }
+    }
+
+    #[test]
+    fn a_stopping_relay_gives_up_writing_late_confirms_before_its_grace_ends() {
+        let (world, database) = behind_a_proxy();
+        let mut batch = Batch::unconfirmed(world, &["--grace", "6s"]);
+        batch.world.sql(TERMINATE_CLAIMS);
+        let mut other = batch.world.database.connect();
+        batch.world.sql("begin; lock table event_outbox");
+        batch.broker.heal();
+        wait_for_sessions(&mut other, 1, "wait_event_type = 'Lock'");
+        drop(other);
+        database.stall(Direction::ToClient);
+        batch.relay.signal("TERM");
+        let ended = batch.relay.wait(DEADLINE);
+        assert!(ended.code == Some(0) && ended.stderr.contains("sent again"), "{ended:?}");
+    }
+
+    #[test]
+    fn a_stop_does_not_wait_for_a_running_retention_purge() {
+        let mut world = World::new();
+        world.insert("old", "{}");
+        let sql = "update event_outbox set status = 'PUBLISHED', created_at = 'epoch', published_at = 'epoch';
+            create function linger() returns trigger language plpgsql as $$ begin perform pg_sleep(14); return old; end $$;
+            create trigger linger before delete on event_outbox for each row execute function linger()";
+        world.sql(sql);
+        let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
+        config.retention = Some(Duration::from_secs(3600));
+        let relay = Relay::start(config).unwrap();
+        wait_for_sessions(&mut world.client, 1, "wait_event = 'PgSleep'");
+        assert!(matches!(relay.stop(SOON), Stopped::Ended(_)));
     }
 }
 

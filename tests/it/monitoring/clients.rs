@@ -74,82 +74,7 @@ fn valid_and_malformed_http_requests_get_the_right_status_code() {
     assert_eq!(exchange(addr, b""), "");
 }
 
-#[test]
-fn two_hundred_idle_http_connections_delay_neither_events_nor_other_clients() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let (relay, addr) = shown(&world, &[]);
-    let silent: Vec<TcpStream> = (0..200).map(|_| connect(addr)).collect();
-    is_well(&mut world, addr, &queue, &relay);
-    drop(silent);
-    is_well(&mut world, addr, &queue, &relay);
-}
-
-#[test]
-fn slow_and_endless_http_requests_delay_neither_events_nor_other_clients() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let (relay, addr) = shown(&world, &[]);
-    let over = Arc::new(AtomicBool::new(false));
-    let busy = |talk: fn(&mut TcpStream) -> std::io::Result<()>| {
-        let over = Arc::clone(&over);
-        thread::spawn(move || {
-            while !over.load(Ordering::Relaxed) {
-                let mut stream = connect(addr);
-                while !over.load(Ordering::Relaxed) && talk(&mut stream).is_ok() {}
-            }
-        })
-    };
-    let mut clients: Vec<_> = Vec::new();
-    for _ in 0..10 {
-        // These clients send a byte now and then, and never finish their request.
-        clients.push(busy(|stream| {
-            thread::sleep(Duration::from_millis(50));
-            stream.write_all(b"x")
-        }));
-    }
-    // This client sends as fast as it can, without end.
-    clients.push(busy(|stream| stream.write_all(&[b'x'; 65536])));
-    // This client connects and sends nothing. The pause leaves local ports for the other tests.
-    clients.push(busy(|_| {
-        thread::sleep(Duration::from_millis(1));
-        Err(std::io::ErrorKind::Other.into())
-    }));
-    for _ in 0..3 {
-        is_well(&mut world, addr, &queue, &relay);
-    }
-    over.store(true, Ordering::Relaxed);
-    clients.into_iter().for_each(|client| client.join().unwrap());
-}
-
-#[test]
-fn an_http_client_that_does_not_read_delays_nobody_and_is_disconnected() {
-    let mut world = World::new();
-    let queue = world.queue();
-    let (relay, addr) = shown(&world, &[]);
-    let mut deaf: Vec<TcpStream> = (0..20).map(|_| connect(addr)).collect();
-    for stream in &mut deaf {
-        stream.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
-    }
-    is_well(&mut world, addr, &queue, &relay);
-    for mut stream in deaf {
-        // The relay closes the connection without our closing it.
-        stream.set_read_timeout(Some(DEADLINE)).unwrap();
-        let mut response = Vec::new();
-        let _ = stream.read_to_end(&mut response);
-    }
-    wait_until("the relay holds no connection", DEADLINE, || {
-        let descriptors = std::fs::read_dir(format!("/proc/{}/fd", relay.id())).unwrap();
-        let sockets = descriptors.filter(|it| {
-            let target = std::fs::read_link(it.as_ref().unwrap().path()).unwrap_or_default();
-            target.to_string_lossy().starts_with("socket:")
-        });
-        // The remaining sockets are the listener, the broker connection and a few database sessions.
-        (sockets.count() < 12).then_some(())
-    });
-}
-
-/// These tests need a network namespace.
+/// These tests limit the time of an answer, or need a network namespace.
 mod slow {
     use super::*;
 
@@ -184,5 +109,80 @@ mod slow {
         let arguments = ["--user", "--net", OUTBOXD, "run", "--metrics-addr", "127.0.0.1:80"];
         let output = Proc::run("unshare", &arguments, &World::new().env(), DEADLINE);
         assert!(output.code == Some(77) && output.stderr.contains("use a port above 1023"), "{output:?}");
+    }
+
+    #[test]
+    fn two_hundred_idle_http_connections_delay_neither_events_nor_other_clients() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let (relay, addr) = shown(&world, &[]);
+        let silent: Vec<TcpStream> = (0..200).map(|_| connect(addr)).collect();
+        is_well(&mut world, addr, &queue, &relay);
+        drop(silent);
+        is_well(&mut world, addr, &queue, &relay);
+    }
+
+    #[test]
+    fn slow_and_endless_http_requests_delay_neither_events_nor_other_clients() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let (relay, addr) = shown(&world, &[]);
+        let over = Arc::new(AtomicBool::new(false));
+        let busy = |talk: fn(&mut TcpStream) -> std::io::Result<()>| {
+            let over = Arc::clone(&over);
+            thread::spawn(move || {
+                while !over.load(Ordering::Relaxed) {
+                    let mut stream = connect(addr);
+                    while !over.load(Ordering::Relaxed) && talk(&mut stream).is_ok() {}
+                }
+            })
+        };
+        let mut clients: Vec<_> = Vec::new();
+        for _ in 0..10 {
+            // These clients send a byte now and then, and never finish their request.
+            clients.push(busy(|stream| {
+                thread::sleep(Duration::from_millis(50));
+                stream.write_all(b"x")
+            }));
+        }
+        // This client sends as fast as it can, without end.
+        clients.push(busy(|stream| stream.write_all(&[b'x'; 65536])));
+        // This client connects and sends nothing. The pause leaves local ports for the other tests.
+        clients.push(busy(|_| {
+            thread::sleep(Duration::from_millis(1));
+            Err(std::io::ErrorKind::Other.into())
+        }));
+        for _ in 0..3 {
+            is_well(&mut world, addr, &queue, &relay);
+        }
+        over.store(true, Ordering::Relaxed);
+        clients.into_iter().for_each(|client| client.join().unwrap());
+    }
+
+    #[test]
+    fn an_http_client_that_does_not_read_delays_nobody_and_is_disconnected() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let (relay, addr) = shown(&world, &[]);
+        let mut deaf: Vec<TcpStream> = (0..20).map(|_| connect(addr)).collect();
+        for stream in &mut deaf {
+            stream.write_all(b"GET / HTTP/1.1\r\n\r\n").unwrap();
+        }
+        is_well(&mut world, addr, &queue, &relay);
+        for mut stream in deaf {
+            // The relay closes the connection without our closing it.
+            stream.set_read_timeout(Some(DEADLINE)).unwrap();
+            let mut response = Vec::new();
+            let _ = stream.read_to_end(&mut response);
+        }
+        wait_until("the relay holds no connection", DEADLINE, || {
+            let descriptors = std::fs::read_dir(format!("/proc/{}/fd", relay.id())).unwrap();
+            let sockets = descriptors.filter(|it| {
+                let target = std::fs::read_link(it.as_ref().unwrap().path()).unwrap_or_default();
+                target.to_string_lossy().starts_with("socket:")
+            });
+            // The remaining sockets are the listener, the broker connection and a few database sessions.
+            (sockets.count() < 12).then_some(())
+        });
     }
 }

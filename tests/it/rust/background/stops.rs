@@ -56,76 +56,6 @@ fn silent() -> (TcpListener, u16) {
 }
 
 #[test]
-fn a_relay_stops_while_it_waits_for_a_poll_or_a_reconnect() {
-    let world = World::new();
-    for amqp_url in [world.amqp_url.as_str(), "amqp://127.0.0.1:1"] {
-        for dropped in [false, true] {
-            let mut config = config(&world);
-            config.broker.url = Config::new("postgres://h/d", amqp_url).unwrap().broker.url;
-            let handle = Relay::start(config).unwrap();
-            has_ticked(&handle);
-            if dropped {
-                drops(handle);
-            } else {
-                // The relay must stop without needing a time limit.
-                assert!(ends(handle, Duration::MAX));
-            }
-        }
-    }
-}
-
-#[test]
-fn a_relay_stopped_during_a_large_backlog_leaves_no_row_locked() {
-    const MANY: i64 = 3_000;
-    let mut world = World::new();
-    let (queue, proxy) = (world.queue(), world.proxy_broker());
-    world.insert_many(&queue, MANY);
-    // With eight events to a round trip, the backlog lasts for more than seven seconds.
-    proxy.delay(Direction::ToClient, Duration::from_millis(20));
-    for dropped in [false, true] {
-        let mut config = config(&world);
-        (config.broker.workers, config.broker.window) = (2, 4);
-        let handle = Relay::start(config).unwrap();
-        let before = world.published();
-        world.wait_for_more_published_than(before);
-        if dropped {
-            drops(handle);
-        } else {
-            assert!(ends(handle, DEADLINE));
-        }
-        let left = MANY - world.published();
-        assert!(left > 0, "it was done already");
-        wait_until("the rest is free", DEADLINE, || (free(&mut world) == MANY).then_some(()));
-    }
-    assert_eq!(i64::from(world.broker.queue_len(&queue)), world.published());
-}
-
-#[test]
-fn stop_returns_in_time_while_an_observer_blocks() {
-    let mut world = World::new();
-    let queue = world.queue();
-    world.insert(&queue, "{}");
-    let (tell, told) = mpsc::channel();
-    let (go_on, waits) = mpsc::channel::<()>();
-    let relay = Relay::new(config(&world)).observed_by(move |happening| {
-        if matches!(happening, Happening::Decided { .. }) {
-            tell.send(()).unwrap();
-            let _ = waits.recv();
-        }
-    });
-    let handle = relay.spawn().unwrap();
-    told.recv().unwrap();
-    // None of these calls waits for the observer.
-    handle.nudge();
-    assert!(handle.status().last_tick.is_none());
-    assert!(!ends(handle, Duration::from_millis(300)));
-    drop(go_on);
-    // The thread that was left running still publishes its event.
-    world.wait_for_published(1);
-    assert_eq!(world.arrivals(&queue).len(), 1);
-}
-
-#[test]
 fn a_drain_without_a_time_limit_returns_when_it_is_done_or_asked_to_stop() {
     let mut world = World::new();
     let queue = world.queue();
@@ -160,7 +90,7 @@ fn a_relay_with_a_zero_or_maximal_poll_interval_publishes_and_stops() {
     }
 }
 
-/// These tests take several seconds each.
+/// These tests limit the time of a stop.
 mod slow {
     use super::*;
 
@@ -302,5 +232,75 @@ mod slow {
                 }
             }
         }
+    }
+
+    #[test]
+    fn a_relay_stops_while_it_waits_for_a_poll_or_a_reconnect() {
+        let world = World::new();
+        for amqp_url in [world.amqp_url.as_str(), "amqp://127.0.0.1:1"] {
+            for dropped in [false, true] {
+                let mut config = config(&world);
+                config.broker.url = Config::new("postgres://h/d", amqp_url).unwrap().broker.url;
+                let handle = Relay::start(config).unwrap();
+                has_ticked(&handle);
+                if dropped {
+                    drops(handle);
+                } else {
+                    // The relay must stop without needing a time limit.
+                    assert!(ends(handle, Duration::MAX));
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn a_relay_stopped_during_a_large_backlog_leaves_no_row_locked() {
+        const MANY: i64 = 3_000;
+        let mut world = World::new();
+        let (queue, proxy) = (world.queue(), world.proxy_broker());
+        world.insert_many(&queue, MANY);
+        // With eight events to a round trip, the backlog lasts for more than seven seconds.
+        proxy.delay(Direction::ToClient, Duration::from_millis(20));
+        for dropped in [false, true] {
+            let mut config = config(&world);
+            (config.broker.workers, config.broker.window) = (2, 4);
+            let handle = Relay::start(config).unwrap();
+            let before = world.published();
+            world.wait_for_more_published_than(before);
+            if dropped {
+                drops(handle);
+            } else {
+                assert!(ends(handle, DEADLINE));
+            }
+            let left = MANY - world.published();
+            assert!(left > 0, "it was done already");
+            wait_until("the rest is free", DEADLINE, || (free(&mut world) == MANY).then_some(()));
+        }
+        assert_eq!(i64::from(world.broker.queue_len(&queue)), world.published());
+    }
+
+    #[test]
+    fn stop_returns_in_time_while_an_observer_blocks() {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert(&queue, "{}");
+        let (tell, told) = mpsc::channel();
+        let (go_on, waits) = mpsc::channel::<()>();
+        let relay = Relay::new(config(&world)).observed_by(move |happening| {
+            if matches!(happening, Happening::Decided { .. }) {
+                tell.send(()).unwrap();
+                let _ = waits.recv();
+            }
+        });
+        let handle = relay.spawn().unwrap();
+        told.recv().unwrap();
+        // None of these calls waits for the observer.
+        handle.nudge();
+        assert!(handle.status().last_tick.is_none());
+        assert!(!ends(handle, Duration::from_millis(300)));
+        drop(go_on);
+        // The thread that was left running still publishes its event.
+        world.wait_for_published(1);
+        assert_eq!(world.arrivals(&queue).len(), 1);
     }
 }
