@@ -37,7 +37,7 @@ fn a_failed_password_command_is_reported_with_its_stderr_but_never_the_password(
 fn with_child(folder: &Folder, then: &str) -> String {
     format!(
         "cd {}; touch stay; while [ -e stay ]; do sleep 0.2; done & echo $! >child; echo {PASSWORD}; {then}",
-        folder.path("")
+        outboxd::shell::word(&folder.path(""))
     )
 }
 
