@@ -251,6 +251,14 @@ fn the_tls_handshake_names_the_protocol_and_names_the_host_unless_sslsni_is_off(
     }
 }
 
+#[test]
+fn verify_full_rejects_a_certificate_for_another_host() {
+    let parameters = format!("sslmode=verify-full&{}", trusting(Certificates::make().ca()));
+    right().enqueue("app", "localhost", &parameters, 0);
+    let output = elsewhere().enqueue("app", "localhost", &parameters, 78);
+    assert!(output.stderr.contains("mismatch"), "{output:?}");
+}
+
 /// This test takes several seconds.
 mod slow {
     use super::*;
