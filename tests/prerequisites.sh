@@ -6,8 +6,11 @@ set -eu
 target=${1:-test}
 cargo=${CARGO:-cargo}
 prefix=${OUTBOXD_TEST_PREFIX:-}
-packages=
-missing=
+
+get_rust="install Rust from rustup.rs, and put ~/.cargo/bin first in PATH"
+get_servers="you can take both servers from conda-forge:
+  micromamba create --prefix /var/tmp/servers --channel conda-forge postgresql rabbitmq-server
+  export OUTBOXD_TEST_PREFIX=/var/tmp/servers"
 
 # stop LINE...: prints the lines, and fails.
 stop() {
@@ -48,25 +51,19 @@ server() {
     fi
 }
 
-advise_other_servers() {
-    stop "$1; take both servers from conda-forge:" \
-        "  micromamba create --prefix /var/tmp/servers --channel conda-forge postgresql rabbitmq-server" \
-        "  export OUTBOXD_TEST_PREFIX=/var/tmp/servers"
-}
-
-# at_least SERVER MINIMUM VERSION: stops if the version is known, and below the minimum.
+# at_least NAME MINIMUM VERSION REMEDY: stops if the version is known, and below the minimum.
 at_least() {
-    [ -z "$3" ] || printf '%s\n' "$2" "$3" | sort -V -C ||
-        advise_other_servers "$1 $3 is too old, since outboxd needs $2 or later"
+    [ -z "$3" ] || printf '%s\n' "$2" "$3" | sort -V -C || stop "$1 $3 is too old, since outboxd needs $2 or later; $4"
 }
 
 for_building() {
-    $cargo --version >/dev/null 2>&1 || stop "cargo is missing: install a Rust toolchain (1.85 or newer) from rustup.rs"
-    has_header stdio.h || need "a C compiler with the C library's headers" "gcc libc6-dev"
+    version=$($cargo --version 2>/dev/null) || stop "cargo is missing; $get_rust"
+    at_least Rust 1.85 "$(echo "$version" | sed -n 's/^cargo \([0-9.]*\).*/\1/p')" "$get_rust"
+    has_header stdio.h || need "the C compiler ${CC:-cc} with the C library's headers" "gcc libc6-dev"
     # macOS has a TLS library of its own, and the two variables name an OpenSSL without pkg-config.
     if [ "$(uname)" = Linux ] && [ -z "${OPENSSL_DIR:-}${OPENSSL_LIB_DIR:-}" ]; then
         pkg_config=${PKG_CONFIG:-pkg-config}
-        has "$pkg_config" || need "pkg-config" pkg-config
+        has "$pkg_config" || need "$pkg_config" pkg-config
         works "$pkg_config" --exists openssl || has_header openssl/ssl.h || need "OpenSSL's headers" libssl-dev
     fi
 }
@@ -92,18 +89,20 @@ for_servers() {
     postgres=$(server postgres bin /usr/lib/postgresql/*/bin)
     rabbitmq=$(server rabbitmq-server lib/rabbitmq/sbin /usr/lib/rabbitmq/lib/rabbitmq_server-*/sbin)
     if [ -n "$prefix" ]; then
-        [ -n "$postgres" ] || advise_other_servers "OUTBOXD_TEST_PREFIX=$prefix has no PostgreSQL"
-        [ -n "$rabbitmq" ] || advise_other_servers "OUTBOXD_TEST_PREFIX=$prefix has no RabbitMQ"
+        [ -n "$postgres" ] || stop "OUTBOXD_TEST_PREFIX=$prefix has no PostgreSQL; $get_servers"
+        [ -n "$rabbitmq" ] || stop "OUTBOXD_TEST_PREFIX=$prefix has no RabbitMQ; $get_servers"
+        [ "$(id -u)" -ne 0 ] || setpriv --reuid 65534 --regid 65534 --clear-groups test -x "$postgres" ||
+            stop "root runs PostgreSQL as the user nobody, so all users must be able to read $prefix"
     fi
     if [ -n "$postgres" ]; then
-        at_least PostgreSQL 15 "$("$postgres" --version | sed -n 's/.*(PostgreSQL) \([0-9.]*\).*/\1/p')"
+        at_least PostgreSQL 15 "$("$postgres" --version | sed -n 's/.*(PostgreSQL) \([0-9.]*\).*/\1/p')" "$get_servers"
     else
         need "the PostgreSQL server" postgresql
     fi
     if [ -n "$rabbitmq" ]; then
         # RabbitMQ's tools take seconds to tell the version, which is also in the names of its folders.
         plugin=$(echo "${rabbitmq%/*}"/../plugins/rabbit_common-*)
-        at_least RabbitMQ 3.10 "$(echo "$plugin" | sed -nE 's/.*rabbit[a-z_]*-([0-9]+\.[0-9]+).*/\1/p')"
+        at_least RabbitMQ 3.10 "$(echo "$plugin" | sed -nE 's/.*rabbit[a-z_]*-([0-9]+\.[0-9]+).*/\1/p')" "$get_servers"
     else
         need "the RabbitMQ broker" rabbitmq-server
     fi
@@ -165,6 +164,8 @@ for_recipes() {
 }
 
 for_target() {
+    packages=
+    missing=
     for_building
     case $target in
     build) ;;
@@ -205,7 +206,12 @@ for_target() {
 
 # install_packages PACKAGE...
 install_packages() {
-    has apt-get || stop "install the above with this system's package manager"
+    if ! has apt-get; then
+        case $* in
+        *postgresql* | *rabbitmq-server*) echo "$get_servers" >&2 ;;
+        esac
+        stop "install what is missing with this system's package manager"
+    fi
     if [ "$(id -u)" -eq 0 ]; then
         sh tests/install-packages.sh "$@"
         return
@@ -224,3 +230,4 @@ echo "missing:$missing" >&2
 install_packages $packages
 # The servers that were just installed may be too old.
 for_target
+[ -z "$packages" ] || stop "still missing after the installation:$missing"

@@ -31,7 +31,10 @@ fn a_missing_package_is_installed_with_sudo_or_else_left_to_root() {
     checkout.stand_in("bin/sudo", "echo 'a terminal is required' >&2; exit 1");
     checkout.fails("make build", line);
 
-    checkout.stand_in("bin/sudo", r#"echo "as root: $*""#);
+    checkout.stand_in("bin/sudo", "");
+    checkout.fails("make build", "still missing");
+
+    checkout.stand_in("bin/sudo", r#"echo "as root: $*"; install bin/cc bin/pkg-config"#);
     let said = checkout.succeeds("make build");
     let as_root = Vec::from_iter(said.lines().filter_map(|line| line.strip_prefix("as root: ")));
     assert_eq!(as_root, ["sh tests/install-packages.sh pkg-config"]);
@@ -91,4 +94,15 @@ fn only_the_slow_tests_need_namespaces_prometheus_and_systemd() {
     checkout.stand_in("bin/unshare", "");
     let said = checkout.fails(&slow, "package prometheus");
     assert!(said.contains("package systemd") && !said.contains("namespaces"), "{said}");
+}
+
+#[test]
+fn a_rust_that_is_too_old_is_named_before_the_build() {
+    let checkout = with_servers("15.0", "3.10.0");
+    checkout.stand_in("bin/cargo", "echo cargo 1.65.0");
+    checkout.fails(PREPARE, "Rust 1.65.0 is too old");
+    for version in [concat!(env!("CARGO_PKG_RUST_VERSION"), ".0"), "1.100.0-nightly"] {
+        checkout.stand_in("bin/cargo", &format!("echo cargo {version}"));
+        assert_eq!(checkout.succeeds(PREPARE), "");
+    }
 }
