@@ -9,7 +9,7 @@ PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
 SECONDS_MAX ?= 60
 # Where rustup puts cargo, for a shell that was not told.
-export PATH := $(PATH):$(or $(CARGO_HOME),$(HOME)/.cargo)/bin
+export PATH := $(PATH):$(if $(CARGO_HOME),$(CARGO_HOME)/bin:)$(HOME)/.cargo/bin
 CARGO ?= cargo
 
 # These targets start servers, which cannot work in every TMPDIR.

@@ -8,6 +8,7 @@ set -eu
 cargo=${CARGO:-cargo}
 # The record is not in CARGO_TARGET_DIR, because sudo drops that variable.
 record=target/last-build
+build_and_install="make build && sudo make install${PREFIX:+ PREFIX='$PREFIX'}${DESTDIR:+ DESTDIR='$DESTDIR'}"
 
 stop() {
     echo "$1" >&2
@@ -35,7 +36,7 @@ build() {
 }
 
 find_last_build() {
-    remedy="as a user who has cargo, run: make build && sudo make install"
+    remedy="as a user who has cargo, run: $build_and_install"
     [ -f $record ] || stop "make build has not run here; $remedy"
     read -r binary <$record
     if [ ! -f "$binary" ] || [ "$(describe "$(sources_checksum)")" != "$(cat $record)" ]; then
@@ -50,7 +51,7 @@ is_sudo_in_clone_of_another_user() {
 # install_into FOLDER
 install_into() {
     if ! (umask 022 && mkdir -p "$1") || [ ! -w "$1" ]; then
-        stop "this user may not write to $1; run: make build && sudo make install, or: make install PREFIX=~/.local"
+        stop "this user may not write to $1; run: $build_and_install, or: make install PREFIX=~/.local"
     fi
     if is_sudo_in_clone_of_another_user || ! $cargo --version >/dev/null 2>&1; then
         find_last_build
@@ -61,8 +62,9 @@ install_into() {
     echo "installed $1/outboxd"
 }
 
-case $1 in
+case "$*" in
 build) build ;;
 # Some shells, such as zsh, leave the tilde of PREFIX=~/.local as it is.
-install) install_into "$(printf '%s\n' "$2" | sed "s|^~/|${HOME:-}/|")" ;;
+'install ~/'*) install_into "$HOME/${2#??}" ;;
+'install '*) install_into "$2" ;;
 esac

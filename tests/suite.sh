@@ -4,7 +4,8 @@
 set -uo pipefail
 CDPATH='' cd "$(dirname "$0")/.." || exit 1
 
-cargo=${CARGO:-cargo}
+# CARGO may have several words, as in `cargo +1.85`.
+read -ra cargo <<<"${CARGO:-cargo}"
 logs=${CARGO_TARGET_DIR:-target}/test-logs/$1
 rm -rf "$logs"
 mkdir -p "$logs"
@@ -16,8 +17,8 @@ export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-1}
 # Most tests wait for a server or a timeout. Many more threads would use up the shared server's connections.
 cores=$(nproc)
 export RUST_TEST_THREADS=${RUST_TEST_THREADS:-$((cores < 8 ? cores * 3 : 24))}
-# That many tests may need more open files than the usual 1024. A lower hard limit stays as it is.
-ulimit -S -n 8192 2>/dev/null
+# That many tests may need more open files than the usual 1024.
+ulimit -S -n 8192 2>/dev/null || ulimit -S -n hard
 
 # step NAME COMMAND...: runs the command, and keeps its output and its line of the summary.
 step() {
@@ -33,7 +34,7 @@ step() {
 tests() {
     local target=$1 status=0
     shift
-    "$cargo" test --locked "$target" -- "$@" | tee "$logs/last.log" || status=1
+    "${cargo[@]}" test --locked "$target" -- "$@" | tee "$logs/last.log" || status=1
     sed -n "s|^test \(.*\) \.\.\. FAILED\$|  cargo test $target -- --exact \1|p" "$logs/last.log" >>"$logs/again"
     return $status
 }
@@ -48,23 +49,23 @@ unit_tests() {
 }
 
 chaos() {
-    SECONDS_MAX=60 "$cargo" test --locked --test=chaos | tee "$logs/last.log" && return
+    SECONDS_MAX=60 "${cargo[@]}" test --locked --test=chaos | tee "$logs/last.log" && return
     sed -n 's/^To see it again: /  /p' "$logs/last.log" >>"$logs/again"
     return 1
 }
 
 fast() {
-    step build "$cargo" test --locked --no-run || return
+    step build "${cargo[@]}" test --locked --no-run || return
     step unit unit_tests
-    step examples "$cargo" test --locked --doc || echo "  cargo test --doc" >>"$logs/again"
+    step examples "${cargo[@]}" test --locked --doc || echo "  cargo test --doc" >>"$logs/again"
     step integration tests --test=it --skip ::slow::
 }
 
 slow() {
-    step build "$cargo" test --locked --no-run || return
+    step build "${cargo[@]}" test --locked --no-run || return
     step integration tests --test=it ::slow::
     # The simulation gets the CPU time that the chaos run leaves.
-    step simulation nice -n 19 "$cargo" test --locked --lib relay::tests::simulation >/dev/null &
+    step simulation nice -n 19 "${cargo[@]}" test --locked --lib relay::tests::simulation >/dev/null &
     local simulation=$!
     step chaos chaos
     wait $simulation && return

@@ -1,6 +1,6 @@
 #!/bin/sh
 # Prints the folder for the temporary files of the demo and the tests: TMPDIR if they can work there, and otherwise /tmp.
-folder=${TMPDIR:-/tmp}
+folder=$(realpath "${TMPDIR:-/tmp}" 2>/dev/null)
 
 # The path becomes a part of URLs, of command lines, and of a socket's address, which has room for 107 bytes.
 is_plain() {
@@ -13,7 +13,7 @@ is_open_to_servers() {
 }
 
 if is_plain && [ -w "$folder" ] && is_open_to_servers; then
-    realpath "$folder"
+    echo "$folder"
 else
     echo /tmp
 fi 2>/dev/null
