@@ -31,7 +31,8 @@ fn drains(world: &World) -> Table {
         &["rows", "events/s", "over the rate from the outbox", "peak RSS, MiB"],
     );
     let events = Events::new(30_000);
-    let runs = in_turns(ROUNDS, &[from_source, from_outbox], |drain| drain(world, &events));
+    let drains = [from_source, from_outbox];
+    let runs = in_turns(ROUNDS, &drains, |drain| drain(world, &events));
     let [moved, direct] = runs.each_ref().map(|runs| Rounds::of(runs, |it| events.rate(it)));
     let (ratios, rss) = (moved.over(&direct), Rounds::of(&runs[0], |it| it.peak_rss_mib).highest());
     table.row(&count(events.count), &[number(moved.median()), spread(&ratios), number(rss)]);
