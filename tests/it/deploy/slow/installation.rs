@@ -12,7 +12,7 @@ const SCRIPT: &str = "tests/prerequisites.sh";
 
 /// This script hides the servers, and all programs but a few basic ones. Its `$0` is the folder of a [`Machine`].
 const ON_OWN_MACHINE: &str = r#"
-    for program in cat chmod cp env find grep id kill ln mkdir mv readlink rm sh sort tail uname; do
+    for program in cat chmod cp env find grep id kill ln mkdir mv readlink rm sed sh sort tail uname; do
         ln -s "$(which $program)" "$0/bin"
     done
     mount --bind "$0/etc" /etc
@@ -39,6 +39,7 @@ const DPKG: &str = r#"
     /usr/sbin/policy-rc.d new start
     [ $? = 101 ] || echo new >/etc/started
     grep -qx 'create_main_cluster = false' /etc/postgresql-common/createcluster.d/*.conf || echo main >/etc/cluster
+    for server in postgres rabbitmq-server; do cp "${0%/*}/cc" "${0%/*}/$server"; done
     echo installed >/etc/status"#;
 
 const OLD_LINKS: [&str; 2] = ["rc2.d/S01old", "systemd/system/multi-user.target.wants/old.service"];
