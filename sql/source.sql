@@ -201,17 +201,25 @@ where case
 end
 order by nspname
 
+-- part: event_expressions
+-- Lists the operator's expressions for an event. Within EXISTS they are parsed but not computed, so that a renamed
+-- column is noticed even while no row is pending.
+({event_id}), ({event_type}), ({payload}), ({ordering_key}), ({headers}), ({exchange}), ({routing_key}),
+({created_at}), ({available_at}), ({expired_at})
+
 -- name: has_pending
--- Returns whether the source has a pending row. The statement is sent for many tables in one round trip. The operator's
--- expressions are parsed but not computed, so that a renamed column is noticed even while no row is pending.
-select exists (
-    select
-        ({event_id}), ({event_type}), ({payload}), ({ordering_key}), ({headers}), ({exchange}), ({routing_key}),
-        ({created_at}), ({available_at}), ({expired_at})
-    from {source}
-    where ({pending})
-    order by {order_by}
-)
+-- Returns whether the source has a pending row. The statement is sent for many tables in one round trip.
+select exists (select {event_expressions} from {source} where ({pending}) order by {order_by})
+
+-- name: has_due
+-- Replaces `has_pending` if `pending` waits for a due time. `src/source/due.rs` fills the placeholders named due_.
+-- The planner knows that many rows are unsent and that many due times have passed, but not that no row is both. It would
+-- expect a scan of the table to end soon. ORDER BY makes it take the index on the due time instead. Rows without a due
+-- time are looked up separately, because an index scan cannot search for an OR.
+select exists (select {event_expressions} from {source} where false order by {order_by})
+    or (select true from {source} where ({pending}) and {due_comparison} order by {due_time} limit 1) is not null
+    or {due_allows_null}
+        and (select true from {source} where ({pending}) and ({due_time}) is null order by {due_time} limit 1) is not null
 
 -- name: releasing_locks
 -- Runs {statement}, and then releases the locks that it has taken. The locks of many tables, partitions and indexes together

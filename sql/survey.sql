@@ -107,6 +107,10 @@ end
 -- sequential scan only if no index can find the rows.
 explain (verbose, format json) select ctid from {source} where ({expression})
 
+-- name: measured_plan
+-- Runs {statement}, and returns its plan with the number of rows that each scan has read in vain.
+explain (analyze, timing off, verbose, format json) {statement}
+
 -- name: find_contradictions
 -- Makes the planner look for conditions that contradict each other, which `immutable_plan` relies on.
 set local constraint_exclusion = on
@@ -132,7 +136,7 @@ join pg_namespace on pg_namespace.oid = relnamespace
 
 -- name: pending_index
 -- Creates an index on the pending rows. The relay never runs this statement, but suggests it to the operator.
-create index {concurrently}on {source} ({index_columns}) where {expression}
+create index {concurrently}on {source} ({index_columns}){index_predicate}
 
 -- name: for_each_schema
 -- Generates one statement for each schema. The operator runs this in psql, followed by \gexec. A DO block is not used,

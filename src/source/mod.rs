@@ -39,7 +39,7 @@
 //! Those three files are the main path, and `sql/source.sql` has their statements. The other files serve them:
 //!
 //! - **The table.** `table` fills the operator's SQL into statements, `describe` adds the catalog's facts, and
-//!   `transaction` runs the statements.
+//!   `transaction` runs the statements. `due` finds a due time in the condition `pending`.
 //! - **Between turns.** `state`, `held` and `batch_size` hold a table's memory. `flow` makes the mover wait while the
 //!   drain has no room, and `busy_keys` lets it go past the ordering keys that use up that room.
 //! - **Errors.** `fault` says whether a row, the table or the session is to blame, and `expressions` which key of the
@@ -53,6 +53,7 @@ mod batch_size;
 mod busy_keys;
 mod describe;
 mod done;
+mod due;
 mod earlier;
 mod expressions;
 mod fault;

@@ -7,6 +7,7 @@ mod events;
 mod marking;
 mod migrating;
 mod prepared;
+mod reminders;
 mod reports;
 mod stuck;
 mod tables;

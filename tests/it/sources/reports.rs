@@ -18,7 +18,7 @@ impl App {
     }
 
     /// Returns the text and the remedy of each warning and error that `check` has about sources.
-    fn problems(&self) -> Vec<(String, String)> {
+    pub(super) fn problems(&self) -> Vec<(String, String)> {
         let (report, text) = (self.json("check"), |it: &Value| it.as_str().unwrap_or_default().to_owned());
         let findings = report["findings"].as_array().unwrap().iter();
         let problems = findings.filter(|it| it["item"] == "source" && it["state"] != "ok");
@@ -26,7 +26,7 @@ impl App {
     }
 
     #[track_caller]
-    fn problem(&self) -> (String, String) {
+    pub(super) fn problem(&self) -> (String, String) {
         let mut problems = self.problems();
         assert_eq!(problems.len(), 1, "{problems:#?}");
         problems.remove(0)

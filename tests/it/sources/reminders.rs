@@ -1,0 +1,84 @@
+//! A source whose condition `pending` waits for a due time, beside many rows that are not due.
+
+use super::App;
+
+const DUE: &str = "not sent and due <= now()";
+const DUE_OR_NULL: &str = "not sent and (due is null or due <= now())";
+
+/// Returns a source with this many reminders. Unless `done` deletes, it also has twice as many sent rows.
+fn with_reminders(pending: &str, done: &str, reminders: u32) -> App {
+    let mut app = App::new(&[("pending", pending), ("done", done)]);
+    let history = if done == "delete" { 0 } else { 2 * reminders };
+    app.sql(&format!(
+        "alter table app add due timestamptz;
+        insert into app (sent, due)
+            select true, case when n % 3 > 0 then now() - n * interval '1 s' end from generate_series(1, {history}) as n;
+        insert into app (body, due)
+            select 'later', now() + (1 + random()) * interval '1 day' from generate_series(1, {reminders});
+        analyze app"
+    ));
+    app
+}
+
+/// Returns the number of rows and index entries of the source that have been read so far.
+fn rows_read(app: &mut App) -> i64 {
+    app.wait_for_statistics();
+    app.sql("select pg_stat_force_next_flush()");
+    app.number(
+        "select (pg_stat_get_tuples_returned('app'::regclass) + sum(idx_tup_read))::int8
+        from pg_stat_user_indexes where relname = 'app'",
+    )
+}
+
+#[track_caller]
+fn assert_polls_are_cheap_with_the_proposed_index(mut app: App) {
+    let (_, index) = app.problem();
+    app.sql(&index);
+    assert_eq!(app.problems(), [], "{index}");
+    let before = rows_read(&mut app);
+    app.once(&[], 0);
+    let read = rows_read(&mut app) - before;
+    assert!(read < 100, "an idle poll read {read} rows with: {index}");
+}
+
+#[test]
+fn an_idle_poll_reads_no_reminder_with_the_index_that_check_proposes() {
+    assert_polls_are_cheap_with_the_proposed_index(with_reminders(DUE_OR_NULL, "sent = true", 2_000));
+}
+
+#[test]
+fn a_row_is_sent_if_it_is_due_or_has_no_due_time() {
+    let mut app = with_reminders(DUE_OR_NULL, "sent = true", 1);
+    for due in ["now()", "null"] {
+        app.sql(&format!("insert into app (body, due) values ('{due}', {due})"));
+        app.once(&[], 0);
+        assert_eq!(app.bodies(), [due]);
+    }
+}
+
+#[test]
+fn check_asks_for_no_further_index_beside_a_few_reminders() {
+    assert_eq!(with_reminders("due <= now()", "delete", 100).problems(), []);
+    let mut app = with_reminders(DUE, "sent = true", 100);
+    app.sql("create index on app (id) where not sent");
+    assert_eq!(app.problems(), []);
+}
+
+/// This test fills several large tables.
+mod slow {
+    use super::*;
+
+    #[test]
+    fn an_idle_poll_stays_cheap_in_a_large_table_whatever_index_the_poller_had() {
+        for (pending, done, own_index) in [
+            (DUE, "sent = true", "(id) where not sent"),
+            (DUE_OR_NULL, "sent = true", "(due)"),
+            ("due <= current_timestamp", "delete", "(key)"),
+            ("due is null or due <= now()", "delete", "(key)"),
+        ] {
+            let mut app = with_reminders(pending, done, 100_000);
+            app.sql(&format!("create index on app {own_index}"));
+            assert_polls_are_cheap_with_the_proposed_index(app);
+        }
+    }
+}
