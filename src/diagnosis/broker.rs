@@ -8,7 +8,7 @@ use crate::diagnosis::split;
 use crate::error::{Kind, Result, Server};
 use crate::event::Reason;
 use crate::outbox::Inspector;
-use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, ConnectedNode, NodeSurvey, Presence, Session};
+use crate::publisher::{self, BrokerInfo, CLOSE_MAX, ConnectedNode, NodeSurvey, Presence, Session};
 use crate::route::{ExchangeType, RouteTable};
 use crate::shell;
 use crate::text;
@@ -65,13 +65,18 @@ pub(super) fn look(
     findings.extend(queues::findings(&mut session, settings));
     match targets(&mut session, &settings.routing, routes) {
         Ok(seen) => {
-            let alarms = session.probe();
-            let seen = if alarms.is_ok() { with_write_denials(&mut session, seen) } else { seen };
-            findings.push(match alarms {
-                Ok(Alarms::None) => Finding::ok("alarms", "none: the broker takes messages"),
-                Ok(Alarms::NotKnown) => {
+            let refusal = session.refusal_of_probe();
+            let seen = if refusal.is_ok() { with_write_denials(&mut session, seen) } else { seen };
+            findings.push(match refusal {
+                Ok(None) => Finding::ok("alarms", "none: the broker takes messages"),
+                Ok(Some(refusal)) if refusal.reason == Some(Reason::Denied) => {
                     not_known(without_default, || permission(url, &settings.routing, routes))
                 }
+                Ok(Some(refusal)) => Finding::warning(
+                    "alarms",
+                    format!("not known: the broker refused the test message: {}", refusal.into_text()),
+                    "see the broker's log, because it may refuse events for the same reason",
+                ),
                 Err(error) => Finding::of("alarms", &error),
             });
             findings.extend(seen.into_iter().map(|(_, finding)| finding));

@@ -44,7 +44,7 @@ impl State {
 /// The result of [`Session::probe`] when the broker did not report an alarm.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Alarms {
-    /// The broker confirmed the probe message, so no alarm is active.
+    /// The broker confirmed or nacked the probe message, so no alarm is active.
     None,
     /// The broker did not accept the probe message, for example for lack of a permission, so an alarm cannot be ruled
     /// out.
@@ -86,12 +86,15 @@ impl Session {
     /// # Errors
     /// Fails if the broker blocks publishers, does not answer in time, or the connection is lost.
     pub fn probe(&mut self) -> Result<Alarms> {
+        Ok(if self.refusal_of_probe()?.is_some() { Alarms::NotKnown } else { Alarms::None })
+    }
+
+    /// Works like [`Self::probe`]. Returns the broker's answer if that leaves the alarms unknown.
+    pub(crate) fn refusal_of_probe(&mut self) -> Result<Option<Attempt>> {
         match self.answer_to(Message::probe())? {
-            Some(Attempt { reason: Some(Reason::Denied), .. }) => Ok(Alarms::NotKnown),
             // During an alarm the broker reads no message, so even a nack shows that there is none.
-            Some(Attempt {
-                outcome: Outcome::Confirmed(_) | Outcome::Busy(_) | Outcome::Refused(_), ..
-            }) => Ok(Alarms::None),
+            Some(Attempt { outcome: Outcome::Confirmed(_) | Outcome::Busy(_), .. }) => Ok(None),
+            Some(refusal @ Attempt { outcome: Outcome::Refused(_), .. }) => Ok(Some(refusal)),
             _ => Err(Error::new(
                 Kind::Unavailable(Server::Broker),
                 format!("the broker did not confirm a test message within {PROBE_MAX:?}"),
