@@ -156,7 +156,11 @@ fn print_message(message: &Message) {
     for (name, value) in properties(message) {
         line(&name, value.as_str().unwrap_or(&value.to_string()));
     }
-    line("headers", &headers(message).to_string());
+    match message.plain_headers().next() {
+        Some(_) => line("headers", &headers(message).to_string()),
+        // Some clients always send a table, so a consumer may fail without one.
+        None => line("headers", "none: the message has no header table"),
+    }
     match std::str::from_utf8(&message.body) {
         Ok(body) => line("body", body),
         Err(_) => line("body_base64", &BASE64_STANDARD.encode(&message.body)),

@@ -186,3 +186,12 @@ fn a_dry_run_warns_of_non_json_payloads_with_a_json_content_type() {
     assert!(log.contains("not JSON") && log.contains("2 of") && !log.contains("order-7"), "{log}");
     assert!(log.contains(&world.row(wrong).event_id), "{log}");
 }
+
+#[test]
+fn a_dry_run_says_that_a_message_without_headers_has_no_header_table() {
+    let mut world = World::new();
+    world.insert("order.paid", "{}");
+    let text = world.once(&["--dry-run", "--payload"], 0).stdout;
+    assert!(text.contains("  headers           none: the message has no header table\n"), "{text}");
+    assert_eq!(dry_run_json(&world, &["--payload"], 0)["events"][0]["message"]["headers"], json!({}));
+}
