@@ -69,3 +69,15 @@ fn check_warns_of_an_age_on_a_zoneless_column_until_time_zone_is_set() {
     app.once(&in_seoul, 0);
     assert_eq!(app.bodies(), ["missed"]);
 }
+
+#[test]
+fn the_manuals_recipe_reads_a_time_without_a_zone_in_the_configured_zone() {
+    let mut app = app_with_recipe("A body made of columns");
+    app.sql(
+        "alter table outbox alter created_at type timestamp;
+        insert into outbox (type, payload, created_at) values ('paid', '{}', '2026-07-10 11:30:00')",
+    );
+    app.once(&["--time-zone", "Europe/Berlin"], 0);
+    let body: Value = serde_json::from_str(&app.bodies().concat()).unwrap();
+    assert_eq!(body["occurredAt"], "2026-07-10T09:30:00.000Z");
+}
