@@ -78,6 +78,30 @@ where relation.relname = $name
 order by 2 desc, 1
 limit 20
 
+-- part: oid_of
+-- Yields the oid of the table with the quoted name {column}. A cast to regclass would fail for a role that may not use the
+-- table's schema.
+(
+    select pg_class.oid
+    from parse_ident({column}) as name
+    join pg_class on relname = name[cardinality(name)]::name
+    join pg_namespace on pg_namespace.oid = relnamespace
+    where case cardinality(name) when 1 then pg_table_is_visible(pg_class.oid) else nspname = name[1]::name end
+)
+
+-- part: from_id_sequence
+-- Finds the sequence that belongs to the column id of the table with the oid {column}. This needs no privilege.
+from pg_attribute
+join pg_depend on (refclassid, refobjid, refobjsubid) = ('pg_class'::regclass::oid, attrelid, attnum)
+join pg_sequence on (classid, objid) = ('pg_class'::regclass::oid, seqrelid)
+where attrelid = {column} and attname = 'id'
+
+-- name: unreadable_sequence
+-- Returns the name of the sequence of the table's ids if the role may not read it, and otherwise null. Locks: none.
+-- $table text: the table's quoted name
+select (select min(seqrelid::regclass::text) {from_id_sequence outbox} and not has_sequence_privilege(seqrelid, 'select'))
+from (select {oid_of $table} as outbox) as tables
+
 -- name: catalog_grants
 -- Returns a GRANT for each of the named system catalogs and views that the role may not read. The statement itself
 -- reads no catalog, so it works whichever privilege was revoked. Locks: none.

@@ -78,29 +78,25 @@ from (
 -- $schema text: the source's schema
 -- $deletes bool: whether `done` deletes; locking a row needs UPDATE even then
 -- $has_ids bool: whether the source gives event ids, so that an event may have to be replaced
-select case
-    when not has_schema_privilege($schema, 'usage') then format('grant usage on schema %I to %I', $schema, current_user)
-    else (
-        select string_agg(format('grant %s on %s to %I', privileges, object, current_user), '; ')
-        from (
-            select object, string_agg(privilege, ', ') as privileges
-            from (
-                values
-                    ($source, 'select', has_table_privilege($source, 'select')),
-                    ($source, 'update', has_any_column_privilege($source, 'update')),
-                    ($source, 'delete', not $deletes or has_table_privilege($source, 'delete')),
-                    ($outbox, 'insert', has_any_column_privilege($outbox, 'insert')),
-                    ($outbox, 'delete', not $has_ids or has_table_privilege($outbox, 'delete'))
-                union all
-                select 'sequence ' || name, 'usage', has_sequence_privilege(name, 'usage, update')
-                from pg_attribute, pg_get_serial_sequence($outbox, 'id') as name
-                where attrelid = $outbox::regclass and attname = 'id' and attidentity = ''
-            ) as needed (object, privilege, is_held)
-            where not is_held
-            group by object
-        ) as missing
-    )
-end
+select string_agg(format('grant %s on %s to %I', privileges, object, current_user), '; ' order by place)
+from (
+    select place, object, string_agg(privilege, ', ') as privileges
+    from (select {oid_of $source} as source, {oid_of $outbox} as outbox offset 0) as tables
+    cross join lateral (
+        values
+            (1, format('schema %I', $schema), 'usage', has_schema_privilege($schema, 'usage')),
+            (2, $source, 'select', has_table_privilege(source, 'select')),
+            (2, $source, 'update', has_any_column_privilege(source, 'update')),
+            (2, $source, 'delete', not $deletes or has_table_privilege(source, 'delete')),
+            (3, $outbox, 'insert', has_any_column_privilege(outbox, 'insert')),
+            (3, $outbox, 'delete', not $has_ids or has_table_privilege(outbox, 'delete'))
+        union all
+        select 4, 'sequence ' || seqrelid::regclass, 'usage', has_sequence_privilege(seqrelid, 'usage, update')
+        {from_id_sequence outbox} and attidentity = ''
+    ) as needed (place, object, privilege, is_held)
+    where not is_held
+    group by place, object
+) as missing
 
 -- name: condition_plan
 -- Returns the plan for finding the rows that match a condition. If `source::by_ctid` has run first, the plan has a

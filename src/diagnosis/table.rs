@@ -4,7 +4,7 @@ use crate::config::Settings;
 use crate::config::TableName;
 use crate::error::{Kind, Result, Server};
 use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
-use crate::{shell, text};
+use crate::{shell, source, text};
 
 use super::database::unchecked;
 use crate::error::finding::{Finding, State};
@@ -34,6 +34,10 @@ pub(super) fn look(
         Some((it, names)) => {
             (may_look, bytes) = (it.missing.is_empty() && !matches!(it.sees, Sees::None(_)), it.bytes);
             findings.extend(rights(it, names, role, settings.retention.is_some()));
+            if !may_look {
+                findings
+                    .extend(or_unchecked("grants", further_grants(settings, inspector, role, &it.schema)));
+            }
         }
         None if grants.is_empty() => {}
         None => {
@@ -120,6 +124,20 @@ fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Fi
     findings
 }
 
+/// Returns the missing privileges on the sequence and for the sources. Their usual checks need a readable outbox, so the
+/// user would have to ask the owner a second time.
+fn further_grants(
+    settings: &Settings,
+    inspector: &mut Inspector,
+    role: &str,
+    schema: &str,
+) -> Result<Vec<Finding>> {
+    let outbox = TableName { schema: Some(schema.into()), name: settings.database.table.name.clone() };
+    let mut findings = source::missing_grants(settings, &outbox)?;
+    findings.extend(inspector.unreadable_sequence(&outbox)?.map(|name| unreadable_sequence(&name, role)));
+    Ok(findings)
+}
+
 /// Returns the error for a table that exists only in schemas outside the role's search path.
 fn elsewhere(table: &TableName, role: &str, found: &[(Grants, Vec<String>)]) -> Finding {
     let schemas: Vec<&str> = found.iter().map(|(it, _)| it.schema.as_str()).collect();
@@ -186,14 +204,18 @@ fn sequence(table: &TableName, role: &str, inspector: &mut Inspector) -> Result<
                 shell::outboxd("init", table)
             ),
         ),
-        None => Finding::warning(
-            "sequence",
-            format!(
-                "not checked: role {role} may not read {name}, so it is not known whether it is ahead of all ids"
-            ),
-            format!("grant select on sequence {name} to {}", text::quoted(role)),
-        ),
+        None => unreadable_sequence(name, role),
     }])
+}
+
+fn unreadable_sequence(name: &str, role: &str) -> Finding {
+    Finding::warning(
+        "sequence",
+        format!(
+            "not checked: role {role} may not read {name}, so it is not known whether it is ahead of all ids"
+        ),
+        format!("grant select on sequence {name} to {}", text::quoted(role)),
+    )
 }
 
 fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Finding>> {

@@ -79,7 +79,7 @@ impl Group<'_> {
 }
 
 /// Returns the schema of the table that a finding is about. `Finding` is a released public type and cannot gain a field
-/// for it, so the schema is parsed from the texts that `SourceTable::outage` and `row_security::hidden_from` write.
+/// for it, so the schema is parsed from the texts that `table::outage_of` and `row_security::hidden_from` write.
 fn schema_of(finding: &Finding) -> Option<String> {
     let (name, _) = match finding.item {
         "source" => finding.text.strip_prefix("source ")?.split_once(": ")?,

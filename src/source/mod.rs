@@ -44,8 +44,8 @@
 //!   drain has no room, and `busy_keys` lets it go past the ordering keys that use up that room.
 //! - **Errors.** `fault` says whether a row, the table or the session is to blame, and `expressions` which key of the
 //!   `[[source]]`. `group` joins the findings that many tenants have alike.
-//! - **Without moving.** `survey` serves `status`, `check` and a dry run, with the help of `done`, `index` and `tokens`.
-//!   `adopt` proposes a `[[source]]` for a table.
+//! - **Without moving.** `survey` serves `status`, `check` and a dry run, with the help of `done`, `grants`, `index` and
+//!   `tokens`. `adopt` proposes a `[[source]]` for a table.
 
 pub(crate) mod adopt;
 mod batch;
@@ -58,6 +58,7 @@ mod earlier;
 mod expressions;
 mod fault;
 mod flow;
+mod grants;
 mod group;
 mod held;
 mod index;
@@ -71,6 +72,7 @@ mod turn;
 mod zone;
 
 pub(crate) use flow::{Flow, Unsettled};
+pub(crate) use grants::missing_grants;
 pub(crate) use group::grouped;
 pub(crate) use mover::Mover;
 pub(crate) use survey::{Counting, Survey, check, preview, sample, survey};

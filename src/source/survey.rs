@@ -14,7 +14,7 @@ use super::table::{SourceTable, are_idle};
 use super::tokens::{joined, sort_items, tokens};
 use super::transaction::Access;
 use super::turn::{Moved, Turn, TurnLimits};
-use super::{done, expressions, index, zone};
+use super::{done, expressions, grants, index, zone};
 use crate::config::{Source, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
@@ -320,11 +320,8 @@ fn with_created_at<T: Send + 'static>(
 }
 
 fn privileges(client: &mut Client, table: &SourceTable) -> Tried<()> {
-    let values = values![deletes = table.source.deletes(), has_ids = table.source.get("event_id").is_some()];
-    let Some(grants): Option<String> = client.value(survey::GRANTS, values.or(&table.names()))? else {
-        return Ok(());
-    };
-    Err(Fault::Table(problem("the role lacks privileges", grants).of_kind(DENIED)))
+    let missing = grants::missing(client, &table.source, &table.found.name, &table.config.database.table)?;
+    missing.map_or(Ok(()), |error| Err(Fault::Table(error)))
 }
 
 /// Makes the server plan a table's expressions, without scanning the table. Returns the table's description.

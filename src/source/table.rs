@@ -79,6 +79,10 @@ pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> R
     Ok(idle.into_iter().zip(tables).map(|(is_idle, it)| is_idle && !it.found.has_row_security).collect())
 }
 
+pub(super) fn outage_of(table: &TableName, error: Error) -> Finding {
+    Finding::of("source", &error.after(&format!("source {table}")))
+}
+
 impl SourceTable {
     /// Returns the tables of a source. A matching schema that lacks the table is left out, because it may belong to a
     /// tenant that is still being set up. But if `had` says that the table existed earlier, it is returned as missing.
@@ -145,7 +149,7 @@ impl SourceTable {
     /// Returns the names of this table and of the outbox, as parameters for queries on the catalog.
     pub(super) fn names(&self) -> Values<'_> {
         let (source, outbox) = (quoted_table(&self.found.name), quoted_table(&self.config.database.table));
-        values![].or(&values![source, outbox, schema = &self.found.name.schema])
+        values![].or(&values![source, outbox])
     }
 
     /// Returns the statement `text` with this table's placeholders filled in.
@@ -188,7 +192,7 @@ impl SourceTable {
     }
 
     pub(super) fn outage(&self, error: Error) -> Finding {
-        Finding::of("source", &error.after(&format!("source {}", self.found.name)))
+        outage_of(&self.found.name, error)
     }
 
     pub(super) fn warning(&self, error: Error) -> Finding {

@@ -138,6 +138,14 @@ impl Inspector {
         self.ask("looking at the sequence", move |client| sequence::read(client, &table))
     }
 
+    /// Returns the name of the table's sequence if the role may not read it. This works without any privilege.
+    pub(crate) fn unreadable_sequence(&mut self, table: &TableName) -> Result<Option<String>> {
+        let table = quoted_table(table);
+        self.ask("looking at the sequence", move |client| {
+            client.value(&sql::with_parts(sql::inspect::UNREADABLE_SEQUENCE), values![table])
+        })
+    }
+
     /// Returns the triggers, rules and policies that apply when a relay writes an event's outcome. Those of child
     /// tables are included.
     ///

@@ -162,7 +162,7 @@ pub(super) fn on_history(statement: &str) -> String {
 }
 
 /// Returns the statement with its shared parts filled in. Other placeholders are left as they are.
-pub(super) fn with_parts(statement: &str) -> String {
+pub(crate) fn with_parts(statement: &str) -> String {
     replaced(statement, |placeholder| {
         let (name, column) = placeholder.split_once(' ').unwrap_or((placeholder, ""));
         let (_, text) = PARTS.iter().find(|(known, _)| *known == name)?;

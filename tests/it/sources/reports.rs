@@ -159,6 +159,35 @@ fn a_faulty_source_expression_is_reported_with_its_setting_and_a_quoting_hint() 
     }
 }
 
+#[test]
+fn check_prints_all_missing_grants_at_once() {
+    for (outbox, source) in [("public", "public"), ("relay", "shop")] {
+        let mut app = App::new(&[]);
+        let role = app.create_role("references");
+        app.sql(&format!(
+            "insert into app (body) values ('a');
+            create index on app (id) where not sent;
+            create schema relay;
+            create schema shop;
+            alter table app set schema {source}"
+        ));
+        let source = app.source(&[("table", &format!("{source}.app")), ("event_id", "body")]);
+        app.configure(&format!("table = '{outbox}.event_outbox'\n{source}"));
+        assert_eq!(app.outboxd(&["init", "--config", app.config_path()]).code, Some(0));
+        app.database.url = role.url;
+        let grants = |app: &App| {
+            let report = app.json("check");
+            let remedies =
+                report["findings"].as_array().unwrap().iter().filter_map(|it| it["remedy"].as_str());
+            Vec::from_iter(remedies.filter(|remedy| remedy.starts_with("grant ")).map(String::from))
+        };
+        grants(&app).iter().for_each(|grant| app.sql(grant));
+        assert_eq!(grants(&app), [""; 0], "{outbox}");
+        app.once(&[], 0);
+        assert_eq!(app.bodies(), ["a"]);
+    }
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;

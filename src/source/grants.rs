@@ -1,0 +1,51 @@
+//! Finds the privileges that the relay's role lacks for moving a source's rows. This file reads only the catalog.
+
+use postgres::Client;
+
+use super::fault::problem;
+use super::group::grouped;
+use super::table::{outage_of, tables};
+use crate::config::{Settings, Source, TableName};
+use crate::error::finding::Finding;
+use crate::error::{Error, Kind, Result, Server};
+use crate::outbox::connect::session::SessionOpener;
+use crate::outbox::sql::{Run, quoted_table, survey, values, with_parts};
+use crate::outbox::table::Queried;
+
+const WHAT: &str = "looking at the privileges on a source";
+
+/// Returns an error with the GRANT statements that the role needs to move rows from `table` into `outbox`, if it lacks any.
+pub(super) fn missing(
+    client: &mut Client,
+    source: &Source,
+    table: &TableName,
+    outbox: &TableName,
+) -> Queried<Option<Error>> {
+    let values = values![
+        source = quoted_table(table),
+        outbox = quoted_table(outbox),
+        schema = &table.schema,
+        deletes = source.deletes(),
+        has_ids = source.get("event_id").is_some(),
+    ];
+    let grants: Option<String> = client.value(&with_parts(survey::GRANTS), values)?;
+    Ok(grants
+        .map(|grants| problem("the role lacks privileges", grants).of_kind(Kind::Denied(Server::Database))))
+}
+
+/// Returns the findings of [`missing`] for all sources. Unlike a survey, this works for a role that may not read the outbox.
+pub(crate) fn missing_grants(settings: &Settings, outbox: &TableName) -> Result<Vec<Finding>> {
+    let mut findings = Vec::new();
+    for source in &settings.sources {
+        let Some(name) = source.table() else { continue };
+        let mut session = SessionOpener::default().open(&settings.database)?;
+        let found = session.within_limits(WHAT, move |client| tables(client, &name))?;
+        for table in found.into_iter().filter(|it| it.exists) {
+            let (source, outbox) = (source.clone(), outbox.clone());
+            findings.extend(session.within_limits(WHAT, move |client| {
+                Ok(missing(client, &source, &table.name, &outbox)?.map(|error| outage_of(&table.name, error)))
+            })?);
+        }
+    }
+    Ok(grouped(&findings))
+}
