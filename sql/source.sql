@@ -402,7 +402,8 @@ select
                 when (earlier.event_type::text, earlier.payload::text, earlier.ordering_key::text, earlier.headers::jsonb,
                         earlier.exchange::text, earlier.routing_key::text)
                     is distinct from (event.event_type, event.payload::text, event.ordering_key, event.headers,
-                        event.exchange, event.routing_key) then 'id_taken'
+                        event.exchange, event.routing_key)
+                    then case earlier.status::text when 'PUBLISHED' then 'id_published' else 'id_unsent' end
                 when earlier.status::text in ('WAITING', 'FAILED') then 'unfinished'
                 else 'finished'
             end

@@ -15,11 +15,13 @@ use super::fault::{FIX_ROW, Fault, Tried, problem};
 use super::held::PendingRow;
 use super::table::SourceTable;
 use super::transaction::{self, Access};
+use crate::config::TableName;
 use crate::error::Error;
 use crate::event::last_error::RESENT;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, Step, columns, source, values};
 use crate::outbox::table::{init_command, widen_event_id};
+use crate::shell;
 
 /// What a batch does with a row.
 #[derive(Clone, PartialEq)]
@@ -188,12 +190,31 @@ fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) -> RowOutco
         Some("narrow_id") => {
             stuck("event_id is too long for the outbox", &widen_event_id(&table.config.database.table))
         }
-        Some("id_taken") => stuck(
-            &format!("the outbox has a different event with event_id {event_id:?}"),
-            "give the row another id, or leave event_id out of the [[source]]",
-        ),
+        Some("id_published") => id_taken(event_id, true, &table.config.database.table),
+        Some("id_unsent") => id_taken(event_id, false, &table.config.database.table),
         Some(_) => RowOutcome::Held,
     }
+}
+
+/// Returns the outcome of a row whose event id belongs to a different event. The remedy deletes that event only if it is
+/// published, because the outbox may have the only copy of an unsent one.
+fn id_taken(event_id: &str, is_published: bool, outbox: &TableName) -> RowOutcome {
+    let event = shell::word(&format!("event:{event_id}"));
+    let of_event = if is_published {
+        let purge = shell::outboxd(&format!("purge --id {event} --status published --older-than 0s"), outbox);
+        format!(
+            "if it corrects the published event, send it with the same id by deleting that event: {purge}"
+        )
+    } else {
+        format!(
+            "the event in the outbox was not sent, see: {}",
+            shell::outboxd(&format!("show {event}"), outbox)
+        )
+    };
+    RowOutcome::Stuck(Some(problem(
+        format!("the outbox has a different event with event_id {event_id:?}"),
+        format!("if the row is a new event, it needs an id of its own; {of_event}"),
+    )))
 }
 
 /// Converts an error from writing to the outbox into a fault. Its remedy never advises marking the row as done, as

@@ -5,6 +5,7 @@ use serde_json::Value;
 use super::{App, DEADLINE, TABLE, says};
 use crate::harness::wait_until;
 use crate::monitoring::{address, get};
+use crate::world::run_in_shell;
 
 impl App {
     fn json(&self, command: &str) -> Value {
@@ -186,6 +187,28 @@ fn check_prints_all_missing_grants_at_once() {
         app.once(&[], 0);
         assert_eq!(app.bodies(), ["a"]);
     }
+}
+
+#[test]
+fn check_advises_a_purge_for_a_corrected_row_only_if_its_event_is_published() {
+    let mut app = App::new(&[("event_id", "'it''s'")]);
+    app.sql("create index on app (id) where not sent; insert into app (body) values ('wrong')");
+    app.once(&[], 0);
+    app.sql("update app set sent = false, body = 'right'");
+    let (_, remedy) = app.problem();
+    let purge = &remedy[remedy.find("outboxd purge").unwrap()..];
+    for status in ["WAITING", "DEAD", "EXPIRED"] {
+        app.sql(&format!("update event_outbox set status = '{status}', published_at = null"));
+        assert!(!app.problem().1.contains("purge"), "{status}");
+        run_in_shell(purge, &app.env());
+        assert_eq!(app.count(status), 1, "the earlier advice must not delete an unsent event");
+    }
+    app.sql("update event_outbox set status = 'PUBLISHED', published_at = now()");
+    assert_eq!(run_in_shell(purge, &app.env()).code, Some(0));
+    app.once(&[], 0);
+    let messages = app.broker.drain_ready(&app.queue);
+    let sent = Vec::from_iter(messages.iter().map(|it| (it.id(), it.text())));
+    assert_eq!(sent, [("it's", "wrong"), ("it's", "right")]);
 }
 
 /// These tests take several seconds each.
