@@ -303,3 +303,12 @@ select convert_to(left(coalesce(event_id::text, ''), 256), {wire}) as event_id
 from {table} as outbox
 where {of_id $id}
 order by id
+
+-- name: migration_tools
+-- Names the migration tools that drop tables which their models lack, and whose version table is in this database.
+-- Returns null if there is none. Reads the catalog only.
+select string_agg(tool, ' or ' order by tool)
+from (
+    values ('Alembic', 'alembic_version'), ('Drizzle', '__drizzle_migrations'), ('Prisma', '_prisma_migrations')
+) as tools (tool, version_table)
+where exists (select from pg_class where relname = version_table::name and relkind = 'r')

@@ -2,16 +2,19 @@
 
 use super::exit::Exit;
 use super::print;
-use crate::config::{Database, TableName};
+use crate::config::{Database, Settings, TableName};
 use crate::inbox;
-use crate::outbox::{self, Initialised};
+use crate::outbox::{self, Initialised, Inspector};
 
 /// Creates the outbox table, or adds its missing parts. `notify` also adds the trigger that wakes up listening relays.
 pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
     let table = &database.table;
     let done = if notify { outbox::init_notify(database) } else { outbox::init(database) };
     match done {
-        Ok(Initialised::Created) => print::line(format_args!("table {table} is created")),
+        Ok(Initialised::Created) => {
+            print::line(format_args!("table {table} is created"));
+            warn_of_migration_tools(database);
+        }
         Ok(Initialised::Completed) => print::line(format_args!("table {table} has what it lacked")),
         Ok(Initialised::Unchanged) => print::line(format_args!("table {table} is complete already")),
         Err(error) => return print::failure(&error),
@@ -22,6 +25,20 @@ pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
         Err(error) => log::debug!("{error}"),
     }
     Exit::Done
+}
+
+/// The database does not show whether a tool is set to leave the table alone, so only a new table gets this warning.
+fn warn_of_migration_tools(database: &Database) {
+    let settings = Settings { database: database.clone(), ..Settings::defaults() };
+    match Inspector::with(&settings).migration_tools() {
+        Ok(Some(tools)) => log::warn!(
+            "{tools} manages this database, and its next migration may drop table {} with its unsent events: unless you \
+             have done so, exclude the table as docs/stacks.md shows",
+            database.table
+        ),
+        Ok(None) => {}
+        Err(error) => log::debug!("{error}"),
+    }
 }
 
 /// Prints the SQL that creates the outbox table, without running it.

@@ -146,6 +146,13 @@ impl Inspector {
         })
     }
 
+    /// Returns the names of this database's migration tools that may drop the table, such as `Alembic or Prisma`.
+    pub(crate) fn migration_tools(&mut self) -> Result<Option<String>> {
+        self.ask("looking for migration tools", |client| {
+            client.value(sql::inspect::MIGRATION_TOOLS, values![])
+        })
+    }
+
     /// Returns the triggers, rules and policies that apply when a relay writes an event's outcome. Those of child
     /// tables are included.
     ///

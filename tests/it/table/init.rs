@@ -376,6 +376,31 @@ fn catalogue(client: &mut Client, table: &str) -> Vec<String> {
     client.query(sql, &[&table]).unwrap().iter().map(|row| row.get(0)).collect()
 }
 
+#[test]
+fn init_warns_once_of_a_migration_tool_that_would_drop_the_new_table() {
+    for (version_table, tool) in [
+        ("alembic_version", Some("Alembic")),
+        ("_prisma_migrations", Some("Prisma")),
+        ("drizzle.__drizzle_migrations", Some("Drizzle")),
+        ("flyway_schema_history", None),
+    ] {
+        let database = Servers::shared().database();
+        database
+            .connect()
+            .batch_execute(&format!("create schema drizzle; create table {version_table} ()"))
+            .unwrap();
+        let first = outboxd_on(&database.url, &["init"]);
+        assert_eq!((first.code, first.stdout.as_str()), (Some(0), "table event_outbox is created\n"));
+        match tool {
+            Some(tool) => {
+                assert!(first.stderr.contains(&format!("{tool} manages this database")), "{first:?}")
+            }
+            None => assert_eq!(first.stderr, ""),
+        }
+        assert_eq!(outboxd_on(&database.url, &["init"]).stderr, "");
+    }
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
