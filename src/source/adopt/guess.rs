@@ -5,8 +5,8 @@
 
 use super::column::{Coverage, FIRST_REAL_TIME, MARKS, SourceColumn, WORDS, joined};
 use super::line::Line;
-use super::roles::{EVENT_ID, EVENT_ID_KINDS, Roles, is_state};
-use super::{content, due, order, progress, status};
+use super::roles::{EVENT_ID, EVENT_ID_KINDS, Roles};
+use super::{content, due, order, progress};
 
 /// A column with one of these names says where a row is sent, but the name does not show whether the value is an
 /// exchange or a routing key.
@@ -31,7 +31,7 @@ pub(crate) struct Guess {
     pub(crate) is_empty: bool,
     /// This is true if `pending` waits for a due time, so that not all unsent rows would be sent now.
     pub(crate) has_due_time: bool,
-    /// This is true if no column can say whether a row was sent.
+    /// This is true if no row shows that a poller marks what it has sent.
     pub(super) has_no_mark: bool,
 }
 
@@ -40,15 +40,17 @@ impl Guess {
         self.lines.iter().find(|it| it.key == key)?.sql.as_deref()
     }
 
-    /// Warns above `pending` that the rows may have been sent already. `readers` describes the slots and publications.
+    /// Leaves `pending` open, with the warning that the rows may have been sent already. `readers` describes the slots and
+    /// publications.
     pub(super) fn warn_of_log_readers(&mut self, readers: &[String]) {
         let Some(pending) = self.lines.iter_mut().find(|it| it.key == "pending" && !readers.is_empty())
         else {
             return;
         };
+        pending.candidates.extend(pending.sql.take());
         pending.remarks.push(format!(
             "a reader of the write-ahead log, such as Debezium, may have sent these rows already, through {}; if so, \
-             the relay would send them all again and delete them, and a slot that stays behind would fill the disk: \
+             the relay would send them all again, and a slot that stays behind would fill the disk: \
              follow \"Replace Debezium\" in docs/migrating.md",
             readers.join(" or ")
         ));
@@ -87,9 +89,6 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
     if let Some(due) = roles.available {
         pending = due::waiting_for(pending, due);
     }
-    // A flag or an enum with another name is probably no mark, unless one of its values means that a row was sent.
-    let is_mark = |it: &SourceColumn| is_state(it) || status::can_mean_sent(it);
-    let has_no_mark = !progress::states_that_may_mark(roles).into_iter().any(is_mark);
     let mut lines = vec![pending, done, content::event_type(roles), content::payload(roles)];
     lines.extend(optional.into_iter().filter_map(unless_null));
 
@@ -111,7 +110,7 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         may_tie,
         is_empty: has_no_values && !matches!(coverage, Coverage::Unread(_)),
         has_due_time: roles.available.is_some(),
-        has_no_mark,
+        has_no_mark: !progress::is_mark_in_use(roles),
         lines,
     }
 }

@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 
 use super::column::{Coverage, FUTURE, MARKS, SourceColumn, TIMES, WORDS, ZERO, joined};
 use super::line::Line;
-use super::roles::{CREATED, DONE, GIVEN_UP, Roles};
+use super::roles::{CREATED, DONE, GIVEN_UP, Roles, is_state};
 use super::status;
 
 // These words match anywhere in a column's name.
@@ -41,7 +41,8 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     if marks.is_empty() {
         return without_marks(roles);
     }
-    let (unset, set) = (all_unset(marks), joined(marks, SourceColumn::set, ", "));
+    let tested = marks_to_test(marks);
+    let (unset, set) = (all_unset(&tested), joined(marks, SourceColumn::set, ", "));
     let mut doubts = Vec::from_iter(doubt_of_marks(marks));
     doubts.extend(roles.rest.iter().filter_map(|it| doubt_of_column(it, roles, &unset)));
     doubts.extend(doubt_of_coverage(roles, coverage));
@@ -56,10 +57,11 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
             [set, delete()],
         ),
     };
+    let remarks = remarks_on_prefilled(&tested);
     if doubts.is_empty() {
-        return [Line::filled("pending", unset).remarking(remark_on_filters(roles)), done];
+        return [Line::filled("pending", unset).remarking(remarks).remarking(remark_on_filters(roles)), done];
     }
-    let pending = Line { key: "pending", sql: None, remarks: Vec::new(), candidates: Vec::new() };
+    let pending = Line { key: "pending", sql: None, remarks, candidates: Vec::new() };
     [with_doubts(pending, doubts).offering([unset]), done]
 }
 
@@ -104,13 +106,69 @@ fn is_ever_set(column: &SourceColumn, values: &BTreeSet<Option<&str>>) -> bool {
     values.iter().any(|it| is_set(column, *it))
 }
 
+/// Returns whether the table has rows, and the column is set in all of them.
+fn is_always_set(column: &SourceColumn) -> bool {
+    let values = column.all_values();
+    !values.is_empty() && values.iter().all(|it| is_set(column, *it))
+}
+
+/// Returns whether the application may write this time at the insert, as an ORM does with the time of the last change.
+/// The rows look the same if the poller has simply kept up.
+fn may_be_prefilled(mark: &SourceColumn) -> bool {
+    mark.is(TIMES) && is_always_set(mark)
+}
+
+/// Returns whether the mark's default sets it in a new row, and no row shows that the application overrides the default.
+fn is_set_by_default(mark: &SourceColumn) -> bool {
+    mark.starts_set && mark.all_values().iter().all(|it| is_set(mark, *it))
+}
+
+/// Leaves out the times that may be prefilled, if another mark is in use. With such a time, no row would ever be pending.
+fn marks_to_test<'a>(marks: &[&'a SourceColumn]) -> Vec<&'a SourceColumn> {
+    let others = Vec::from_iter(marks.iter().copied().filter(|it| !may_be_prefilled(it)));
+    if others.iter().any(|it| is_ever_set(it, &it.all_values())) { others } else { marks.to_vec() }
+}
+
+fn remarks_on_prefilled(marks: &[&SourceColumn]) -> Vec<String> {
+    let remark = |time: &&SourceColumn| {
+        format!(
+            "every row has {} set, so either the poller has kept up, or the column is filled at the insert; in the \
+             second case, {} selects no row, and nothing reports that",
+            time.name,
+            time.is_unset()
+        )
+    };
+    marks.iter().filter(|it| may_be_prefilled(it)).map(remark).collect()
+}
+
+/// Returns whether the rows show that a poller records in them what it has sent. A column's name is not enough, because
+/// nothing may ever set that column.
+pub(super) fn is_mark_in_use(roles: &Roles<'_>) -> bool {
+    states_that_may_mark(roles).into_iter().any(|state| {
+        let values = state.all_values();
+        let has_left_default = values.iter().any(|it| *it != state.default_value.as_deref());
+        if values.is_empty() {
+            // Without rows, only the column's definition can tell.
+            is_state(state) || status::can_mean_sent(state)
+        } else if state.is(MARKS) {
+            is_state(state) && is_ever_set(state, &values) && !is_set_by_default(state)
+        } else if values.iter().copied().any(status::means_sent) {
+            has_left_default
+        } else {
+            // Without a default, a value that all rows have may be the one that the application inserts.
+            is_state(state) && (values.len() > 1 || state.default_value.is_some() && has_left_default)
+        }
+    })
+}
+
 fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
     if marks.iter().any(|it| is_ever_set(it, &it.pending_values())) {
         let why = format!(
             "the columns {} disagree on whether some rows were sent",
             joined(marks, |it| it.name.clone(), " and ")
         );
-        return Some(Doubt { why, candidates: marks.iter().map(|it| unset(it)).collect() });
+        let likeliest_first = marks_to_test(marks).into_iter().chain(marks.iter().copied());
+        return Some(Doubt { why, candidates: likeliest_first.map(unset).collect() });
     }
     let mark = marks.iter().find(|it| it.has_zero_time())?;
     let why = format!("{} holds a time such as the year 1, which may mean \"not sent\"", mark.name);
@@ -262,6 +320,10 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     let mut has_status_for_done = false;
     for column in &statuses {
         let values = status::candidates(column);
+        if values.pending.is_empty() && !values.done.is_empty() {
+            let time = marks.iter().find(|it| may_be_prefilled(it));
+            pending = pending.offering(time.and_then(|time| other_status_or_unset(column, time)));
+        }
         // If some rows are marked as sent, but none of the status values means "sent", the poller evidently does not
         // update the status. A `pending` that tests the status would then select the sent rows too.
         if !(has_marked_rows && values.done.is_empty()) {
@@ -277,14 +339,21 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     let pending = if states.is_empty() {
         offering_all_rows(pending, roles, &given_up)
     } else {
+        let pending = pending.remarking(remarks_on_prefilled(&marks));
         // The sample mixes sent and pending rows here, so its values say nothing about the poller's other conditions.
         pending.remarking(remark_on_filters(roles)).offering(unmarked_rows(marks, &given_up, &states))
     };
     [pending, done.offering([delete()])]
 }
 
+/// Returns a candidate for a table in which no row shows the status of a pending row, nor whether such a row has its `time`
+/// set. The candidate selects none of the present rows, and finds a new one by either column.
+fn other_status_or_unset(status: &SourceColumn, time: &SourceColumn) -> Option<String> {
+    Some(format!("({} or {})", status::is_new_value(status)?, time.is_unset()))
+}
+
 /// Returns the columns in which the poller may record that it has sent a row.
-pub(super) fn states_that_may_mark<'a>(roles: &Roles<'a>) -> Vec<&'a SourceColumn> {
+fn states_that_may_mark<'a>(roles: &Roles<'a>) -> Vec<&'a SourceColumn> {
     roles.states.iter().copied().filter(|it| may_vary(it) && !means_given_up(it)).collect()
 }
 
@@ -329,9 +398,10 @@ fn unmarked_rows<'a>(
     if states.iter().any(is_in_use) {
         marks.retain(is_in_use);
     }
+    marks.retain(|it| !is_set_by_default(it));
     if marks.is_empty() {
         return Vec::new();
     }
-    let together = all_unset(&[&marks, given_up].concat());
+    let together = all_unset(&[&marks_to_test(&marks), given_up].concat());
     [together].into_iter().chain(marks.into_iter().map(unset)).collect()
 }

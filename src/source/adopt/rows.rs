@@ -63,11 +63,11 @@ pub(super) fn count(
 ) -> Result<Counts> {
     let roles = Roles::of(columns);
     let mut reader = Reader::new(session, &roles);
-    let label = |it: &SourceColumn| if it.is(TIMES) { it.is_unset() } else { it.name.clone() };
+    let label_of = |it: &SourceColumn| if it.is(TIMES) { it.is_unset() } else { it.name.clone() };
     let reading =
         |it: &SourceColumn| if it.is(TIMES) { format!("({})::text", it.is_unset()) } else { it.reading() };
     let readings = joined(&roles.states, reading, ", ");
-    let labels = Vec::from_iter(roles.states.iter().map(|it| label(it)));
+    let labels = Vec::from_iter(roles.states.iter().map(|it| label_of(it)));
     // If no column shows how old a row is, the row's physical position (`ctid`) is the best guess.
     let age = roles.serial.or(roles.created).or(roles.number).map_or("ctid", |it| &it.name).to_owned();
     let mut counts = Counts { tables: tables.len(), states: labels.join(", "), ..Counts::default() };
@@ -88,8 +88,11 @@ pub(super) fn count(
         for (texts, count, _) in groups {
             *counts.by_state.entry(shown(&texts)).or_default() += count;
             for (label, text) in labels.iter().zip(texts) {
-                if let Some(column) = columns.iter_mut().find(|it| it.name == *label) {
-                    column.seen.counted.push(text);
+                match columns.iter_mut().find(|it| label_of(it) == *label) {
+                    Some(column) if !column.is(TIMES) => column.seen.counted.push(text),
+                    // Of a time, the count shows only whether it is null.
+                    Some(time) if text.as_deref() == Some("true") => time.seen.counted.push(None),
+                    _ => {}
                 }
             }
         }

@@ -64,6 +64,21 @@ pub(super) fn remark_on_values(status: &SourceColumn) -> Option<String> {
     ))
 }
 
+/// Returns the SQL condition that a row has a status which none of the present rows has. Returns `None` if their statuses
+/// cannot all be named.
+pub(super) fn is_new_value(status: &SourceColumn) -> Option<String> {
+    let (name, values) = (&status.name, status.all_values());
+    let constants: Vec<_> = values.iter().flatten().map(|it| status.constant(it)).collect::<Option<_>>()?;
+    let or_null = if status.is_not_null || values.contains(&None) {
+        String::new()
+    } else {
+        format!(" or {name} is null")
+    };
+    (1..SEEN_MAX)
+        .contains(&constants.len())
+        .then(|| format!("{name} not in ({}){or_null}", constants.join(", ")))
+}
+
 fn declared(status: &SourceColumn) -> impl Iterator<Item = Value<'_>> {
     status.default_value.iter().chain(&status.declared_values).map(|it| Some(it.as_str()))
 }

@@ -249,7 +249,10 @@ fn adopt_suggests_no_pending_condition_that_would_resend_old_rows() {
         ("status bool = true false", &[]),
         ("status text = SENT, deleted_at timestamp = null", &[]),
         ("status text = SENT, sent_at timestamp = null", &[]),
-        ("status text = SENT, sent_at timestamp = past", &["sent_at is null"]),
+        (
+            "status text required = SENT, sent_at timestamp = past",
+            &["(status not in ('SENT') or sent_at is null)", "sent_at is null"],
+        ),
         ("failed_at timestamp = null past", &["failed_at is null", "true"]),
         ("failed_at timestamp = null", &["true"]),
         (
@@ -364,5 +367,55 @@ fn adopt_offers_an_id_column_that_has_no_unique_index() {
     assert!(event_id("event_id text unique").unwrap().remarks.is_empty());
     for table in ["event_id number", "order_id uuid", "event_id text = null"] {
         assert!(event_id(table).is_none(), "{table}");
+    }
+}
+
+#[test]
+fn adopt_does_not_rely_on_a_time_that_may_be_filled_at_the_insert() {
+    for (table, expected) in [
+        ("sent bool required = / true, sent_at timestamp = / past", "not sent"),
+        ("sent_at timestamp = past / past, sent bool required = false / true", "# not sent"),
+        (
+            "sent bool required = false / true, sent_at timestamp = null / past",
+            "not sent and sent_at is null",
+        ),
+        ("status text = SENT NEW, sent_at timestamp = past past", "# status = 'NEW'"),
+        (
+            "status text = SENT FAILED, sent_at timestamp = past past",
+            "# (status not in ('FAILED', 'SENT') or status is null or sent_at is null)",
+        ),
+        ("sent_at timestamp set = past null", "# sent_at is null"),
+    ] {
+        assert_eq!(offer(table, "pending"), expected, "{table}");
+    }
+    assert_eq!(candidates("sent_at timestamp set = past", "pending"), [""; 0]);
+}
+
+#[test]
+fn a_poller_that_has_kept_up_gets_its_condition_with_a_remark() {
+    for (rows, has_remark) in [("/ past", true), ("null / past", false)] {
+        let pending =
+            find(&format!("sent_at timestamp = {rows}"), "pending", &Coverage::AllPendingRows).unwrap();
+        assert_eq!(pending.sql.unwrap(), "sent_at is null");
+        assert_eq!(pending.remarks.concat().contains("filled at the insert"), has_remark, "{rows}");
+    }
+}
+
+#[test]
+fn a_mark_counts_as_used_only_if_the_rows_show_it() {
+    for (column, unused, used) in [
+        ("published bool", "false", "false / true"),
+        ("sent_at timestamp", "null", "/ past"),
+        ("sent_at timestamp set", "past", "past null"),
+        ("status text", "NEW", "SENT"),
+        ("status text default:SENT", "SENT", "SENT NEW"),
+        ("state number default:0", "0", "2"),
+        ("state number", "0", "2 0"),
+    ] {
+        let has_no_mark = |rows| {
+            guess(&Roles::of(&columns(&format!("{column} = {rows}"))), &Coverage::AllPendingRows, false)
+                .has_no_mark
+        };
+        assert_eq!([has_no_mark(unused), has_no_mark(used)], [true, false], "{column}");
     }
 }

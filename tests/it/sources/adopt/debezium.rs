@@ -30,7 +30,8 @@ fn adopt_names_the_slots_and_publications_only_for_a_table_without_a_mark() {
         create table marked (type text, payload text, sent_at timestamptz);
         create table with_status (type text, payload text, status text);
         create type delivery as enum ('NEW', 'SENT');
-        create table with_delivery as select 't' as type, 'x' as payload, 'NEW'::delivery as delivery;
+        create table with_delivery as select 't' as type, 'x' as payload, 'SENT'::delivery as delivery;
+        create table unused as select 't' as type, 'x' as payload, false as published;
         create type change as enum ('CREATED', 'UPDATED');
         create table with_change as select 't' as type, 'x' as payload, unnest(enum_range(null::change)) as op;
         create table with_flag as select 't' as type, 'x' as payload, unnest(array[true, false]) as tombstone",
@@ -56,7 +57,9 @@ fn adopt_names_the_slots_and_publications_only_for_a_table_without_a_mark() {
     for table in ["with_change", "with_flag"] {
         says(&told(&world, table), &[WARNING]);
     }
-    for table in ["marked", "with_status", "with_delivery"] {
+    says(&told(&world, "unused"), &[WARNING, "\n# pending = \"published is not true\"\n"]);
+    world.sql("insert into unused (published) values (true)");
+    for table in ["unused", "marked", "with_status", "with_delivery"] {
         assert!(!told(&world, table).contains(WARNING), "{table}");
     }
 }
