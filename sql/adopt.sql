@@ -22,6 +22,7 @@ select
     ) as is_unique,
     base.typcategory = 'N' and (attidentity <> '' or preset like 'nextval(%') as is_serial,
     preset !~* '^(null|false)(::.*)?$' as starts_set,
+    preset = 'clock_timestamp()' as has_clock_default,
     coalesce(
         replace(substring(preset from '^''((?:[^'']|'''')*)''::[^'']+$'), '''''', ''''),
         substring(preset from '^[0-9]+$')

@@ -40,6 +40,8 @@ pub(super) struct SourceColumn {
     pub(super) is_serial: bool,
     /// This is true if the column's default is anything but null or false.
     pub(super) starts_set: bool,
+    /// This is true if the default is `clock_timestamp()`, which is the time of the insert, and not of its transaction's start.
+    pub(super) has_clock_default: bool,
     /// The column's default, if that is a text or a whole number.
     pub(super) default_value: Option<String>,
     /// The values that appear in the column's partial indexes, CHECK constraints and enum type, in that order.

@@ -105,6 +105,7 @@ fn column(row: &Row) -> Queried<SourceColumn> {
         is_unique: row.try_get("is_unique")?,
         is_serial: row.try_get("is_serial")?,
         starts_set: row.try_get("starts_set")?,
+        has_clock_default: row.try_get("has_clock_default")?,
         default_value: row.try_get("default_value")?,
         declared_values: row.try_get("declared_values")?,
         cached_sequence: row.try_get("cached_sequence")?,

@@ -23,6 +23,7 @@ fn columns(table: &str) -> Vec<SourceColumn> {
             is_unique: words.contains(&"unique"),
             is_serial: words.contains(&"serial"),
             starts_set: words.contains(&"set"),
+            has_clock_default: false,
             default_value: words.iter().find_map(|it| it.strip_prefix("default:")).map(Into::into),
             declared_values: Vec::new(),
             cached_sequence: words.contains(&"cached").then(|| "numbers".into()),

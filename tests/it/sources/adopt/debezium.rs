@@ -6,9 +6,9 @@ use std::thread;
 
 use postgres::{Client, SimpleQueryMessage};
 
-use super::{adopt, says};
-use crate::harness::{Postgres, PostgresOptions, Servers, manual, wait_until};
-use crate::world::{DEADLINE, World};
+use super::{adopt, application, says};
+use crate::harness::{AmqpValue, Postgres, PostgresOptions, Servers, manual, wait_until};
+use crate::world::{DEADLINE, World, init};
 
 const WARNING: &str = "may have sent these rows already";
 
@@ -165,4 +165,39 @@ fn the_manuals_cut_over_misses_no_row_of_a_writer_and_repeats_only_those_of_the_
         "{history} {stopped_at} {twice:?}"
     );
     assert!(world.client.query("table pg_replication_slots", &[]).unwrap().is_empty());
+}
+
+#[test]
+fn the_manuals_cut_over_keeps_the_order_of_overlapping_writers_and_the_header_with_the_id() {
+    let section = manual::section(include_str!("../../../../docs/migrating.md"), "Replace Debezium");
+    let setting = |key: &str| section.split('`').find(|code| code.starts_with(&format!("{key} = "))).unwrap();
+    let (mut world, queue) = application(
+        "create table orders as select 0 as version;
+        create table outbox (id uuid primary key default gen_random_uuid(), aggregateid text default '7',
+            type text default 'QUEUE', payload text, created_at timestamptz default now());
+        insert into outbox (payload) values ('sent by Debezium')",
+    );
+    world.sql(manual::block(section, "sql"));
+    let file = adopt(&world, "outbox").stdout;
+    for key in ["pending", "done", "order_by"] {
+        says(&file, &[&format!("\n{}\n", setting(key))]);
+    }
+    world.configure(&format!("{file}{}", setting("headers")));
+    init(&world.database.url);
+
+    let change = "update orders set version = version + 1; insert into outbox (payload) table orders";
+    let mut slow_request = world.database.connect();
+    for _ in 0..3 {
+        // This request has the earlier start and the lower transaction id, but locks the order second.
+        slow_request.batch_execute("begin; select pg_current_xact_id()").unwrap();
+        world.sql(change);
+        slow_request.batch_execute(&format!("{change}; commit")).unwrap();
+    }
+    world.once(&[], 0);
+    let messages = world.broker.drain_ready(&queue);
+    assert_eq!(Vec::from_iter(messages.iter().map(|it| it.text())), ["1", "2", "3", "4", "5", "6"]);
+    assert!(
+        messages.iter().all(|it| it.headers["id"] == AmqpValue::LongString(it.id().into())),
+        "{messages:?}"
+    );
 }
