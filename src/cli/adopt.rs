@@ -150,15 +150,28 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, outbox, outbo
              apply its routes to the other's events"
         ));
     }
+    print_steps(outbox);
+}
+
+/// Prints the rest of "The cut-over" in `docs/migrating.md`, in the same order.
+fn print_steps(outbox: &TableName) {
+    let command = |arguments: &str| note(format_args!("  outboxd {arguments} --config outboxd.toml"));
     note(
-        "save this as outboxd.toml, fill in the [[route]] unless your queues are named after event types, and run:",
+        "save this as outboxd.toml, and fill in the [[route]] unless your queues are named after event types",
     );
-    for command in ["init", "check", DRY_RUN] {
-        note(format_args!("  outboxd {command} --config outboxd.toml"));
-    }
+    note(format_args!(
+        "keep a migration tool such as Alembic, Prisma or Drizzle from dropping {outbox} (docs/stacks.md), and then run:"
+    ));
+    ["init", "check", DRY_RUN].into_iter().for_each(command);
+    note("compare the message with your poller's, and see to the poller's other work, such as cleaning up");
+    note("stop the poller, and once a row is pending, compare again:");
+    command(DRY_RUN);
     note(
-        "if the dry run shows the same message as your poller sends, stop the poller, and start: outboxd run --config outboxd.toml",
+        "send one event, but copy its row first if done deletes it; this exits with 75 while more rows wait:",
     );
+    command("once --max-events 1");
+    note("if your consumer has handled that event, start the relay; otherwise see docs/migrating.md:");
+    command("run");
 }
 
 #[cfg(test)]

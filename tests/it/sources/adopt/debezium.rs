@@ -6,7 +6,7 @@ use std::thread;
 
 use postgres::{Client, SimpleQueryMessage};
 
-use super::{adopt, application, says};
+use super::{StopOnDrop, adopt, application, says};
 use crate::harness::{AmqpValue, Postgres, PostgresOptions, Servers, manual, wait_until};
 use crate::world::{DEADLINE, World, init};
 
@@ -79,15 +79,6 @@ fn first_value(client: &mut Client, sql: &str) -> Result<String, postgres::Error
         _ => None,
     };
     Ok(client.simple_query(sql)?.iter().find_map(value).unwrap())
-}
-
-/// Stops the writer also if the test fails.
-struct StopOnDrop<'a>(&'a AtomicBool);
-
-impl Drop for StopOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
 }
 
 #[test]

@@ -1,7 +1,10 @@
 //! `outboxd adopt`, and the recipes of `docs/migrating.md`.
 
+mod cut_over;
 mod debezium;
 mod rows;
+
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::says;
 use crate::harness::{Output, Servers};
@@ -13,6 +16,15 @@ fn application(sql: &str) -> (World, String) {
     let queue = world.queue();
     world.sql(&sql.replace("QUEUE", &queue));
     (world, queue)
+}
+
+/// Stops a writer also if the test fails.
+struct StopOnDrop<'a>(&'a AtomicBool);
+
+impl Drop for StopOnDrop<'_> {
+    fn drop(&mut self) {
+        self.0.store(true, Ordering::Relaxed);
+    }
 }
 
 /// Runs `adopt` as a read-only role.
