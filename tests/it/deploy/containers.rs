@@ -169,6 +169,9 @@ fn the_manuals_commands_for_the_table_print_a_migration_and_log_in_as_the_owner(
     for line in [&init.replace("-e ", "env "), value(&manifest, r#"#   kubectl exec -i "$pod" --"#)] {
         assert!(run(line).contains("is complete already"), "{line}");
     }
+    // A user without secret files has the relay's URL in a variable.
+    let beside_variable = format!("DATABASE_URL=$(cat database_url) {}", init.replace("-e ", "env "));
+    assert!(run(&beside_variable).contains("is complete already"));
 }
 
 #[test]
