@@ -213,13 +213,22 @@ select exists (select {event_expressions} from {source} where ({pending}) order 
 
 -- name: has_due
 -- Replaces `has_pending` if `pending` waits for a due time. `src/source/due.rs` fills the placeholders named due_.
--- The planner knows that many rows are unsent and that many due times have passed, but not that no row is both. It would
--- expect a scan of the table to end soon. ORDER BY makes it take the index on the due time instead. Rows without a due
--- time are looked up separately, because an index scan cannot search for an OR.
-select exists (select {event_expressions} from {source} where false order by {order_by})
-    or (select true from {source} where ({pending}) and {due_comparison} order by {due_time} limit 1) is not null
-    or {due_allows_null}
-        and (select true from {source} where ({pending}) and ({due_time}) is null order by {due_time} limit 1) is not null
+-- The planner knows that many rows are unsent and that many due times have passed, but not that no row is both. Within
+-- EXISTS, it would expect a scan of the table to end soon. A materialized query is planned for all its rows, and is still
+-- read only up to the first. Rows without a due time are looked up separately, because an index scan cannot search for
+-- an OR. ORDER BY would not do, because it favours an index on the due time of the whole history.
+with outboxd_due as materialized (
+    select from {source} where ({pending}) and {due_comparison}
+    union all
+    select from {source} where ({pending}) and ({due_time}) is null and {due_allows_null}
+)
+select exists (select from outboxd_due) or exists (select {event_expressions} from {source} where false order by {order_by})
+
+-- name: by_fewest_rows
+-- Precedes `has_due`, and makes the planner take the index that yields the fewest rows. It would otherwise prefer an index
+-- in the table's physical order, to save the pages of due rows that do not exist.
+set local seq_page_cost = 0;
+set local random_page_cost = 0
 
 -- name: releasing_locks
 -- Runs {statement}, and then releases the locks that it has taken. The locks of many tables, partitions and indexes together

@@ -19,14 +19,13 @@ pub(super) struct DueTest {
 }
 
 impl DueTest {
+    /// Of several tests, one that allows no null is preferred, because the others are usually for a lease or a retry.
     pub(super) fn of(pending: &str) -> Option<Self> {
         let pending = tokens(pending);
-        let pending = unwrapped(&pending);
-        // AND binds more tightly than OR, so beside an OR, a pending row need not meet the operands of an AND.
-        if split(pending, "or").len() > 1 {
-            return Self::of_condition(pending);
-        }
-        split(pending, "and").into_iter().find_map(Self::of_condition)
+        required_conditions(&pending)
+            .into_iter()
+            .filter_map(Self::of_condition)
+            .min_by_key(|it| it.allows_null)
     }
 
     /// Returns the values for the placeholders of the statement `has_due`.
@@ -36,7 +35,7 @@ impl DueTest {
     }
 
     fn of_condition(condition: &[Token<'_>]) -> Option<Self> {
-        let alternatives = split(unwrapped(condition), "or").into_iter().map(unwrapped);
+        let alternatives = split(condition, "or").into_iter().map(unwrapped);
         let (null_tests, others): (Vec<_>, Vec<_>) =
             alternatives.partition(|it| tested_for_null(it).is_some());
         let [comparison] = others.as_slice() else { return None };
@@ -49,6 +48,29 @@ impl DueTest {
             allows_null: !null_tests.is_empty(),
         })
     }
+}
+
+/// Splits `pending` at each AND, also within parentheses, into the conditions that every pending row meets.
+fn required_conditions<'a>(pending: &'a [Token<'a>]) -> Vec<&'a [Token<'a>]> {
+    let (mut unsplit, mut conditions) = (vec![pending], Vec::new());
+    while let Some(condition) = unsplit.pop().map(unwrapped) {
+        // The conditions of a subquery are about other rows.
+        if has(condition, "select") {
+            continue;
+        }
+        // AND binds more tightly than OR, so beside an OR, a pending row need not meet the operands of an AND.
+        if has(condition, "and") && !has(condition, "or") {
+            unsplit.extend(split(condition, "and").into_iter().rev());
+        } else {
+            conditions.push(condition);
+        }
+    }
+    conditions
+}
+
+/// Returns whether the SQL has this key word outside parentheses.
+fn has(sql: &[Token<'_>], word: &str) -> bool {
+    split(sql, word).len() > 1
 }
 
 /// Returns the `send_at` of `send_at is null`.
@@ -65,8 +87,8 @@ fn compared_with_clock<'a>(condition: &'a [Token<'a>]) -> Option<&'a [Token<'a>]
         _ => return None,
     };
     let clock = String::from_iter(without_zone(unwrapped(clock)).iter().map(|it| it.text)).to_lowercase();
-    // These operators bind less tightly than the comparison, so they would not be a part of the time.
-    let is_one_value = ["and", "not", "is"].iter().all(|operator| split(time, operator).len() == 1);
+    // These words bind less tightly than the comparison, so they would not be a part of the time.
+    let is_one_value = !["select", "or", "and", "not", "is"].iter().any(|word| has(time, word));
     (is_one_value && CLOCKS.contains(&clock.as_str())).then_some(time)
 }
 
@@ -95,6 +117,8 @@ mod tests {
             ("not sent and (due<CURRENT_TIMESTAMP) -- or later\n", "due", false),
             ("now() >= coalesce(due, written) and tries < 5", "coalesce(due, written)", false),
             ("due <= (now() at time zone 'utc')", "due", false),
+            ("(not sent and due <= now()) and tries < 5", "due", false),
+            ("(lease is null or lease < now()) and due <= now()", "due", false),
             ("due <= now() or due is null", "due", true),
             ("not sent and (due is null or due at time zone 'UTC' <= now())", "due at time zone 'UTC'", true),
         ] {
@@ -112,6 +136,7 @@ mod tests {
             "locked_by is null or due <= now()",
             "not due is null or due <= now()",
             "not due <= now()",
+            "(select count(*) = 0 from holds where holds.id = app.id and due <= now())",
             "now() >= due is not false",
             "due <> now()",
             "due > now()",

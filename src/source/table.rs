@@ -178,10 +178,12 @@ impl SourceTable {
         prepared.rows(client, query, values).map_err(fault)
     }
 
-    /// Returns the statement that asks whether any row is pending.
+    /// Returns the SQL that asks whether any row is pending.
     fn has_pending(&self) -> String {
         match DueTest::of(&self.expression("pending")) {
-            Some(due) => self.sql_with(source::HAS_DUE, &due.placeholders()),
+            Some(due) => {
+                [source::BY_FEWEST_ROWS, &self.sql_with(source::HAS_DUE, &due.placeholders())].join(";\n")
+            }
             None => self.sql(source::HAS_PENDING),
         }
     }

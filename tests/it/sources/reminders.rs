@@ -10,7 +10,7 @@ fn with_reminders(pending: &str, done: &str, reminders: u32) -> App {
     let mut app = App::new(&[("pending", pending), ("done", done)]);
     let history = if done == "delete" { 0 } else { 2 * reminders };
     app.sql(&format!(
-        "alter table app add due timestamptz;
+        "alter table app add due timestamptz, set (autovacuum_enabled = false);
         insert into app (sent, due)
             select true, case when n % 3 > 0 then now() - n * interval '1 s' end from generate_series(1, {history}) as n;
         insert into app (body, due)
@@ -30,14 +30,18 @@ fn rows_read(app: &mut App) -> i64 {
     )
 }
 
+fn rows_read_by_a_poll(app: &mut App) -> i64 {
+    let before = rows_read(app);
+    app.once(&[], 0);
+    rows_read(app) - before
+}
+
 #[track_caller]
 fn assert_polls_are_cheap_with_the_proposed_index(mut app: App) {
     let (_, index) = app.problem();
     app.sql(&index);
     assert_eq!(app.problems(), [], "{index}");
-    let before = rows_read(&mut app);
-    app.once(&[], 0);
-    let read = rows_read(&mut app) - before;
+    let read = rows_read_by_a_poll(&mut app);
     assert!(read < 100, "an idle poll read {read} rows with: {index}");
 }
 
@@ -64,6 +68,19 @@ fn check_asks_for_no_further_index_beside_a_few_reminders() {
     assert_eq!(app.problems(), []);
 }
 
+#[test]
+fn an_idle_poll_does_not_read_the_history_through_an_index_on_the_due_time() {
+    let mut app = with_reminders(DUE, "sent = true", 100);
+    app.sql(
+        "insert into app (sent, due) select true, now() - n * interval '1 s' from generate_series(5000, 1, -1) as n;
+        create index on app (id) where not sent;
+        create index on app (due);
+        analyze app",
+    );
+    let read = rows_read_by_a_poll(&mut app);
+    assert!(read < 500, "an idle poll read {read} rows");
+}
+
 /// This test fills several large tables.
 mod slow {
     use super::*;
@@ -71,7 +88,8 @@ mod slow {
     #[test]
     fn an_idle_poll_stays_cheap_in_a_large_table_whatever_index_the_poller_had() {
         for (pending, done, own_index) in [
-            (DUE, "sent = true", "(id) where not sent"),
+            (DUE, "sent = true", "(key)"),
+            (DUE_OR_NULL, "sent = true", "(id) where not sent"),
             (DUE_OR_NULL, "sent = true", "(due)"),
             ("due <= current_timestamp", "delete", "(key)"),
             ("due is null or due <= now()", "delete", "(key)"),
