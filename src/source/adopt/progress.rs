@@ -57,12 +57,12 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
             [set, delete()],
         ),
     };
-    let remarks = remarks_on_prefilled(&tested);
+    let remarks = remarks_on_prefilled(marks);
     if doubts.is_empty() {
         return [Line::filled("pending", unset).remarking(remarks).remarking(remark_on_filters(roles)), done];
     }
     let pending = Line { key: "pending", sql: None, remarks, candidates: Vec::new() };
-    [with_doubts(pending, doubts).offering([unset]), done]
+    [with_doubts(pending, doubts).offering([unset, all_unset(marks)]), done]
 }
 
 fn with_doubts(mut pending: Line, doubts: Vec<Doubt>) -> Line {
@@ -144,13 +144,15 @@ fn remarks_on_prefilled(marks: &[&SourceColumn]) -> Vec<String> {
 /// Returns whether the rows show that a poller records in them what it has sent. A column's name is not enough, because
 /// nothing may ever set that column.
 pub(super) fn is_mark_in_use(roles: &Roles<'_>) -> bool {
-    states_that_may_mark(roles).into_iter().any(|state| {
+    let mut states = states_that_may_mark(roles);
+    // A time that every row has counts only if no other column could be the mark.
+    if !states.iter().all(|it| may_be_prefilled(it)) {
+        states.retain(|it| !may_be_prefilled(it));
+    }
+    states.into_iter().any(|state| {
         let values = state.all_values();
         let has_left_default = values.iter().any(|it| *it != state.default_value.as_deref());
-        if values.is_empty() {
-            // Without rows, only the column's definition can tell.
-            is_state(state) || status::can_mean_sent(state)
-        } else if state.is(MARKS) {
+        if state.is(MARKS) {
             is_state(state) && is_ever_set(state, &values) && !is_set_by_default(state)
         } else if values.iter().copied().any(status::means_sent) {
             has_left_default
@@ -322,7 +324,8 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         let values = status::candidates(column);
         if values.pending.is_empty() && !values.done.is_empty() {
             let time = marks.iter().find(|it| may_be_prefilled(it));
-            pending = pending.offering(time.and_then(|time| other_status_or_unset(column, time)));
+            let doubt = time.and_then(|time| doubt_of_new_rows(column, time));
+            pending = with_doubts(pending, Vec::from_iter(doubt));
         }
         // If some rows are marked as sent, but none of the status values means "sent", the poller evidently does not
         // update the status. A `pending` that tests the status would then select the sent rows too.
@@ -334,7 +337,9 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         done = done.offering(values.done.into_iter().filter_map(|it| Some(column.equals(it)? + &also_set)));
     }
     if !has_status_for_done {
-        done = done.offering(marks.iter().map(|it| it.set()));
+        // The first candidate for `done` has to match the first for `pending`.
+        let in_use = marks_to_test(&marks).into_iter().filter(|it| is_ever_set(it, &it.all_values()));
+        done = done.offering(in_use.chain(marks.iter().copied()).map(SourceColumn::set));
     }
     let pending = if states.is_empty() {
         offering_all_rows(pending, roles, &given_up)
@@ -346,10 +351,18 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     [pending, done.offering([delete()])]
 }
 
-/// Returns a candidate for a table in which no row shows the status of a pending row, nor whether such a row has its `time`
+/// Returns the doubt about a table in which no row shows the status of a pending row, nor whether such a row has its `time`
 /// set. The candidate selects none of the present rows, and finds a new one by either column.
-fn other_status_or_unset(status: &SourceColumn, time: &SourceColumn) -> Option<String> {
-    Some(format!("({} or {})", status::is_new_value(status)?, time.is_unset()))
+fn doubt_of_new_rows(status: &SourceColumn, time: &SourceColumn) -> Option<Doubt> {
+    let why = format!(
+        "no row shows which {} a new row has; the candidate with `not in` sends any new value, even that of a \
+         cancelled row, so name your poller's values instead if you can",
+        status.name
+    );
+    Some(Doubt {
+        why,
+        candidates: vec![format!("({} or {})", status::is_new_value(status)?, time.is_unset())],
+    })
 }
 
 /// Returns the columns in which the poller may record that it has sent a row.

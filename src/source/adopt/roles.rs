@@ -21,7 +21,7 @@ pub(super) const SEQUENCE: &str =
 /// of the row itself.
 const VERSION: &str = "version revision";
 pub(super) const CREATED: &str =
-    "created creation create inserted enqueued added occurred occured timestamp time written";
+    "created creation create inserted enqueued added occurred occured timestamp time";
 const AVAILABLE: &str = "available scheduled scheduledfor notbefore publishat publishafter sendat sendafter \
     deliverat deliverafter processafter runat runafter visible";
 const EXPIRED: &str = "expired expiration expiry expire expires deadline validuntil validto notafter";
@@ -87,7 +87,9 @@ impl<'a> Roles<'a> {
             tracestate: named("tracestate", "text", any),
             exchange: named("exchange exchangename", WORDS, any),
             routing_key: named("routingkey", WORDS, any),
-            created: named(CREATED, TIMES, &|it| it.has_clock_default).or_else(|| named(CREATED, TIMES, any)),
+            // "Replace Debezium" in the manual adds `written_at`. Without its default, that name could be a mark.
+            created: named(&format!("written {CREATED}"), TIMES, &|it| it.has_clock_default)
+                .or_else(|| named(CREATED, TIMES, any)),
             available: named(AVAILABLE, TIMES, any),
             expired: named(EXPIRED, TIMES, any),
             serial,

@@ -89,11 +89,6 @@ pub(super) fn only_value(status: &SourceColumn) -> Option<Value<'_>> {
     values.first().copied().filter(|_| values.len() == 1)
 }
 
-/// Returns whether the column's definition or rows have a value such as `SENT`.
-pub(super) fn can_mean_sent(status: &SourceColumn) -> bool {
-    declared(status).chain(status.all_values()).any(means_sent)
-}
-
 pub(super) fn means_sent(value: Value<'_>) -> bool {
     is_one_of(value, [DONE, SUCCEEDED])
 }

@@ -221,6 +221,8 @@ fn adopt_suggests_pending_and_done_expressions_from_the_values_in_status_columns
             "# status = 'PENDING'",
             "# status = 'SENT', sent_at = now()",
         ),
+        ("published bool = false, sent bool = true", "# sent is not true", "# sent = true"),
+        ("written_at timestamp = past null", "# written_at is null", "# delete"),
         ("published number = 1 0", "# published = 0", "# published = 1"),
         ("published_at text = 2026-03-01 null", "# published_at is null", "# delete"),
         ("state text = {\"a\":1} a@b.example https://a.example/token null", "# state is null", "# delete"),
@@ -407,6 +409,8 @@ fn a_mark_counts_as_used_only_if_the_rows_show_it() {
     for (column, unused, used) in [
         ("published bool", "false", "false / true"),
         ("sent_at timestamp", "null", "/ past"),
+        ("sent_at timestamp", "", "/ past"),
+        ("sent_at timestamp = past, published bool", "false", "true"),
         ("sent_at timestamp set", "past", "past null"),
         ("status text", "NEW", "SENT"),
         ("status text default:SENT", "SENT", "SENT NEW"),

@@ -27,8 +27,8 @@ fn adopt_names_the_slots_and_publications_only_for_a_table_without_a_mark() {
         "create table bare (type text, payload text, is_snapshot bool);
         create table parted (type text, payload text) partition by list (type);
         create table part partition of parted default;
-        create table marked (type text, payload text, sent_at timestamptz);
-        create table with_status (type text, payload text, status text);
+        create table marked as select 't' as type, 'x' as payload, now() as sent_at;
+        create table with_status as select 't' as type, 'x' as payload, 'SENT' as status;
         create type delivery as enum ('NEW', 'SENT');
         create table with_delivery as select 't' as type, 'x' as payload, 'SENT'::delivery as delivery;
         create table unused as select 't' as type, 'x' as payload, false as published;
