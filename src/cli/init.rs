@@ -33,7 +33,7 @@ fn warn_of_migration_tools(database: &Database) {
     match Inspector::with(&settings).migration_tools() {
         Ok(Some(tools)) => log::warn!(
             "{tools} manages this database, and its next migration may drop table {} with its unsent events: unless you \
-             have done so, exclude the table as docs/stacks.md shows",
+             have done so, protect the table as docs/stacks.md shows",
             database.table
         ),
         Ok(None) => {}
