@@ -226,8 +226,9 @@ select exists (select from outboxd_due) or exists (select {event_expressions} fr
 
 -- name: by_fewest_rows
 -- Precedes `has_due`, and makes the planner take the index that yields the fewest rows. It would otherwise prefer an index
--- in the table's physical order, to save the pages of due rows that do not exist.
-set local seq_page_cost = 0;
+-- in the table's physical order, to save the pages of due rows that do not exist. Sequential pages keep a small cost,
+-- because a table that was once large has many pages and few rows.
+set local seq_page_cost = 0.01;
 set local random_page_cost = 0
 
 -- name: releasing_locks

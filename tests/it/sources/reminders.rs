@@ -5,6 +5,11 @@ use super::App;
 const DUE: &str = "not sent and due <= now()";
 const DUE_OR_NULL: &str = "not sent and (due is null or due <= now())";
 
+/// These queries count what has been read of the source: its rows with their index entries, and its pages.
+const ROWS: &str = "select (pg_stat_get_tuples_returned('app'::regclass) + sum(idx_tup_read))::int8
+    from pg_stat_user_indexes where relname = 'app'";
+const PAGES: &str = "select pg_stat_get_blocks_fetched('app'::regclass)";
+
 /// Returns a source with this many reminders. Unless `done` deletes, it also has twice as many sent rows.
 fn with_reminders(pending: &str, done: &str, reminders: u32) -> App {
     let mut app = App::new(&[("pending", pending), ("done", done)]);
@@ -20,20 +25,16 @@ fn with_reminders(pending: &str, done: &str, reminders: u32) -> App {
     app
 }
 
-/// Returns the number of rows and index entries of the source that have been read so far.
-fn rows_read(app: &mut App) -> i64 {
-    app.wait_for_statistics();
-    app.sql("select pg_stat_force_next_flush()");
-    app.number(
-        "select (pg_stat_get_tuples_returned('app'::regclass) + sum(idx_tup_read))::int8
-        from pg_stat_user_indexes where relname = 'app'",
-    )
-}
-
-fn rows_read_by_a_poll(app: &mut App) -> i64 {
-    let before = rows_read(app);
+/// Returns by how much one poll raises a `counter`, which is `ROWS` or `PAGES`.
+fn read_by_a_poll(app: &mut App, counter: &str) -> i64 {
+    let count = |app: &mut App| {
+        app.wait_for_statistics();
+        app.sql("select pg_stat_force_next_flush()");
+        app.number(counter)
+    };
+    let before = count(app);
     app.once(&[], 0);
-    rows_read(app) - before
+    count(app) - before
 }
 
 #[track_caller]
@@ -41,7 +42,7 @@ fn assert_polls_are_cheap_with_the_proposed_index(mut app: App) {
     let (_, index) = app.problem();
     app.sql(&index);
     assert_eq!(app.problems(), [], "{index}");
-    let read = rows_read_by_a_poll(&mut app);
+    let read = read_by_a_poll(&mut app, ROWS);
     assert!(read < 100, "an idle poll read {read} rows with: {index}");
 }
 
@@ -77,8 +78,21 @@ fn an_idle_poll_does_not_read_the_history_through_an_index_on_the_due_time() {
         create index on app (due);
         analyze app",
     );
-    let read = rows_read_by_a_poll(&mut app);
+    let read = read_by_a_poll(&mut app, ROWS);
     assert!(read < 500, "an idle poll read {read} rows");
+}
+
+#[test]
+fn an_idle_poll_does_not_read_the_empty_pages_of_a_table_that_was_once_large() {
+    let mut app = with_reminders("due <= now()", "delete", 0);
+    app.sql(
+        "insert into app (body, due) select repeat('x', 1500), now() + interval '1 day' from generate_series(1, 2500);
+        delete from app where id < 2500;
+        create index on app (due)",
+    );
+    app.sql("vacuum analyze app");
+    let read = read_by_a_poll(&mut app, PAGES);
+    assert!(read < 100, "an idle poll read {read} of 500 pages");
 }
 
 /// This test fills several large tables.
