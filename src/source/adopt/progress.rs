@@ -165,10 +165,16 @@ pub(super) fn is_mark_in_use(roles: &Roles<'_>) -> bool {
 
 fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
     if marks.iter().any(|it| is_ever_set(it, &it.pending_values())) {
-        let why = format!(
+        let mut why = format!(
             "the columns {} disagree on whether some rows were sent",
             joined(marks, |it| it.name.clone(), " and ")
         );
+        if let Some(unused) = marks.iter().find(|it| !is_ever_set(it, &it.all_values())) {
+            why = format!(
+                "{why}; {} selects every row that was read, so it may send old rows again",
+                unset(unused)
+            );
+        }
         let likeliest_first = marks_to_test(marks).into_iter().chain(marks.iter().copied());
         return Some(Doubt { why, candidates: likeliest_first.map(unset).collect() });
     }

@@ -424,3 +424,12 @@ fn a_mark_counts_as_used_only_if_the_rows_show_it() {
         assert_eq!([has_no_mark(unused), has_no_mark(used)], [true, false], "{column}");
     }
 }
+
+#[test]
+fn adopt_says_if_the_candidate_for_one_of_two_marks_selects_every_row() {
+    for (flags, has_remark) in [("false", true), ("false / true", false)] {
+        let table = format!("sent bool required = {flags}, sent_at timestamp = past");
+        let remarks = find(&table, "pending", &Coverage::AllPendingRows).unwrap().remarks.concat();
+        assert_eq!(remarks.contains("not sent selects every row"), has_remark, "{remarks}");
+    }
+}
