@@ -8,7 +8,8 @@ set -eu
 cargo=${CARGO:-cargo}
 # The record is not in CARGO_TARGET_DIR, because sudo drops that variable.
 record=target/last-build
-build_and_install="make build && sudo make install${PREFIX:+ PREFIX='$PREFIX'}${DESTDIR:+ DESTDIR='$DESTDIR'}"
+build_and_install="make build && sudo make install"
+[ -z "${PREFIX:-}${DESTDIR:-}" ] || build_and_install="$build_and_install, with the same PREFIX and DESTDIR"
 
 stop() {
     echo "$1" >&2
