@@ -134,6 +134,8 @@ for_namespaces() {
 for_slow_tests() {
     for_tests
     for_namespaces
+    # The broker's HTTP backend for permissions fails without CA certificates on Erlang 27, even where it uses no TLS.
+    [ -e /etc/ssl/certs/ca-certificates.crt ] || [ -d /etc/pki/tls ] || need "the system's CA certificates" ca-certificates
     has ip || need "the ip program" iproute2
     has promtool || need "promtool" prometheus
     has systemd-analyze || need "systemd-analyze" systemd
