@@ -26,6 +26,10 @@ use crate::world::{self, DEADLINE, World, lock};
 const CLOSE_ALL: &str =
     "[rabbit_networking:close_connection(P, \"bye\") || P <- rabbit_networking:connections()].";
 
+/// This is held while queues are changed, and while the broker is killed. A quorum queue can stay unusable if it is deleted
+/// during its declaration, or if the broker dies then.
+static TOPOLOGY: Mutex<()> = Mutex::new(());
+
 /// The kinds of faults.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
@@ -272,7 +276,9 @@ impl Injector<'_> {
         let start = now();
         match kind {
             Kind::BrokerKill => {
+                let turn = lock(&TOPOLOGY);
                 rabbit.kill();
+                drop(turn);
                 thread::sleep(short);
                 rabbit.restart();
             }
@@ -435,9 +441,7 @@ pub fn restore(world: &World) {
 
 /// Repeats `act` until it succeeds, because another fault may have taken the broker down.
 fn insist(mut act: impl FnMut() -> amiquip::Result<()>) {
-    // A quorum queue that is declared and deleted at the same time can be left so that it cannot be declared again.
-    static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
-    let _turn = lock(&ONE_AT_A_TIME);
+    let _turn = lock(&TOPOLOGY);
     let began = Instant::now();
     while let Err(error) = act() {
         assert!(began.elapsed() < DEADLINE, "exchanges and queues cannot be changed: {error}");

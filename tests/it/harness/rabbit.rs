@@ -278,13 +278,13 @@ impl Rabbit {
         self.server.stop("TERM", STOP_DEADLINE);
     }
 
-    /// Kills the broker with SIGKILL, as in a crash, after it has flushed its list of queues. RabbitMQ confirms a
-    /// durable queue up to 2 s before the queue is on disk (`disk_log` delays the commit of Mnesia's transaction). If
-    /// it is killed in between, it restarts without the queue and rightly returns every event for it, which would not
-    /// test a crash. The broker must not be frozen.
+    /// Kills the broker with SIGKILL, as in a crash, after it has flushed its lists of queues. The broker must not be frozen.
+    ///
+    /// RabbitMQ confirms a durable queue up to 2 s before it is in Mnesia's log, and a quorum queue half a second before it
+    /// is in `names.dets`. After a kill in between, the queue is gone or never elects a leader, so no relay could deliver to it.
     pub fn kill(&mut self) {
         // The error is ignored, because a broker that is already down has nothing to flush.
-        let _ = self.try_eval("catch mnesia:sync_log().");
+        let _ = self.try_eval("catch mnesia:sync_log(), catch dets:sync(ra_directory_reverse).");
         self.server.kill();
     }
 

@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::broker::outages::{DOWN, EVENTS, Fault, HASTY, IN_FLIGHT, RUN, Scene, UP, ids, lines};
-use crate::harness::{Broker, Proc, Rabbit, breakable};
+use crate::harness::{AmqpValue, Broker, Proc, Rabbit, breakable, unique};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// This Erlang expression closes every connection, as an operator would. It closes the test's own connection too.
@@ -35,6 +35,20 @@ fn killing_the_broker_mid_drain_duplicates_only_messages_in_flight() {
     assert!(told <= 3, "the loss, the trouble and its end take three lines:\n{}", scene.relay);
     scene.reconnect();
     scene.recovers(IN_FLIGHT);
+}
+
+/// The chaos run relies on this, because it may kill the broker just after it has declared a queue again.
+#[test]
+fn a_quorum_queue_that_was_declared_just_before_the_kill_takes_events_afterwards() {
+    let mut rabbit = breakable();
+    let mut world = World::with_broker(&rabbit.url());
+    let queue = unique("quorum");
+    world.insert_many(&queue, 1);
+    world.broker.declare_queue(&queue, &[("x-queue-type", AmqpValue::LongString("quorum".into()))]);
+    rabbit.kill();
+    rabbit.restart();
+    let output = world.outboxd(&["once"]);
+    assert_eq!(world.published(), 1, "{output:?}");
 }
 
 #[test]
