@@ -50,7 +50,7 @@ unit_tests() {
 
 chaos() {
     SECONDS_MAX=60 "${cargo[@]}" test --locked --test=chaos | tee "$logs/last.log" && return
-    sed -n 's/^To see it again: /  /p' "$logs/last.log" >>"$logs/again"
+    sed -n -e 's/^\(I[0-9]* is broken [0-9]* times\).*/  # \1/p' -e 's/^To see it again: /  /p' "$logs/last.log" >>"$logs/again"
     return 1
 }
 
