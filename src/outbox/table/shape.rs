@@ -134,12 +134,15 @@ impl Column {
         }
     }
 
-    /// Chooses, for the column `id`, the way to find rows that may be PUBLISHED. No partial index has those rows, and a ctid
-    /// would be read in every partition of the history.
+    /// Chooses, for the column `id`, the way to find rows that may be PUBLISHED. No partial index has those rows, and with
+    /// partitions, a ctid would be read in every one of the history.
     fn changed_history(&self) -> ChangedRows {
         // The primary key of such a table may be (status, id), which finds a row only if the planner sees the status.
         if self.is_partitioned_by_status() && self.is_later_in_index {
             ChangedRows::Status
+        } else if self.is_first_in_index && !self.is_partitioned() && self.changed_rows() == ChangedRows::Ctid
+        {
+            ChangedRows::Ctid
         } else {
             ChangedRows::Id
         }

@@ -192,6 +192,25 @@ mod slow {
     }
 
     #[test]
+    fn a_purge_or_retry_of_published_events_takes_no_other_index_for_the_primary_key() {
+        let mut world = backlog(Case {
+            table: Table::Ours,
+            statistics: Statistics::Empty,
+            other_indexes: OtherIndexes::WithId,
+        });
+        world.sql("update event_outbox set status = 'PUBLISHED', published_at = '2020-01-01'");
+        let purge = "purge --older-than 1d --limit 12";
+        let ids = String::from_iter((6001..=6012).map(|id| format!(" --id {id}")));
+        for command in [purge, &format!("retry --status published --no-deadline{ids}")] {
+            let output = world.outboxd(&Vec::from_iter(command.split(' ')));
+            assert!(output.stdout.contains("ed 12 events"), "{output:?}");
+            world.wait_for_statistics();
+            let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
+            assert_eq!(scanned, [""; 0], "{command:?}");
+        }
+    }
+
+    #[test]
     fn a_drain_reads_no_old_partition_for_each_event() {
         for other_indexes in [OtherIndexes::None, OtherIndexes::WithId] {
             let mut world = backlog(Case {

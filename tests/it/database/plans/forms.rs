@@ -44,7 +44,8 @@ const SAMPLES: Texts = &[
 ];
 
 const BY_ID: (&str, &str) = ("changed_rows", "{rows_by_id {column}}");
-const PUBLISHED_IDS: &str = "'{2001,2002,2003,2004,2005,2006,2007,2008,2009,2010,2011,2012}'";
+const PUBLISHED_IDS: (&str, &str) =
+    ("$ids", "'{2001,2002,2003,2004,2005,2006,2007,2008,2009,2010,2011,2012}'");
 
 /// The forms of the statements that have several, each as its samples. A sample whose name begins with `$` is the value of
 /// a parameter.
@@ -70,8 +71,8 @@ const FORMS: &[(&str, Texts)] = &[
     ("operate::page", &[("$index", "'refused'"), ("$ids", "null")]),
     ("operate::page", &[("$index", "'keys'"), ("$ids", "null")]),
     ("operate::page", &[("$index", "'keys'"), ("$ids", "null"), ("beyond", "<"), ("direction", "desc")]),
-    ("operate::purge", &[("$statuses", "'{PUBLISHED,EXPIRED,SKIPPED}'"), ("$ids", PUBLISHED_IDS), BY_ID]),
-    ("operate::retry", &[("$statuses", "'{PUBLISHED}'"), ("$ids", PUBLISHED_IDS), BY_ID]),
+    ("operate::purge", &[("$statuses", "'{PUBLISHED,EXPIRED,SKIPPED}'"), PUBLISHED_IDS]),
+    ("operate::retry", &[("$statuses", "'{PUBLISHED}'"), PUBLISHED_IDS]),
     ("operate::retry", &[("$statuses", "'{FAILED,DEAD}'"), ("$ids", "'{6071,6072,6171}'")]),
     ("status::backlog", &[("$rows_max", "20")]),
     ("status::backlog", &[("$rows_max", "null")]),
@@ -129,7 +130,7 @@ impl Form {
     /// Returns a form for each command of the statement that names the outbox.
     fn of(name: &'static str, samples: Texts, case: Case) -> Vec<Form> {
         let topic = name.split_once("::").unwrap().0;
-        let all_samples = [samples, samples_of(case), SAMPLES].concat();
+        let all_samples = [samples, samples_of(case, samples.contains(&PUBLISHED_IDS)), SAMPLES].concat();
         let fill = |text: &str| filled(text, topic, &all_samples);
         let statement = fill(find(STATEMENTS, name).unwrap().1);
         if !statement.sections.contains(&"table") {
@@ -148,7 +149,7 @@ impl Form {
     }
 
     pub fn changes_the_history(&self) -> bool {
-        self.samples.contains(&BY_ID)
+        self.samples.contains(&PUBLISHED_IDS)
     }
 
     /// Only a claim's transaction has generic plans, which a session keeps. An idle poll has no parameters, so its plan is
@@ -165,8 +166,9 @@ impl fmt::Display for Form {
 }
 
 /// Returns the samples that `Statements` chooses by the table's columns and indexes.
-fn samples_of(case: Case) -> Texts {
+fn samples_of(case: Case, changes_the_history: bool) -> Texts {
     match case.table {
+        Table::WithoutPrimaryKey | Table::Partitioned if changes_the_history => &[BY_ID],
         Table::WithoutPrimaryKey | Table::Partitioned => &[],
         Table::PartitionedByCreation => &[BY_ID],
         _ if case.other_indexes == OtherIndexes::WithId => &[("loose_ids", "false")],
