@@ -313,3 +313,8 @@ impl World {
         [&[command, "--config", self.config_path()], further].concat()
     }
 }
+
+/// Returns a temporary folder for programs that a test writes, because the system's may be mounted with `noexec`.
+pub fn folder_for_programs() -> tempfile::TempDir {
+    tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap()
+}

@@ -3,7 +3,7 @@
 use super::rotation::Guarded;
 use super::{Folder, PASSWORD, changed, ends};
 use crate::harness::{Proc, manual};
-use crate::world::{OUTBOXD, World};
+use crate::world::{OUTBOXD, World, folder_for_programs};
 
 /// Writes the first TOML block below this heading to a file, and returns its path.
 fn recipe(folder: &Folder, heading: &str) -> String {
@@ -19,7 +19,7 @@ fn mock(folder: &Folder, name: &str, script: &str) {
 
 #[test]
 fn the_documented_oauth_password_command_lets_the_relay_log_in_to_the_broker() {
-    let (mut world, folder) = (World::new(), Folder::new());
+    let (mut world, folder) = (World::new(), Folder(folder_for_programs()));
     let (file, path) = (recipe(&folder, "RabbitMQ with OAuth 2"), folder.path(""));
     let right = url::Url::parse(&world.amqp_url).unwrap().password().unwrap().to_owned();
     mock(&folder, "curl", &format!(r#"echo '{{"access_token":"{right}"}}'"#));

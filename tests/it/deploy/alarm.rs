@@ -10,7 +10,7 @@ use tempfile::TempDir;
 
 use crate::alerts::recipe::uptime_service;
 use crate::harness::{Proc, Proxy, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{DEADLINE, OUTBOXD, World, folder_for_programs};
 
 const WELL: &str = "all is well; calling";
 const NOT_CALLED: &str = "the uptime service was not called";
@@ -31,7 +31,7 @@ pub(super) struct Alarm {
 
 impl Alarm {
     pub(super) fn start(arguments: &[&str], environment: &[(&str, &str)]) -> Alarm {
-        let folder = tempfile::tempdir().unwrap();
+        let folder = folder_for_programs();
         // A shell writes the file. If this process did, a child of another test could inherit it while it is open for
         // writing, and running it would then fail.
         let sleep = folder.path().join("sleep");
