@@ -18,7 +18,7 @@ impl Dice {
 
     fn next(&mut self) -> u64 {
         // A state of 0 would stay 0.
-        let mut x = self.0 | 1 << 63;
+        let mut x = self.0 | (1 << 63);
         x ^= x >> 12;
         x ^= x << 25;
         x ^= x >> 27;

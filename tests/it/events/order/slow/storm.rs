@@ -35,7 +35,7 @@ impl Dice {
 
     fn below(&mut self, sides: usize) -> usize {
         // xorshift64*; a seed of 0 would stay 0.
-        let mut x = self.0 | 1 << 63;
+        let mut x = self.0 | (1 << 63);
         x ^= x >> 12;
         x ^= x << 25;
         x ^= x >> 27;
