@@ -103,6 +103,7 @@ mod slow {
     fn an_idle_poll_stays_cheap_in_a_large_table_whatever_index_the_poller_had() {
         for (pending, done, own_index) in [
             (DUE, "sent = true", "(key)"),
+            (DUE, "sent = true", "(due)"),
             (DUE_OR_NULL, "sent = true", "(id) where not sent"),
             (DUE_OR_NULL, "sent = true", "(due)"),
             ("due <= current_timestamp", "delete", "(key)"),
