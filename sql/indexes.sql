@@ -22,14 +22,14 @@ outbox.id between {column} and {column}
 -- part: rows_by_id
 -- True if a row of `outbox` has one of the given ids, and its status meets the condition {column}. An UPDATE or DELETE
 -- writes `{changed_rows CONDITION}`, for which `Shape::fit` chooses this part or one of the next two. A statement that may
--- change PUBLISHED rows goes by ctid only in a table without partitions (`sql::on_history`).
+-- change PUBLISHED rows goes by ctid only in a table without partitions (`Column::changed_history`).
 -- No index fits a condition that is wrapped in IS TRUE, which leaves the primary key.
 -- $ids int8[]
 outbox.id = any($ids) and ({column}) is true
 
 -- part: rows_by_ctid
 -- Replaces `rows_by_id` if the table has no index on id but our partial ones, or has partitions by status, or has an
--- index that could be mistaken for the primary key. A query with ORDER BY finds the rows, which costs a tenth more.
+-- index that could be mistaken for the primary key. A query with ORDER BY finds the rows, which costs two more pages a row.
 -- The server reads each ctid in every partition that may have the status, so this part must not be used where those
 -- partitions hold the history. Another row may have the same ctid there, which is why the id is tested again.
 -- Index: the partial index on the ids of unfinished rows, or any other on id.
