@@ -12,9 +12,9 @@ SECONDS_MAX ?= 60
 export PATH := $(PATH):$(if $(CARGO_HOME),$(CARGO_HOME)/bin:)$(HOME)/.cargo/bin
 CARGO ?= cargo
 
-# These targets start servers, which cannot work in every TMPDIR.
-WITH_SERVERS = test test-slow poll-sql compat chaos chaos-cluster chaos-mutants interop demo servers page matrix bench dist-check
-$(WITH_SERVERS): export TMPDIR := $(shell sh tests/temp-folder.sh)
+# These targets start servers or make sockets, which cannot work in every TMPDIR.
+WITH_SOCKETS = check test test-slow poll-sql compat chaos chaos-cluster chaos-mutants interop demo servers page matrix bench dist-check
+$(WITH_SOCKETS): export TMPDIR := $(shell sh tests/temp-folder.sh)
 
 help: ## list the targets
 	@sed -n 's/^\([a-z-]*\):.*## \(.*\)/  make \1	\2/p' Makefile
