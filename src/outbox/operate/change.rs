@@ -121,8 +121,8 @@ pub struct Changes {
 }
 
 impl Changes {
-    /// Returns the number of matching events that were not changed because a relay is sending them or has just finished
-    /// them. The number has no meaning after a dry run.
+    /// Returns the number of matching events that were not changed because a relay is sending them, or another
+    /// session has just changed them. The number has no meaning after a dry run.
     pub fn being_sent(&self) -> u64 {
         self.matched.saturating_sub(self.changed).saturating_sub(self.overdue).saturating_sub(self.kept)
     }
