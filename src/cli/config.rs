@@ -21,7 +21,7 @@ pub(super) fn command() -> Command {
 
 /// Prints the settings even if some are invalid, because the user then needs to see where they come from.
 pub(super) fn show(matches: &ArgMatches, environment: &Environment, as_json: bool) -> Result<Exit, Problems> {
-    let mut gathered = settings::gather(matches, environment);
+    let mut gathered = settings::gather("config", matches, environment);
     gathered.ignored_file.take().inspect(|it| it.log());
     gathered.read(|input| {
         let Input { routes, sources, .. } = input;

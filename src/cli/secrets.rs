@@ -4,7 +4,7 @@
 use std::io::{self, ErrorKind};
 use std::path::Path;
 
-use clap::ArgMatches;
+use clap::Command;
 
 use super::environment::{Environment, variable};
 use crate::config::url::{PATH_EXPECTED, is_file_content, may_be_secret};
@@ -15,9 +15,9 @@ pub(super) const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 
 /// Adds to `given` the URLs from the files that `*_FILE` variables name, then reads the URLs that are still missing
 /// from systemd's credentials. Returns the problems that it met.
-pub(super) fn add(matches: &ArgMatches, environment: &Environment, given: &mut Vec<Given>) -> Vec<Problem> {
+pub(super) fn add(command: &Command, environment: &Environment, given: &mut Vec<Given>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for setting in SETTINGS.iter().filter(|it| it.is_url() && uses(matches, it)) {
+    for setting in SETTINGS.iter().filter(|it| it.is_url() && uses(command, it)) {
         let (name, direct) = (setting.file_variable(), setting.variable());
         let Some(path) = variable(environment, &name).map(Path::new) else { continue };
         if variable(environment, &direct).is_some() {
@@ -30,7 +30,7 @@ pub(super) fn add(matches: &ArgMatches, environment: &Environment, given: &mut V
         }
     }
     let Some(folder) = variable(environment, CREDENTIALS_VARIABLE).map(Path::new) else { return problems };
-    for Setting { name, .. } in lacking(matches, given) {
+    for Setting { name, .. } in lacking(command, given) {
         match read(&folder.join(name), name, Origin::Credential) {
             Ok(entries) => given.extend(entries),
             Err(error) if error.kind() == ErrorKind::NotFound => {}
@@ -51,8 +51,8 @@ pub(super) fn has_url(environment: &Environment, given: &[Given]) -> bool {
 }
 
 /// Returns the URL settings that the command uses and that are not in `given`.
-pub(super) fn lacking(matches: &ArgMatches, given: &[Given]) -> Vec<&'static Setting> {
-    SETTINGS.iter().filter(|it| it.is_url() && uses(matches, it) && !is_given(it, given)).collect()
+pub(super) fn lacking(command: &Command, given: &[Given]) -> Vec<&'static Setting> {
+    SETTINGS.iter().filter(|it| it.is_url() && uses(command, it) && !is_given(it, given)).collect()
 }
 
 fn is_given(setting: &Setting, given: &[Given]) -> bool {
@@ -61,8 +61,9 @@ fn is_given(setting: &Setting, given: &[Given]) -> bool {
 }
 
 /// Returns whether the command uses the setting. The file of an unused setting need not exist.
-fn uses(matches: &ArgMatches, setting: &Setting) -> bool {
-    matches.try_contains_id(setting.name).is_ok()
+/// The parsed arguments cannot tell, because clap records a command's ids in them only in a debug build.
+fn uses(command: &Command, setting: &Setting) -> bool {
+    command.get_arguments().any(|flag| flag.get_id() == setting.name)
 }
 
 /// Reads a URL from a file. Returns the URL and, for a regular file, an entry with the path, so that the file can be

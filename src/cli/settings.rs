@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
-use clap::ArgMatches;
+use clap::{ArgMatches, Command};
 
 use super::environment::{Environment, variable};
 use super::ignored_file;
@@ -21,16 +21,17 @@ use crate::config::{
 use crate::error::finding::Finding;
 use crate::shell::{INVOCATION, Invocation};
 
-/// Collects the values of all settings, and passes them to `build`, which validates them.
+/// Collects the values of all settings for the named `command`, and passes them to `build`, which validates them.
 ///
 /// # Errors
 /// Returns every problem that was found in the flags, the environment and the files, not only the first.
 pub(crate) fn read<T>(
+    command: &str,
     matches: &ArgMatches,
     environment: &Environment,
     build: impl FnOnce(&Input) -> Result<T, Problems>,
 ) -> Result<T, Problems> {
-    gather(matches, environment).read(build)
+    gather(command, matches, environment).read(build)
 }
 
 /// Returns the log format that the environment sets. It is used when the command line cannot be parsed.
@@ -43,7 +44,7 @@ pub(crate) fn log_format(environment: &Environment) -> LogFormat {
 /// Returns the settings that are given as flags.
 fn flags(matches: &ArgMatches) -> Vec<Given> {
     let given = |setting: &Setting| {
-        // An error means that this command has no such flag.
+        // A debug build returns an error if this command has no such flag.
         let value = matches.try_get_one::<String>(setting.name).ok()??.clone();
         Some(Given { name: setting.flag(), value, origin: Origin::Flag })
     };
@@ -85,13 +86,15 @@ pub(super) struct Gathered {
 }
 
 /// Collects the values of all settings. From then on, suggested commands are written so that they find the same values.
-pub(super) fn gather(matches: &ArgMatches, environment: &Environment) -> Gathered {
-    let gathered = collect(Path::new(ETC), matches, environment);
+pub(super) fn gather(command: &str, matches: &ArgMatches, environment: &Environment) -> Gathered {
+    let gathered = collect(Path::new(ETC), command, matches, environment);
     INVOCATION.get_or_init(|| gathered.invocation(matches, environment));
     gathered
 }
 
-fn collect(etc: &Path, matches: &ArgMatches, environment: &Environment) -> Gathered {
+fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Environment) -> Gathered {
+    let program = super::command();
+    let command = program.find_subcommand(command).unwrap_or(&program);
     let mut gathered = Gathered { etc: etc.into(), ..Gathered::default() };
     gathered.input.given = flags(matches);
     gathered.add_environment(environment);
@@ -109,13 +112,13 @@ fn collect(etc: &Path, matches: &ArgMatches, environment: &Environment) -> Gathe
         gathered.service = Some(Service::Main);
         gathered.add_file("the service's file", &Service::Main.file(etc), &Service::Main.file(etc));
     }
-    gathered.add_urls_of_service(matches);
+    gathered.add_urls_of_service(command);
     // A user who passes `--config` knows which file is read, and needs no warning about an ignored one.
     if flag.is_none() {
         let installed = gathered.installed.first().map(PathBuf::as_path);
         gathered.ignored_file = ignored_file::find(etc, variable.as_deref().or(installed));
     }
-    gathered.problems.extend(secrets::add(matches, environment, &mut gathered.input.given));
+    gathered.problems.extend(secrets::add(command, environment, &mut gathered.input.given));
     // The log format can be set only here, because any of the inputs above may contain it.
     logging::use_format(LogFormat::from_given(&gathered.input.given));
     gathered.log_service(environment);
@@ -162,11 +165,11 @@ impl Gathered {
     }
 
     /// Reads each required URL that is not given yet from the files of the packaged service, if there is one.
-    fn add_urls_of_service(&mut self, matches: &ArgMatches) {
+    fn add_urls_of_service(&mut self, command: &Command) {
         // A configuration file that could not be read may name other servers, so the stored URLs could be the wrong
         // ones.
         let Some(service) = self.service.clone().filter(|_| !self.is_half_read) else { return };
-        for setting in secrets::lacking(matches, &self.input.given) {
+        for setting in secrets::lacking(command, &self.input.given) {
             if setting.default.is_some() {
                 continue;
             }
@@ -299,22 +302,22 @@ mod tests {
     /// This replaces [`super::read`], which would read the settings of a package on this machine, and change the commands
     /// that other tests of this process suggest.
     fn read<T>(
-        matches: &ArgMatches,
+        (command, matches): &(String, ArgMatches),
         environment: &Environment,
         build: impl FnOnce(&Input) -> Result<T, Problems>,
     ) -> Result<T, Problems> {
-        collect(Path::new("/nonexistent"), matches, environment).read(build)
+        collect(Path::new("/nonexistent"), command, matches, environment).read(build)
     }
 
     fn database(
-        matches: &ArgMatches,
+        matches: &(String, ArgMatches),
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Database, Problems> {
         read(matches, &Vec::from_iter(variables), |input| Database::from_given(&input.given))
     }
 
     fn config(
-        matches: &ArgMatches,
+        matches: &(String, ArgMatches),
         variables: impl IntoIterator<Item = (OsString, OsString)>,
     ) -> Result<Settings, Problems> {
         read(matches, &Vec::from_iter(variables), Input::for_relay)
@@ -335,8 +338,8 @@ mod tests {
         }
     }
 
-    fn matches(line: &[&str]) -> ArgMatches {
-        args::parse(["outboxd"].iter().chain(line).map(OsString::from)).unwrap().1
+    fn matches(line: &[&str]) -> (String, ArgMatches) {
+        args::parse(["outboxd"].iter().chain(line).map(OsString::from)).unwrap()
     }
 
     fn environment(variables: &[(&str, &str)]) -> Vec<(OsString, OsString)> {
@@ -498,11 +501,11 @@ mod tests {
 
         /// Returns the `list` command that a relay with these variables suggests.
         fn suggested(&self, variables: &[(&str, &str)]) -> String {
-            let matches = matches(&["run"]);
+            let (command, matches) = matches(&["run"]);
             let environment =
                 Vec::from_iter(variables.iter().map(|(name, value)| (name.into(), value.into())));
             let invocation =
-                collect(self.0.path(), &matches, &environment).invocation(&matches, &environment);
+                collect(self.0.path(), &command, &matches, &environment).invocation(&matches, &environment);
             format!("{}outboxd list{}", invocation.variables["list"], invocation.flags["list"])
         }
 
@@ -515,7 +518,8 @@ mod tests {
             let (arguments, variables) = printed.split_once("\n\n")?;
             let variables = variables.lines().filter_map(|line| line.split_once('='));
             let environment = Vec::from_iter(variables.map(|(name, value)| (name.into(), value.into())));
-            let gathered = collect(self.0.path(), &matches(&Vec::from_iter(arguments.lines())), &environment);
+            let (command, matches) = matches(&Vec::from_iter(arguments.lines()));
+            let gathered = collect(self.0.path(), &command, &matches, &environment);
             let database = gathered.read(|input| Database::from_given(&input.given)).ok()?;
             Some(database.url.expose().into())
         }
