@@ -40,10 +40,13 @@ pub(super) fn reason(error: &clap::Error) -> String {
 /// URL among them may contain a password.
 fn without_addresses(mut error: clap::Error) -> clap::Error {
     let holds_address = |value: &ContextValue| matches!(value, ContextValue::String(text) if may_be_secret(text) || is_file_content(text));
-    let suspects: Vec<ContextKind> =
-        error.context().filter(|(_, value)| holds_address(value)).map(|(kind, _)| kind).collect();
-    for kind in suspects {
+    let suspects = error.context().filter(|(_, value)| holds_address(value));
+    for (kind, word) in Vec::from_iter(suspects.map(|(kind, value)| (kind, value.to_string()))) {
         error.insert(kind, ContextValue::String("(hidden)".into()));
+        // Some of clap's tips repeat the argument.
+        if error.get(ContextKind::Suggested).is_some_and(|tips| tips.to_string().contains(&word)) {
+            error.insert(ContextKind::Suggested, ContextValue::None);
+        }
     }
     error
 }
@@ -263,7 +266,9 @@ mod tests {
 
     #[test]
     fn a_usage_error_never_shows_a_password_from_the_arguments() {
-        let cases: [&[&str]; 8] = [
+        let cases: [&[&str]; 10] = [
+            &["retry", "--table t --database-url postgres://u:hunter2@h"],
+            &["adopt", "--postgres://u:hunter2@h"],
             &["postgres://u:hunter2@h"],
             &["run", "postgres://u:hunter2@h"],
             &["run", "host=h password=hunter2"],
