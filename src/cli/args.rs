@@ -20,13 +20,42 @@ use crate::config::{Group, SETTINGS};
 /// usage error, which exits with 64; the others exit with 0. Do not call clap's `exit()`, which exits with 2.
 pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<(String, ArgMatches), clap::Error> {
     let line = Vec::from_iter(line);
-    let mut matches = command().try_get_matches_from(&line).map_err(|mut error| {
+    let mut program = command();
+    let mut matches = program.try_get_matches_from_mut(&line).map_err(|mut error| {
         tips::add(&mut error, &command(), &line);
         without_addresses(error)
     })?;
-    matches
+    let (name, matches) = matches
         .remove_subcommand()
-        .ok_or_else(|| command().error(ErrorKind::MissingSubcommand, "a command is required"))
+        .ok_or_else(|| command().error(ErrorKind::MissingSubcommand, "a command is required"))?;
+    if let Some(command) = program.find_subcommand_mut(&name) {
+        refuse_flag_as_value(command, &line)?;
+    }
+    Ok((name, matches))
+}
+
+/// Fails if one of the command's flags stands where another flag's value belongs. Values may begin with a hyphen, so an
+/// empty variable in `--reason $WHY --dry-run` would otherwise turn a dry run into a real one.
+fn refuse_flag_as_value(command: &mut Command, line: &[OsString]) -> Result<(), clap::Error> {
+    for (word, next) in line.iter().zip(line.iter().skip(1)) {
+        let (word, next) = (word.to_string_lossy(), next.to_string_lossy());
+        let next = next.split('=').next().unwrap_or_default();
+        let needs_value = flag_named(command, &word).is_some_and(Arg::is_allow_hyphen_values_set);
+        if needs_value && flag_named(command, next).is_some() {
+            let text = format!("{word} needs a value, but is followed by the flag {next}");
+            return Err(command.error(ErrorKind::InvalidValue, text));
+        }
+    }
+    Ok(())
+}
+
+/// Returns the flag that a word such as `--json`, `-v` or `-vv` names.
+fn flag_named<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
+    let name = word.strip_prefix('-').filter(|name| !name.is_empty())?;
+    command.get_arguments().find(|flag| match name.strip_prefix('-') {
+        Some(long) => flag.get_long() == Some(long),
+        None => name.chars().all(|letter| flag.get_short() == Some(letter)),
+    })
 }
 
 /// Returns a usage error as one line, without the tips and the usage text that clap appends.
@@ -261,6 +290,31 @@ mod tests {
         for events in ["4", "--id 4", "--all"] {
             let line = format!("skip {events} --reason like 5");
             assert!(parsed(&Vec::from_iter(line.split(' '))).is_err(), "{line}");
+        }
+    }
+
+    #[test]
+    fn a_flag_of_the_command_is_never_another_flags_value() {
+        for (line, is_accepted) in [
+            ("skip --all --reason --dry-run", false),
+            ("skip --all --reason --type=t", false),
+            ("skip --all --reason --help", false),
+            ("skip --all --reason -h", false),
+            ("skip --all --reason -vv", false),
+            ("skip --all --reason --config=staging.toml", false),
+            ("retry --error --limit 5", false),
+            ("once --exchange --dry-run", false),
+            ("init --table --print", false),
+            ("replay --to --dry-run", false),
+            ("--config -v list", false),
+            ("skip --all --reason=--dry-run", true),
+            ("skip --all --reason= --dry-run", true),
+            ("skip --all --reason --workers", true),
+            ("skip --all --reason - --dry-run", true),
+            ("list --key -5", true),
+            ("list --key -vip", true),
+        ] {
+            assert_eq!(parsed(&Vec::from_iter(line.split(' '))).is_ok(), is_accepted, "{line}");
         }
     }
 

@@ -43,8 +43,7 @@ fn unfinished() -> MutexGuard<'static, Option<OpenDocument>> {
 }
 
 /// Records whether the command line asks for the JSON output of `audit` or `list`. It searches the raw arguments,
-/// because parsing may fail or mislead: if `$NAME` is empty in `--consumer $NAME --json`, clap takes `--json` for the
-/// name.
+/// because parsing may fail.
 pub(super) fn expect(line: &[OsString], parsed: Result<&str, &clap::Error>) {
     let words = || line.iter().skip(1).filter_map(|word| word.to_str());
     let suggested = parsed.err().and_then(|error| error.get(ContextKind::SuggestedArg));
