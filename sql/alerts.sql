@@ -127,7 +127,7 @@ from (
             status::text = 'EXPIRED' as has_expired,
             case status::text
                 when 'EXPIRED' then coalesce(available_at, created_at)
-                when 'PUBLISHED' then coalesce(published_at, created_at)
+                when 'PUBLISHED' then {published}
             end as finished_at
         from {table}
         order by id desc

@@ -1,17 +1,5 @@
 -- An audit uses these statements to read PUBLISHED events.
 
--- part: published
--- Yields the time at which a PUBLISHED row was published, in seconds since 1970, or null if it is unknown. Other
--- columns stand in for published_at, because programs that know only the original nine columns leave it null.
-date_part('epoch', coalesce(published_at::timestamptz, last_retried_at::timestamptz, created_at::timestamptz))
-
--- part: published_within
--- True if a row is within the range of times and ids that an audit or a replay covers.
--- $since float8: in seconds since 1970. Each of these three parameters may be null for no limit
--- $until float8
--- $last_id int8
-($since is null or {published} >= $since) and ($until is null or {published} <= $until) and ($last_id is null or id <= $last_id)
-
 -- name: id_range
 -- Returns the lowest and the highest row id. Both are null if the table is empty.
 -- Index: primary key. Locks: none.
@@ -31,7 +19,7 @@ select
     convert_to(left(exchange::text, 256), {wire}) as exchange,
     convert_to(left(routing_key::text, 256), {wire}) as routing_key,
     date_part('epoch', created_at::timestamptz) as created,
-    case when status::text = 'PUBLISHED' then {published} end as published,
+    case when status::text = 'PUBLISHED' then date_part('epoch', {published}) end as published,
     coalesce(expired_at <= statement_timestamp(), false) as expired
 from {table} as outbox
 where id = any($ids)

@@ -5,7 +5,7 @@
 -- match the command's filter.
 -- Index: $index chooses the primary key, or the partial index on the ids of unfinished rows, on the ids of FAILED and DEAD
 -- rows, or on key and id. Locks: none.
--- $ids int8[]: each of the first eleven parameters is a condition, and is ignored if it is null
+-- $ids int8[]: each of the first twelve parameters is a condition, and is ignored if it is null
 -- $types text[]: LIKE patterns
 -- $key varchar
 -- $statuses text[]
@@ -16,6 +16,7 @@
 -- $error text: a text to find in last_error, or the name of a reason
 -- $cause text: the name of a reason
 -- $after int8: the page begins after this row id
+-- $last_id int8: no row beyond this row id matches
 -- $page_rows int8
 -- $matches_max int8
 -- $index text
@@ -39,13 +40,15 @@ with page as materialized (
 matched as materialized (
     select id, $leaves_overdue and coalesce(expired_at <= statement_timestamp(), false) as overdue
     from page
-    where ($types is null or (event_type::text collate "C") like any($types))
+    where ($last_id is null or id {up_to} $last_id)
+        and ($types is null or (event_type::text collate "C") like any($types))
         and ($key is null or (ordering_key collate "C") = $key)
         and ($statuses is null or status::text = any($statuses))
         and ($older_than is null or created_at <= statement_timestamp() - make_interval(secs => $older_than))
         and ($newer_than is null or created_at >= statement_timestamp() - make_interval(secs => $newer_than))
-        and ($published_since is null or published_at >= to_timestamp($published_since))
-        and ($published_until is null or published_at <= to_timestamp($published_until))
+        and ($published_since is null or {published} >= to_timestamp($published_since))
+        -- Times are printed in whole milliseconds, and a printed time must select its own event.
+        and ($published_until is null or date_trunc('milliseconds', {published}) <= to_timestamp($published_until))
         and ($error is null or {has_error})
         and ($cause is null or {has_cause})
         and {applies}
@@ -286,20 +289,19 @@ changed as (
 select (select count(*) from free) as free, (select count(*) from changed) as changed
 
 -- part: finished_before
--- True if a row became finished or DEAD at least $age seconds ago. That time is published_at for a PUBLISHED row. For
--- other rows no single column is reliable: the relay writes the time to last_retried_at (DEAD) or to available_at
--- (EXPIRED, SKIPPED), but an older relay or a person may have set only the status. So the latest of the row's past
--- times is used.
+-- True if a row became finished or DEAD at least $age seconds ago. For a row that is not PUBLISHED, no
+-- single column is reliable: the relay writes the time to last_retried_at (DEAD) or to available_at (EXPIRED, SKIPPED),
+-- but an older relay or a person may have set only the status. So the latest of the row's past times is used.
 -- $age float8
-coalesce(
-    case when status::text = 'PUBLISHED' then published_at end,
-    greatest(
+case
+    when status::text = 'PUBLISHED' then {published}
+    else greatest(
         case when created_at <= statement_timestamp() then created_at end,
         last_retried_at,
         case when available_at <= statement_timestamp() then available_at end,
         case when expired_at <= statement_timestamp() then expired_at end
     )
-) <= statement_timestamp() - make_interval(secs => $age)
+end <= statement_timestamp() - make_interval(secs => $age)
 
 -- part: recent
 -- True if a row was created within the last $age seconds. A created_at that is in the future, or that is recent

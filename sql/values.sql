@@ -12,6 +12,17 @@ coalesce(
     {column}::text
 )
 
+-- part: published
+-- Yields the time at which a row was published, or null if it was not. Another program may set only the status. The last
+-- attempt or the creation then stands in for published_at, unless the row became due later.
+coalesce(
+    published_at::timestamptz,
+    case when status::text = 'PUBLISHED' then greatest(
+        coalesce(last_retried_at::timestamptz, created_at::timestamptz),
+        case when available_at <= statement_timestamp() then available_at::timestamptz end
+    ) end
+)
+
 -- part: text
 -- Yields the first 4,096 characters of a text column, as bytes. A column that cannot be read yields null.
 -- $unreadable text[]: the names of the columns that cannot be read

@@ -56,7 +56,7 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
         let now = outbox.now()?;
         let (since, until) = (filter.published_since.map(|it| it.epoch(now)), until.epoch(now));
         refuse_if(until > now, "--until: this time is in the future; expected a time in the past")?;
-        refuse_if(since >= Some(until), "--until: this time is not after --since, so no event can match")?;
+        refuse_if(since > Some(until), "--until: this time is before --since, so no event can match")?;
     }
     let verb = ("retry", "retried");
     let (limit, rate) = (filter::limit(asked), filter::one(asked, "rate"));

@@ -38,21 +38,11 @@ pub(crate) fn id_range(outbox: &mut Outbox) -> Result<Option<RangeInclusive<i64>
 }
 
 pub(crate) fn walk(outbox: &mut Outbox, filter: &Filter, span: Span) -> Result<FilterCursor> {
-    let mut filter = Filter { statuses: vec![Status::Published], ..filter.clone() };
-    // The time limits move from the filter to the SQL part `published_within`, because the filter's own conditions
-    // would miss the rows whose `published_at` is null.
-    let own = values![
-        since = filter.published_since.take().map(|it| it.epoch(span.began)),
-        until = filter.published_until.take().map(|it| it.epoch(span.began)),
-        last_id = span.last
-    ];
     let selection = Selection {
         what: "looking for published events",
-        filter,
+        filter: Filter { statuses: vec![Status::Published], ..filter.clone() },
         after: span.after,
         last: Some(span.last),
-        applies: Some("{published_within}"),
-        own,
         ..Selection::default()
     };
     FilterCursor::open(outbox, selection, span.began)

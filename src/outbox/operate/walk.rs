@@ -92,9 +92,11 @@ impl FilterCursor {
 
     fn query(&self, batch: u64) -> Query {
         let Selection { what, filter, newest, applies, ends, leaves_overdue, own, .. } = &self.selection;
-        let (beyond, direction, last) = if *newest { ("<", "desc", "min") } else { (">", "asc", "max") };
+        let (beyond, up_to, direction, last) =
+            if *newest { ("<", ">=", "desc", "min") } else { (">", "<=", "asc", "max") };
         let words = [
             ("beyond", beyond),
+            ("up_to", up_to),
             ("direction", direction),
             ("last", last),
             ("applies", applies.unwrap_or("true")),
@@ -102,6 +104,7 @@ impl FilterCursor {
         ];
         let parameters = values![
             after = self.after,
+            last_id = self.selection.last,
             page_rows = bigint(self.page_rows),
             matches_max = bigint(batch),
             // A page of one row always uses the primary key. Reading by the index of keys compares ordering keys, which

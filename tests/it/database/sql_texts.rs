@@ -110,6 +110,7 @@ const SAMPLES: Texts = &[
     ("tables", "source::tables"),
     ("time_zone", "default"),
     ("type", "text"),
+    ("up_to", "<="),
     ("value", "'x'"),
 ];
 

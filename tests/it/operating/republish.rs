@@ -54,7 +54,7 @@ fn retrying_published_events_by_time_requires_a_start_and_an_absolute_end_in_the
         (&["--until", "2026-01-31T12:00:00Z"], "both --since and --until"),
         (&["--since", "3h", "--until", "1s"], "--until must be a fixed time"),
         (&["--since", "3h", "--until", "2999-01-31T12:00:00Z"], "in the future"),
-        (&["--since", "3h", "--until", "2026-01-31T12:00:00Z"], "not after --since"),
+        (&["--since", "3h", "--until", "2026-01-31T12:00:00Z"], "before --since"),
         (&["--since", "yesterday"], "expected a duration"),
     ] {
         let refused = ends(&world, 64, &[&["retry", "--status", "published"], arguments].concat());
@@ -104,4 +104,50 @@ fn retry_resends_a_published_event_only_with_status_published_and_an_id_or_time_
     }
     assert_eq!(contents(&mut world), before);
     assert_eq!(json(&world, &["retry", "--status", "published", "--id", &id.to_string()])["changed"], 1);
+}
+
+#[test]
+fn all_commands_agree_on_when_an_event_without_published_at_was_published() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let mut write = |values| {
+        world.insert_with("t", "{}", "status, created_at, last_retried_at, available_at, expired_at", values)
+    };
+    let within = [
+        write("'PUBLISHED', '2020-02-01', null, null, now()"),
+        write("'PUBLISHED', '2020-01-01', '2020-02-01', null, null"),
+        write("'PUBLISHED', '2020-01-01', null, '2020-02-01', null"),
+        write("'PUBLISHED', '2020-02-01', null, '2999-01-01', null"),
+    ];
+    write("'PUBLISHED', '2020-02-01', now(), null, null");
+    write("'PUBLISHED', '2020-02-01', null, now(), null");
+    write("'DEAD', '2020-02-01', null, null, null");
+
+    let period = ["--since", "2020-01-20T00:00:00Z", "--until", "2020-02-10T00:00:00Z"];
+    assert_eq!(listed(&world, &period), within);
+    let replay =
+        world.outboxd(&[&["replay", "--to", &queue, "--no-deadline", "--dry-run"], &period[..]].concat());
+    assert!(replay.stdout.starts_with("would have sent 4 events"), "{replay:?}");
+    assert_eq!(json(&world, &["purge", "--older-than", "1d", "--dry-run"])["matched"], 4);
+    let retry = [&["retry", "--status", "published", "--no-deadline"], &period[..]].concat();
+    assert_eq!(json(&world, &retry)["changed"], 4);
+
+    world.sql("update event_outbox set status = 'PUBLISHED' where status = 'FAILED'");
+    assert!(says(&world, &retry).starts_with("retried 0 events"));
+}
+
+#[test]
+fn a_printed_time_of_publication_selects_its_own_event() {
+    let mut world = World::new();
+    let ids = ["122999", "123000", "124999"].map(|fraction| {
+        let values = format!("'PUBLISHED', '2020-01-01 00:00:00.{fraction}Z'");
+        world.insert_with("t", "{}", "status, published_at", &values)
+    });
+    for id in ids {
+        let shown = json(&world, &["show", &id.to_string()]);
+        let time = shown["published_at"].as_str().unwrap();
+        assert_eq!(listed(&world, &["--since", time, "--until", time]), [id]);
+        let retry = ["retry", "--status", "published", "--since", time, "--until", time, "--dry-run"];
+        assert_eq!(json(&world, &retry)["matched"], 1);
+    }
 }
