@@ -2,14 +2,14 @@
 
 -- name: page
 -- Reads one page of the table for an operator's command. Returns the last id of the page, and the ids of the rows that
--- match the command's filter.
+-- match the command's filter. Each match also has the command's {note}, which is null or names a `Note`.
 -- Index: $index chooses the primary key, or the partial index on the ids of unfinished rows, on the ids of FAILED and DEAD
 -- rows, or on key and id. Locks: none.
 -- $ids int8[]: each of the first twelve parameters is a condition, and is ignored if it is null
 -- $types text[]: LIKE patterns
 -- $key varchar
 -- $statuses text[]
--- $older_than float8: in seconds
+-- $older_than float8: in seconds before $began
 -- $newer_than float8
 -- $published_since float8: in seconds since 1970
 -- $published_until float8
@@ -20,7 +20,7 @@
 -- $page_rows int8
 -- $matches_max int8
 -- $index text
--- $leaves_overdue bool: whether the command leaves a row unchanged if its deadline has passed
+-- $began float8: when the command began, in seconds since 1970
 --
 -- Texts are compared as bytes, because LIKE and strpos fail under a nondeterministic collation. The key is passed as
 -- varchar, so that the index is used even if the column is char(n).
@@ -38,14 +38,14 @@ with page as materialized (
     limit $page_rows
 ),
 matched as materialized (
-    select id, $leaves_overdue and coalesce(expired_at <= statement_timestamp(), false) as overdue
+    select id, ({note})::text as note
     from page
     where ($last_id is null or id {up_to} $last_id)
         and ($types is null or (event_type::text collate "C") like any($types))
         and ($key is null or (ordering_key collate "C") = $key)
         and ($statuses is null or status::text = any($statuses))
-        and ($older_than is null or created_at <= statement_timestamp() - make_interval(secs => $older_than))
-        and ($newer_than is null or created_at >= statement_timestamp() - make_interval(secs => $newer_than))
+        and ($older_than is null or created_at <= to_timestamp($began) - make_interval(secs => $older_than))
+        and ($newer_than is null or created_at >= to_timestamp($began) - make_interval(secs => $newer_than))
         and ($published_since is null or {published} >= to_timestamp($published_since))
         -- Times are printed in whole milliseconds, and a printed time must select its own event.
         and ($published_until is null or date_trunc('milliseconds', {published}) <= to_timestamp($published_until))
@@ -60,7 +60,7 @@ select
     count(*) as length,
     coalesce(bool_and({ends}), false) as ends,
     array(select id from matched order by id {direction}) as matched,
-    array(select id from matched where overdue) as overdue
+    array(select note from matched order by id {direction}) as notes
 from page
 
 -- part: has_error
@@ -146,12 +146,9 @@ order by id
 -- because `skip` has overwritten the old last_error, which would have shown an earlier send.
 -- $statuses text[]: a row is changed only if it still has one of these statuses
 -- $reads_last_error bool: whether last_error can be read
--- $began float8: when the command began, in seconds since 1970
--- $changed int8: how many events the command has changed so far
 -- $retried text: the beginning of the new last_error
 -- $resent text: replaces $retried for an event that may have been delivered
 -- $doubts text[]: an event may have been delivered if its last_error begins with one of these texts
--- $rate float8: how many events become due each second, or null for all at once
 -- $life float8: the new deadline in seconds after the due time, or null
 -- $drops_deadline bool
 with free as materialized (
@@ -163,15 +160,7 @@ with free as materialized (
 ),
 spread as materialized (
     select array_agg(id) as row_ids, array_agg(due_at) as due_times
-    from (
-        select
-            id,
-            coalesce(
-                to_timestamp($began) + make_interval(secs => ($changed + row_number() over (order by id) - 1) / $rate),
-                clock_timestamp()
-            ) as due_at
-        from free
-    ) as rows
+    from (select id, coalesce({spread_time}, clock_timestamp()) as due_at from free) as rows
 ),
 changed as (
     update {table} as outbox
@@ -204,6 +193,19 @@ changed as (
 )
 select (select count(*) from free) as free, (select count(*) from changed) as changed
 
+-- part: spread_time
+-- Yields a row's due time at the rate of a retry, or null without a rate.
+-- $first_due float8: when the first row becomes due, in seconds since 1970
+-- $rate float8: how many events become due each second
+to_timestamp($first_due) + make_interval(secs => (row_number() over (order by id) - 1) / $rate)
+
+-- name: due_too_late
+-- Counts the given rows that `retry` would make due only at their deadline or after it.
+-- Index: primary key. Locks: none.
+-- $ids int8[]
+select count(*) filter (where expired_at <= due_at) as events
+from (select expired_at, {spread_time} as due_at from {table} where id = any($ids) order by id) as rows
+
 -- part: new_due_time
 -- Yields the due time that `retry` gives to a row of `outbox`. It is not joined, for the reason given at the part `entry`.
 spread.due_times[array_position(spread.row_ids, outbox.id)]
@@ -215,17 +217,44 @@ spread.due_times[array_position(spread.row_ids, outbox.id)]
 (outbox.id in (select id from free)) is true
 
 -- part: retryable
--- True if `retry` applies to a row. It does not apply to a FAILED row that an earlier `retry` has made due, and that
--- has not been attempted since.
+-- True if `retry` applies to a row. Repeating a retry must change nothing, and in particular must not undo its rate.
 -- $also_due bool: whether `retry` also applies to FAILED rows that are due already
+-- $also_scheduled bool: whether `retry` also applies to rows that an earlier retry has scheduled
+case
+    when status <> 'FAILED' then true
+    when available_at > statement_timestamp() then $also_scheduled or not {just_retried}
+    else $also_due and not {just_retried}
+end
+
+-- part: just_retried
+-- True if `retry` has changed a FAILED row, and the row has not been attempted since.
 -- $retried text: as in `retry`
 -- $resent text
 case
-    when status <> 'FAILED' then true
-    when not $also_due and (available_at is null or available_at <= statement_timestamp()) then false
-    when fail_count > 0 or last_retried_at is not null or last_error is null then true
-    else not starts_with(last_error collate "C", left($retried, {last_error_max}))
-        and not starts_with(last_error collate "C", left($resent, {last_error_max}))
+    when fail_count > 0 or last_retried_at is not null or last_error is null then false
+    else starts_with(last_error collate "C", left($retried, {last_error_max}))
+        or starts_with(last_error collate "C", left($resent, {last_error_max}))
+end
+
+-- part: retryable_or_scheduled
+-- True if a retry changes a row, or reports why it does not.
+({retryable} or available_at > statement_timestamp())
+
+-- part: retry_note
+-- Yields why a retry leaves a row that meets `retryable_or_scheduled`.
+-- $keeps_deadline bool
+case
+    when not {retryable} then 'scheduled'
+    when $keeps_deadline and expired_at <= statement_timestamp() then 'overdue'
+end
+
+-- part: skip_note
+-- Marks a row that holds back the later events of its ordering key, because it is DEAD, has failed, or is not due.
+case
+    when ordering_key is not null
+        and status in ({holding})
+        and (status = 'DEAD' or fail_count > 0 or available_at > statement_timestamp())
+    then 'blocking'
 end
 
 -- name: skip
@@ -289,10 +318,11 @@ changed as (
 select (select count(*) from free) as free, (select count(*) from changed) as changed
 
 -- part: finished_before
--- True if a row became finished or DEAD at least $age seconds ago. For a row that is not PUBLISHED, no
+-- True if a row became finished or DEAD at least $age seconds before $began. Unless it is PUBLISHED, no
 -- single column is reliable: the relay writes the time to last_retried_at (DEAD) or to available_at (EXPIRED, SKIPPED),
 -- but an older relay or a person may have set only the status. So the latest of the row's past times is used.
 -- $age float8
+-- $began float8: in seconds since 1970
 case
     when status::text = 'PUBLISHED' then {published}
     else greatest(
@@ -301,7 +331,7 @@ case
         case when available_at <= statement_timestamp() then available_at end,
         case when expired_at <= statement_timestamp() then expired_at end
     )
-end <= statement_timestamp() - make_interval(secs => $age)
+end <= to_timestamp($began) - make_interval(secs => $age)
 
 -- part: recent
 -- True if a row was created within the last $age seconds. A created_at that is in the future, or that is recent

@@ -331,7 +331,7 @@ from (
         expired_at <= statement_timestamp() as is_past_deadline,
         id
     from {table}
-    where status in ('FAILED', 'DEAD') and {retryable}
+    where status in ('FAILED', 'DEAD') and (status = 'DEAD' or not {just_retried})
     order by id
     limit $rows_max
 ) as refused

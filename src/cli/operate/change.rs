@@ -15,21 +15,18 @@ use crate::cli::flags::switch;
 use crate::cli::print;
 use crate::cli::progress::{self, Progress, WorkTotal};
 use crate::error::Result;
-use crate::event::Reason;
-use crate::outbox::{Changes, Filter, Listed, Outbox, Reference, listed};
+use crate::outbox::{ChangeReport, ChangeScope, Changes, Filter, GoOn, Listed, Outbox, Reference, listed};
 
 /// A command spends about this long at most on counting its events, to get a total for the progress line.
 const COUNT_MAX: Duration = Duration::from_secs(1);
-
-/// A callback that receives the changes so far after each batch, and returns whether the command should continue.
-type GoOn<'a> = &'a mut dyn FnMut(&Changes) -> bool;
 
 /// The result of a `retry`, `skip` or `purge` that has run but has not been printed yet.
 pub(super) struct Performed<'a> {
     command: &'static str,
     done: &'static str,
     asked: &'a ArgMatches,
-    pub(super) changes: Changes,
+    pub(super) scope: ChangeScope,
+    pub(super) result: ChangeReport,
     /// The events that the user named by id, but that the command did not apply to.
     pub(super) left: Vec<Listed>,
     names: Resolved,
@@ -42,26 +39,28 @@ pub(super) fn flags(command: Command) -> Command {
     command.arg(switch("dry-run", "show what would be changed, and change nothing")).arg(filter::json())
 }
 
-/// Resolves the ids in `filter` to rows, and then calls `change` with the filter, the value of `--cause`, and whether
+/// Resolves the ids in `filter` to rows, and then calls `change` with the filter, the command's scope, and whether
 /// this is a dry run. `done` is the past tense of the command's name, such as `retried`.
 pub(super) fn perform<'a>(
     outbox: &mut Outbox,
     (command, done): (&'static str, &'static str),
     asked: &'a ArgMatches,
     mut filter: Filter,
-    change: impl Fn(&mut Outbox, Filter, Option<Reason>, bool, GoOn<'_>) -> Result<Changes>,
+    change: impl Fn(&mut Outbox, Filter, ChangeScope, bool, GoOn<'_>) -> Result<ChangeReport>,
 ) -> Result<Performed<'a>> {
+    let scope = ChangeScope { cause: filter::cause(asked), ..ChangeScope::begin(outbox)? };
     let names = filter::resolve(outbox, &mut filter)?;
     let rows =
         filter.events.iter().filter_map(|it| if let Reference::Row(id) = it { Some(*id) } else { None });
     let mut left = listed(outbox, &Vec::from_iter(BTreeSet::from_iter(rows)))?;
-    let (cause, dry_run) = (filter::cause(asked), asked.get_flag("dry-run"));
+    let dry_run = asked.get_flag("dry-run");
     let mut progress = None;
     if !dry_run && progress::is_wanted() {
-        progress = start_progress(done, |go_on| change(outbox, filter.clone(), cause, true, go_on));
+        progress =
+            start_progress(done, |go_on| Ok(change(outbox, filter.clone(), scope, true, go_on)?.changes));
     }
     let mut changed = 0;
-    let result = change(outbox, filter.clone(), cause, dry_run, &mut |so_far| {
+    let result = change(outbox, filter.clone(), scope, dry_run, &mut |so_far| {
         changed = so_far.changed;
         progress.iter().for_each(|it| it.count().set(changed));
         log::debug!("{command}: so far, changed {changed} of {} matching events", so_far.matched);
@@ -74,19 +73,24 @@ pub(super) fn perform<'a>(
             events(changed)
         ));
     }
-    let changes = result?;
+    let result = result?;
+    let changes = &result.changes;
     // `examples` lists only the first few affected events. If more matched, a named event that is absent from it may
     // still have been changed, so no event is reported as left.
     let is_known = changes.matched <= changes.overdue + changes.examples.len() as u64;
     left.retain(|event| is_known && changes.examples.iter().all(|it| it.id != event.id));
     let mut hints = Vec::new();
-    if changes.matched == 0 {
-        hints = no_match::hints(&filter, cause, &Flag::ALL, |wider, cause, until| {
+    if changes.matched + result.scheduled == 0 {
+        hints = no_match::hints(&filter, scope.cause, &Flag::ALL, |wider, cause, until| {
             let go_on = &mut |so_far: &Changes| so_far.examples.is_empty() && Instant::now() < until;
-            Ok(change(outbox, wider, cause, true, go_on)?.examples.into_iter().next())
+            Ok(change(outbox, wider, ChangeScope { cause, ..scope }, true, go_on)?
+                .changes
+                .examples
+                .into_iter()
+                .next())
         });
     }
-    Ok(Performed { command, done, asked, changes, left, names, hints })
+    Ok(Performed { command, done, asked, scope, result, left, names, hints })
 }
 
 /// Starts the progress line. Its total comes from `count`, a dry run that is stopped after [`COUNT_MAX`].
@@ -109,7 +113,7 @@ fn start_progress(done: &'static str, count: impl FnOnce(GoOn<'_>) -> Result<Cha
 impl Performed<'_> {
     /// Returns the number of events that were changed, or that a dry run would change.
     pub(super) fn count(&self) -> u64 {
-        let Changes { matched, overdue, changed, .. } = self.changes;
+        let Changes { matched, overdue, changed, .. } = self.result.changes;
         if self.asked.get_flag("dry-run") { matched.saturating_sub(overdue) } else { changed }
     }
 
@@ -132,7 +136,7 @@ impl Performed<'_> {
     }
 
     fn json(&self, why_left: impl Fn(&Listed) -> String) -> Value {
-        let (changes, dry_run) = (&self.changes, self.asked.get_flag("dry-run"));
+        let (changes, dry_run) = (&self.result.changes, self.asked.get_flag("dry-run"));
         json!({
             "command": self.command,
             "dry_run": dry_run,
@@ -148,7 +152,7 @@ impl Performed<'_> {
     }
 
     fn print(&self, why_left: impl Fn(&Listed) -> String, sentences: &[String]) {
-        let (changes, dry_run) = (&self.changes, self.asked.get_flag("dry-run"));
+        let (changes, dry_run) = (&self.result.changes, self.asked.get_flag("dry-run"));
         self.names.numeric_event_ids.iter().for_each(print::line);
         let would = if dry_run { "would have " } else { "" };
         print::line(format_args!("{would}{} {}", self.done, events(self.count())));
@@ -156,7 +160,9 @@ impl Performed<'_> {
         let locked =
             if self.command == "purge" { "locked by another session, or changed meanwhile" } else { locked };
         let kept = "the table rejected or ignored the change; look for a foreign key, a trigger, a rule, a damaged value, or a duplicate id";
-        for (count, why) in [(changes.being_sent(), locked), (changes.kept, kept)] {
+        let blocking = "still needed to hold back a later event of the same key, which could not be skipped";
+        let being_sent = changes.being_sent().saturating_sub(self.result.blocking);
+        for (count, why) in [(being_sent, locked), (changes.kept, kept), (self.result.blocking, blocking)] {
             if count > 0 && !dry_run {
                 print::line(format_args!("left {}: {why}", events(count)));
             }

@@ -40,16 +40,14 @@ pub(super) fn purge(
     );
     let finished_before = filter.older_than.take().or(retention).ok_or(ageless)?;
     filter::refuse(&filter, &PURGEABLE, "unfinished events are never purged")?;
-    let cutoff = cutoff(outbox.now()?, finished_before);
     let verb = ("purge", "purged");
     let limit = filter::limit(asked);
-    let purged = change::perform(outbox, verb, asked, filter, |outbox, filter, cause, dry_run, go_on| {
-        outbox.purge_by_cause(
-            &outbox::Purge { filter, finished_before, limit, after: None, dry_run },
-            cause,
-            go_on,
-        )
+    let purged = change::perform(outbox, verb, asked, filter, |outbox, filter, scope, dry_run, go_on| {
+        let purge = outbox::Purge { filter, finished_before, limit, after: None, dry_run };
+        outbox::purge(outbox, &purge, scope, go_on)
     })?;
+    purged.result.why_kept.iter().for_each(|why| log::warn!("{why}"));
+    let cutoff = cutoff(purged.scope.began, finished_before);
     Ok(purged.report(why_left, &[cutoff], Value::Null))
 }
 

@@ -10,9 +10,10 @@ use super::filter;
 use super::report::{self, refuse_if};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
+use crate::cli::print;
 use crate::config::TableName;
 use crate::error::Error;
-use crate::outbox::{self, Deadline, Filter, Listed, Outbox, RETRY_STATUSES, Status, When};
+use crate::outbox::{self, ChangeReport, Deadline, Filter, Listed, Outbox, RETRY_STATUSES, Status, When};
 use crate::shell;
 use crate::text;
 
@@ -20,6 +21,8 @@ const ABOUT_SKIPPED: &str = "\
     To retry a skipped event, give its id or --status skipped. The event is due at once, even if\n\
     it was scheduled, and is sent as a possible duplicate. It arrives out of order if later events\n\
     of its key were published meanwhile.";
+
+const DUE_NOW: &str = "to make such an event due now, retry it by its id, without --rate";
 
 pub(super) fn command() -> Command {
     let command = filter::command("retry", &[])
@@ -61,30 +64,50 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     let verb = ("retry", "retried");
     let (limit, rate) = (filter::limit(asked), filter::one(asked, "rate"));
     let retried =
-        change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, cause, dry_run, go_on| {
-            outbox.retry_by_cause(&outbox::Retry { filter, deadline, rate, limit, dry_run }, cause, go_on)
+        change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, scope, dry_run, go_on| {
+            outbox::retry(outbox, &outbox::Retry { filter, deadline, rate, limit, dry_run }, scope, go_on)
         })?;
+    let ChangeReport { changes, scheduled, due_too_late, .. } = &retried.result;
+    if *due_too_late > 0 {
+        warn_of_deadlines(*due_too_late, asked.get_flag("dry-run"));
+    }
     let mut sentences = Vec::new();
-    if retried.changes.overdue > 0 {
-        let count = report::events(retried.changes.overdue);
+    if *scheduled > 0 {
+        let count = report::events(*scheduled);
+        sentences.push(format!("left {count}: already scheduled by an earlier retry; {DUE_NOW}"));
+    }
+    if changes.overdue > 0 {
+        let count = report::events(changes.overdue);
         sentences.push(format!("left {count}: past the deadline; give --expires-in or --no-deadline"));
     }
     let last_due = rate.map(|rate| retried.count().saturating_sub(1) as f64 / rate);
-    if let Some(Ok(wait)) = last_due.map(Duration::try_from_secs_f64) {
+    if let Some(Ok(wait)) = last_due.filter(|_| retried.count() > 0).map(Duration::try_from_secs_f64) {
         sentences.push(format!("the last retried event is due in {}", text::age(wait)));
     }
     if filter.statuses.contains(&Status::Published) {
-        let count = report::events(retried.changes.matched);
+        let count = report::events(changes.matched);
         sentences.push(format!("matched {count}; purged events cannot be matched"));
     }
-    let undoes_skip =
-        retried.changes.examples.iter().any(|it| Status::parse(&it.status) == Some(Status::Skipped));
+    let undoes_skip = changes.examples.iter().any(|it| Status::parse(&it.status) == Some(Status::Skipped));
     if undoes_skip {
         let caveat = "a skipped event is due at once, even if it was scheduled, and may arrive after later events of its key";
         sentences.push(caveat.into());
     }
     let why_left = |event: &Listed| why_left(event, &filter.statuses, outbox.table());
     Ok(retried.report(why_left, &sentences, json!({ "last_due_in_seconds": last_due })))
+}
+
+/// Warns of events that will expire while they wait for their turn. The warning goes to standard error, so that it also
+/// appears with `--json`.
+fn warn_of_deadlines(count: u64, dry_run: bool) {
+    let (will, remedy) = match dry_run {
+        true => ("would", "give a higher --rate, --expires-in or --no-deadline"),
+        false => ("will", DUE_NOW),
+    };
+    let count = report::events(count);
+    print::error(format_args!(
+        "warning: at this --rate, {count} {will} be due only after the deadline, and expire unsent; {remedy}"
+    ));
 }
 
 /// Returns why an event that the user named was not retried, and which flags would retry it.
@@ -102,7 +125,7 @@ fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
             format!("it is WAITING and has not failed, so there is nothing to retry; see: {show}")
         }
         Some(Status::Failed) if !unnamed(Status::Failed) || statuses.is_empty() => {
-            format!("it is FAILED, but no longer backing off, so it needs no manual retry; see: {show}")
+            format!("it is FAILED; see: {show}")
         }
         _ => format!("it is {}, but another filter excludes it", event.status),
     }

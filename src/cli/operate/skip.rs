@@ -49,14 +49,14 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
     let verb = ("skip", "skipped");
     let (limit, head_only) = (filter::limit(asked), asked.get_flag("head"));
     let mut skipped =
-        change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, cause, dry_run, go_on| {
+        change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, scope, dry_run, go_on| {
             let reason = filter::one(asked, "reason");
-            outbox.skip_by_cause(&outbox::Skip { filter, head_only, reason, limit, dry_run }, cause, go_on)
+            outbox::skip(outbox, &outbox::Skip { filter, head_only, reason, limit, dry_run }, scope, go_on)
         })?;
     let mut head = None;
     if let (true, Some(key)) = (head_only, filter.ordering_key) {
         skipped.left.clear();
-        head = about_head(outbox, key, &skipped.changes);
+        head = about_head(outbox, key, &skipped.result.changes);
     }
     Ok(skipped.report(why_left, head.as_slice(), Value::Null))
 }

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::backlog::{self, Backlog, ServerInfo, StatusCount, Unfinished};
-use super::change::{self, Changes, Purge, Retry, Skip};
+use super::change::{ChangeScope, Changes, Purge, Retry, Skip};
 use super::list::{self, List, Listing};
 use super::query::read_fact;
 use super::show::{self, Show, Shown};
@@ -23,6 +23,11 @@ impl Outbox {
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn list(&mut self, list: &List) -> Result<Listing> {
         self.list_by_cause(list, None)
+    }
+
+    /// Works like [`Outbox::list`]. Given a cause, it lists only the events that failed for that reason.
+    pub(crate) fn list_by_cause(&mut self, list: &List, cause: Option<Reason>) -> Result<Listing> {
+        list::list(self, list, cause)
     }
 
     /// Returns the name of each column that cannot be read in the row with the id `row`, together with the reason.
@@ -64,7 +69,8 @@ impl Outbox {
     }
 }
 
-/// These methods change events in batches. If a batch fails, the earlier batches stay committed.
+/// These methods change events in batches. If a batch fails, the earlier batches stay committed. Events that are
+/// written during a call are left alone.
 impl Outbox {
     /// Makes events due again, at once or spread over time. The events become FAILED with a `fail_count` of 0, so
     /// `min_age` and `max_age` do not apply to them. `last_error` records their previous status. An event that may
@@ -77,21 +83,24 @@ impl Outbox {
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
-    pub fn retry(&mut self, retry: &Retry, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        self.retry_by_cause(retry, None, go_on)
+    pub fn retry(&mut self, retry: &Retry, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+        let scope = ChangeScope::begin(self)?;
+        Ok(super::retry(self, retry, scope, &mut go_on)?.changes)
     }
 
     /// Marks WAITING, FAILED or DEAD events as SKIPPED. A SKIPPED event is not sent unless it is retried, and does not
     /// block its ordering key. The time of the skip is stored in `available_at`.
     ///
-    /// An event that is already SKIPPED is not changed again.
+    /// The highest ids are skipped first, so that no relay sends a selected event because its key was unblocked. An
+    /// event that is already SKIPPED is not changed again.
     ///
     /// After each batch, `go_on` is called with the changes so far. If it returns false, the work stops.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
-    pub fn skip(&mut self, skip: &Skip, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        self.skip_by_cause(skip, None, go_on)
+    pub fn skip(&mut self, skip: &Skip, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+        let scope = ChangeScope::begin(self)?;
+        Ok(super::skip(self, skip, scope, &mut go_on)?.changes)
     }
 
     /// Deletes the events that were finished at least [`Purge::finished_before`] ago, the lowest ids first.
@@ -106,44 +115,11 @@ impl Outbox {
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
-    pub fn purge(&mut self, purge: &Purge, go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        self.purge_by_cause(purge, None, go_on)
-    }
-}
-
-/// These methods serve the flag `--cause`. Given a cause, they take only the events that failed for that reason.
-impl Outbox {
-    pub(crate) fn list_by_cause(&mut self, list: &List, cause: Option<Reason>) -> Result<Listing> {
-        list::list(self, list, cause)
-    }
-
-    pub(crate) fn retry_by_cause(
-        &mut self,
-        retry: &Retry,
-        cause: Option<Reason>,
-        go_on: impl FnMut(&Changes) -> bool,
-    ) -> Result<Changes> {
-        change::retry(self, retry, cause, go_on)
-    }
-
-    pub(crate) fn skip_by_cause(
-        &mut self,
-        skip: &Skip,
-        cause: Option<Reason>,
-        go_on: impl FnMut(&Changes) -> bool,
-    ) -> Result<Changes> {
-        change::skip(self, skip, cause, go_on)
-    }
-
-    pub(crate) fn purge_by_cause(
-        &mut self,
-        purge: &Purge,
-        cause: Option<Reason>,
-        go_on: impl FnMut(&Changes) -> bool,
-    ) -> Result<Changes> {
-        let (changes, why_kept) = change::purge(self, purge, cause, go_on)?;
-        why_kept.inspect(|why| log::warn!("{why}"));
-        Ok(changes)
+    pub fn purge(&mut self, purge: &Purge, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+        let scope = ChangeScope::begin(self)?;
+        let report = super::purge(self, purge, scope, &mut go_on)?;
+        report.why_kept.inspect(|why| log::warn!("{why}"));
+        Ok(report.changes)
     }
 }
 

@@ -1,21 +1,13 @@
-//! Retry, skip and purge. Each changes the matching rows in batches, and each batch is a transaction of its own.
+//! The arguments and the results of retry, skip and purge.
 
 use std::time::Duration;
 
-use super::filter::{Filter, Reference, Status};
-use super::list::{Listed, listed};
-use super::named::rows_of;
-use super::query::{Query, if_denied};
-use super::walk::{FilterCursor, Selection};
+use super::filter::{Filter, Status};
+use super::list::Listed;
+use super::published::id_range;
 use crate::error::{Error, Result};
 use crate::event::Reason;
-use crate::event::last_error::{DOUBTS, RESENT, RETRIED, SKIPPED};
 use crate::outbox::Outbox;
-use crate::outbox::bisect::Bisect;
-use crate::outbox::sql::{self, bigint, seconds, values};
-
-/// [`Changes::examples`] holds at most this many events.
-const EXAMPLES: usize = 10;
 
 /// The statuses of the events that can be retried. SKIPPED events can be retried too, but are not listed, because the
 /// array's length is part of the public API.
@@ -72,7 +64,7 @@ pub struct Skip {
     /// The text to store in `last_error`. With `None`, the column gets `skipped by hand`, followed by its previous
     /// text.
     pub reason: Option<String>,
-    /// The maximum number of events to skip, or `None` for no limit.
+    /// The maximum number of events to skip, or `None` for no limit. A limit takes the events with the lowest ids.
     pub limit: Option<u64>,
     /// If this is true, the matching events are counted but not changed.
     pub dry_run: bool,
@@ -122,201 +114,43 @@ pub struct Changes {
 
 impl Changes {
     /// Returns the number of matching events that were not changed because a relay is sending them, or another
-    /// session has just changed them. The number has no meaning after a dry run.
+    /// session has just changed them. It includes the events that a skip has left in order to keep a key blocked. The
+    /// number has no meaning after a dry run.
     pub fn being_sent(&self) -> u64 {
         self.matched.saturating_sub(self.changed).saturating_sub(self.overdue).saturating_sub(self.kept)
     }
 }
 
-/// One retry, skip or purge: the selection that finds the rows, and the statement that changes them.
-struct Edit {
-    selection: Selection,
-    statement: &'static str,
-    dry_run: bool,
-    /// The remedy for a "permission denied" error. It is set if the statement needs more privileges than a relay has.
-    grant: Option<&'static str>,
+/// The arguments that [`Retry`], [`Skip`] and [`Purge`] lack, because those structs must not gain a field.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ChangeScope {
+    /// The event's last attempt must have failed for this reason.
+    pub(crate) cause: Option<Reason>,
+    /// The database's time at the command's start, in seconds since 1970. All ages count back from it.
+    pub(crate) began: f64,
+    /// The command takes no row with a higher id than this.
+    pub(crate) last: i64,
 }
 
-pub(super) fn retry(
-    outbox: &mut Outbox,
-    retry: &Retry,
-    cause: Option<Reason>,
-    go_on: impl FnMut(&Changes) -> bool,
-) -> Result<Changes> {
-    let also_due = retry.filter.statuses.contains(&Status::Failed) || !retry.filter.events.is_empty();
-    let life = match retry.deadline {
-        Deadline::Within(life) => Some(seconds(life)),
-        Deadline::Keep | Deadline::Drop => None,
-    };
-    let usual: &[Status] = match retry.filter.events.is_empty() {
-        true => &[Status::Dead, Status::Failed],
-        false => &[Status::Dead, Status::Failed, Status::Skipped],
-    };
-    let selection = Selection {
-        what: "making events due again",
-        filter: retry.filter.within(&RETRY_STATUSES, usual),
-        cause,
-        limit: retry.limit,
-        applies: Some("{retryable}"),
-        leaves_overdue: retry.deadline == Deadline::Keep,
-        own: values![
-            also_due,
-            retried = RETRIED,
-            resent = RESENT,
-            doubts = DOUBTS.to_vec(),
-            rate = retry.rate,
-            life,
-            drops_deadline = retry.deadline == Deadline::Drop
-        ],
-        ..Selection::default()
-    };
-    let grant = Some("to retry, the role needs another privilege: grant update (expired_at) on the table");
-    Edit { selection, statement: sql::operate::RETRY, dry_run: retry.dry_run, grant }
-        .run(outbox, go_on)
-        .map(|it| it.0)
-}
-
-pub(super) fn skip(
-    outbox: &mut Outbox,
-    skip: &Skip,
-    cause: Option<Reason>,
-    go_on: impl FnMut(&Changes) -> bool,
-) -> Result<Changes> {
-    let mut filter = skip.filter.within(&SKIPPABLE, &SKIPPABLE);
-    if skip.head_only {
-        let Some(head) = blocking_head(outbox, &filter)? else { return Ok(Changes::default()) };
-        filter.events = vec![Reference::Row(head.id)];
-        // The skip requires the status that was just read. If someone retries a DEAD event in the meantime, that event
-        // no longer blocks its key and must not be skipped.
-        filter.statuses.retain(|status| status.name() == head.status);
-    }
-    let reason = skip.reason.as_ref().map(|reason| reason.replace('\0', "\u{FFFD}"));
-    let own = values![reason, skipped = SKIPPED];
-    let selection =
-        Selection { what: "skipping events", filter, cause, limit: skip.limit, own, ..Selection::default() };
-    Edit { selection, statement: sql::operate::SKIP, dry_run: skip.dry_run, grant: None }
-        .run(outbox, go_on)
-        .map(|it| it.0)
-}
-
-/// Returns the event that blocks the filter's ordering key. Returns `None` if the key is not blocked, or if the filter
-/// lists event ids and the blocking event is not among them.
-fn blocking_head(outbox: &mut Outbox, filter: &Filter) -> Result<Option<Listed>> {
-    let Some(key) = filter.ordering_key.clone() else { return Ok(None) };
-    let named = rows_of(outbox, &filter.events)?.concat();
-    let head = outbox.head(key)?.filter(|it| it.standing.blocks_key()).map(|it| it.listed);
-    Ok(head.filter(|it| filter.events.is_empty() || named.contains(&it.id)))
-}
-
-/// Deletes the selected events. Returns the changes, and the error for the first row that could not be deleted.
-pub(crate) fn purge(
-    outbox: &mut Outbox,
-    purge: &Purge,
-    cause: Option<Reason>,
-    go_on: impl FnMut(&Changes) -> bool,
-) -> Result<(Changes, Option<Error>)> {
-    let selection = Selection {
-        what: "purging events",
-        filter: purge.filter.within(&PURGEABLE, &[Status::Published, Status::Expired, Status::Skipped]),
-        cause,
-        after: purge.after,
-        limit: purge.limit,
-        applies: Some("{finished_before}"),
-        ends: Some("{recent}"),
-        own: values![age = seconds(purge.finished_before)],
-        ..Selection::default()
-    };
-    let grant = Some(
-        "to purge, the role needs these privileges: grant select, delete, update (last_error) on the table",
-    );
-    Edit { selection, statement: sql::operate::PURGE, dry_run: purge.dry_run, grant }.run(outbox, go_on)
-}
-
-impl Edit {
-    /// Changes the matching rows until the table ends, the limit is reached, or `go_on` returns false. Returns the
-    /// changes, and the error for the first row that could not be changed.
-    fn run(
-        &self,
-        outbox: &mut Outbox,
-        mut go_on: impl FnMut(&Changes) -> bool,
-    ) -> Result<(Changes, Option<Error>)> {
-        let (mut changes, mut why_kept) = (Changes::default(), None);
-        if self.selection.filter.statuses.is_empty() {
-            return Ok((changes, None));
-        }
+impl ChangeScope {
+    /// Returns the scope of a command that begins now, and so leaves the events that are written while it runs.
+    pub(crate) fn begin(outbox: &mut Outbox) -> Result<Self> {
         let began = outbox.now()?;
-        // The statement first runs on no rows. An error here, such as a missing privilege, cannot be caused by a row,
-        // and a dry run reports it too.
-        self.query(&[], true, began, 0).rows(outbox).map_err(|error| if_denied(error, self.grant))?;
-        let mut cursor = FilterCursor::open(outbox, self.selection.clone(), began)?;
-        while let Some(mut rows) = cursor.next(outbox)? {
-            changes.matched += rows.len() as u64;
-            changes.overdue += cursor.overdue.len() as u64;
-            rows.retain(|id| !cursor.overdue.contains(id));
-            let room = EXAMPLES.saturating_sub(changes.examples.len());
-            changes.examples.extend(listed(outbox, rows.get(..room).unwrap_or(&rows))?);
-            let mut parts = Bisect::new(if self.dry_run { &[] } else { &rows[..] });
-            while let Some(part) = parts.next() {
-                let Some(error) = self.change(outbox, part, began, &mut changes)? else { continue };
-                let Some(&row) = parts.split(part) else { continue };
-                why_kept.get_or_insert(error.after(&format!("row {row} was left unchanged")));
-                changes.kept += 1;
-                // A kept row does not count towards the limit. Otherwise the same rows could use up the limit of every
-                // run.
-                cursor.left += 1;
-                // The caller may stop after each kept row, because bisecting a page full of such rows takes seconds,
-                // and a relay must not wait that long.
-                if !go_on(&changes) {
-                    changes.matched -= rows.iter().filter(|it| **it > row).count() as u64;
-                    return Ok((Changes { stopped_at: Some(row), ..changes }, why_kept));
-                }
-            }
-            if (!go_on(&changes) && !cursor.is_done()) || cursor.left == 0 {
-                changes.stopped_at = cursor.after;
-                break;
-            }
-        }
-        Ok((changes, why_kept))
+        let last = id_range(outbox)?.map_or(i64::MIN, |ids| *ids.end());
+        Ok(Self { cause: None, began, last })
     }
+}
 
-    /// Changes `rows` and adds the counts to `changes`. Returns `Ok(Some(error))` if one of the rows makes the
-    /// statement fail.
-    fn change(
-        &self,
-        outbox: &mut Outbox,
-        rows: &[i64],
-        began: f64,
-        changes: &mut Changes,
-    ) -> Result<Option<Error>> {
-        let mut answer = self.query(rows, true, began, changes.changed).attempt(outbox)?;
-        if answer.is_err() && rows.len() == 1 && self.statement != sql::operate::PURGE {
-            // The damaged value may be the old `last_error`. That column is overwritten anyway, so the statement is
-            // tried again without reading it.
-            answer = self.query(rows, false, began, changes.changed).attempt(outbox)?;
-        }
-        for counts in answer.iter().flatten() {
-            let changed = counts.count("changed")?;
-            changes.changed += changed;
-            changes.kept += counts.count("free")?.saturating_sub(changed);
-        }
-        Ok(answer.err().map(|bad| bad.error))
-    }
-
-    fn query(&self, rows: &[i64], reads_last_error: bool, began: f64, changed: u64) -> Query {
-        let event_ids = self.selection.filter.events.iter().filter_map(|it| match it {
-            Reference::Event(name) => Some([name, name.strip_prefix("event:").unwrap_or(name)]),
-            Reference::Row(_) => None,
-        });
-        let parameters = values![
-            ids = rows.to_vec(),
-            statuses = self.selection.filter.status_names(),
-            event_ids = Vec::from_iter(event_ids.flatten().map(String::from))
-        ]
-        .or(&values![reads_last_error, began, changed = bigint(changed)])
-        .or(&self.selection.own);
-        let has_history = self.selection.filter.statuses.contains(&Status::Published);
-        let statement = if has_history { sql::on_history(self.statement) } else { self.statement.into() };
-        let query = Query::new(self.selection.what, statement, parameters).writing();
-        if self.statement == sql::operate::PURGE { query.deleting() } else { query }
-    }
+/// A command's [`Changes`], together with the results that this released struct lacks.
+#[derive(Debug, Default)]
+pub(crate) struct ChangeReport {
+    pub(crate) changes: Changes,
+    /// The error for the first row that could not be changed.
+    pub(crate) why_kept: Option<Error>,
+    /// The number of events that a retry has left, because an earlier retry has scheduled them.
+    pub(crate) scheduled: u64,
+    /// The number of events that a retry's rate makes due only after their deadline.
+    pub(crate) due_too_late: u64,
+    /// The number of events that a skip has left, because they hold back an event that it could not skip.
+    pub(crate) blocking: u64,
 }

@@ -134,10 +134,11 @@ impl Filter {
     }
 
     /// Returns a copy of this filter that keeps only the statuses in `taken`. If the filter names no status, the copy
-    /// gets the command's default statuses, `usual`.
-    pub(super) fn within(&self, taken: &[Status], usual: &[Status]) -> Self {
+    /// gets the command's default statuses, `usual`. Returns `None` if no status remains, so that no event can match.
+    pub(super) fn within(&self, taken: &[Status], usual: &[Status]) -> Option<Self> {
         let asked = if self.statuses.is_empty() { usual } else { &self.statuses };
-        Self { statuses: asked.iter().copied().filter(|it| taken.contains(it)).collect(), ..self.clone() }
+        let statuses = Vec::from_iter(asked.iter().copied().filter(|it| taken.contains(it)));
+        (!statuses.is_empty()).then(|| Self { statuses, ..self.clone() })
     }
 
     /// Returns the smallest index that covers all matching rows, by the name that `sql::operate::PAGE` uses for it.
@@ -165,6 +166,7 @@ impl Filter {
             types = (!patterns.is_empty()).then_some(patterns),
             key = self.ordering_key.clone(),
             statuses = self.status_names(),
+            began = now,
             older_than = self.older_than.map(seconds),
             newer_than = self.newer_than.map(seconds),
             published_since = self.published_since.map(|when| when.epoch(now)),

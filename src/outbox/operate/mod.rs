@@ -1,5 +1,5 @@
 //! The operator's commands on events: list, show, retry, skip and purge. A command that changes events goes through the
-//! table in id order, with one short transaction for each batch. It skips the rows that a relay is sending.
+//! table by id, with one short transaction for each batch. It skips the rows that a relay is sending.
 //!
 //! If the process dies, the committed batches stay committed. Running the command again changes the remaining rows.
 //!
@@ -11,13 +11,17 @@ pub(super) mod backlog;
 mod blocked;
 mod change;
 pub(crate) mod checkpoint;
+mod edit;
 pub(crate) mod filter;
 pub(crate) mod list;
 pub(crate) mod named;
 pub(crate) mod published;
+mod purge;
 pub(crate) mod query;
 pub(super) mod refusals;
+mod retry;
 mod show;
+mod skip;
 mod snapshots;
 mod standing;
 pub(crate) mod unpublished;
@@ -34,6 +38,10 @@ pub(super) use snapshots::read_holders;
 pub use snapshots::{OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS};
 pub use standing::{Moment, Standing};
 pub(crate) use {
-    change::{RETRY_STATUSES, purge},
+    change::{ChangeReport, ChangeScope, RETRY_STATUSES},
+    edit::GoOn,
     list::{listed, newest_match},
+    purge::purge,
+    retry::retry,
+    skip::skip,
 };

@@ -34,9 +34,50 @@ pub(super) struct Selection {
     /// An SQL condition that ends the search early. The search ends at a full page that has no match and whose rows all
     /// meet this condition.
     pub(super) ends: Option<&'static str>,
-    /// If this is true, the matching rows that are past their deadline are also listed in `FilterCursor::overdue`.
-    pub(super) leaves_overdue: bool,
+    /// An SQL expression that yields the name of a matching row's [`Note`], or null.
+    pub(super) note: Option<&'static str>,
     pub(super) own: Values<'static>,
+}
+
+/// A row that matches a [`Selection`].
+#[derive(Clone, Copy)]
+pub(super) struct Match {
+    pub(super) id: i64,
+    pub(super) note: Option<Note>,
+}
+
+/// The reason why a command treats a matching row differently from the others.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Note {
+    /// A retry leaves the row, because its deadline has passed.
+    Overdue,
+    /// A retry leaves the row, because an earlier retry has scheduled it.
+    Scheduled,
+    /// A skip takes the row last, because it holds back the later events of its ordering key.
+    Blocking,
+}
+
+impl Match {
+    fn new((id, note): (i64, Option<&str>)) -> Self {
+        let note = match note {
+            Some("overdue") => Some(Note::Overdue),
+            Some("scheduled") => Some(Note::Scheduled),
+            Some("blocking") => Some(Note::Blocking),
+            _ => None,
+        };
+        Self { id, note }
+    }
+
+    /// Returns true if the command only reports this row. Such a row does not count towards the limit, or the same rows
+    /// would use up the limit of every run.
+    pub(super) fn is_left(&self) -> bool {
+        matches!(self.note, Some(Note::Overdue | Note::Scheduled))
+    }
+}
+
+/// Returns the ids of the matches that have this note.
+pub(super) fn ids_with(note: Option<Note>, matches: &[Match]) -> Vec<i64> {
+    matches.iter().filter(|it| it.note == note).map(|it| it.id).collect()
 }
 
 /// The position of a search through the table.
@@ -49,8 +90,6 @@ pub(crate) struct FilterCursor {
     pub(crate) after: Option<i64>,
     /// The number of matches that may still be returned before the limit is reached.
     pub(super) left: u64,
-    /// The ids of the last page's matching rows that are past their deadline.
-    pub(super) overdue: Vec<i64>,
     is_at_end: bool,
 }
 
@@ -64,34 +103,49 @@ impl FilterCursor {
     }
 
     pub(super) fn is_done(&self) -> bool {
-        self.is_at_end || self.left == 0 || self.selection.last.is_some_and(|last| self.after >= Some(last))
+        let has_reached = |(after, last)| if self.selection.newest { after <= last } else { after >= last };
+        self.is_at_end || self.left == 0 || self.after.zip(self.selection.last).is_some_and(has_reached)
     }
 
-    /// Returns the ids of the next page's matching rows, or `None` if the search is done. If an unreadable value makes
-    /// the query fail, the page shrinks until it holds only that row, which then counts as not matching.
+    /// Returns the ids of the next page's matching rows, or `None` if the search is done.
     pub(crate) fn next(&mut self, outbox: &mut Outbox) -> Result<Option<Vec<i64>>> {
+        Ok(self.next_matches(outbox)?.map(|matches| matches.iter().map(|it| it.id).collect()))
+    }
+
+    /// Returns the next page's matching rows, or `None` if the search is done. If an unreadable value makes the query
+    /// fail, the page shrinks until it holds only that row, which then counts as not matching.
+    pub(super) fn next_matches(&mut self, outbox: &mut Outbox) -> Result<Option<Vec<Match>>> {
         if self.is_done() {
             return Ok(None);
         }
         let page = loop {
-            match self.query(self.batch()).attempt(outbox)?.ok().and_then(|mut rows| rows.pop()) {
+            match self.query(BATCH_ROWS).attempt(outbox)?.ok().and_then(|mut rows| rows.pop()) {
                 Some(page) => break page,
                 None if self.page_rows > 1 => self.page_rows = self.page_rows.div_ceil(8),
                 None => break self.query(0).row(outbox)?,
             }
         };
-        let rows: Vec<i64> = page.get("matched")?;
-        self.overdue = page.get("overdue")?;
-        self.advance(&rows, page.get("last")?, page.count("length")?, page.get("ends")?);
-        Ok(Some(rows))
+        let (ids, notes): (Vec<i64>, Vec<Option<&str>>) = (page.get("matched")?, page.get("notes")?);
+        let matches = self.up_to_limit(ids.into_iter().zip(notes).map(Match::new));
+        self.advance(&matches, page.get("last")?, page.count("length")?, page.get("ends")?);
+        Ok(Some(matches))
     }
 
-    fn batch(&self) -> u64 {
-        self.left.min(BATCH_ROWS)
+    /// Takes matches until the limit is used up.
+    fn up_to_limit(&mut self, matches: impl Iterator<Item = Match>) -> Vec<Match> {
+        let mut taken = Vec::new();
+        for found in matches {
+            if self.left == 0 {
+                break;
+            }
+            self.left -= u64::from(!found.is_left());
+            taken.push(found);
+        }
+        taken
     }
 
     fn query(&self, batch: u64) -> Query {
-        let Selection { what, filter, newest, applies, ends, leaves_overdue, own, .. } = &self.selection;
+        let Selection { what, filter, newest, applies, ends, note, own, .. } = &self.selection;
         let (beyond, up_to, direction, last) =
             if *newest { ("<", ">=", "desc", "min") } else { (">", "<=", "asc", "max") };
         let words = [
@@ -100,6 +154,7 @@ impl FilterCursor {
             ("direction", direction),
             ("last", last),
             ("applies", applies.unwrap_or("true")),
+            ("note", note.unwrap_or("null")),
             ("ends", ends.unwrap_or("false")),
         ];
         let parameters = values![
@@ -109,19 +164,17 @@ impl FilterCursor {
             matches_max = bigint(batch),
             // A page of one row always uses the primary key. Reading by the index of keys compares ordering keys, which
             // fails on a damaged key, and such a page must not fail.
-            index = if self.page_rows > 1 { filter.index() } else { "primary" },
-            leaves_overdue = *leaves_overdue
+            index = if self.page_rows > 1 { filter.index() } else { "primary" }
         ];
         Query::new(what, filled(sql::operate::PAGE, &words), parameters.or(&self.filter).or(own))
     }
 
-    fn advance(&mut self, rows: &[i64], page_last: Option<i64>, page_length: u64, ends: bool) {
+    fn advance(&mut self, rows: &[Match], page_last: Option<i64>, page_length: u64, ends: bool) {
         let matched = rows.len() as u64;
-        let is_full = matched >= self.batch();
+        let is_full = matched >= BATCH_ROWS || self.left == 0;
         let is_last = page_length < self.page_rows || (ends && matched == 0 && self.page_rows == PAGE_ROWS);
-        self.left = self.left.saturating_sub(matched);
         self.is_at_end = is_last && !is_full;
-        self.after = if is_full { rows.last().copied() } else { page_last }.or(self.after);
+        self.after = if is_full { rows.last().map(|it| it.id) } else { page_last }.or(self.after);
         // After a full batch, the next page is only as long as a batch. If every row matches, the rest of a longer page
         // would be read twice.
         self.page_rows = if is_full { BATCH_ROWS } else { PAGE_ROWS.min(self.page_rows * 8) };
@@ -142,12 +195,14 @@ mod tests {
             (9000, Some(7000), 4999, 3, (true, 7000, 8997)),
             (9000, Some(7000), 4999, 1000, (false, 1000, 8000)),
             (5, Some(7000), 5000, 5, (true, 5, 0)),
+            (5, Some(7000), 5000, 9, (true, 5, 0)),
             (5, Some(7000), 5000, 4, (false, 7000, 1)),
         ];
         for (limit, page_last, page_length, matches, expected) in cases {
             let mut cursor =
                 FilterCursor { after: Some(0), left: limit, page_rows: PAGE_ROWS, ..FilterCursor::default() };
-            cursor.advance(&Vec::from_iter(1..=matches), page_last, page_length, false);
+            let matches = cursor.up_to_limit((1..=matches).map(|id| Match { id, note: None }));
+            cursor.advance(&matches, page_last, page_length, false);
             assert_eq!((cursor.is_done(), cursor.after.unwrap(), cursor.left), expected);
         }
     }

@@ -7,7 +7,7 @@ use log::Level;
 
 use crate::clock::Throttle;
 use crate::error::Error;
-use crate::outbox::{self, Changes, Filter, Outbox, Purge};
+use crate::outbox::{self, ChangeReport, ChangeScope, Changes, Filter, Outbox, Purge};
 
 use crate::relay::Stop;
 use crate::relay::report::line::LogLine;
@@ -72,7 +72,7 @@ impl Retention {
             dry_run: false,
         };
         let purge_stop = stop.clone();
-        let goes_on = move |so_far: &Changes| {
+        let mut goes_on = move |so_far: &Changes| {
             log::debug!("retention: purged {} events so far", so_far.changed);
             // Also stop when the relay is asked to poll at once (a nudge). Publishing new events matters more than the
             // purge.
@@ -82,16 +82,19 @@ impl Retention {
             alive();
             stop.requested()
         };
-        let work = move |outbox: &mut Outbox| outbox::purge(outbox, &purge, None, goes_on);
+        let work = move |outbox: &mut Outbox| {
+            let scope = ChangeScope { cause: None, began: outbox.now()?, last: i64::MAX };
+            outbox::purge(outbox, &purge, scope, &mut goes_on)
+        };
         let Some(result) = outbox.interruptible(work, gives_up) else { return };
-        if let (Ok((_, Some(why))), false) = (&result, self.has_warned_of_kept) {
+        if let (Ok(ChangeReport { why_kept: Some(why), .. }), false) = (&result, self.has_warned_of_kept) {
             LogLine::new(Level::Warn, "retention: some events cannot be deleted")
                 .with("error", why.to_string())
                 .log();
             self.has_warned_of_kept = true;
         }
         self.took += now.elapsed();
-        self.record(result.map(|it| it.0), retention, now);
+        self.record(result.map(|it| it.changes), retention, now);
     }
 
     fn record(&mut self, result: Result<Changes, Error>, retention: Duration, now: Instant) {

@@ -183,7 +183,7 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
         ),
         (&["retry", "--status", "dead", "--id"], &skipped, "it is SKIPPED, but another filter excludes it"),
         (&["retry", "--id"], &waiting, "it is WAITING and has not failed"),
-        (&["retry", "--id"], &retried, "it is FAILED, but no longer backing off"),
+        (&["retry", "--id"], &retried, "it is FAILED; see: outboxd show"),
         (&["retry", "--type", "other", "--id"], &dead, "it is DEAD, but another filter excludes it"),
         (&["skip", "--id"], &published, "it is finished: PUBLISHED"),
         (&["purge", "--older-than", "1s", "--id"], &waiting, "it is not finished"),

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use outboxd::outbox::{Changes, Deadline, Filter, Purge, Retry, Skip, Status};
+use outboxd::route::Pattern;
 use outboxd::{Outbox, Settings};
 
 use super::{DEAD, EXPIRED, FAILED, PUBLISHED, SKIPPED, WAITING, contents, write};
@@ -50,8 +51,8 @@ fn a_filter_cannot_make_a_command_take_a_status_that_it_must_leave_alone() {
     }
 }
 
-/// The first row seems to be damaged. The callback for that row runs after the command has found the second row, and
-/// before it changes that row.
+/// The row that the command takes first seems to be damaged. The callback for that row runs after the command has found
+/// the other row, and before it changes that row.
 #[test]
 fn a_command_leaves_an_event_that_has_changed_since_the_command_found_it() {
     for (command, kind, change) in [
@@ -64,15 +65,16 @@ fn a_command_leaves_an_event_that_has_changed_since_the_command_found_it() {
         let mut world = World::new();
         write(&mut world, kind);
         write(&mut world, kind);
-        world.sql(
+        let (damaged, other) = if matches!(command, Command::Skip) { (2, 1) } else { (1, 2) };
+        world.sql(&format!(
             "create function refuse() returns trigger language plpgsql as $$ begin raise data_corrupted; end $$;
-             create trigger refuse before update or delete on event_outbox for each row when (old.id = 1)
+             create trigger refuse before update or delete on event_outbox for each row when (old.id = {damaged})
                  execute function refuse()",
-        );
+        ));
         let mut expected = None;
         let changes = run(&world.database.url.clone(), command, &[], |_| {
             expected.get_or_insert_with(|| {
-                world.sql(&format!("update event_outbox set {change} where id = 2"));
+                world.sql(&format!("update event_outbox set {change} where id = {other}"));
                 contents(&mut world)
             });
             true
@@ -80,4 +82,74 @@ fn a_command_leaves_an_event_that_has_changed_since_the_command_found_it() {
         assert_eq!((changes.matched, changes.changed, changes.kept), (2, 0, 1), "{command:?} after {change}");
         assert_eq!(Some(contents(&mut world)), expected, "{command:?} after {change}");
     }
+}
+
+#[test]
+fn a_command_leaves_the_events_that_are_written_while_it_runs() {
+    for (command, kind, status) in
+        [(Command::Retry, DEAD, "DEAD"), (Command::Skip, DEAD, "DEAD"), (Command::Purge, SKIPPED, "SKIPPED")]
+    {
+        let mut world = World::new();
+        world.insert_many("t", 1_500);
+        world.sql(&format!("update event_outbox set status = '{status}'"));
+        let mut later = None;
+        let changes = run(&world.database.url.clone(), command, &[], |_| {
+            later.get_or_insert_with(|| write(&mut world, kind));
+            true
+        });
+        assert_eq!(
+            (changes.changed, world.row(later.unwrap()).status.as_str()),
+            (1_500, status),
+            "{command:?}"
+        );
+    }
+}
+
+#[test]
+fn a_purge_keeps_the_cutoff_of_its_start() {
+    let mut world = World::new();
+    world.insert_many("t", 1_001);
+    world.sql("update event_outbox set status = 'PUBLISHED'");
+    let changes = run(&world.database.url.clone(), Command::Purge, &[], |_| {
+        world.sql("update event_outbox set published_at = now() - interval '600 seconds'");
+        true
+    });
+    assert_eq!(changes.changed, 1_000);
+}
+
+#[test]
+fn an_interrupted_skip_has_unblocked_none_of_its_events() {
+    for limit in [None, Some(2_400)] {
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, 2_500);
+        world.sql(
+            "update event_outbox set ordering_key = id % 50; update event_outbox set status = 'DEAD' where id <= 50",
+        );
+        let mut outbox =
+            Outbox::with(&Settings::builder(&world.database.url, "amqp://localhost").build().unwrap());
+        let skip = Skip { filter: Filter::default(), head_only: false, reason: None, limit, dry_run: false };
+        let changes = outbox.skip(&skip, |_| false).unwrap();
+        assert_eq!((changes.changed, changes.stopped_at), (1_000, Some(limit.unwrap_or(2_500) as i64 - 999)));
+        world.outboxd(&["once"]);
+        assert_eq!((world.published(), world.count("DEAD")), (0, 50));
+    }
+}
+
+/// The callback stands for the time that the search takes, before the first match and between two batches.
+#[test]
+fn a_rate_does_not_count_the_time_of_the_search() {
+    let mut world = World::new();
+    world.insert_many("other", 5_000);
+    world.insert_many("wanted", 1_500);
+    world.sql("update event_outbox set status = 'DEAD'");
+    let mut outbox =
+        Outbox::with(&Settings::builder(&world.database.url, "amqp://localhost").build().unwrap());
+    let filter = Filter { event_types: vec![Pattern::parse("wanted").unwrap()], ..Filter::default() };
+    let retry = Retry { filter, deadline: Deadline::Keep, rate: Some(1e6), limit: None, dry_run: false };
+    let mark_as_unchanged = "update event_outbox set created_at = now() where status = 'DEAD' and id > 5000";
+    let changes = outbox.retry(&retry, |_| world.client.batch_execute(mark_as_unchanged).is_ok()).unwrap();
+    let backdated =
+        world.client.execute("select from event_outbox where available_at < created_at", &[]).unwrap();
+    assert_eq!((changes.changed, backdated), (1_500, 0));
 }

@@ -226,3 +226,51 @@ fn commands_print_the_end_of_a_back_off_and_suggest_the_retry_command() {
         assert!(said.contains("due at 2100-01-03T") && !said.contains("outboxd retry"), "{said}");
     }
 }
+
+#[test]
+fn events_past_their_deadline_do_not_use_up_the_limit() {
+    let mut world = World::new();
+    world.insert_many("t", 1_200);
+    world.sql("update event_outbox set status = 'DEAD', expired_at = case when id <= 1100 then now() end");
+    for stopped_at in [1_150, 1_200] {
+        let report = json(&world, &["retry", "--all", "--limit", "50"]);
+        assert_eq!(
+            [&report["changed"], &report["past_deadline"], &report["stopped_at"]],
+            [50, 1_100, stopped_at]
+        );
+    }
+}
+
+#[test]
+fn retry_warns_only_of_a_rate_that_makes_events_miss_their_deadline() {
+    let mut world = World::new();
+    world.insert_many("t", 1_200);
+    world.sql("update event_outbox set status = 'DEAD', expired_at = now() + interval '1099500 seconds'");
+    let slow = ["retry", "--all", "--rate", "0.001"];
+    says(&world, &["retry", "--all", "--rate", "1", "--dry-run"]);
+    says(&world, &[&slow[..], &["--no-deadline", "--dry-run"]].concat());
+    says(&world, &[&slow[..], &["--expires-in", "1h", "--dry-run"]].concat());
+    for (flag, expected) in [("--dry-run", "100 events would be due"), ("--json", "100 events will be due")] {
+        let output = world.outboxd(&[&slow[..], &[flag]].concat());
+        assert!(output.stderr.contains(&format!(" {expected} only after the deadline")), "{output:?}");
+    }
+    assert!(holds(&mut world, 1_100, "available_at < expired_at"));
+    assert!(holds(&mut world, 1_101, "available_at > expired_at"));
+}
+
+#[test]
+fn only_a_retry_by_id_and_without_a_rate_overrides_an_earlier_rate() {
+    let mut world = World::new();
+    let [_, last] = [DEAD; 2].map(|kind| write(&mut world, kind));
+    says(&world, &["retry", "--all", "--rate", "0.001"]);
+    let before = contents(&mut world);
+    for line in ["retry --all", "retry --status failed --rate 200", "retry 1 2 --rate 0.001"] {
+        let text = says(&world, &Vec::from_iter(line.split(' ')));
+        assert!(text.contains("left 1 event: already scheduled") && text.contains("by its id"), "{text}");
+        assert!(!text.contains("is due in"), "{text}");
+    }
+    assert_eq!(contents(&mut world), before);
+    assert_eq!(says(&world, &["retry", "2"]), "retried 1 event\n");
+    assert!(holds(&mut world, last, FRESH));
+    assert_eq!(json(&world, &["retry", "2"])["changed"], 0);
+}

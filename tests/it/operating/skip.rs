@@ -159,3 +159,42 @@ fn skip_head_leaves_a_dead_event_that_is_retried_while_the_command_runs() {
     let output = skip.wait(DEADLINE);
     assert_eq!(world.row(head).status, "FAILED", "{output:?}");
 }
+
+#[test]
+fn skip_keeps_a_key_blocked_while_a_selected_event_of_that_key_is_locked() {
+    for rows_between in [0, 1_500] {
+        let mut world = World::new();
+        let heads = [DEAD, FAILED, SCHEDULED].map(|kind| write_keyed(&mut world, "k", kind));
+        write_keyed(&mut world, "k", WAITING);
+        write_keyed(&mut world, "other", DEAD);
+        world.insert_many("t", rows_between);
+        let locked = write_keyed(&mut world, "k", WAITING);
+        write_keyed(&mut world, "k", SCHEDULED);
+        write_keyed(&mut world, "other", WAITING);
+        let mut relay = sending(&world, locked);
+        let text = says(&world, &["skip", "--all"]);
+        assert!(
+            text.contains("left 1 event: being sent") && text.contains("left 3 events: still needed"),
+            "{text}"
+        );
+        assert_eq!(heads.map(|id| world.row(id).status), ["DEAD", "FAILED", "WAITING"]);
+        relay.batch_execute("rollback").unwrap();
+        assert_eq!(says(&world, &["skip", "--all"]), "skipped 4 events\n");
+    }
+}
+
+#[test]
+fn a_row_that_a_trigger_keeps_does_not_use_up_the_limit() {
+    for command in ["skip", "retry", "purge"] {
+        let mut world = World::new();
+        world.insert_many("t", 4);
+        world.sql(
+            "update event_outbox set status = 'DEAD';
+             create function keeps() returns trigger language plpgsql as 'begin return null; end';
+             create trigger keeps before update or delete on event_outbox for each row when (old.id = 1)
+                 execute function keeps()",
+        );
+        let report = json(&world, &[command, "--status", "dead", "--older-than", "0s", "--limit", "2"]);
+        assert_eq!([&report["changed"], &report["kept"], &report["stopped_at"]], [2, 1, 3], "{report}");
+    }
+}

@@ -1,0 +1,149 @@
+//! Applies the statement of a retry, skip or purge to batches of rows, and counts the results. Each batch is a
+//! transaction of its own.
+
+use super::change::{ChangeReport, Changes};
+use super::filter::{Reference, Status};
+use super::list::listed;
+use super::query::{Query, if_denied};
+use super::walk::{FilterCursor, Match, Selection};
+use crate::error::{Error, Result};
+use crate::outbox::Outbox;
+use crate::outbox::bisect::Bisect;
+use crate::outbox::sql::{self, Values, values};
+
+/// [`Changes::examples`] holds at most this many events.
+const EXAMPLES: usize = 10;
+
+/// A callback that receives the changes so far after each batch, and returns whether the command should continue.
+pub(crate) type GoOn<'a> = &'a mut dyn FnMut(&Changes) -> bool;
+
+/// The change that a command makes to a row.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Action {
+    Retry,
+    Skip,
+    Purge,
+}
+
+/// One retry, skip or purge that is under way.
+pub(super) struct Edit<'a> {
+    pub(super) outbox: &'a mut Outbox,
+    pub(super) action: Action,
+    pub(super) selection: Selection,
+    pub(super) dry_run: bool,
+    pub(super) go_on: GoOn<'a>,
+    pub(super) report: ChangeReport,
+}
+
+impl Edit<'_> {
+    /// Runs the statement on no rows. An error here, such as a missing privilege, cannot be caused by a row, and a dry
+    /// run reports it too. `grant` is the remedy if the statement needs more privileges than a relay has.
+    pub(super) fn check(&mut self, further: &Values<'static>, grant: Option<&str>) -> Result<()> {
+        self.query(&[], true, further).rows(self.outbox).map(drop).map_err(|error| if_denied(error, grant))
+    }
+
+    /// Passes each page's matches to `change`, until the search ends, its limit is reached, or `go_on` returns false.
+    pub(super) fn walk(
+        &mut self,
+        mut cursor: FilterCursor,
+        mut change: impl FnMut(&mut Self, &[Match]) -> Result<()>,
+    ) -> Result<()> {
+        while let Some(matches) = cursor.next_matches(self.outbox)? {
+            self.add_examples(&matches)?;
+            let kept = self.report.changes.kept;
+            change(self, &matches)?;
+            if self.is_stopped() {
+                break;
+            }
+            // A kept row does not count towards the limit. Otherwise the same rows could use up the limit of every run.
+            cursor.left = cursor.left.saturating_add(self.report.changes.kept - kept);
+            if (!(self.go_on)(&self.report.changes) && !cursor.is_done()) || cursor.left == 0 {
+                self.report.changes.stopped_at = cursor.after;
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn is_stopped(&self) -> bool {
+        self.report.changes.stopped_at.is_some()
+    }
+
+    /// Keeps the affected events with the lowest ids as examples, in whichever order the pages come.
+    fn add_examples(&mut self, matches: &[Match]) -> Result<()> {
+        let examples = &mut self.report.changes.examples;
+        let mut ids = Vec::from_iter(matches.iter().filter(|it| !it.is_left()).map(|it| it.id));
+        ids.retain(|id| examples.get(EXAMPLES - 1).is_none_or(|last| *id < last.id));
+        ids.sort_unstable();
+        ids.truncate(EXAMPLES);
+        examples.extend(listed(self.outbox, &ids)?);
+        examples.sort_by_key(|event| event.id);
+        examples.truncate(EXAMPLES);
+        Ok(())
+    }
+
+    /// Changes `rows`, unless this is a dry run. `further` returns the statement's parameters that depend on the
+    /// changes so far.
+    pub(super) fn change(
+        &mut self,
+        rows: &[i64],
+        further: impl Fn(&Changes) -> Values<'static>,
+    ) -> Result<()> {
+        self.report.changes.matched += rows.len() as u64;
+        let mut parts = Bisect::new(if self.dry_run { &[] } else { rows });
+        while let Some(part) = parts.next() {
+            let Some(error) = self.attempt(part, &further(&self.report.changes))? else { continue };
+            let Some(&row) = parts.split(part) else { continue };
+            self.report.why_kept.get_or_insert(error.after(&format!("row {row} was left unchanged")));
+            let changes = &mut self.report.changes;
+            changes.kept += 1;
+            // The caller may stop after each kept row, because bisecting a page full of such rows takes seconds, and a
+            // relay must not wait that long.
+            if !(self.go_on)(changes) {
+                changes.matched -= rows.iter().rev().take_while(|it| **it != row).count() as u64;
+                changes.stopped_at = Some(row);
+                break;
+            }
+        }
+        Ok(())
+    }
+
+    /// Runs the statement and counts its changes. Returns `Ok(Some(error))` if one of the rows makes it fail.
+    fn attempt(&mut self, rows: &[i64], further: &Values<'static>) -> Result<Option<Error>> {
+        let mut answer = self.query(rows, true, further).attempt(self.outbox)?;
+        if answer.is_err() && rows.len() == 1 && self.action != Action::Purge {
+            // The damaged value may be the old `last_error`. That column is overwritten anyway, so the statement is
+            // tried again without reading it.
+            answer = self.query(rows, false, further).attempt(self.outbox)?;
+        }
+        for counts in answer.iter().flatten() {
+            let changed = counts.count("changed")?;
+            self.report.changes.changed += changed;
+            self.report.changes.kept += counts.count("free")?.saturating_sub(changed);
+        }
+        Ok(answer.err().map(|bad| bad.error))
+    }
+
+    fn query(&self, rows: &[i64], reads_last_error: bool, further: &Values<'static>) -> Query {
+        let Selection { what, filter, own, .. } = &self.selection;
+        let event_ids = filter.events.iter().filter_map(|it| match it {
+            Reference::Event(name) => Some([name, name.strip_prefix("event:").unwrap_or(name)]),
+            Reference::Row(_) => None,
+        });
+        let parameters = values![
+            ids = rows.to_vec(),
+            statuses = filter.status_names(),
+            event_ids = Vec::from_iter(event_ids.flatten().map(String::from))
+        ];
+        let parameters = parameters.or(&values![reads_last_error]).or(further).or(own);
+        let statement = match self.action {
+            Action::Retry => sql::operate::RETRY,
+            Action::Skip => sql::operate::SKIP,
+            Action::Purge => sql::operate::PURGE,
+        };
+        let has_history = filter.statuses.contains(&Status::Published);
+        let statement = if has_history { sql::on_history(statement) } else { statement.into() };
+        let query = Query::new(what, statement, parameters).writing();
+        if self.action == Action::Purge { query.deleting() } else { query }
+    }
+}

@@ -1,0 +1,40 @@
+//! Deletes old events, the lowest ids first.
+
+use super::change::{ChangeReport, ChangeScope, PURGEABLE, Purge};
+use super::edit::{Action, Edit, GoOn};
+use super::filter::Status;
+use super::walk::{FilterCursor, Selection, ids_with};
+use crate::error::Result;
+use crate::outbox::Outbox;
+use crate::outbox::sql::{seconds, values};
+
+const GRANT: &str =
+    "to purge, the role needs these privileges: grant select, delete, update (last_error) on the table";
+
+pub(crate) fn purge(
+    outbox: &mut Outbox,
+    purge: &Purge,
+    scope: ChangeScope,
+    go_on: GoOn<'_>,
+) -> Result<ChangeReport> {
+    let report = ChangeReport::default();
+    let usual = [Status::Published, Status::Expired, Status::Skipped];
+    let Some(filter) = purge.filter.within(&PURGEABLE, &usual) else { return Ok(report) };
+    let selection = Selection {
+        what: "purging events",
+        filter,
+        cause: scope.cause,
+        after: purge.after,
+        last: Some(scope.last),
+        limit: purge.limit,
+        applies: Some("{finished_before}"),
+        ends: Some("{recent}"),
+        own: values![age = seconds(purge.finished_before), began = scope.began],
+        ..Selection::default()
+    };
+    let cursor = FilterCursor::open(outbox, selection.clone(), scope.began)?;
+    let mut edit = Edit { outbox, action: Action::Purge, selection, dry_run: purge.dry_run, go_on, report };
+    edit.check(&values![], Some(GRANT))?;
+    edit.walk(cursor, |edit, matches| edit.change(&ids_with(None, matches), |_| values![]))?;
+    Ok(edit.report)
+}

@@ -1,0 +1,99 @@
+//! Makes events due again, the lowest ids first.
+
+use super::change::{ChangeReport, ChangeScope, Deadline, RETRY_STATUSES, Retry};
+use super::edit::{Action, Edit, GoOn};
+use super::filter::Status;
+use super::query::Query;
+use super::walk::{FilterCursor, Note, Selection, ids_with};
+use crate::error::Result;
+use crate::event::last_error::{DOUBTS, RESENT, RETRIED};
+use crate::outbox::Outbox;
+use crate::outbox::sql::{self, seconds, values};
+
+const WHAT: &str = "making events due again";
+const GRANT: &str = "to retry, the role needs another privilege: grant update (expired_at) on the table";
+
+pub(crate) fn retry(
+    outbox: &mut Outbox,
+    retry: &Retry,
+    scope: ChangeScope,
+    go_on: GoOn<'_>,
+) -> Result<ChangeReport> {
+    let report = ChangeReport::default();
+    let Some(selection) = selection(retry, scope) else { return Ok(report) };
+    let cursor = FilterCursor::open(outbox, selection.clone(), scope.began)?;
+    let mut edit = Edit { outbox, action: Action::Retry, selection, dry_run: retry.dry_run, go_on, report };
+    let at_once = values![first_due = None::<f64>];
+    edit.check(&at_once, Some(GRANT))?;
+    let mut next_due = scope.began;
+    edit.walk(cursor, |edit, matches| {
+        let overdue = ids_with(Some(Note::Overdue), matches).len() as u64;
+        edit.report.changes.matched += overdue;
+        edit.report.changes.overdue += overdue;
+        edit.report.scheduled += ids_with(Some(Note::Scheduled), matches).len() as u64;
+        let rows = ids_with(None, matches);
+        match retry.rate {
+            Some(rate) if !rows.is_empty() => spread(edit, &rows, rate, retry.deadline, &mut next_due),
+            _ => edit.change(&rows, |_| at_once.clone()),
+        }
+    })?;
+    Ok(edit.report)
+}
+
+/// Retries `rows` so that `rate` of them become due each second. `next_due` is the earliest due time that the rate
+/// allows, in seconds since 1970, and is advanced for the next batch.
+fn spread(
+    edit: &mut Edit<'_>,
+    rows: &[i64],
+    rate: f64,
+    deadline: Deadline,
+    next_due: &mut f64,
+) -> Result<()> {
+    // The search for these rows may have taken long. Due times in the past would release the rows in one burst.
+    let first_due = next_due.max(edit.outbox.now()?);
+    if deadline == Deadline::Keep {
+        let query =
+            Query::new(WHAT, sql::operate::DUE_TOO_LATE, values![ids = rows.to_vec(), first_due, rate]);
+        edit.report.due_too_late += query.row(edit.outbox)?.count("events")?;
+    }
+    let due_after = |events: u64| first_due + events as f64 / rate;
+    let before = edit.report.changes.changed;
+    edit.change(rows, |so_far| values![first_due = due_after(so_far.changed - before)])?;
+    *next_due =
+        due_after(if edit.dry_run { rows.len() as u64 } else { edit.report.changes.changed - before });
+    Ok(())
+}
+
+/// Returns `None` if the filter names no status that can be retried.
+fn selection(retry: &Retry, scope: ChangeScope) -> Option<Selection> {
+    let is_by_id = !retry.filter.events.is_empty();
+    let usual: &[Status] = match is_by_id {
+        true => &[Status::Dead, Status::Failed, Status::Skipped],
+        false => &[Status::Dead, Status::Failed],
+    };
+    let life = match retry.deadline {
+        Deadline::Within(life) => Some(seconds(life)),
+        Deadline::Keep | Deadline::Drop => None,
+    };
+    Some(Selection {
+        what: WHAT,
+        filter: retry.filter.within(&RETRY_STATUSES, usual)?,
+        cause: scope.cause,
+        last: Some(scope.last),
+        limit: retry.limit,
+        applies: Some("{retryable_or_scheduled}"),
+        note: Some("{retry_note}"),
+        own: values![
+            also_due = is_by_id || retry.filter.statuses.contains(&Status::Failed),
+            also_scheduled = is_by_id && retry.rate.is_none(),
+            retried = RETRIED,
+            resent = RESENT,
+            doubts = DOUBTS.to_vec(),
+            rate = retry.rate,
+            life,
+            keeps_deadline = retry.deadline == Deadline::Keep,
+            drops_deadline = retry.deadline == Deadline::Drop
+        ],
+        ..Selection::default()
+    })
+}
