@@ -39,6 +39,7 @@ pub(super) fn purge(
         "purge: say how old the events must be, with --older-than TIME or the setting retention",
     );
     let finished_before = filter.older_than.take().or(retention).ok_or(ageless)?;
+    filter::refuse_blank_error(&filter)?;
     filter::refuse(&filter, &PURGEABLE, "unfinished events are never purged")?;
     let verb = ("purge", "purged");
     let limit = filter::limit(asked);

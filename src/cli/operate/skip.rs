@@ -45,6 +45,7 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
         is_unfiltered,
         "skip: say which events to skip, or use --all for every WAITING, FAILED and DEAD event",
     )?;
+    filter::refuse_blank_error(&filter)?;
     filter::refuse(&filter, &SKIPPABLE, "events of this status are finished and cannot be skipped")?;
     let verb = ("skip", "skipped");
     let (limit, head_only) = (filter::limit(asked), asked.get_flag("head"));
