@@ -48,6 +48,10 @@ pub(super) fn perform<'a>(
     mut filter: Filter,
     change: impl Fn(&mut Outbox, Filter, ChangeScope, bool, GoOn<'_>) -> Result<ChangeReport>,
 ) -> Result<Performed<'a>> {
+    outbox.report_hidden_rows(match command {
+        "purge" => &["select", "update", "delete"],
+        _ => &["select", "update"],
+    })?;
     let scope = ChangeScope { cause: filter::cause(asked), ..ChangeScope::begin(outbox)? };
     let names = filter::resolve(outbox, &mut filter)?;
     let rows =

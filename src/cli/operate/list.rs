@@ -27,6 +27,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn list(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Error> {
+    outbox.report_hidden_rows(&["select"])?;
     let mut filter = filter::read(asked);
     filter::resolve(outbox, &mut filter)?.missing.iter().for_each(print::error);
     let (limit, after) = (filter::limit(asked).unwrap_or(LIMIT), filter::one(asked, "after"));

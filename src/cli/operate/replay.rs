@@ -93,6 +93,7 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
     let warnings = Vec::from_iter(config.routing.routes.is_empty().then_some(NO_ROUTES));
     warnings.iter().for_each(|warning| print::error(format_args!("warning: {warning}")));
     let mut outbox = Outbox::with(config);
+    outbox.report_hidden_rows(&["select"])?;
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let (names, path) = (std::mem::take(&mut replay.filter.events), filter::one::<PathBuf>(asked, "ids"));
     let found = ids::find(outbox, &names, path.as_deref())?;

@@ -44,6 +44,7 @@ pub(super) fn command() -> Command {
 }
 
 pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches) -> Result<Exit, Error> {
+    outbox.report_hidden_rows(&["select"])?;
     let name: String = filter::one(asked, "show_id").unwrap_or_default();
     let payload = asked.get_flag("payload");
     let rows = outbox.named(std::slice::from_ref(&name))?.concat();

@@ -16,6 +16,7 @@ mod purge;
 mod republish;
 mod retention;
 mod retry;
+mod row_security;
 mod show;
 mod skip;
 mod snapshots;
