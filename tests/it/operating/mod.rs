@@ -13,6 +13,7 @@ mod names;
 pub mod odd;
 mod printed;
 mod purge;
+mod random;
 mod republish;
 mod retention;
 mod retry;
