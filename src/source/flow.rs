@@ -29,8 +29,13 @@ impl Unsettled {
     /// Subtracts settled events from the estimate, whether or not they came from a source.
     pub(crate) fn subtract(&self, events: u64) {
         let events = usize::try_from(events).unwrap_or(usize::MAX);
-        // The closure always returns `Some`, so the update cannot fail.
-        let _ = self.0.fetch_update(Relaxed, Relaxed, |count| Some(count.saturating_sub(events)));
+        // The standard method for this loop, `try_update`, needs a newer Rust than 1.85.
+        let mut count = self.get();
+        while let Err(changed) =
+            self.0.compare_exchange(count, count.saturating_sub(events), Relaxed, Relaxed)
+        {
+            count = changed;
+        }
     }
 
     /// Resets the estimate when no event is due. Any remaining events are scheduled, blocked, or taken by another
