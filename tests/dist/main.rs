@@ -41,7 +41,7 @@ static SERVERS: LazyLock<(Servers, u16)> = LazyLock::new(|| {
 });
 
 fn dist() -> PathBuf {
-    Path::new(env!("CARGO_TARGET_TMPDIR")).with_file_name("dist")
+    Path::new(env!("CARGO_BIN_EXE_outboxd")).parent().unwrap().with_file_name("dist")
 }
 
 /// Runs a program, and returns its standard output.
