@@ -29,7 +29,9 @@ fn once_claims_no_more_than_max_events() {
     assert_eq!(output.stdout, "claimed 17: published 17; stopped by --max-events 17, more events are due\n");
     assert_eq!((world.published(), world.count("WAITING")), (17, 13));
     assert_eq!(world.broker.queue_len(&queue), 17);
-    let touched = "select count(*) from event_outbox where id > 17 and last_retried_at is not null";
+    // Any 13 rows may be left, because a drain that has lasted a second also claims the newest.
+    let touched =
+        "select count(*) from event_outbox where status = 'WAITING' and last_retried_at is not null";
     assert_eq!(world.client.query_one(touched, &[]).unwrap().get::<_, i64>(0), 0);
     // This run reaches its limit with the last due event.
     let output = world.once(&["--max-events", "13"], 0);
