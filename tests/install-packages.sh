@@ -33,6 +33,8 @@ disable_new_services() {
 }
 
 export DEBIAN_FRONTEND=noninteractive
+# Ubuntu's needrestart would otherwise restart the user's services after the installation.
+export NEEDRESTART_SUSPEND=1
 apt-get update
 
 # The tests start servers of their own, so the packages must not start or enable system services, nor create a
@@ -66,4 +68,5 @@ fi
 mkdir -p "${cluster%/*}"
 echo "create_main_cluster = false" >"$cluster"
 
-apt-get install -y --no-install-recommends "$@"
+# With -y alone, apt-get would remove the user's packages that conflict with ours.
+apt-get install -y --no-remove --no-install-recommends "$@"

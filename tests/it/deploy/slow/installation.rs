@@ -23,9 +23,11 @@ const ON_OWN_MACHINE: &str = r#"
     PATH="$0/bin" exec /bin/sh "$@""#;
 
 /// The stand-in for `apt-get` unpacks the packages, and then goes on as the variable `AFTER_UNPACKING` says.
+/// It records whether Ubuntu would restart a service.
 const APT_GET: &str = r#"
     [ "$1" = install ] || exit 0
     echo "$@" >/etc/requested
+    [ -n "$NEEDRESTART_SUSPEND" ] || echo old >/etc/restarted
     echo unpacked >/etc/status
     eval "$AFTER_UNPACKING""#;
 
@@ -96,13 +98,13 @@ impl Machine {
 }
 
 #[test]
-fn the_demo_installs_only_the_two_servers() {
+fn the_demo_installs_only_the_two_servers_and_removes_no_package() {
     let machine = Machine::new();
     let output = machine.prepare_demo("dpkg --configure");
     assert_eq!(output.code, Some(0), "{output:?}");
     assert_eq!(
         machine.read("etc/requested"),
-        "install -y --no-install-recommends postgresql rabbitmq-server\n"
+        "install -y --no-remove --no-install-recommends postgresql rabbitmq-server\n"
     );
 }
 
@@ -121,6 +123,7 @@ fn only_the_earlier_services_are_enabled_after_an_installation_succeeds_fails_or
         assert_eq!(machine.read("etc/status"), "installed\n", "{after_unpacking}");
         for file in [
             "etc/started",
+            "etc/restarted",
             "etc/cluster",
             "sbin/policy-rc.d",
             "etc/postgresql-common/createcluster.d/outboxd-tests.conf",
