@@ -1,6 +1,6 @@
 #!/bin/sh
 # Checks what a target of the Makefile needs; the argument is that target. It says nothing when nothing is missing.
-# Where there is apt-get, tests/install-packages.sh then installs the missing packages.
+# Where there is apt-get, tests/install-packages.sh then installs the missing packages, if it may run as root.
 set -eu
 
 target=${1:-test}
@@ -206,6 +206,14 @@ for_target() {
     esac
 }
 
+# Nobody expects a build to call sudo.
+may_call_sudo() {
+    case $target in
+    build | lint | dist) false ;;
+    *) has sudo ;;
+    esac
+}
+
 # install_packages PACKAGE...
 install_packages() {
     if ! has apt-get; then
@@ -218,11 +226,15 @@ install_packages() {
         sh tests/install-packages.sh "$@"
         return
     fi
-    if has sudo; then
+    if may_call_sudo; then
         echo "installing with sudo; no service is started or enabled" >&2
         sudo sh tests/install-packages.sh "$@" && return
     fi
-    stop "let root run this line, and then try again:" "  sh '$PWD/tests/install-packages.sh' $*"
+    line="sh '$PWD/tests/install-packages.sh' $*"
+    if has sudo; then
+        line="sudo $line"
+    fi
+    stop "let root run this line, and then try again:" "  $line"
 }
 
 for_target

@@ -18,26 +18,39 @@ fn with_servers(postgres: &str, rabbit: &str) -> Checkout {
 }
 
 #[test]
-fn a_missing_package_is_installed_with_sudo_or_else_left_to_root() {
-    let checkout = Checkout::new();
+fn a_package_for_the_tests_is_installed_with_sudo_or_else_left_to_root() {
+    let checkout = with_servers("15.0", "3.10.0");
     checkout.remove("bin/pkg-config");
-    assert!(!checkout.fails("make build", "package pkg-config").contains("apt-get"));
+    assert!(!checkout.fails(PREPARE, "package pkg-config").contains("apt-get"));
 
     checkout.stand_in("bin/apt-get", "exit 1");
-    let said = checkout.fails("make build", "let root run");
+    let said = checkout.fails(PREPARE, "let root run");
     let line = said.lines().find(|line| line.contains("install-packages.sh")).unwrap();
     assert_eq!(checkout.succeeds(&format!("cd / && {line}")), "installed pkg-config\n");
 
     checkout.stand_in("bin/sudo", "echo 'a terminal is required' >&2; exit 1");
-    checkout.fails("make build", line);
+    checkout.fails(PREPARE, line.trim());
 
     checkout.stand_in("bin/sudo", "");
-    checkout.fails("make build", "still missing");
+    checkout.fails(PREPARE, "still missing");
 
     checkout.stand_in("bin/sudo", r#"echo "as root: $*"; install bin/cc bin/pkg-config"#);
-    let said = checkout.succeeds("make build");
+    let said = checkout.succeeds(PREPARE);
     let as_root = Vec::from_iter(said.lines().filter_map(|line| line.strip_prefix("as root: ")));
     assert_eq!(as_root, ["sh tests/install-packages.sh pkg-config"]);
+}
+
+#[test]
+fn a_build_only_prints_the_line_with_sudo() {
+    let checkout = Checkout::new();
+    checkout.remove("bin/pkg-config");
+    checkout.stand_in("bin/apt-get", "exit 1");
+    checkout.stand_in("bin/sudo", ": >sudo-was-called");
+    for target in ["build", "check", "lint", "install PREFIX=local", "deb", "dist", "oldest"] {
+        let said = checkout.fails(&format!("make {target}"), "package pkg-config");
+        assert!(!checkout.path("sudo-was-called").exists(), "{target}");
+        assert!(said.contains("  sudo sh '") && said.contains("/install-packages.sh' pkg-config"), "{said}");
+    }
 }
 
 #[test]
