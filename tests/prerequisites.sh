@@ -47,13 +47,16 @@ server() {
         find "$prefix/$in_prefix/$program" 2>/dev/null || true
     else
         newest=$(find "$@" -name "$program" 2>/dev/null | sort -V | tail -n 1)
-        readlink -f "${newest:-$(command -v "$program")}" || true
+        found=${newest:-$(command -v "$program" || true)}
+        # For an empty path, the readlink of uutils prints the current folder.
+        [ -z "$found" ] || readlink -f "$found" || true
     fi
 }
 
 # at_least NAME MINIMUM VERSION REMEDY: stops if the version is known, and below the minimum.
 at_least() {
-    [ -z "$3" ] || printf '%s\n' "$2" "$3" | sort -V -C || stop "$1 $3 is too old, since outboxd needs $2 or later; $4"
+    lower=$(printf '%s\n' "$2" "$3" | sort -V | sed 1q)
+    [ -z "$lower" ] || [ "$lower" = "$2" ] || stop "$1 $3 is too old, since outboxd needs $2 or later; $4"
 }
 
 for_building() {
@@ -83,6 +86,15 @@ for_lints() {
     return $status
 }
 
+for_servers_of_root() {
+    # BusyBox has a setpriv too, but that one cannot change the user.
+    if ! works setpriv --reuid 0 true; then
+        need "a setpriv with the option --reuid" util-linux
+    elif [ -n "$prefix" ] && ! setpriv --reuid 65534 --regid 65534 --clear-groups test -x "$postgres"; then
+        stop "root runs PostgreSQL as the user nobody, so all users must be able to read $prefix"
+    fi
+}
+
 for_servers() {
     [ "$(uname)" = Linux ] || stop "the demo and the tests need Linux; to try outboxd here, run:" \
         "  docker compose -f packaging/compose.yaml up --wait"
@@ -91,8 +103,6 @@ for_servers() {
     if [ -n "$prefix" ]; then
         [ -n "$postgres" ] || stop "OUTBOXD_TEST_PREFIX=$prefix has no PostgreSQL; $get_servers"
         [ -n "$rabbitmq" ] || stop "OUTBOXD_TEST_PREFIX=$prefix has no RabbitMQ; $get_servers"
-        [ "$(id -u)" -ne 0 ] || setpriv --reuid 65534 --regid 65534 --clear-groups test -x "$postgres" ||
-            stop "root runs PostgreSQL as the user nobody, so all users must be able to read $prefix"
     fi
     if [ -n "$postgres" ]; then
         at_least PostgreSQL 15 "$("$postgres" --version | sed -n 's/.*(PostgreSQL) \([0-9.]*\).*/\1/p')" "$get_servers"
@@ -106,9 +116,11 @@ for_servers() {
     else
         need "the RabbitMQ broker" rabbitmq-server
     fi
-    has setpriv || need "setpriv" util-linux
+    [ "$(id -u)" -ne 0 ] || for_servers_of_root
     # `env` looks past the shell's own kill.
-    works env kill -0 $$ || need "the kill program" procps
+    works env kill -l || need "the kill program" procps
+    # The harness needs this option to find and end its servers. BusyBox can be built without it.
+    echo x | works grep -z x || need "a grep with the option -z" grep
 }
 
 for_tests() {
@@ -117,6 +129,7 @@ for_tests() {
     # Debian's psql is a wrapper, which may be installed without the client.
     works "${prefix:+$prefix/bin/}psql" --version || need "psql" postgresql-client
     has amqp-get || need "the amqp- commands of the manual" amqp-tools
+    has bash || need "bash" bash
     has curl || need "curl" curl
     has openssl || need "the openssl program" openssl
     has script || need "script" bsdutils
@@ -136,6 +149,8 @@ for_slow_tests() {
     for_namespaces
     # The broker's HTTP backend for permissions fails without CA certificates on Erlang 27, even where it uses no TLS.
     [ -e /etc/ssl/certs/ca-certificates.crt ] || [ -d /etc/pki/tls ] || need "the system's CA certificates" ca-certificates
+    has setpriv || need "setpriv" util-linux
+    has busybox || need "BusyBox" busybox
     has ip || need "the ip program" iproute2
     has promtool || need "promtool" prometheus
     has systemd-analyze || need "systemd-analyze" systemd

@@ -13,7 +13,7 @@ const COPY: &str = r#"
     cd "$0"
     mkdir bin sql src
     touch Cargo.toml Cargo.lock build.rs sql/claim.sql
-    for program in cat cksum env find install kill make mkdir readlink sed sh sort tail; do
+    for program in cat cksum env find grep install kill make mkdir readlink sed sh sort tail; do
         ln -s "$(which $program)" bin
     done"#;
 
@@ -45,6 +45,15 @@ impl Checkout {
         }
         checkout.write("src/main.rs", "first");
         checkout
+    }
+
+    /// Replaces each of these programs with BusyBox's.
+    pub fn use_busybox_for(&self, programs: &[&str]) {
+        let script = r#"for program; do ln -sf "$(which busybox)" "$0/$program"; done"#;
+        let bin = self.path("bin");
+        let linked =
+            Proc::run("sh", &[&["-ec", script, bin.to_str().unwrap()], programs].concat(), &[], DEADLINE);
+        assert_eq!(linked.code, Some(0), "{linked:?}");
     }
 
     pub fn path(&self, name: &str) -> PathBuf {

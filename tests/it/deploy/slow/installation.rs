@@ -12,7 +12,7 @@ const SCRIPT: &str = "tests/prerequisites.sh";
 
 /// This script hides the servers, and all programs but a few basic ones. Its `$0` is the folder of a [`Machine`].
 const ON_OWN_MACHINE: &str = r#"
-    for program in cat chmod cp env find grep id kill ln mkdir mv readlink rm sed sh sort tail uname; do
+    for program in cat chmod cp env find grep id kill ln mkdir mv rm sed sh sort tail uname; do
         ln -s "$(which $program)" "$0/bin"
     done
     mount --bind "$0/etc" /etc
@@ -44,6 +44,9 @@ const DPKG: &str = r#"
     for server in postgres rabbitmq-server; do cp "${0%/*}/cc" "${0%/*}/$server"; done
     echo installed >/etc/status"#;
 
+/// The stand-in for `readlink -f` takes an empty path for the current folder, as that of uutils does.
+const READLINK: &str = r#"echo "${2:-$PWD}""#;
+
 const OLD_LINKS: [&str; 2] = ["rc2.d/S01old", "systemd/system/multi-user.target.wants/old.service"];
 
 /// A machine with one enabled service.
@@ -55,7 +58,8 @@ impl Machine {
         for folder in ["bin", "sbin", "etc/rc2.d", "etc/systemd/system/multi-user.target.wants"] {
             fs::create_dir_all(machine.path(folder)).unwrap();
         }
-        let stand_ins = [("apt-get", APT_GET), ("dpkg", DPKG), ("dpkg-query", "cat /etc/status")];
+        let stand_ins =
+            [("apt-get", APT_GET), ("dpkg", DPKG), ("dpkg-query", "cat /etc/status"), ("readlink", READLINK)];
         let present = ["cargo", "cc", "pkg-config", "setpriv"].map(|name| (name, ""));
         for (name, script) in stand_ins.into_iter().chain(present) {
             let path = machine.path("bin").join(name);

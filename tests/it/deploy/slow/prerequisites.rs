@@ -7,7 +7,7 @@ const PREPARE: &str = "OUTBOXD_TEST_PREFIX=servers make prepare";
 /// Returns a checkout with all that `make test` needs. The servers have these versions, and are in the prefix `servers`.
 fn with_servers(postgres: &str, rabbit: &str) -> Checkout {
     let checkout = Checkout::new();
-    for tool in ["setpriv", "pgbouncer", "amqp-get", "curl", "openssl", "script"] {
+    for tool in ["setpriv", "pgbouncer", "amqp-get", "bash", "curl", "openssl", "script"] {
         checkout.stand_in(&format!("bin/{tool}"), "");
     }
     checkout.stand_in("servers/bin/postgres", &format!("echo 'postgres (PostgreSQL) {postgres}'"));
@@ -118,4 +118,40 @@ fn a_rust_that_is_too_old_is_named_before_the_build() {
         checkout.stand_in("bin/cargo", &format!("echo cargo {version}"));
         assert_eq!(checkout.succeeds(PREPARE), "");
     }
+}
+
+#[test]
+fn the_tools_of_busybox_compare_versions_and_install_a_build() {
+    let checkout = with_servers("15.0", "3.10.0");
+    checkout.succeeds("make build");
+    checkout.use_busybox_for(&["cat", "env", "find", "kill", "mkdir", "readlink", "sed", "sort", "tail"]);
+    checkout.succeeds("SUDO_USER=ann make install PREFIX=local");
+    for version in ["1.85.0", "1.100.0"] {
+        checkout.stand_in("bin/cargo", &format!("echo cargo {version}"));
+        assert_eq!(checkout.succeeds(&format!("make build && {PREPARE}")), "");
+    }
+    checkout.stand_in("bin/cargo", "echo cargo 1.9.0");
+    checkout.fails("make build", "Rust 1.9.0 is too old");
+}
+
+#[test]
+fn only_root_needs_a_setpriv_that_changes_the_user() {
+    let checkout = with_servers("15.0", "3.10.0");
+    checkout.use_busybox_for(&["setpriv"]);
+    assert_eq!(checkout.succeeds(PREPARE), "");
+    checkout.stand_in("bin/id", "echo 0");
+    checkout.fails(PREPARE, "package util-linux");
+}
+
+#[test]
+fn the_tests_need_bash_and_a_grep_for_null_bytes_but_no_signal_zero() {
+    let checkout = with_servers("15.0", "3.10.0");
+    for program in ["bin/bash", "bin/grep", "bin/kill"] {
+        checkout.remove(program);
+    }
+    checkout.stand_in("bin/grep", r#"[ "$1" != -z ]"#);
+    // The kill of uutils 0.0.17 rejects this signal.
+    checkout.stand_in("bin/kill", r#"[ "$1" != -0 ]"#);
+    let said = checkout.fails(PREPARE, "package bash");
+    assert!(said.contains("package grep") && !said.contains("procps"), "{said}");
 }
