@@ -12,8 +12,14 @@ use crate::harness::{Broker, Database, Output, Proc, Proxy, Servers, poll, searc
 /// The deadline is generous, because the machines are shared and a missed deadline fails the test.
 pub const DEADLINE: Duration = Duration::from_secs(60);
 
-/// The binary under test.
-pub const OUTBOXD: &str = env!("CARGO_BIN_EXE_outboxd");
+/// The binary under test. Cargo compiles the tests again when the variable changes.
+pub const OUTBOXD: &str = match option_env!("OUTBOXD_TEST_BINARY") {
+    Some(path) if !path.is_empty() => path,
+    _ => BUILT_BINARY,
+};
+
+/// The binary that cargo has built with the tests. The folder of the examples is beside it.
+pub const BUILT_BINARY: &str = env!("CARGO_BIN_EXE_outboxd");
 
 /// An outbox, a broker, and names that no other test has.
 pub struct World {
@@ -66,7 +72,13 @@ pub fn outboxd_on(database_url: &str, arguments: &[&str]) -> Output {
 /// Starts a program that runs command lines, such as `sh` or `script`. In those lines, `outboxd` is the binary under
 /// test. A line must never hold the binary's path, which may have spaces or quotes.
 pub fn start_shell(program: &str, arguments: &[&str], environment: &[(&str, &str)]) -> Proc {
-    let folder = Path::new(OUTBOXD).parent().unwrap().display();
+    let binary = Path::new(OUTBOXD);
+    // The shell could otherwise find an installed outboxd, and test that one.
+    assert!(
+        binary.is_absolute() && binary.ends_with("outboxd"),
+        "{OUTBOXD} must have the form /FOLDER/outboxd"
+    );
+    let folder = binary.parent().unwrap().display();
     let path = format!("{folder}:{}", search_path());
     Proc::spawn(program, arguments, &[&[("PATH", path.as_str())], environment].concat())
 }

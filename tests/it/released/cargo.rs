@@ -6,7 +6,7 @@ use std::process::Command;
 
 use serde_json::Value;
 
-use crate::world::OUTBOXD;
+use crate::world::BUILT_BINARY;
 
 pub const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 pub const SCRATCH: &str = env!("CARGO_TARGET_TMPDIR");
@@ -21,7 +21,7 @@ pub fn build_example(package: &Path, name: &str) -> Vec<Value> {
 }
 
 pub fn target() -> &'static Path {
-    Path::new(OUTBOXD).ancestors().nth(2).unwrap()
+    Path::new(BUILT_BINARY).ancestors().nth(2).unwrap()
 }
 
 /// A program's standard output or, if it fails, its standard error.

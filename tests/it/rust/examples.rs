@@ -12,12 +12,12 @@ use outboxd::outbox;
 use postgres::{Client, NoTls};
 
 use crate::harness::{AmqpValue, Broker, Message, Output, Proc, Servers, unique, wait_until};
-use crate::world::{DEADLINE, OUTBOXD, World};
+use crate::world::{BUILT_BINARY, DEADLINE, World};
 
 /// Returns the path of a built example. `cargo test` builds the examples; `cargo test --test it` uses those already
 /// built.
 fn example(name: &str) -> PathBuf {
-    let path = Path::new(OUTBOXD).parent().unwrap().join("examples").join(name);
+    let path = Path::new(BUILT_BINARY).parent().unwrap().join("examples").join(name);
     assert!(path.is_file(), "{} is not built; run: cargo build --examples", path.display());
     path
 }

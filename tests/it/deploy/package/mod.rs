@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use std::{env, fs};
 
 use crate::deploy::systemd::units::verify;
-use crate::world::{OUTBOXD, World};
+use crate::world::{BUILT_BINARY, OUTBOXD, World};
 
 const CONFIGURATION: &str = "/etc/outboxd/outboxd.toml";
 
@@ -43,7 +43,7 @@ impl Package {
         let binary = folder.path().join("outboxd");
         // The binary is stripped, because debug information would be nearly all of the package.
         succeeds(Command::new("strip").args([OUTBOXD, "-o"]).arg(&binary));
-        let manual = Path::new(OUTBOXD).with_file_name("examples").join("manual");
+        let manual = Path::new(BUILT_BINARY).with_file_name("examples").join("manual");
         assert!(manual.is_file(), "{} is not built; run: cargo build --examples", manual.display());
         let said = succeeds(
             Command::new("sh")
