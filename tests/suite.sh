@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Runs the steps of `make test` (argument `fast`) or of `make test-slow` (argument `slow`), and ends with a summary.
-# A failed step does not stop the others, except for the build.
+# Runs the steps of `make test` (argument `fast`), `make test-slow` (`slow`) or `make test-release` (`release`), and ends
+# with a summary. A failed step does not stop the others, except for the build.
 set -uo pipefail
 CDPATH='' cd "$(dirname "$0")/.." || exit 1
 
@@ -35,7 +35,9 @@ tests() {
     local target=$1 status=0
     shift
     "${cargo[@]}" test --locked "$target" -- "$@" | tee "$logs/last.log" || status=1
-    sed -n "s|^test \(.*\) \.\.\. FAILED\$|  cargo test $target -- --exact \1|p" "$logs/last.log" >>"$logs/again"
+    sed -n 's/^test \(.*\) \.\.\. FAILED$/\1/p' "$logs/last.log" | while read -r failed; do
+        echo "  ${OUTBOXD_TEST_BINARY:+OUTBOXD_TEST_BINARY=${OUTBOXD_TEST_BINARY@Q} }cargo test $target -- --exact $failed"
+    done >>"$logs/again"
     return $status
 }
 
@@ -71,6 +73,12 @@ slow() {
     wait $simulation && return
     cat "$logs/simulation.log"
     echo "  cargo test --lib relay::tests::simulation" >>"$logs/again"
+}
+
+release() {
+    echo "testing ${OUTBOXD_TEST_BINARY:?}"
+    step build "${cargo[@]}" test --locked --no-run || return
+    step integration tests --test=it --skip ::slow::
 }
 
 "$1"
