@@ -62,7 +62,7 @@ fn replay_sends_nothing_from_an_audit_that_failed_after_printing_some_events() {
     let folder = tempfile::tempdir().unwrap();
     let (saved, gate) = (folder.path().join("saved"), folder.path().join("gate"));
     // The audit's first page fills the pipe, so it reads the next one only after the gate is opened.
-    let reader = "{ head -c 100; echo begun >&2; cat gate -; } > saved";
+    let reader = r#"{ read -rN 100 start; printf %s "$start"; echo begun >&2; cat gate -; } > saved"#;
     let line = format!(
         "cd {}; mkfifo gate; set -o pipefail; {AUDIT} --json | {reader}",
         outboxd::shell::word(folder.path().to_str().unwrap())

@@ -7,7 +7,7 @@ fn enqueue_reads_no_more_than_payload_max() {
     let mut world = World::new();
     let deep = format!("--headers '{}1{}'", r#"{"a":"#.repeat(200), "}".repeat(200));
     for (bytes, flags, code, words) in [
-        ("1G", "", 64, "payload_max"),
+        ("1000000000", "", 64, "payload_max"),
         ("1025", "--payload-max 1KiB", 64, "payload_max"),
         ("1024", "--payload-max 1KiB", 0, ""),
         ("1", &deep, 64, "recursion limit"),

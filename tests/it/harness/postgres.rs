@@ -193,6 +193,8 @@ fn init(server: &Server, programs: &Programs, options: &PostgresOptions) -> Resu
             initdb(&template, programs).map(|()| template)
         });
         run(Command::new("cp").arg("-a").arg(template.as_ref()?.folder().join("data")).arg(&data))?;
+        // The cp of uutils may leave the copied subfolders to root.
+        hand_over(&data)?;
     } else {
         initdb(server, programs)?;
     }
