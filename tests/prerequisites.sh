@@ -132,6 +132,7 @@ for_tests() {
     has bash || need "bash" bash
     has curl || need "curl" curl
     has openssl || need "the openssl program" openssl
+    logger --help 2>&1 | works grep -e --socket || need "a logger with the option --socket" bsdutils
     has script || need "script" bsdutils
 }
 

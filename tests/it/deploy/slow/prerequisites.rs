@@ -10,6 +10,7 @@ fn with_servers(postgres: &str, rabbit: &str) -> Checkout {
     for tool in ["setpriv", "pgbouncer", "amqp-get", "bash", "curl", "openssl", "script"] {
         checkout.stand_in(&format!("bin/{tool}"), "");
     }
+    checkout.stand_in("bin/logger", "echo --socket");
     checkout.stand_in("servers/bin/postgres", &format!("echo 'postgres (PostgreSQL) {postgres}'"));
     checkout.stand_in("servers/bin/psql", "");
     checkout.stand_in("servers/lib/rabbitmq/sbin/rabbitmq-server", "");
@@ -132,6 +133,13 @@ fn the_tools_of_busybox_compare_versions_and_install_a_build() {
     }
     checkout.stand_in("bin/cargo", "echo cargo 1.9.0");
     checkout.fails("make build", "Rust 1.9.0 is too old");
+}
+
+#[test]
+fn the_logger_of_busybox_is_not_enough_for_the_tests() {
+    let checkout = with_servers("15.0", "3.10.0");
+    checkout.use_busybox_for(&["logger"]);
+    checkout.fails(PREPARE, "package bsdutils");
 }
 
 #[test]
