@@ -12,7 +12,7 @@ from (select id from {table} where status in ('WAITING', 'FAILED') and id is not
 -- Index: the partial indexes on the ids of unfinished rows and of FAILED and DEAD rows. All those rows are read.
 -- Locks: none.
 -- $last_id int8
--- $dead_within float8: in seconds; a DEAD event is old if it was neither written nor tried within this time
+-- $dead_within float8: in seconds; a DEAD event is old if it was neither written nor given up within this time
 with events as (
     (
         select id, ordering_key::text collate "C" as key, {state} as state, true as is_recent
@@ -25,7 +25,8 @@ with events as (
             id,
             case when status in ({holding}) then ordering_key::text end collate "C",
             'dead',
-            greatest(created_at, last_retried_at) >= statement_timestamp() - make_interval(secs => $dead_within)
+            greatest(created_at, last_retried_at)
+                >= statement_timestamp() - make_interval(secs => $dead_within + {last_retried_at_rounding})
         from {table}
         where status = 'DEAD'
         order by id

@@ -56,6 +56,7 @@ returning coalesce(
 
 -- name: dead
 -- Marks events as DEAD, because they have failed for the last time or cannot be sent. They then wait for an operator.
+-- last_retried_at is set even if nothing was sent, because a flush and a purge read from it when the event became DEAD.
 -- Returns for each row whether it ended up as intended.
 -- Index: primary key. Locks: the rows, which the claim already holds.
 -- $fail_counts int4[]
@@ -63,10 +64,7 @@ returning coalesce(
 update {table} as outbox
 set status = 'DEAD',
     fail_count = $fail_counts[{entry}],
-    last_retried_at = case
-        when outbox.fail_count is distinct from $fail_counts[{entry}] then clock_timestamp()
-        else outbox.last_retried_at
-    end,
+    last_retried_at = clock_timestamp(),
     last_error = $reasons[{entry}]
 where {changed_rows status in ('WAITING', 'FAILED')}
 returning coalesce(outbox.status = 'DEAD', false)

@@ -106,7 +106,7 @@ fn writes(shape: &Shape, max_failures: u32) -> Vec<Write> {
         write(Need::Relay, "PUBLISHED", &[("published_at", "now"), tried], &["last_error"]),
         write(Need::Relay, "DEAD", &[why, tried], &[]),
         write(Need::Rare, "DEAD", &[why, tried, ("fail_count", &limit)], &[]),
-        write(Need::Rare, "DEAD", &[why, uncounted], &[]),
+        write(Need::Rare, "DEAD", &[why, tried, uncounted], &[]),
         write(Need::Relay, "EXPIRED", &[why, now], &[]),
         write(Need::Skip, "SKIPPED", &[why, now], &[]),
     ]

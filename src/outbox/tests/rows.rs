@@ -266,9 +266,7 @@ impl ModelDatabase {
                 row.last_error = Some(reason.clone());
             }
             Settlement::Dead { fail_count, reason } => {
-                if row.fail_count != *fail_count {
-                    row.last_retried_at = Some(now);
-                }
+                row.last_retried_at = Some(now);
                 (row.status, row.outside) = (ModelStatus::Dead, true);
                 row.fail_count = *fail_count;
                 row.last_error = Some(reason.clone());

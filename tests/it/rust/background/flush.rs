@@ -169,6 +169,18 @@ fn a_flush_reports_an_old_event_that_fails_or_dies_alone() {
     }
 }
 
+#[test]
+fn a_flush_reports_an_old_event_that_became_dead_without_being_sent() {
+    for change in ["headers = '[]'", "status = 'FAILED', fail_count = 3, last_retried_at = created_at"] {
+        let mut world = World::new();
+        world.insert("paid", "{}");
+        world.sql(&format!("update event_outbox set {change}"));
+        let error = early_error(&start(builder(&world)));
+        assert!(error.what().contains("1 DEAD"), "{change}: {error}");
+        start(builder(&world)).flush(DEADLINE).expect("the event was DEAD before this relay started");
+    }
+}
+
 /// Creates the table `mails`, and starts a relay that has it as a source.
 fn start_with_source(world: &mut World) -> RelayHandle {
     world.sql("create table mails (kind text)");
