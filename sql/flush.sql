@@ -17,7 +17,7 @@ with events as (
     (
         select id, ordering_key::text collate "C" as key, {state} as state, true as is_recent
         from {table}
-        where status in ('WAITING', 'FAILED') and id <= $last_id
+        where status in ('WAITING', 'FAILED') and (id <= $last_id or {loose_ids} and id is null)
         order by id
     )
     union all (

@@ -147,7 +147,7 @@ fn wait(row: &Fields) -> Result<Wait> {
     Ok(Wait { time: row.duration("seconds")?.unwrap_or_default(), row: row.get("id")? })
 }
 
-fn hidden(outbox: &mut Outbox) -> Result<Option<Finding>> {
+pub(super) fn hidden(outbox: &mut Outbox) -> Result<Option<Finding>> {
     let (what, table) = ("reading the table's policies", quoted_table(outbox.table()));
     if !read_fact(outbox, what, sql::row_security::IS_ACTIVE, values![table])?.get::<bool>("is_active")? {
         return Ok(None);

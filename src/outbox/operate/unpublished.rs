@@ -2,6 +2,7 @@
 
 use std::time::Instant;
 
+use super::alert_facts::hidden;
 use super::list::{Listed, listed};
 use super::query::Query;
 use crate::error::Result;
@@ -43,6 +44,7 @@ pub(crate) fn table_end(outbox: &mut Outbox) -> Result<TableEnd> {
 }
 
 /// Returns the unpublished events before `end`, except scheduled ones and those that were DEAD before `dead_since`.
+/// Fails if row security hides the events, because the table then only looks empty.
 pub(crate) fn before(outbox: &mut Outbox, end: TableEnd, dead_since: Instant) -> Result<Vec<Unpublished>> {
     let passed = end.at.elapsed();
     // Ages and attempts are judged from the moment of `end`, because otherwise further events would keep becoming due.
@@ -67,6 +69,11 @@ pub(crate) fn before(outbox: &mut Outbox, end: TableEnd, dead_since: Instant) ->
             _ => None,
         };
         groups.push(Unpublished { cause, events: row.count("events")?, example });
+    }
+    if groups.is_empty() {
+        if let Some(error) = hidden(outbox)?.and_then(|finding| finding.to_error()) {
+            return Err(error);
+        }
     }
     Ok(groups)
 }

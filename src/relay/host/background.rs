@@ -108,6 +108,9 @@ impl RelayHandle {
     /// been skipped. The call ignores later events, scheduled ones and those behind them, and events that were DEAD
     /// before this relay started. An event that waits behind a DEAD one always counts as left.
     ///
+    /// The call fails if row security hides all events from the relay's role. If a policy hides only some, `Ok` covers
+    /// the visible ones, and the relay logs a warning.
+    ///
     /// With a source, the call first waits until the relay has caught up with that table, so stop any writers that are
     /// faster than the relay. `Ok` does not cover a source's rows that are locked or cannot be moved; the log names the latter.
     ///

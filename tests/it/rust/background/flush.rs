@@ -181,6 +181,38 @@ fn a_flush_reports_an_old_event_that_became_dead_without_being_sent() {
     }
 }
 
+#[test]
+fn a_flush_fails_only_while_row_security_hides_the_events() {
+    let mut world = World::new();
+    let (queue, role) = (world.queue(), world.create_role("select, update"));
+    let relay = start(builder(&world).set("database_url", &role.url));
+    world.sql("alter table event_outbox enable row level security; create policy own on event_outbox using (id < 0)");
+    world.insert(&queue, "{}");
+    assert_eq!(early_error(&relay).kind(), Kind::Denied(Server::Database));
+    for policy in ["id > 0", "true"] {
+        world.sql(&format!("alter policy own on event_outbox using ({policy})"));
+        relay.flush(DEADLINE).unwrap();
+        assert_eq!(world.published(), 1);
+    }
+}
+
+#[test]
+fn a_flush_fails_while_an_event_has_a_null_id() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert(&queue, "{}");
+    world.sql(
+        "alter table event_outbox drop constraint event_outbox_pkey, alter id drop identity;
+        create sequence ids owned by event_outbox.id;
+        alter table event_outbox alter id drop not null, alter id set default nextval('ids');
+        update event_outbox set id = null",
+    );
+    let relay = start(builder(&world));
+    assert!(relay.flush(SEVERAL_POLLS).is_err());
+    world.sql("update event_outbox set id = default");
+    relay.flush(DEADLINE).unwrap();
+}
+
 /// Creates the table `mails`, and starts a relay that has it as a source.
 fn start_with_source(world: &mut World) -> RelayHandle {
     world.sql("create table mails (kind text)");
