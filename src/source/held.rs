@@ -41,6 +41,8 @@ pub(super) struct Held {
     pub(super) logged: Vec<(String, Error)>,
     /// How many rows were moved since the table started over.
     pub(super) moved_past: usize,
+    /// This is true if a row is held until its earlier event is published.
+    pub(super) waits_for_event: bool,
     /// How many listed rows were held since the table started over.
     count: usize,
     /// This is true if a held row can probably be moved at the next try.

@@ -37,6 +37,8 @@ pub(crate) struct Mover {
     tables: BTreeMap<TableId, TableMemory>,
     /// The tables that wait for their turn. The queue is filled again only when it is empty, so no table is left out.
     queue: VecDeque<(TableId, SourceTable)>,
+    /// The moment before the tables of the present queue were looked up.
+    queued_at: Option<Instant>,
     busy_keys: BusyKeys,
 }
 
@@ -47,6 +49,8 @@ struct TableMemory {
     held: Held,
     batch_size: BatchSize,
     last_turn: Option<Instant>,
+    /// Every row that was pending at this moment has been moved, unless a locked or stuck row holds it.
+    moved_all_before: Option<Instant>,
     /// The warnings about stuck rows, and about row security.
     warnings: Vec<Finding>,
 }
@@ -63,11 +67,13 @@ impl Mover {
         let goes_on =
             |moved: &Moved| moved.rows < rows_max && began.elapsed() < MOVING_MAX && !flow.is_halted();
         loop {
+            let looked_up_at = Instant::now();
             let (mut pooled, tables) = outbox.take_session(|pooled| {
                 pooled.session.ensure_commits_finish()?;
                 self.find_tables(pooled, &config)
             })?;
             if self.queue.is_empty() {
+                self.queued_at = Some(looked_up_at);
                 self.fill_queue(&mut pooled, tables)?;
             }
             // If a few ordering keys have used up the drain's room, these turns move the rows of all other keys.
@@ -100,6 +106,12 @@ impl Mover {
     /// Returns whether there may be more rows that could be moved now. The result is also true before the first turn.
     pub(crate) fn has_more(&self) -> bool {
         self.tables.is_empty() || !self.queue.is_empty() || self.tables.values().any(|it| it.state.has_more())
+    }
+
+    /// Returns the last moment up to which the rows of all tables are known to be moved, except locked and stuck ones.
+    pub(crate) fn moved_all_before(&self) -> Option<Instant> {
+        // A table that was created after `queued_at` is not known yet.
+        self.tables.values().map(|it| it.moved_all_before).fold(self.queued_at, Option::min)
     }
 
     /// Returns the present outages, and then the warnings.
@@ -139,8 +151,13 @@ impl Mover {
         }
         // Most tables have no pending rows. One query checks many tables at once, which saves giving each a turn.
         let idle = are_idle(pooled, &caught_up.iter().map(|(_, table)| table).collect::<Vec<_>>())?;
-        self.queue
-            .extend(caught_up.into_iter().zip(idle).filter_map(|(it, is_idle)| (!is_idle).then_some(it)));
+        for ((id, table), is_idle) in caught_up.into_iter().zip(idle) {
+            if is_idle {
+                self.tables.entry(id).or_default().moved_all_before = self.queued_at;
+            } else {
+                self.queue.push_back((id, table));
+            }
+        }
         // Tables with a backlog come last, because they may have to wait for the drain. Among them, the table whose
         // last turn is longest ago goes first.
         let place = |id: &TableId| self.tables.get(id).map(|it| (it.state.has_more(), it.last_turn));
@@ -216,9 +233,13 @@ impl TableMemory {
         if starts_over || self.warnings.is_empty() {
             self.warnings = turn.warnings()?;
         }
+        let waits_for_event = self.held.waits_for_event;
         let may_move_held_rows = starts_over && self.held.start_over();
         // This turn did not list the rows with the ordering keys in `without_keys`, so those may still be pending.
         let has_more = end == TurnEnd::Limit || may_move_held_rows || !limits.without_keys.is_empty();
+        if !has_more && !waits_for_event {
+            self.moved_all_before = self.last_turn;
+        }
         Ok(if has_more { TableState::Backlog } else { TableState::CaughtUp })
     }
 

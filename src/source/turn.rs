@@ -225,7 +225,10 @@ impl Turn<'_> {
             // The row's earlier event may have been moved just now, and would then be published in a moment. So the row
             // is retried soon.
             RowOutcome::EventUnfinished if self.held.moved_past > 0 => self.held.hold_briefly(row),
-            RowOutcome::EventUnfinished => self.held.hold(row),
+            RowOutcome::EventUnfinished => {
+                self.held.hold(row);
+                self.held.waits_for_event = true;
+            }
             RowOutcome::Stuck(why) => self.held.hold_stuck(row, why),
         }
     }

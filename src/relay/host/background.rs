@@ -112,7 +112,8 @@ impl RelayHandle {
     /// the visible ones, and the relay logs a warning.
     ///
     /// With a source, the call first waits until the relay has caught up with that table, so stop any writers that are
-    /// faster than the relay. `Ok` does not cover a source's rows that are locked or cannot be moved; the log names the latter.
+    /// faster than the relay. `Ok` does not cover a source's rows that are locked or cannot be moved, nor the later rows of
+    /// their ordering keys. The log names the rows that cannot be moved.
     ///
     /// A flush does not override `min_age`, and does not wait for it either. It reports a younger event as left, so set
     /// `min_age` to zero.

@@ -58,16 +58,15 @@ impl Shared {
         let findings = |about| relay.engine.report.findings(about).iter();
         let source_error = findings("sources").find_map(Finding::to_error);
         let paused = findings("routes").chain(findings("destinations")).next();
-        let was_whole_poll = !relay.walk.is_between_polls && tick.trouble.is_none() && source_error.is_none();
 
         let mut progress = self.progress();
         progress.status.total += tick.tally;
         progress.status.last_tick = Some(SystemTime::now());
         progress.status.trouble.clone_from(&tick.trouble);
-        // This tick began after the previous one had ended.
-        let began_after = progress.ticked_at.replace(Instant::now());
-        if was_whole_poll && !relay.sources.mover.has_more() {
-            progress.moved_all_before = began_after;
+        progress.ticked_at = Some(Instant::now());
+        // A source whose rows are hidden by row security has an error, although it seems to have no pending row.
+        if source_error.is_none() && tick.trouble.is_none() {
+            progress.moved_all_before = relay.sources.mover.moved_all_before();
         }
         progress.obstacle = source_error.or(paused.map(|it| Error::new(Kind::Unpublished, it.to_string())));
     }

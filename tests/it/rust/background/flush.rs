@@ -231,6 +231,34 @@ fn a_flush_covers_the_pending_rows_of_a_source() {
     }
 }
 
+#[test]
+fn a_flush_waits_while_another_relay_moves_the_rows_of_its_source() {
+    let mut world = World::new();
+    let (queue, relay) = (world.queue(), start_with_source(&mut world));
+    world.sql("select pg_advisory_lock(hashtext('outboxd source'), 'mails'::regclass::oid::int4)");
+    relay.flush(DEADLINE).expect("no row is pending");
+    world.sql(&format!("insert into mails values ('{queue}')"));
+    assert!(relay.flush(SEVERAL_POLLS).is_err());
+    world.sql("select pg_advisory_unlock_all()");
+    relay.flush(DEADLINE).unwrap();
+    assert_eq!(world.published(), 1);
+}
+
+#[test]
+fn a_flush_waits_for_a_row_that_is_held_until_its_earlier_event_is_published() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.sql("create table mails (id text, kind text)");
+    let source = Source::new("mails").set("pending", "true").set("done", "delete").set("event_id", "id");
+    let relay = start(builder(&world).source(source.set("event_type", "kind").set("payload", "'{}'")));
+    world.insert_with(&queue, "{}", "available_at", "'infinity'");
+    world.sql("insert into mails select event_id, event_type from event_outbox");
+    assert!(relay.flush(SEVERAL_POLLS).is_err());
+    world.sql("update event_outbox set available_at = null");
+    relay.flush(DEADLINE).unwrap();
+    assert_eq!(world.arrivals(&queue).len(), 2);
+}
+
 const BREAK_SOURCE: &str = "alter table mails rename kind to renamed";
 
 /// The limit for a flush that is expected to fail. It is long enough for a faulty flush to return `Ok`.
