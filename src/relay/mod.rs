@@ -235,6 +235,8 @@ impl Relay {
 
     /// Does the work of [`Relay::run`], and calls `on_tick` after each tick.
     fn run_reporting(&mut self, stop: &Stop, mut on_tick: impl FnMut(&Self, &Tick)) -> Tally {
+        // Other relays may wait on the caller's signal, and each clone gets every nudge.
+        let stop = &stop.clone();
         let _wake_up = self.wake_up(stop);
         let mut total = Tally::default();
         let mut next_poll = Instant::now();
@@ -320,7 +322,7 @@ impl Relay {
     /// If `listen` is set, starts a listener that wakes the relay when new events are committed.
     fn wake_up(&self, stop: &Stop) -> Option<WakeUp> {
         let config = Some(&self.engine.config).filter(|it| it.listen)?;
-        WakeUp::start_with(config, stop)
+        WakeUp::start_calling(config, stop, Stop::nudge_alone)
             .inspect_err(|error| {
                 log::error!("cannot listen for commits: {error}; the relay continues by polling")
             })

@@ -1,22 +1,32 @@
 //! Two signals that any thread can send to a relay: the request to stop, and the nudge, which only ends the wait for
 //! the next poll.
 
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
 /// A shared signal that asks a relay to stop. Any thread can request the stop on a clone, and a request cannot be
-/// withdrawn.
-#[derive(Debug, Clone, Default)]
+/// withdrawn. Several relays may share one signal.
+#[derive(Debug, Default)]
 pub struct Stop {
     shared: Arc<(Mutex<StopFlags>, Condvar)>,
+    /// A nudge is pending for this clone while this count is below `StopFlags::nudges`. It changes only under the mutex.
+    taken: Arc<AtomicI64>,
 }
 
 #[derive(Debug, Default)]
 struct StopFlags {
     stop: bool,
-    /// True while a request to poll the table at once is pending. [`Stop::nudge`] sets the flag, and
-    /// [`Stop::wait_for_nudge`] clears it.
-    nudge: bool,
+    /// The number of calls of [`Stop::nudge`].
+    nudges: i64,
+    /// How many of those nudges have ended a wait on any clone. A new clone gets only the later ones.
+    taken: i64,
+}
+
+impl Clone for Stop {
+    fn clone(&self) -> Self {
+        Self { shared: Arc::clone(&self.shared), taken: Arc::new(self.flags().taken.into()) }
+    }
 }
 
 impl Stop {
@@ -42,30 +52,47 @@ impl Stop {
         self.requested()
     }
 
-    /// Makes the relay that waits on this signal poll the table now. A busy relay polls as soon as it has finished its
+    /// Makes each relay that waits on this signal poll its table now. A busy relay polls as soon as it has finished its
     /// current work.
     pub fn nudge(&self) {
-        self.flags().nudge = true;
+        self.flags().nudges += 1;
         self.shared.1.notify_all();
+    }
+
+    /// Nudges only this clone, so that a commit to one table does not make the relays of other tables poll.
+    pub(super) fn nudge_alone(&self) {
+        let _flags = self.flags();
+        self.taken.fetch_sub(1, Relaxed);
+        self.shared.1.notify_all();
+    }
+
+    /// Returns a handle that counts as this same clone, for another thread of the same relay.
+    pub(super) fn alias(&self) -> Self {
+        Self { shared: Arc::clone(&self.shared), taken: Arc::clone(&self.taken) }
     }
 
     /// Returns whether [`Stop::nudge`] has asked for an immediate poll. The request stays pending.
     pub(super) fn nudged(&self) -> bool {
-        self.flags().nudge
+        self.flags().nudges > self.taken.load(Relaxed)
     }
 
     /// Waits until [`Stop::nudge`] or [`Stop::request`] is called, or until `deadline`. Returns true if there was a
-    /// nudge. Each nudge ends only one wait.
+    /// nudge. Each nudge ends one wait on each clone, so give each of your loops its own clone.
     pub fn wait_for_nudge(&self, deadline: Instant) -> bool {
         self.wait(deadline, true)
     }
 
     fn wait(&self, deadline: Instant, ends_on_nudge: bool) -> bool {
         let left = deadline.saturating_duration_since(Instant::now());
-        let waits = |flags: &mut StopFlags| !(flags.stop || ends_on_nudge && flags.nudge);
+        let waits =
+            |flags: &mut StopFlags| !(flags.stop || ends_on_nudge && flags.nudges > self.taken.load(Relaxed));
         let waited = self.shared.1.wait_timeout_while(self.flags(), left, waits);
         let (mut flags, _) = waited.unwrap_or_else(PoisonError::into_inner);
-        ends_on_nudge && std::mem::take(&mut flags.nudge)
+        if !ends_on_nudge {
+            return false;
+        }
+        flags.taken = flags.nudges;
+        flags.nudges > self.taken.swap(flags.nudges, Relaxed)
     }
 
     fn flags(&self) -> MutexGuard<'_, StopFlags> {
@@ -89,5 +116,13 @@ mod tests {
         assert!(!stop.wait_for_nudge(soon()));
         stop.request();
         assert!(stop.wait_until(soon()) && stop.requested());
+    }
+
+    #[test]
+    fn a_nudge_for_one_clone_wakes_no_other() {
+        let stop = Stop::new();
+        let own = stop.clone();
+        own.alias().nudge_alone();
+        assert_eq!([&stop, &own, &own].map(|it| it.wait_for_nudge(Instant::now())), [false, true, false]);
     }
 }

@@ -71,7 +71,7 @@ impl Retention {
             after: self.after,
             dry_run: false,
         };
-        let purge_stop = stop.clone();
+        let purge_stop = stop.alias();
         let mut goes_on = move |so_far: &Changes| {
             log::debug!("retention: purged {} events so far", so_far.changed);
             // Also stop when the relay is asked to poll at once (a nudge). Publishing new events matters more than the

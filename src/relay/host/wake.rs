@@ -69,11 +69,20 @@ impl WakeUp {
     /// # Errors
     /// Fails if the operating system cannot start a thread.
     pub fn start_with(settings: &Settings, stop: &Stop) -> Result<Self> {
+        Self::start_calling(settings, stop, Stop::nudge)
+    }
+
+    pub(in crate::relay) fn start_calling(
+        settings: &Settings,
+        stop: &Stop,
+        nudge: fn(&Stop),
+    ) -> Result<Self> {
         let ended = Stop::new();
         let mut listening = ListenLoop {
             listener: Listener::new(&settings.database, settings.listen_url.as_ref()),
             interval: settings.interval,
-            stop: stop.clone(),
+            stop: stop.alias(),
+            nudge,
             ended: ended.clone(),
             logged: None,
             trigger_checked: false,
@@ -98,9 +107,9 @@ impl Drop for WakeUp {
 struct ListenLoop {
     listener: Listener,
     interval: Duration,
-    /// The signal that the relay waits on between polls. The listener calls [`Stop::nudge`] on it to start a poll at
-    /// once.
+    /// The signal that the relay waits on between polls. The listener calls `nudge` on it to start a poll at once.
     stop: Stop,
+    nudge: fn(&Stop),
     /// A second signal, which ends only the listening thread. Dropping the [`WakeUp`] triggers it.
     ended: Stop,
     /// The state that was logged last. It keeps the listener from logging one state twice in a row.
@@ -159,7 +168,7 @@ impl ListenLoop {
             log::warn!("listening on {channel}, but the table has no NOTIFY trigger: run {init}");
         }
         // Make the relay poll once now, because events may have been committed while no session was listening.
-        self.stop.nudge();
+        (self.nudge)(&self.stop);
         let mut test: Option<(String, Instant)> = None;
         let mut test_at = Instant::now();
         while !self.is_over() && test.as_ref().is_none_or(|(_, sent)| sent.elapsed() < TEST_MAX) {
@@ -171,7 +180,7 @@ impl ListenLoop {
             }
             let messages = self.listener.wait(STOP_CHECK_EVERY)?;
             if messages.iter().any(|it| !it.starts_with(TEST)) {
-                self.stop.nudge();
+                (self.nudge)(&self.stop);
             }
             *has_worked |= test.take_if(|(message, _)| messages.contains(message)).is_some();
             if *has_worked && self.logged.replace(ListenState::Working) != Some(ListenState::Working) {

@@ -1,7 +1,10 @@
 //! With `--listen`, a commit wakes the relay. If notifications do not arrive, polling goes on and the log warns once.
 
+use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant};
 
+use outboxd::Settings;
 use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop, WakeUp};
 
@@ -181,4 +184,40 @@ fn running_init_notify_again_or_after_its_printed_sql_changes_nothing() {
         .unwrap()
         .get(0);
     assert_eq!(text, "begin return null; end");
+}
+
+#[test]
+fn a_commit_or_a_nudge_wakes_each_of_the_relays_that_share_a_stop() {
+    for listens in [true, false] {
+        let (stop, mut worlds) = (Arc::new(Stop::new()), [world(), world()]);
+        let relays = worlds.each_ref().map(|world| {
+            let builder = Settings::builder(&world.database.url, &world.amqp_url).listen(listens);
+            let settings = builder.set("interval", "1h").min_age(Duration::ZERO).build().unwrap();
+            let stop = Arc::clone(&stop);
+            thread::spawn(move || Relay::with(settings).run(&stop))
+        });
+        for world in &mut worlds {
+            let queue = world.queue();
+            for count in 1..=5 {
+                write(world, &queue);
+                if !listens {
+                    stop.nudge();
+                }
+                world.wait_for_published(count);
+            }
+        }
+        stop.request();
+        assert_eq!(relays.map(|relay| relay.join().unwrap().published), [5, 5]);
+    }
+}
+
+#[test]
+fn a_nudge_ends_one_wait_on_each_clone_but_none_on_a_later_clone() {
+    let stop = Stop::new();
+    let (first, second) = (stop.clone(), stop.clone());
+    stop.nudge();
+    let woken = [&first, &second, &first].map(|it| it.wait_for_nudge(Instant::now()));
+    assert_eq!(woken, [true, true, false]);
+    let later = stop.clone();
+    assert!(!later.wait_for_nudge(Instant::now()));
 }
