@@ -223,15 +223,24 @@ fn event_json(event: &Previewed, message: Option<&Message>) -> Value {
 }
 
 fn message_json(message: &Message) -> Value {
-    let body = std::str::from_utf8(&message.body).ok();
+    let (body, body_base64) = text_or_base64(Some(&message.body));
     json!({
         "mandatory": message.mandatory,
         "properties": properties(message),
         "headers": headers(message),
         "body_bytes": message.body.len(),
         "body": body,
-        "body_base64": body.is_none().then(|| BASE64_STANDARD.encode(&message.body)),
+        "body_base64": body_base64,
     })
+}
+
+/// Returns the bytes in the first place if they are UTF-8, and otherwise their Base64 in the second.
+pub(super) fn text_or_base64(bytes: Option<&[u8]>) -> (Option<&str>, Option<String>) {
+    let Some(bytes) = bytes else { return (None, None) };
+    match std::str::from_utf8(bytes) {
+        Ok(text) => (Some(text), None),
+        Err(_) => (None, Some(BASE64_STANDARD.encode(bytes))),
+    }
 }
 
 /// Prints one JSON document piece by piece: first the events, then the result of the dry run.

@@ -11,6 +11,7 @@ use super::no_match::SEARCH_MAX;
 use super::report::{self, fields};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
+use crate::cli::preview::text_or_base64;
 use crate::cli::print;
 use crate::error::Error;
 use crate::event::Headers;
@@ -55,18 +56,18 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches
     };
     let unreadable = outbox.unreadable(shown.listed.id)?;
     let route = routing.route(&shown.listed.event_type);
-    // If the route has a `body` template, the payload decides whether the event can be sent, so the payload is fetched
-    // even without `--payload`.
+    // If the route has `headers` or a `body`, the output describes the message, which depends on the payload. So the
+    // payload is fetched even without `--payload`.
     let fits = shown.payload_length.is_some_and(|length| length <= routing.payload_max as u64);
     let whole = outbox::Show { event: Reference::Row(shown.listed.id), payload: true };
-    let whole = if route.body.is_some() && fits && !payload { outbox.show(&whole)? } else { None };
+    let whole = if route.has_envelope() && fits && !payload { outbox.show(&whole)? } else { None };
     let way = match unreadable.iter().find(|(column, _)| *column != "last_error") {
         Some((column, _)) => Err(format!("its {column} cannot be read")),
         None => whole.as_ref().unwrap_or(&shown).message(routing),
     };
     let message = way.as_ref().ok().filter(|_| route.has_envelope()).map(|it| {
-        let body = payload.then(|| String::from_utf8_lossy(&it.body));
-        json!({ "headers": it.headers, "body_bytes": it.body.len(), "body": body })
+        let (body, base64) = text_or_base64(payload.then_some(&it.body));
+        json!({ "headers": it.headers, "body_bytes": it.body.len(), "body": body, "body_base64": base64 })
     });
     let mut why = shown.standing.sentence(&shell::flags("retry", Some(outbox.table())));
     if let Some(id) = retryable_backoff(&shown) {
@@ -134,8 +135,8 @@ fn document(Details { shown, rows, unreadable, way, message, why }: Details, pay
         "rows": rows,
         "unreadable": unreadable.into_iter().collect::<Value>(),
     });
-    let payload =
-        payload.then(|| json!({ "payload": shown.payload.as_deref().map(String::from_utf8_lossy) }));
+    let (text, base64) = text_or_base64(shown.payload.as_deref());
+    let payload = payload.then(|| json!({ "payload": text, "payload_base64": base64 }));
     report::merged(report::merged(columns(&shown), further), payload.unwrap_or_default())
 }
 
@@ -184,9 +185,12 @@ fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
         ));
     }
     print::line(format_args!("\n{}", print::one_line(&why)));
-    if let Some(payload) = &shown.payload {
-        let payload = for_output(&String::from_utf8_lossy(payload), |c| c.escape_default().to_string());
+    let (text, base64) = text_or_base64(shown.payload.as_deref());
+    if let Some(text) = text {
+        let payload = for_output(text, |c| c.escape_default().to_string());
         print::line(format_args!("\n{payload}"));
+    } else if let Some(base64) = base64 {
+        print::line(format_args!("\npayload_base64   {base64}"));
     }
 }
 

@@ -154,3 +154,29 @@ fn show_exits_with_66_for_an_unknown_event() {
         assert_eq!(missing.stdout, "");
     }
 }
+
+#[test]
+fn show_prints_a_payload_in_base64_only_if_it_is_not_utf8() {
+    let mut world = World::new();
+    world.sql(
+        r"alter table event_outbox alter payload type bytea using convert_to(payload, 'UTF8');
+        insert into event_outbox (event_id, event_type, payload) values ('binary', 't', '\xff00fe'), ('text', 't', 'abc')",
+    );
+    world.configure("[[route]]\nevent_type = 't'\nexchange = ''\nheaders = { origin = 'shop' }");
+    for (id, expected) in [("binary", json!([null, "/wD+"])), ("text", json!(["abc", null]))] {
+        let shown = json(&world, &["show", id, "--payload", "--config", world.config_path()]);
+        assert_eq!(json!([shown["payload"], shown["payload_base64"]]), expected);
+        assert_eq!(json!([shown["message"]["body"], shown["message"]["body_base64"]]), expected);
+    }
+    assert!(says(&world, &["show", "binary", "--payload"]).ends_with("\npayload_base64   /wD+\n"));
+    assert!(!says(&world, &["show", "binary", "--config", world.config_path()]).contains("/wD+"));
+}
+
+#[test]
+fn show_prints_the_size_of_a_message_without_the_payload_flag() {
+    let mut world = World::new();
+    world.insert("t", "[1]");
+    world.configure("[[route]]\nevent_type = 't'\nexchange = ''\nheaders = { origin = 'shop' }");
+    let shown = json(&world, &["show", "1", "--config", world.config_path()]);
+    assert_eq!(json!([shown["message"]["body_bytes"], shown["message"]["body"]]), json!([3, null]));
+}
