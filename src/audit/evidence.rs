@@ -63,6 +63,7 @@ pub(super) struct Evidence {
     pub(super) purged: Option<f64>,
     first: Option<First>,
     first_of: HashMap<(String, ExchangeAndKey), First>,
+    /// Each destination is here with and without its type, because a type may occur in a routing key by chance.
     destinations: HashSet<ExchangeAndKey>,
     keys_of_type: HashMap<String, usize>,
 }
@@ -101,8 +102,8 @@ impl Evidence {
         let new = First { id: event.id, published: event.published.min(received), received };
         self.first = Some(self.first.map_or(new, |it| it.earlier(new)));
         let key = self.key(event);
-        if self.destinations.len() < DESTINATIONS_MAX {
-            self.destinations.insert(key.1.clone());
+        if self.destinations.len() < 2 * DESTINATIONS_MAX {
+            self.destinations.extend([key.1.clone(), event.destination.clone()]);
         }
         if self.is_asked_for(event) {
             if !self.first_of.contains_key(&key) {
@@ -138,10 +139,11 @@ impl Evidence {
     /// that the operator has named are trusted; the rest is inferred from the handled events.
     pub(super) fn is_routed_here(&self, event: &Publication) -> bool {
         let key = self.key(event);
+        let is_known = self.destinations.contains(&key.1) || self.destinations.contains(&event.destination);
         match (self.types.is_empty(), self.routing_keys.is_empty()) {
             (true, true) => self.first_of.contains_key(&key),
-            (true, false) => self.destinations.contains(&key.1),
-            (false, true) => event.is_routed_by_type || self.destinations.contains(&key.1),
+            (true, false) => is_known,
+            (false, true) => event.is_routed_by_type || is_known,
             (false, false) => true,
         }
     }

@@ -309,7 +309,7 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<(Missing, Publication)> {
     let route = routing.route(&event_type);
     let destination = route.address(&event).unwrap_or_default();
     let is_routed_by_type = route.overrides(&event) == (None, None)
-        && event.ordering_key.is_none_or(|key| !destination.1.replace(&event_type, "").contains(&key));
+        && (event.ordering_key.is_none() || !route.routing_key.uses("ordering_key"));
     let published =
         published.filter(|it| it.is_finite() && !missing.event_id.is_empty()).unwrap_or(f64::INFINITY);
     let created = row.get::<Option<f64>>("created")?.unwrap_or(published);

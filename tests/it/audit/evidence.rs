@@ -48,6 +48,28 @@ fn audit_uses_the_route_of_a_row_whose_destination_is_blank() {
     finds(&shop, "--type 'order.*'", &[2, 3]);
 }
 
+#[test]
+fn audit_finds_an_event_whose_ordering_key_occurs_in_a_fixed_routing_key() {
+    let mut shop = Shop::with(3);
+    shop.set("event_type = 'order.refunded', ordering_key = id where id > 1");
+    shop.handled("id = 1");
+    for (routing_key, lost) in [("refunds.v2", &[2, 3][..]), ("refunds.{ordering_key}", &[])] {
+        shop.world.configure(&format!(
+            "[[route]]\nevent_type = 'order.refunded'\nexchange = ''\nrouting_key = '{routing_key}'"
+        ));
+        finds(&shop, "--type 'order.*'", lost);
+    }
+}
+
+#[test]
+fn audit_finds_an_event_whose_type_occurs_in_a_shared_routing_key() {
+    let mut shop = Shop::with(3);
+    shop.set("routing_key = case id when 3 then 'mails' else 'orders' end");
+    shop.set("event_type = 'order' where id > 1");
+    shop.handled("id = 1");
+    finds(&shop, "--type 'order*'", &[2]);
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
