@@ -44,8 +44,15 @@ where granted and pid is distinct from pg_backend_pid() and (
 )
 
 -- name: schema_create
--- Creates the schema that the table is to live in.
-create schema if not exists {schema};
+-- Creates the schema that the table is to live in. IF NOT EXISTS alone would need the CREATE privilege on the database even
+-- if the schema exists.
+do {outer}
+begin
+if to_regnamespace({schema_name}) is null then
+    create schema if not exists {schema};
+end if;
+end
+{outer};
 
 -- name: in_schema
 -- Looks up the table's schema and fills it into {statement}, so that the function which {statement} creates works under

@@ -100,8 +100,6 @@ order by attnum
 -- $schema text: the schema in the table's name, or null
 select
     coalesce(nspname::text, $schema, current_schema()::text) as schema,
-    -- `create schema if not exists` needs the CREATE privilege even if the schema exists, so `init` checks first.
-    $schema is null or to_regnamespace(quote_ident($schema)) is not null as has_schema,
     case
         when relkind in ('v', 'm') then 'a view'
         when relkind = 'f' then 'a foreign table'

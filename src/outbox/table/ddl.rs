@@ -59,8 +59,10 @@ pub(super) fn quoted_index(table: &TableName, suffix: &str) -> String {
 
 /// Returns the statement that creates the table's schema, or an empty string if the table's name has no schema.
 pub(super) fn schema_create(table: &TableName) -> String {
-    let create = |schema: &String| filled(sql::init::SCHEMA_CREATE, &[("schema", &quoted(schema))]) + "\n\n";
-    table.schema.as_ref().map(create).unwrap_or_default()
+    let Some(schema) = table.schema.as_deref().map(quoted) else { return String::new() };
+    let (name, outer) = (literal(&schema), dollar_quote("do", table));
+    filled(sql::init::SCHEMA_CREATE, &[("schema", &schema), ("schema_name", &name), ("outer", &outer)])
+        + "\n\n"
 }
 
 /// Returns the SQL that `statement` builds for the schema-qualified table name. If `table` has no schema, the result

@@ -259,9 +259,7 @@ impl Init<'_> {
     fn table_changes(&mut self, shape: &Shape, home: &Home) -> Result<Vec<String>> {
         let (table, mut changes) = (&home.table, Vec::new());
         if !shape.exists() {
-            changes.extend((!home.has_schema).then(|| ddl::schema_create(table)));
-            changes.push(ddl::create(table));
-            return Ok(changes);
+            return Ok(vec![ddl::schema_create(table), ddl::create(table)]);
         }
         changes.extend((!shape.is_complete()).then(|| ddl::named(ddl::COLUMNS, table)));
         let Some(sequence) = self.patiently(|client| sequence::read(client, table))? else {

@@ -269,7 +269,6 @@ impl Shape {
 pub(super) struct Home {
     /// The table's name with its schema, so that statements do not depend on the search path.
     pub(super) table: TableName,
-    pub(super) has_schema: bool,
     pub(super) is_partitioned: bool,
     pub(super) has_autovacuum: bool,
     /// This is true if a trigger may change an updated row before the constraints are checked.
@@ -284,9 +283,7 @@ impl Home {
             values![table = quoted_table(table), schema = &table.schema],
         )?;
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
-        Ok(
-            from_row!(row => Self { has_schema, is_partitioned, has_autovacuum, rewrites_updates, unsupported; table }),
-        )
+        Ok(from_row!(row => Self { is_partitioned, has_autovacuum, rewrites_updates, unsupported; table }))
     }
 
     /// Returns an error finding if the relation is neither a plain nor a partitioned table, because `init` can complete

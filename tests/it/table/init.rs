@@ -46,6 +46,18 @@ fn init_creates_the_table_and_a_second_init_changes_nothing() {
 }
 
 #[test]
+fn the_printed_sql_creates_a_missing_schema_and_needs_no_privilege_on_the_database_for_an_existing_one() {
+    let mut world = World::new();
+    let print = |table| world.outboxd(&["init", "--print", "--table", table]).stdout;
+    let (in_missing, in_existing) = (print("It's $do$.events"), print("App.events"));
+    world.sql(&in_missing);
+    let role = world.create_role("select").name;
+    world.sql(&format!(r#"create schema "App" authorization {role}; set role {role}"#));
+    world.sql(&in_existing);
+    world.sql(r#"select "App".events_append('paid', '{}')"#);
+}
+
+#[test]
 fn eight_concurrent_inits_all_succeed_and_only_one_creates_the_table() {
     let database = Servers::shared().database();
     let environment = database_env(&database.url);
