@@ -9,8 +9,8 @@ use std::path::Path;
 const READ_MAX: u64 = 256 * 1024;
 
 /// Writes `text` to a temporary file in the same directory, and renames that file to `path`. The file is
-/// world-readable, because the collector may run as another user and the metrics hold no secret. If `path` is a device
-/// or a pipe, such as `/dev/stdout`, it is not replaced and the call fails.
+/// world-readable, because the collector may run as another user and the metrics hold no secret. If `path` is a device,
+/// a pipe or a symbolic link, such as `/dev/stdout`, it is not replaced and the call fails.
 ///
 /// # Errors
 /// If writing fails, returns a message that names the file and the reason.
@@ -28,9 +28,11 @@ pub(crate) fn write(path: &Path, text: &str) -> Result<(), String> {
     })
 }
 
-/// Fails if the path exists and is not a regular file.
+/// Fails if the path exists and is not a regular file. The rename would replace a link itself. Following the link is no
+/// better, because `/dev/stdout` may lead to a log file.
 fn may_replace(path: &Path) -> io::Result<()> {
-    match fs::metadata(path) {
+    match fs::symlink_metadata(path) {
+        Ok(there) if there.is_symlink() => Err(io::Error::other("the path is a symbolic link")),
         Ok(there) if !there.is_file() => Err(io::Error::other("the path exists and is not a regular file")),
         _ => Ok(()),
     }

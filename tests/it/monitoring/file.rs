@@ -162,3 +162,19 @@ mod slow {
         assert_eq!((found["outboxd_last_run_success"], found["outboxd_last_run_exit_code"]), (0.0, 78.0));
     }
 }
+
+#[test]
+fn the_metrics_file_replaces_no_link_but_may_be_in_a_linked_folder() {
+    let (world, folder) = (World::new(), tempfile::tempdir().unwrap());
+    let path = |name| folder.path().join(name);
+    let write_to = |name| world.outboxd(&["once", "--metrics-file", path(name).to_str().unwrap()]).stderr;
+    fs::write(path("log"), "kept").unwrap();
+    for (link, target) in [("to_log", "log"), ("dangling", "missing"), ("to_folder", ".")] {
+        std::os::unix::fs::symlink(target, path(link)).unwrap();
+        let said = write_to(link);
+        assert!(path(link).is_symlink() && said.contains("is a symbolic link"), "{link}: {said}");
+    }
+    assert_eq!(fs::read_to_string(path("log")).unwrap(), "kept");
+    let said = write_to("to_folder/outboxd.prom");
+    assert!(path("outboxd.prom").is_file() && !said.contains("metrics_file"), "{said}");
+}
