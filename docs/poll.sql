@@ -149,14 +149,14 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.036379697', $min_age = '0', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.025984598', $min_age = '0', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
 -- One scheduled, blocked or young event is enough for that.
 -- With or without a search, a claim that has locked events with ordering keys then checks their order.
 
-with span as materialized (
+with outboxd_span as materialized (
     select id, key, state, state not in ('backing_off', 'scheduled', 'young', 'tried') and not (is_paused and state = 'due') as is_due
     from (
 select id, ordering_key collate "C" as key, case
@@ -195,11 +195,11 @@ order by id
 limit $span
     ) as rows
     offset 0
-), keys as materialized (
+), outboxd_keys as materialized (
     select keys.key, head.id as head, head.id = keys.first as has_head, keys.ids
     from (
         select key, min(id) as first, array_agg(id) filter (where is_due) as ids
-        from span
+        from outboxd_span
         where key is not null
         group by key
         having min(id) = min(id) filter (where is_due)
@@ -235,31 +235,31 @@ select id, id = keys.first or (status <> 'DEAD' and (case
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
 end not in ('backing_off', 'scheduled', 'young', 'tried'))) as is_due
-from "event_outbox"
+from "event_outbox" as outbox
 where (ordering_key collate "C") between keys.key and keys.key and ordering_key is not null and status in ('WAITING', 'FAILED', 'DEAD') and id not in (select unnest($confirmed))
 order by (ordering_key collate "C"), id
 limit 1
     ) as head
     where head.is_due
-), wanted as (
-    select id from span where key is null and is_due
+), outboxd_wanted as (
+    select id from outboxd_span where key is null and is_due
     union all
-    select unnest(ids) from keys where has_head
-), heads as materialized (
+    select unnest(ids) from outboxd_keys where has_head
+), outboxd_heads as materialized (
     select array_agg(id::bigint) as ids, array_agg(key::text) as keys
-    from (select id, key from span where key is null and is_due union all select head, key from keys) as free
+    from (select id, key from outboxd_span where key is null and is_due union all select head, key from outboxd_keys) as free
 )
 select
     claimed.*,
     summary.*,
-    case when row_number() over () = 1 then (select ids from heads) end as head_ids,
-    case when row_number() over () = 1 then (select keys from heads) end as head_keys
+    case when row_number() over () = 1 then (select ids from outboxd_heads) end as head_ids,
+    case when row_number() over () = 1 then (select keys from outboxd_heads) end as head_keys
 from (
     select
         count(*) as span_rows,
         max(id)::bigint as last_id,
         min(id) filter (where state in ('young', 'tried'))::bigint as first_early
-    from span
+    from outboxd_span
 ) as summary
 left join (
 select outbox.id::bigint,
@@ -301,7 +301,7 @@ ordering_key, headers, exchange, routing_key, available_at, last_error, (
     + coalesce(case when octet_length(headers::text) <= $headers_max then octet_length(headers::text) end, 0)::bigint
 ) as bytes
 from "event_outbox"
-where id = any(array(select id from wanted)) and status in ('WAITING', 'FAILED') and (case
+where id = any(array(select id from outboxd_wanted)) and status in ('WAITING', 'FAILED') and (case
     when expired_at <= statement_timestamp() then 'expired'
     when status = 'WAITING'
         and created_at < statement_timestamp() - make_interval(secs => $max_age)
@@ -337,7 +337,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.006643444', $min_age = '0', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.02788075', $min_age = '0', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,
@@ -345,7 +345,7 @@ select
 from unnest($keys, $locked) with ordinality as claimed (key, locked, number)
 cross join lateral (
     select id
-    from "event_outbox"
+    from "event_outbox" as outbox
     where (ordering_key collate "C") between claimed.key and claimed.key and ordering_key is not null
         and status in ('WAITING', 'FAILED', 'DEAD')
         and (id is not null or not false)

@@ -31,7 +31,7 @@ end as refused_at
 -- Index: the partial indexes on the ids of unfinished rows, on the ids of FAILED and DEAD rows, by due time, and on key
 -- and id. Locks: none.
 -- $rows_max int8: how many rows to read from each place
-with sample as materialized (
+with outboxd_sample as materialized (
     (select {waiting_columns} from {table} as outbox where status in ('WAITING', 'FAILED') order by outbox.id limit $rows_max)
     union all
     (select {waiting_columns} from {table} as outbox where status in ('WAITING', 'FAILED') order by outbox.id desc limit $rows_max)
@@ -63,27 +63,27 @@ with sample as materialized (
     ) as by_due_time
     where {has_due_indexes}
 ),
-waiting as (
+outboxd_waiting as (
     select
         case
             when key is null then 'due'
             else (
                 select case
-                    when head.id = sample.id then case when sample.is_waiting then 'head' else 'due' end
+                    when head.id = outboxd_sample.id then case when outboxd_sample.is_waiting then 'head' else 'due' end
                     when status = 'DEAD' or {state} = 'scheduled' and last_error is null then 'held_back'
                 end
-                {head_of sample.key}
+                {head_of outboxd_sample.key}
             )
         end as kind,
         id,
         due_at as since
-    from sample
+    from outboxd_sample
     where due_at is not null
     union all
-    select 'refused', id, refused_at from sample
+    select 'refused', id, refused_at from outboxd_sample
 )
 select distinct on (kind) kind, id, greatest({age since}, 0) as seconds
-from waiting
+from outboxd_waiting
 where isfinite(since)
 order by kind, since, id
 
@@ -92,18 +92,18 @@ order by kind, since, id
 -- between those, so that the count is a lower bound.
 -- Index: the partial index on the ids of FAILED and DEAD rows. Locks: none.
 -- $rows_max int8: how many rows to read at each end
-with oldest as materialized (
+with outboxd_oldest as materialized (
     select id, status from {table} where status in ('FAILED', 'DEAD') order by id limit $rows_max
 ),
-newest as materialized (
+outboxd_newest as materialized (
     select id, status
     from {table}
-    where status in ('FAILED', 'DEAD') and id > (select max(id) from oldest having count(*) >= $rows_max)
+    where status in ('FAILED', 'DEAD') and id > (select max(id) from outboxd_oldest having count(*) >= $rows_max)
     order by id desc
     limit $rows_max
 )
-select count(*) filter (where status = 'DEAD') as dead, (select count(*) from newest) >= $rows_max as more
-from (table oldest union all table newest) as both_ends
+select count(*) filter (where status = 'DEAD') as dead, (select count(*) from outboxd_newest) >= $rows_max as more
+from (table outboxd_oldest union all table outboxd_newest) as both_ends
 
 -- name: expired
 -- Counts the events that were published or have expired recently, and the expired ones among them. Recent are the events

@@ -83,8 +83,8 @@ select exists (
 -- Finds and locks events that may be sent, in four steps:
 -- 1. The query {span} reads a limited number of unfinished rows. These rows are called the span.
 -- 2. The query {head} finds the head of each ordering key in the span, which is the key's first unfinished or DEAD
---    event. `keys` keeps the keys whose head is due.
--- 3. `wanted` picks the span's due rows. It picks a row with an ordering key only if the key's head is also in the span,
+--    event. `outboxd_keys` keeps the keys whose head is due.
+-- 3. `outboxd_wanted` picks the span's due rows. It picks a row with an ordering key only if the key's head is also in the span,
 --    because otherwise the row has to wait for that event.
 -- 4. The query {claimed} locks the rows that were picked.
 -- The first result row also has a summary of the span. If no row was locked, the result is one row with only the summary.
@@ -92,17 +92,17 @@ select exists (
 -- Index: as in {span} and {head}. Locks: as in `lock_wanted`.
 --
 -- The plan is the same whatever the statistics say (see `begin`).
-with span as materialized (
+with outboxd_span as materialized (
     select id, key, state, state not in ('backing_off', 'scheduled', 'young', 'tried') and not (is_paused and state = 'due') as is_due
     from (
 {span}
     ) as rows
     offset 0
-), keys as materialized (
+), outboxd_keys as materialized (
     select keys.key, head.id as head, head.id = keys.first as has_head, keys.ids
     from (
         select key, min(id) as first, array_agg(id) filter (where is_due) as ids
-        from span
+        from outboxd_span
         where key is not null
         group by key
         having min(id) = min(id) filter (where is_due)
@@ -111,26 +111,26 @@ with span as materialized (
 {head}
     ) as head
     where head.is_due
-), wanted as (
-    select id from span where key is null and is_due
+), outboxd_wanted as (
+    select id from outboxd_span where key is null and is_due
     union all
-    select unnest(ids) from keys where has_head
-), heads as materialized (
+    select unnest(ids) from outboxd_keys where has_head
+), outboxd_heads as materialized (
     select array_agg(id::bigint) as ids, array_agg(key::text) as keys
-    from (select id, key from span where key is null and is_due union all select head, key from keys) as free
+    from (select id, key from outboxd_span where key is null and is_due union all select head, key from outboxd_keys) as free
 )
 select
     claimed.*,
     summary.*,
     -- The arrays come from subqueries, because a join would copy them for each row.
-    case when row_number() over () = 1 then (select ids from heads) end as head_ids,
-    case when row_number() over () = 1 then (select keys from heads) end as head_keys
+    case when row_number() over () = 1 then (select ids from outboxd_heads) end as head_ids,
+    case when row_number() over () = 1 then (select keys from outboxd_heads) end as head_keys
 from (
     select
         count(*) as span_rows,
         max(id)::bigint as last_id,
         min(id) filter (where state in ('young', 'tried'))::bigint as first_early
-    from span
+    from outboxd_span
 ) as summary
 left join (
 {claimed}
@@ -141,7 +141,7 @@ left join (
 -- Index: the partial index on key and id. The head's row is read too, which is a fourth page for each key. Locks: none.
 -- $confirmed int8[]: rows that the broker has confirmed but that are not PUBLISHED yet. They do not block their key
 select id, id = keys.first or (status <> 'DEAD' and {due}) as is_due
-from {table}
+from {table} as outbox
 where {of_key keys.key} and status in ({holding}) and id not in (select unnest($confirmed))
 {key_order}
 limit 1
@@ -195,7 +195,7 @@ select head.id, head.key, head.state, head.is_paused
 from unnest($keys) as named (key)
 cross join lateral (
     select id, status, {span_key} as key, {state} as state, {is_paused} as is_paused
-    from {table}
+    from {table} as outbox
     where {of_key named.key} and status in ({holding}) and id not in (select unnest($confirmed))
     {key_order}
     limit 1
@@ -238,8 +238,8 @@ for no key update skip locked
 (id between $first_id and $last_id and {not_skipped})
 
 -- part: found
--- True if a row is in the list `wanted` of the statement `search`.
-id = any(array(select id from wanted))
+-- True if a row is in the list `outboxd_wanted` of the statement `search`.
+id = any(array(select id from outboxd_wanted))
 
 -- part: destination_key
 -- Yields the row's routing key if it has one, and otherwise the event's ordering key.
@@ -392,7 +392,7 @@ select outbox.*
 from unnest($keys) as wanted (key)
 cross join lateral (
     select {stored}, last_error, {size} as bytes
-    from {table}
+    from {table} as outbox
     where {of_key wanted.key}
         and status in ('WAITING', 'FAILED')
         and (id is not null or not {loose_ids})
@@ -434,7 +434,7 @@ cross join lateral (
             created_at < statement_timestamp() - make_interval(secs => $backlog_age) as is_old
         from (
             select {stored}, last_error
-            from {table}
+            from {table} as outbox
             where {of_key held.key}
                 and status in ({holding})
                 and (id is not null or not {loose_ids})
@@ -468,7 +468,7 @@ for no key update skip locked
 -- Returns the state of the events with the given event ids, which shows why a claim did not take them.
 -- Index: the unique index on event_id, and the partial index on key and id. Locks: none.
 -- $event_ids text[]
-with events as (
+with outboxd_listed as (
     select wanted.event_id, outbox.*, row_number() over (partition by outbox.ordering_key) = 1 as looks_up_head
     from unnest($event_ids) as wanted (event_id)
     left join lateral (
@@ -492,12 +492,13 @@ select
     is_later,
     -- One event of each key looks the head up for all, because a lookup may have to read many dead rows.
     coalesce(
-        id > min(case when looks_up_head then (select id {head_of events.ordering_key}) end) over (partition by ordering_key),
+        id > min(case when looks_up_head then (select id {head_of outboxd_listed.ordering_key}) end)
+            over (partition by ordering_key),
         false
     ) as is_held,
     ordering_key,
     event_type
-from events
+from outboxd_listed
 
 -- name: duplicate_ids
 -- Returns each of the given ids that belongs to several rows that are unfinished or DEAD. It runs only on a table that

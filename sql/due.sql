@@ -74,7 +74,7 @@ end
 -- is DEAD or has a due time.
 -- Index: the partial index of such events, with one lookup for each key, however many events it has.
 -- $keys_max int4
-candidates as (
+outboxd_candidates as (
     (
         select (ordering_key collate "C") as key, id, 1 as number
         from {table}
@@ -85,19 +85,19 @@ candidates as (
         limit 1
     )
     union all
-    select later.key, later.id, candidates.number + 1
-    from candidates
+    select later.key, later.id, outboxd_candidates.number + 1
+    from outboxd_candidates
     cross join lateral (
         select (ordering_key collate "C") as key, id
         from {table}
         where ordering_key is not null
             and status in ({holding})
             and (status = 'DEAD' or available_at is not null)
-            and (ordering_key collate "C") > candidates.key
+            and (ordering_key collate "C") > outboxd_candidates.key
         order by (ordering_key collate "C"), id
         limit 1
     ) as later
-    where candidates.number < $keys_max
+    where outboxd_candidates.number < $keys_max
 )
 
 -- part: is_held
@@ -111,6 +111,6 @@ candidates as (
 -- The list may be incomplete, so the caller must still check each key that is not in it. The query reads only one page
 -- if no key is blocked.
 with recursive {candidates}
-select candidates.key::text
-from candidates
-where {is_held candidates.key}
+select outboxd_candidates.key::text
+from outboxd_candidates
+where {is_held outboxd_candidates.key}

@@ -13,7 +13,7 @@ from (select id from {table} where status in ('WAITING', 'FAILED') and id is not
 -- Locks: none.
 -- $last_id int8
 -- $dead_within float8: in seconds; a DEAD event is old if it was neither written nor given up within this time
-with events as (
+with outboxd_listed as (
     (
         select id, ordering_key::text collate "C" as key, {state} as state, true as is_recent
         from {table}
@@ -42,7 +42,7 @@ select
     max(head)::bigint as example
 from (
     select state, is_recent, first_value(state) over same_key as head_state, first_value(id) over same_key as head
-    from events
+    from outboxd_listed
     window same_key as (partition by key, case when key is null then id end order by id)
 ) as judged
 where is_recent and 'scheduled' not in (state, head_state)

@@ -229,7 +229,7 @@ explain (costs off)
 -- $kinds_max int8
 -- $left_out int8[]: the ids of rows that are not counted
 -- $only_delayed bool: whether only events with an x-delay header count
-with seen as (
+with outboxd_seen as (
     (
         select id, event_type, exchange, routing_key, headers, ordering_key is null as keyless
         from {table}
@@ -252,7 +252,7 @@ select
     convert_to(left(routing_key, 256), {wire}) as routing_key,
     count(distinct id) as events,
     count(distinct id) filter (where keyless) as keyless
-from seen
+from outboxd_seen
 where case when id = any($left_out) then false else not $only_delayed or strpos(headers::text, '"x-delay"') > 0 end
 group by 1, 2, 3
 order by 4 desc, 1

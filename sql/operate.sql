@@ -24,7 +24,7 @@
 --
 -- Texts are compared as bytes, because LIKE and strpos fail under a nondeterministic collation. The key is passed as
 -- varchar, so that the index is used even if the column is char(n).
-with page as materialized (
+with outboxd_page as materialized (
     select
         id::bigint, event_type, ordering_key, status, created_at, last_retried_at, expired_at, fail_count, available_at,
         published_at, last_error
@@ -37,9 +37,9 @@ with page as materialized (
     order by case when $index = 'keys' then ordering_key collate "C" end {direction}, outbox.id {direction}
     limit $page_rows
 ),
-matched as materialized (
+outboxd_matched as materialized (
     select id, ({note})::text as note
-    from page
+    from outboxd_page
     where ($last_id is null or id {up_to} $last_id)
         and ($types is null or (event_type::text collate "C") like any($types))
         and ($key is null or (ordering_key collate "C") = $key)
@@ -59,9 +59,9 @@ select
     {last}(id) as last,
     count(*) as length,
     coalesce(bool_and({ends}), false) as ends,
-    array(select id from matched order by id {direction}) as matched,
-    array(select note from matched order by id {direction}) as notes
-from page
+    array(select id from outboxd_matched order by id {direction}) as matched,
+    array(select note from outboxd_matched order by id {direction}) as notes
+from outboxd_page
 
 -- part: has_error
 -- True if last_error matches an operator's search text. `last_error::matches` applies the same rule in Rust.
@@ -151,18 +151,18 @@ order by id
 -- $doubts text[]: an event may have been delivered if its last_error begins with one of these texts
 -- $life float8: the new deadline in seconds after the due time, or null
 -- $drops_deadline bool
-with free as materialized (
+with outboxd_free as materialized (
     select id
     from {table} as outbox
     where {changed_rows status::text = any($statuses)}
         and {retryable}
     for no key update skip locked
 ),
-spread as materialized (
+outboxd_spread as materialized (
     select array_agg(id) as row_ids, array_agg(due_at) as due_times
-    from (select id, coalesce({spread_time}, clock_timestamp()) as due_at from free) as rows
+    from (select id, coalesce({spread_time}, clock_timestamp()) as due_at from outboxd_free) as rows
 ),
-changed as (
+outboxd_changed as (
     update {table} as outbox
     set status = 'FAILED',
         fail_count = 0,
@@ -185,13 +185,13 @@ changed as (
                 case when $reads_last_error then ': ' || outbox.last_error end
             ) as whole
         )
-    from spread
+    from outboxd_spread
     where {is_free}
         and {changed_rows status::text = any($statuses)}
         and not {ambiguous}
     returning outbox.id
 )
-select (select count(*) from free) as free, (select count(*) from changed) as changed
+select (select count(*) from outboxd_free) as free, (select count(*) from outboxd_changed) as changed
 
 -- part: spread_time
 -- Yields a row's due time at the rate of a retry, or null without a rate.
@@ -208,13 +208,13 @@ from (select expired_at, {spread_time} as due_at from {table} where id = any($id
 
 -- part: new_due_time
 -- Yields the due time that `retry` gives to a row of `outbox`. It is not joined, for the reason given at the part `entry`.
-spread.due_times[array_position(spread.row_ids, outbox.id)]
+outboxd_spread.due_times[array_position(outboxd_spread.row_ids, outbox.id)]
 
 -- part: is_free
 -- True if the statement has locked a row of `outbox`. IS TRUE keeps the planner from making a join of this.
--- `free` must find its rows in the same way as the change does. If another session has just updated a row, a search by
+-- `outboxd_free` must find its rows in the same way as the change does. If another session has just updated a row, a search by
 -- ctid misses the new version. That row must then not count as locked, or the table would seem to have ignored the change.
-(outbox.id in (select id from free)) is true
+(outbox.id in (select id from outboxd_free)) is true
 
 -- part: retryable
 -- True if `retry` applies to a row. Repeating a retry must change nothing, and in particular must not undo its rate.
@@ -266,13 +266,13 @@ end
 -- $reads_last_error bool: whether last_error can be read
 -- $reason text: the reason that the operator gave, or null
 -- $skipped text: the beginning of the new last_error if the operator gave no reason
-with free as materialized (
+with outboxd_free as materialized (
     select id
     from {table} as outbox
     where {changed_rows status::text = any($statuses)}
     for no key update skip locked
 ),
-changed as (
+outboxd_changed as (
     update {table} as outbox
     set status = 'SKIPPED',
         available_at = clock_timestamp(),
@@ -287,7 +287,7 @@ changed as (
         and not {ambiguous}
     returning outbox.id
 )
-select (select count(*) from free) as free, (select count(*) from changed) as changed
+select (select count(*) from outboxd_free) as free, (select count(*) from outboxd_changed) as changed
 
 -- name: check_at_once
 -- Checks deferred foreign keys at once, so that a violation fails the DELETE and not the commit.
@@ -300,14 +300,14 @@ set constraints all immediate
 --
 -- There is deliberately no index for finding old rows, because it would slow down the writing of every event. A purge
 -- reads the table from the lowest id upwards, and stops at a page of recent rows.
-with free as materialized (
+with outboxd_free as materialized (
     select id
     from {table} as outbox
     where {changed_rows status::text = any($statuses)}
         and {finished_before}
     for update skip locked
 ),
-changed as (
+outboxd_changed as (
     delete from {table} as outbox
     where {is_free}
         and {changed_rows status::text = any($statuses)}
@@ -315,7 +315,7 @@ changed as (
         and not ({ambiguous} and status::text = 'DEAD')
     returning outbox.id
 )
-select (select count(*) from free) as free, (select count(*) from changed) as changed
+select (select count(*) from outboxd_free) as free, (select count(*) from outboxd_changed) as changed
 
 -- part: finished_before
 -- True if a row became finished or DEAD at least $age seconds before $began. Unless it is PUBLISHED, no

@@ -31,7 +31,7 @@ select
 from unnest($keys, $locked) with ordinality as claimed (key, locked, number)
 cross join lateral (
     select id
-    from {table}
+    from {table} as outbox
     where {of_key claimed.key}
         and status in ({holding})
         and (id is not null or not {loose_ids})

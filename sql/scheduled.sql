@@ -36,7 +36,7 @@ select coalesce(
 -- $first_id int8
 -- $ids_max int8
 -- $max_age float8
-with due as materialized (
+with outboxd_due as materialized (
     -- This branch finds the events without a due time. They come in id order, so the lowest id is found even if the
     -- limit cuts the list.
     select untimed.*, false as is_timed
@@ -68,7 +68,7 @@ with due as materialized (
 -- back-offs for the first two cases, and the oldest events for the third. A scheduled event cannot reach max_age before
 -- it is due.
 -- An event that the sample misses is handled at its due time.
-sample as (
+outboxd_sample as (
     (
         select {state} as state
         {by_due_time} and {tried} = any(array[1]) and available_at > statement_timestamp()
@@ -85,7 +85,7 @@ sample as (
 )
 select
     case when reads_all then $first_id else coalesce(first_due, $first_id) end as first_id,
-    case when is_complete and not is_dense and not reads_all then array(select id::bigint from due) end as ids
+    case when is_complete and not is_dense and not reads_all then array(select id::bigint from outboxd_due) end as ids
 from (
     select
         min(id)::bigint as first_due,
@@ -93,6 +93,6 @@ from (
         -- Many neighbouring rows are read faster in one scan than by a lookup for each.
         count(*) >= 500 and max(id)::numeric - min(id) < 2 * count(*) as is_dense,
         count(*) filter (where is_timed) >= $ids_max
-            or exists (select from sample where state in ('due', 'at_limit', 'over_max_age')) as reads_all
-    from due
+            or exists (select from outboxd_sample where state in ('due', 'at_limit', 'over_max_age')) as reads_all
+    from outboxd_due
 ) as counted

@@ -140,15 +140,15 @@ release savepoint part
 -- the table always rejects could fail every probe, and the relay would send none of the other events.
 -- Index: the partial index on the ids of unfinished rows. Locks: as in `claim::lock_wanted`, until the rollback.
 -- $ids int8[]: the rows of the claim
-with oldest as (
+with outboxd_oldest as (
     select id from {table} where status in ('WAITING', 'FAILED') order by id limit 8 for no key update skip locked
-), newest as (
+), outboxd_newest as (
     select id from {table} where status in ('WAITING', 'FAILED') order by id desc limit 8 for no key update skip locked
-), claimed as (
+), outboxd_claimed as (
     select id from unnest($ids) as id order by random() limit 24
 )
 select id::bigint
-from (table oldest union all table newest union all table claimed) as sample
+from (table outboxd_oldest union all table outboxd_newest union all table outboxd_claimed) as sample
 where id is not null
 
 -- name: lock

@@ -102,15 +102,15 @@ select id::bigint from (select id {head_of $key}) as head
 -- Returns the id of the first such event as `head`, and the id of the first one that is DEAD or not due as `blocker`.
 -- Index: primary key, and the partial index on key and id. Locks: none.
 -- $id int8
-with own as materialized (
+with outboxd_own as materialized (
     select ordering_key as key from {table} as outbox where {of_id $id} order by id
-), earlier as not materialized (
+), outboxd_earlier as not materialized (
     select id, ordering_key, status = 'DEAD' or not {due} as blocks
     from {table}
-    where {of_key (table own)}
+    where {of_key (table outboxd_own)}
         and status in ({holding})
         and id < $id
 )
 select
-    (select id from earlier where blocks {key_order} limit 1)::bigint as blocker,
-    (select id from earlier {key_order} limit 1)::bigint as head
+    (select id from outboxd_earlier where blocks {key_order} limit 1)::bigint as blocker,
+    (select id from outboxd_earlier {key_order} limit 1)::bigint as head

@@ -433,7 +433,7 @@ order by event.number
 -- Index: the outbox's index on event_id.
 -- $sent_before text[]: event ids
 -- $resent text: the new last_error of a DEAD event
-with deleted as (
+with outboxd_deleted as (
     delete from {table}
     where event_id::text = any ($sent_before) and (status::text not in ('WAITING', 'FAILED', 'DEAD')) is true
 )

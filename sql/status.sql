@@ -73,29 +73,29 @@ coalesce(available_at > statement_timestamp() and {state} in ('backing_off', 'sc
 -- are the first of their key. A WAITING event that is now the first of its key may have been blocked by an earlier
 -- event until recently, so its age could overstate the relay's lag. The oldest such event is therefore returned
 -- separately as `head`, and the statement `heads_due_for` subtracts the time for which its key was blocked.
-with oldest as materialized (
+with outboxd_oldest as materialized (
     select {backlog_columns}
     from {table}
     where status in ('WAITING', 'FAILED') and not {waits_for_due_time}
     order by id
     limit $rows_max
 ),
-newest as materialized (
+outboxd_newest as materialized (
     select {backlog_columns}
     from {table}
     where status in ('WAITING', 'FAILED') and not {waits_for_due_time}
-        and id > (select max(id) from oldest having count(*) >= $rows_max)
+        and id > (select max(id) from outboxd_oldest having count(*) >= $rows_max)
     order by id desc
     limit $rows_max
 ),
-placed as (
+outboxd_placed as (
     select
         *,
         state in ('backing_off', 'scheduled', 'young', 'tried') as blocks,
         key is not null and row_number() over (partition by key order by id) = 1 as is_first
-    from (select * from oldest union all select * from newest) as both_ends
+    from (select * from outboxd_oldest union all select * from outboxd_newest) as both_ends
 ),
-judged as (
+outboxd_judged as (
     select
         *,
         key is not null and coalesce(
@@ -107,7 +107,7 @@ judged as (
                     when is_first then (
                         select id
                         from {table}
-                        where {of_key placed.key}
+                        where {of_key outboxd_placed.key}
                             and status in ({holding})
                             and (status = 'DEAD' or available_at is not null)
                             and (status = 'DEAD' or not {due})
@@ -118,9 +118,9 @@ judged as (
             ) over (partition by key order by id),
             false
         ) as held
-    from placed
+    from outboxd_placed
 ),
-counted as (
+outboxd_counted as (
     select
         state,
         held,
@@ -131,7 +131,7 @@ counted as (
             filter (where is_first and is_waiting and isfinite(due_at)) as head,
         min(due_at) filter (where is_first and is_waiting) as head_due_at,
         min(refused_at) as refused_at
-    from judged
+    from outboxd_judged
     group by state, held
     union all
     select state, false, count(*), null, null, null, min(refused_at)
@@ -152,8 +152,8 @@ select
     head[2] as head,
     greatest({age head_due_at}, 0) as head_due_for,
     case when refused_at is not null then greatest({age refused_at}, 0) end as refused_age,
-    coalesce((select count(*) from newest) >= $rows_max, false) as more
-from counted
+    coalesce((select count(*) from outboxd_newest) >= $rows_max, false) as more
+from outboxd_counted
 
 -- name: heads_due_for
 -- Returns the longest time for which the first unfinished event of an ordering key has been due, and that event's id.
@@ -165,7 +165,7 @@ from counted
 -- $head int8: a row id
 -- $before_max int8: how many rows to read before $head
 -- $after_max int8: how many rows to read from $head on
-with nearby as (
+with outboxd_nearby as (
     (
         select id, ordering_key, status, available_at, null::timestamptz as due_at
         from {table}
@@ -181,7 +181,7 @@ with nearby as (
         limit $after_max
     )
 ),
-released as (
+outboxd_released as (
     select
         id,
         (ordering_key collate "C") as key,
@@ -190,7 +190,7 @@ released as (
             due_at,
             max(available_at) filter (where due_at is null) over (partition by (ordering_key collate "C") order by id)
         ) as due_at
-    from nearby
+    from outboxd_nearby
     where ordering_key is not null
         and (due_at is not null or status not in ({holding}) and available_at <= statement_timestamp())
 )
@@ -198,7 +198,7 @@ select greatest({age due_at}, 0) as due_for, id::bigint
 from (
     -- Only a key's first due event can be its head, so the head is looked up at most once for each key.
     select *
-    from (select distinct on (key) * from released where is_due order by key, id) as first_of_key
+    from (select distinct on (key) * from outboxd_released where is_due order by key, id) as first_of_key
     order by due_at, id
     offset 0
 ) as candidate
@@ -249,14 +249,14 @@ limit 1
 -- $heads_max int8: how many events to return
 -- $depth_max int8: how many waiting events to count at most for each key
 with recursive {candidates},
-refused as materialized (
+outboxd_refused as materialized (
     select (ordering_key collate "C") as key
     from {table}
     where status in ('FAILED', 'DEAD')
     order by id
     limit $keys_max
 ),
-unfinished as not materialized (
+outboxd_unfinished as not materialized (
     select
         id,
         (ordering_key collate "C") as key,
@@ -267,10 +267,10 @@ unfinished as not materialized (
     from {table}
     where status in ({holding})
 ),
-blocked as materialized (
+outboxd_blocked as materialized (
     select head.*
-    from (select key from refused union select key from candidates) as keys
-    cross join lateral (select * from unfinished where key between keys.key and keys.key order by key, id limit 1) as head
+    from (select key from outboxd_refused union select key from outboxd_candidates) as keys
+    cross join lateral (select * from outboxd_unfinished where key between keys.key and keys.key order by key, id limit 1) as head
     where case
         when head.status = 'DEAD' then true
         when head.state not in ('backing_off', 'scheduled') then false
@@ -282,9 +282,12 @@ blocked as materialized (
         else (
             select true
             from (
-                (select state from unfinished where key between head.key and head.key order by key, id offset 1 limit 4)
+                (select state from outboxd_unfinished where key between head.key and head.key order by key, id offset 1 limit 4)
                 union all
-                (select state from unfinished where key between head.key and head.key and id > head.id order by key desc, id desc limit 4)
+                (
+                    select state from outboxd_unfinished where key between head.key and head.key and id > head.id
+                    order by key desc, id desc limit 4
+                )
             ) as behind
             where state <> 'scheduled'
             limit 1
@@ -299,17 +302,18 @@ select
     (
         select count(*)
         from (
-            select from unfinished where key between head.key and head.key and id > head.id order by key, id limit $depth_max
+            select from outboxd_unfinished where key between head.key and head.key and id > head.id
+            order by key, id limit $depth_max
         ) as behind
     ) as depth
 from (
     select
         -- `candidates` lists every key that may be blocked, up to $keys_max keys. If it has reached that limit, more
         -- keys may be blocked than were counted.
-        (select count(*) >= $keys_max from candidates) as more,
-        (select count(*) from blocked) as blocked
+        (select count(*) >= $keys_max from outboxd_candidates) as more,
+        (select count(*) from outboxd_blocked) as blocked
 ) as totals
-left join (select * from blocked order by status = 'WAITING', since, id limit $heads_max) as head on true
+left join (select * from outboxd_blocked order by status = 'WAITING', since, id limit $heads_max) as head on true
 order by head.status = 'WAITING', head.since, head.id
 
 -- name: refusals

@@ -280,7 +280,7 @@ select array(
 -- name: last_row
 -- Returns the version of the last row in `order_by` order, pending or not. {reversed} is that order with each direction
 -- reversed, so that an index can be read backwards.
-select {row_version} as version from {source} order by {reversed} limit 1
+select {row_version} as outboxd_row from {source} order by {reversed} limit 1
 
 -- name: preview
 -- Returns the given rows as a claim would fetch them after they were moved. Rows that would not be due are left out,

@@ -121,7 +121,7 @@ pub(crate) fn sample(
             table.transact(pooled, Access::Scan, move |client, _| Ok(client.rows(&sql, values![])?.pop()))?;
         has_tried = last.is_some();
         if let Some(last) = last {
-            let event = as_event(pooled, &table, last.try_get("version")?, true)?;
+            let event = as_event(pooled, &table, last.try_get("outboxd_row")?, true)?;
             found = event.map(|event| (table.found.name.clone(), event));
         }
         Ok(())

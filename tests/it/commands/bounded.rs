@@ -68,7 +68,7 @@ fn once_queries_the_backlog_only_once_for_its_summary_and_metrics_file() {
     world.sql(&sql);
     let reads = || {
         let log = fs::read_to_string(postgres.log_path()).unwrap();
-        log.matches("with oldest as materialized").count()
+        log.matches("with outboxd_oldest as materialized").count()
     };
     // A run reads the backlog if nothing was due, and also if it reached a limit.
     for (events, arguments, expected) in [(0, &[][..], 1), (3, &["--max-events", "2"], 2)] {

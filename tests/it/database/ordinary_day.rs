@@ -16,7 +16,7 @@ const TABLE_LOCK: &str = "explain (costs off)";
 const END_OF_EMPTY: &str = "set local synchronous_commit = off";
 pub const IDLE: &str = "set local statement_timeout = '2s'";
 pub const LIST: &str = "select id::bigint as first_id";
-pub const SEARCH: &str = "with span as materialized";
+pub const SEARCH: &str = "with outboxd_span as materialized";
 pub const LOCK: &str = "for no key update skip locked";
 const SETTLE: &str = ": update";
 

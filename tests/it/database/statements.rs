@@ -3,12 +3,57 @@
 #[path = "../../../src/outbox/claim/destination.rs"]
 mod destination;
 
+use std::collections::BTreeSet;
+
 use outboxd::event::Event;
 use outboxd::postgres::types::Type;
 
 use super::sql_texts::{STATEMENTS, filled, numbered};
 use crate::world::World;
 use destination::DestinationText;
+
+/// This text stands for the name of the outbox or of a source.
+const TABLE: &str = "<table>";
+
+/// Returns the name and the text of each statement, in which only [`TABLE`] remains to be replaced.
+fn texts() -> impl Iterator<Item = (&'static str, String)> {
+    let (_, search) = STATEMENTS.iter().find(|(name, _)| *name == "claim::search").unwrap();
+    STATEMENTS.iter().map(move |&(name, text)| {
+        let text = match name {
+            // These lateral subqueries refer to a row of `search`, so they are prepared in their place there.
+            "claim::head_in_table" | "claim::head_in_span" => &search.replace("{head}", text),
+            _ => text,
+        };
+        (name, filled(text, name.split_once("::").unwrap().0, &[("table", TABLE), ("source", TABLE)]).text)
+    })
+}
+
+/// Returns the word before each occurrence of `mark`, unless the word begins with our prefix.
+fn plain_names_before<'a>(text: &'a str, mark: &str) -> BTreeSet<&'a str> {
+    let ends_word = |c: char| !c.is_alphabetic() && c != '_';
+    let words = text.match_indices(mark).filter_map(|(at, _)| text[..at].rsplit(ends_word).next());
+    words.filter(|word| !word.is_empty() && !word.starts_with("outboxd_")).collect()
+}
+
+/// Prepares a statement for this table, and returns the server's error.
+fn refusal(world: &mut World, text: &str, table: &str) -> Option<String> {
+    let text = text.replace(TABLE, table);
+    // The server prepares one command at a time.
+    let commands = if text.starts_with("do ") { vec![&*text] } else { text.split(";\n").collect() };
+    for command in commands {
+        let (sql, parameters) = numbered(command);
+        let mut types = Vec::new();
+        for (_, kind) in parameters {
+            let oid = world.client.query_one("select $1::text::regtype::oid", &[&kind]).unwrap().get(0);
+            types.push(Type::from_oid(oid).unwrap());
+        }
+        match world.client.prepare_typed(&sql, &types) {
+            Ok(prepared) => assert_eq!(prepared.params(), types, "{sql}"),
+            Err(error) => return Some(error.as_db_error().unwrap().to_string()),
+        }
+    }
+    None
+}
 
 #[test]
 fn the_server_prepares_every_statement_with_its_declared_parameters() {
@@ -18,31 +63,39 @@ fn the_server_prepares_every_statement_with_its_declared_parameters() {
         world.sql(&schema);
     }
     let mut refused = Vec::new();
-    let (_, search) = STATEMENTS.iter().find(|(name, _)| *name == "claim::search").unwrap();
-    for (name, text) in STATEMENTS {
-        let text = match *name {
-            // These lateral subqueries refer to a row of `search`, so they are prepared in their place there.
-            "claim::head_in_table" | "claim::head_in_span" => &search.replace("{head}", text),
-            _ => *text,
-        };
-        let text = filled(text, name.split_once("::").unwrap().0, &[]).text;
-        // The server prepares one command at a time.
-        let commands = if text.starts_with("do ") { vec![&*text] } else { text.split(";\n").collect() };
-        for command in commands {
-            let (sql, parameters) = numbered(command);
-            let mut types = Vec::new();
-            for (_, kind) in parameters {
-                let oid = world.client.query_one("select $1::text::regtype::oid", &[&kind]).unwrap().get(0);
-                types.push(Type::from_oid(oid).unwrap());
-            }
-            match world.client.prepare_typed(&sql, &types) {
-                Ok(prepared) => assert_eq!(prepared.params(), types, "{name}"),
-                Err(error) => refused.push(format!("{name}: {}", error.as_db_error().unwrap())),
-            }
-        }
+    for (name, text) in texts() {
+        refused.extend(refusal(&mut world, &text, "event_outbox").map(|error| format!("{name}: {error}")));
     }
     assert!(STATEMENTS.len() > 100);
     assert!(refused.is_empty(), "a new placeholder needs a sample in sql_texts.rs: {refused:#?}");
+}
+
+#[test]
+fn no_with_query_can_hide_a_table_of_the_user() {
+    let mut hiding = Vec::new();
+    for (name, text) in texts().filter(|(_, text)| text.contains(TABLE)) {
+        for mark in [" as (", " as materialized (", " as not materialized ("] {
+            let mut queries = plain_names_before(&text, mark);
+            queries.retain(|query| !text.contains(&format!("window {query} ")));
+            hiding.extend(queries.iter().map(|query| format!("{name}: {query}")));
+        }
+    }
+    assert!(hiding.is_empty(), "these names must begin with outboxd_: {hiding:?}");
+}
+
+#[test]
+fn a_table_may_have_the_name_of_any_alias_in_a_statement() {
+    let (mut world, mut refused) = (World::new(), Vec::new());
+    for (name, text) in texts().filter(|(_, text)| text.contains(TABLE)) {
+        for alias in plain_names_before(&text, ".").into_iter().filter(|it| !it.starts_with("pg_")) {
+            let table = format!("\"{alias}\"");
+            world.sql(&format!("create table if not exists {table} (like event_outbox)"));
+            refused.extend(
+                refusal(&mut world, &text, &table).map(|error| format!("{name} on {table}: {error}")),
+            );
+        }
+    }
+    assert!(refused.is_empty(), "{refused:#?}");
 }
 
 /// If the two texts differed, claims would take paused events over and over, or leave out events that may be sent.

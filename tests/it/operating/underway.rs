@@ -53,7 +53,7 @@ fn retry_and_skip_do_not_blame_the_table_for_a_row_that_another_session_has_just
     world.sql(
         "create index on event_outbox (status, id);
          create function wait_before_locking(bigint) returns boolean language sql as $$
-             select pg_advisory_xact_lock_shared(1) where current_query() like '%with free as%';
+             select pg_advisory_xact_lock_shared(1) where current_query() like '%with outboxd_free as%';
              select true
          $$;
          alter table event_outbox enable row level security;

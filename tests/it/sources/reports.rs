@@ -322,3 +322,13 @@ mod slow {
         }
     }
 }
+
+#[test]
+fn the_sample_of_a_source_is_its_last_row_although_it_is_ordered_by_a_column_named_version() {
+    let mut app = App::new(&[("order_by", "version")]);
+    app.sql(
+        "alter table app add version int;
+        insert into app (version, body, sent) values (2, '[2]', true), (1, '[1]', true)",
+    );
+    says(&app.once(&["--dry-run", "--payload"], 0).stdout, &["[2]"]);
+}
