@@ -204,8 +204,7 @@ fn row(text: &str) -> Result<i64, &'static str> {
 /// Parses a rate in events per second, such as `200`, `200/s` or `0.5`.
 fn per_second(text: &str) -> Result<f64, &'static str> {
     let number = text.trim().trim_end_matches("/s");
-    let plain = number.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
-    let rate = number.parse().ok().filter(|rate| plain && (0.001..=1_000_000.0).contains(rate));
+    let rate = number.parse().ok().filter(|rate| (0.001..=1_000_000.0).contains(rate));
     rate.ok_or("expected a number of events per second, from 0.001 to 1000000, such as 200")
 }
 

@@ -17,8 +17,12 @@ enum Command {
     Purge,
 }
 
+fn open(url: &str) -> Outbox {
+    Outbox::with(&Settings::builder(url, "amqp://localhost").build().unwrap())
+}
+
 fn run(url: &str, command: Command, statuses: &[Status], go_on: impl FnMut(&Changes) -> bool) -> Changes {
-    let mut outbox = Outbox::with(&Settings::builder(url, "amqp://localhost").build().unwrap());
+    let mut outbox = open(url);
     let filter = Filter { statuses: statuses.to_vec(), ..Filter::default() };
     let (limit, dry_run) = (None, false);
     let changes = match command {
@@ -126,8 +130,7 @@ fn an_interrupted_skip_has_unblocked_none_of_its_events() {
         world.sql(
             "update event_outbox set ordering_key = id % 50; update event_outbox set status = 'DEAD' where id <= 50",
         );
-        let mut outbox =
-            Outbox::with(&Settings::builder(&world.database.url, "amqp://localhost").build().unwrap());
+        let mut outbox = open(&world.database.url);
         let skip = Skip { filter: Filter::default(), head_only: false, reason: None, limit, dry_run: false };
         let changes = outbox.skip(&skip, |_| false).unwrap();
         assert_eq!((changes.changed, changes.stopped_at), (1_000, Some(limit.unwrap_or(2_500) as i64 - 999)));
@@ -143,8 +146,7 @@ fn a_rate_does_not_count_the_time_of_the_search() {
     world.insert_many("other", 5_000);
     world.insert_many("wanted", 1_500);
     world.sql("update event_outbox set status = 'DEAD'");
-    let mut outbox =
-        Outbox::with(&Settings::builder(&world.database.url, "amqp://localhost").build().unwrap());
+    let mut outbox = open(&world.database.url);
     let filter = Filter { event_types: vec![Pattern::parse("wanted").unwrap()], ..Filter::default() };
     let retry = Retry { filter, deadline: Deadline::Keep, rate: Some(1e6), limit: None, dry_run: false };
     let mark_as_unchanged = "update event_outbox set created_at = now() where status = 'DEAD' and id > 5000";
@@ -152,4 +154,26 @@ fn a_rate_does_not_count_the_time_of_the_search() {
     let backdated =
         world.client.execute("select from event_outbox where available_at < created_at", &[]).unwrap();
     assert_eq!((changes.changed, backdated), (1_500, 0));
+}
+
+#[test]
+fn a_callback_stops_a_purge_at_a_kept_row_but_not_at_the_end_of_the_table() {
+    let mut world = World::new();
+    let [kept, _] = [PUBLISHED; 2].map(|kind| write(&mut world, kind));
+    world.sql("create table receipt (event bigint references event_outbox); insert into receipt values (1)");
+    let changes = run(&world.database.url, Command::Purge, &[], |_| false);
+    assert_eq!((changes.matched, changes.changed, changes.stopped_at), (1, 0, Some(kept)));
+    world.sql("drop table receipt");
+    let changes = run(&world.database.url, Command::Purge, &[], |_| false);
+    assert_eq!((changes.changed, changes.stopped_at), (2, None));
+}
+
+/// The progress line and the hints rely on this to bound their search.
+#[test]
+fn a_callback_stops_the_dry_run_of_a_skip_that_has_found_nothing_yet() {
+    let mut world = World::new();
+    world.insert_many("t", 5_001);
+    let filter = Filter { error: Some("none".into()), ..Filter::default() };
+    let skip = Skip { filter, head_only: false, reason: None, limit: Some(1), dry_run: true };
+    assert_eq!(open(&world.database.url).skip(&skip, |_| false).unwrap().stopped_at, Some(5_000));
 }

@@ -95,6 +95,13 @@ fn purge_keeps_an_old_event_that_was_skipped_or_expired_just_now() {
 }
 
 #[test]
+fn purge_ignores_a_time_of_creation_that_lies_in_the_future() {
+    let mut world = World::new();
+    write(&mut world, ("status, created_at, available_at", "'SKIPPED', '2999-01-01', '2020-01-01'"));
+    assert_eq!(purges(&world, &["purge", "--older-than", "30d"]), "purged 1 event\n");
+}
+
+#[test]
 fn purge_obeys_filters_a_limit_and_the_retention_setting() {
     let mut world = World::new();
     world.insert_many("a.b", 3_500);

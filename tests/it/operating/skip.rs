@@ -198,3 +198,33 @@ fn a_row_that_a_trigger_keeps_does_not_use_up_the_limit() {
         assert_eq!([&report["changed"], &report["kept"], &report["stopped_at"]], [2, 1, 3], "{report}");
     }
 }
+
+#[test]
+fn skip_takes_a_dead_event_before_a_locked_one_only_if_dead_events_do_not_block() {
+    let mut world = World::new();
+    write_keyed(&mut world, "k", ("status", "'DEAD'"));
+    let locked = write_keyed(&mut world, "k", WAITING);
+    let _relay = sending(&world, locked);
+    assert_eq!(json(&world, &["skip", "--all"])["changed"], 0);
+    assert_eq!(json(&world, &["skip", "--all", "--on-dead", "skip"])["changed"], 1);
+}
+
+#[test]
+fn a_skip_of_many_named_events_below_its_limit_reports_none_as_left() {
+    let mut world = World::new();
+    world.insert_many("t", 12);
+    let report = json(&world, &Vec::from_iter("skip 1 2 3 4 5 6 7 8 9 10 11 12 --limit 13".split(' ')));
+    assert_eq!(json!([report["changed"], report["left"], report["stopped_at"]]), json!([12, [], null]));
+}
+
+#[test]
+fn skip_fails_with_the_servers_error_if_a_trigger_rejects_the_change() {
+    let mut world = World::new();
+    write(&mut world, DEAD);
+    world.sql(
+        "create function refuse() returns trigger language plpgsql as $$ begin raise 'legal hold'; end $$;
+         create trigger refuse before update on event_outbox for each row execute function refuse()",
+    );
+    let output = world.outboxd(&["skip", "--all"]);
+    assert!(output.code != Some(0) && output.stderr.contains("skipping events"), "{output:?}");
+}
