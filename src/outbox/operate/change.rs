@@ -145,7 +145,9 @@ impl ChangeScope {
 #[derive(Debug, Default)]
 pub(crate) struct ChangeReport {
     pub(crate) changes: Changes,
-    /// The error for the first row that could not be changed.
+    /// The number of kept rows on which the change failed with an error.
+    pub(crate) rejected: u64,
+    /// The error for the first of those rows.
     pub(crate) why_kept: Option<Error>,
     /// The number of events that a retry has left, because an earlier retry has scheduled them.
     pub(crate) scheduled: u64,

@@ -50,13 +50,14 @@ impl Edit<'_> {
     ) -> Result<()> {
         while let Some(matches) = cursor.next_matches(self.outbox)? {
             self.add_examples(&matches)?;
-            let kept = self.report.changes.kept;
+            let rejected = self.report.rejected;
             change(self, &matches)?;
             if self.is_stopped() {
                 break;
             }
-            // A kept row does not count towards the limit. Otherwise the same rows could use up the limit of every run.
-            cursor.left = cursor.left.saturating_add(self.report.changes.kept - kept);
+            // A rejected row does not count towards the limit, or the same rows could use up the limit of every run. A row
+            // that a trigger has ignored does count, because the trigger may have made another change instead.
+            cursor.left = cursor.left.saturating_add(self.report.rejected - rejected);
             if (!(self.go_on)(&self.report.changes) && !cursor.is_done()) || cursor.left == 0 {
                 self.report.changes.stopped_at = cursor.after;
                 break;
@@ -95,6 +96,7 @@ impl Edit<'_> {
             let Some(error) = self.attempt(part, &further(&self.report.changes))? else { continue };
             let Some(&row) = parts.split(part) else { continue };
             self.report.why_kept.get_or_insert(error.after(&format!("row {row} was left unchanged")));
+            self.report.rejected += 1;
             let changes = &mut self.report.changes;
             changes.kept += 1;
             // The caller may stop after each kept row, because bisecting a page full of such rows takes seconds, and a

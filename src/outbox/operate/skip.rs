@@ -51,16 +51,13 @@ pub(crate) fn skip(
 
 /// Skips as many of the oldest matches as the cursor's limit allows.
 fn skip_oldest(edit: &mut Edit<'_>, oldest: &mut FilterCursor, began: f64) -> Result<()> {
-    while let Some(range) = range_of_matches(edit.outbox, oldest)? {
-        let kept = edit.report.changes.kept;
-        skip_range(edit, range, began)?;
-        if edit.is_stopped() {
-            return Ok(());
-        }
-        // As in `Edit::walk`, a kept row does not count towards the limit.
-        oldest.left = oldest.left.saturating_add(edit.report.changes.kept - kept);
+    let limit = oldest.left;
+    let Some((lowest, highest)) = range_of_matches(edit.outbox, oldest)? else { return Ok(()) };
+    skip_range(edit, (lowest, highest), began)?;
+    let is_interrupted = edit.is_stopped() && edit.report.changes.matched < limit;
+    if oldest.left == 0 && !is_interrupted {
+        edit.report.changes.stopped_at = Some(highest);
     }
-    edit.report.changes.stopped_at = oldest.after.filter(|_| oldest.left == 0);
     Ok(())
 }
 
@@ -74,13 +71,13 @@ fn range_of_matches(outbox: &mut Outbox, cursor: &mut FilterCursor) -> Result<Op
     Ok(first.zip(last))
 }
 
-/// Skips the matches from the row `highest` down to the row `lowest`.
+/// Skips the matches from the row `highest` down to the row `lowest`. The limit applies here too, because further rows
+/// of that range may have begun to match.
 fn skip_range(edit: &mut Edit<'_>, (lowest, highest): (i64, i64), began: f64) -> Result<()> {
     let selection = Selection {
         newest: true,
         after: highest.checked_add(1),
         last: Some(lowest),
-        limit: None,
         note: Some("{skip_note}"),
         ..edit.selection.clone()
     };

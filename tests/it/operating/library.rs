@@ -177,3 +177,15 @@ fn a_callback_stops_the_dry_run_of_a_skip_that_has_found_nothing_yet() {
     let skip = Skip { filter, head_only: false, reason: None, limit: Some(1), dry_run: true };
     assert_eq!(open(&world.database.url).skip(&skip, |_| false).unwrap().stopped_at, Some(5_000));
 }
+
+#[test]
+fn a_skip_keeps_to_its_limit_while_further_events_begin_to_match() {
+    let mut world = World::new();
+    world.insert_many("t", 2_000);
+    world.sql("update event_outbox set status = 'DEAD' where id not between 2 and 400");
+    let filter = Filter { statuses: vec![Status::Dead], ..Filter::default() };
+    let skip = Skip { filter, head_only: false, reason: None, limit: Some(1_500), dry_run: false };
+    let fail_others = "update event_outbox set status = 'DEAD' where status = 'WAITING'";
+    open(&world.database.url).skip(&skip, |_| world.client.batch_execute(fail_others).is_ok()).unwrap();
+    assert_eq!(world.count("SKIPPED"), 1_500);
+}

@@ -183,8 +183,9 @@ fn skip_keeps_a_key_blocked_while_a_selected_event_of_that_key_is_locked() {
     }
 }
 
+/// Such a trigger may archive or mark the row instead.
 #[test]
-fn a_row_that_a_trigger_keeps_does_not_use_up_the_limit() {
+fn a_row_whose_change_a_trigger_cancels_counts_towards_the_limit() {
     for command in ["skip", "retry", "purge"] {
         let mut world = World::new();
         world.insert_many("t", 4);
@@ -195,7 +196,7 @@ fn a_row_that_a_trigger_keeps_does_not_use_up_the_limit() {
                  execute function keeps()",
         );
         let report = json(&world, &[command, "--status", "dead", "--older-than", "0s", "--limit", "2"]);
-        assert_eq!([&report["changed"], &report["kept"], &report["stopped_at"]], [2, 1, 3], "{report}");
+        assert_eq!([&report["changed"], &report["kept"], &report["stopped_at"]], [1, 1, 2], "{report}");
     }
 }
 
