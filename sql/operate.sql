@@ -249,11 +249,11 @@ case
 end
 
 -- part: skip_note
--- Marks a row that holds back the later events of its ordering key, because it is DEAD, has failed, or is not due.
+-- Marks a row that holds back the later events of its ordering key, because it is DEAD or not due.
 case
     when ordering_key is not null
         and status in ({holding})
-        and (status = 'DEAD' or fail_count > 0 or available_at > statement_timestamp())
+        and (status = 'DEAD' or available_at > statement_timestamp())
     then 'blocking'
 end
 

@@ -204,7 +204,7 @@ fn a_row_whose_change_a_trigger_cancels_counts_towards_the_limit() {
 fn skip_takes_a_dead_event_before_a_locked_one_only_if_dead_events_do_not_block() {
     let mut world = World::new();
     write_keyed(&mut world, "k", ("status", "'DEAD'"));
-    let locked = write_keyed(&mut world, "k", WAITING);
+    let locked = write_keyed(&mut world, "k", ("status, fail_count", "'FAILED', 1"));
     let _relay = sending(&world, locked);
     assert_eq!(json(&world, &["skip", "--all"])["changed"], 0);
     assert_eq!(json(&world, &["skip", "--all", "--on-dead", "skip"])["changed"], 1);
