@@ -4,6 +4,7 @@ use std::time::Instant;
 
 use super::alert_facts::hidden;
 use super::list::{Listed, listed};
+use super::published::id_range;
 use super::query::Query;
 use crate::error::Result;
 use crate::outbox::Outbox;
@@ -72,7 +73,10 @@ pub(crate) fn before(outbox: &mut Outbox, end: TableEnd, dead_since: Instant) ->
     }
     if groups.is_empty() {
         if let Some(error) = hidden(outbox)?.and_then(|finding| finding.to_error()) {
-            return Err(error);
+            // The finding rests on a sample of the table, which can miss the rows of a small tenant.
+            if id_range(outbox)?.is_none() {
+                return Err(error);
+            }
         }
     }
     Ok(groups)

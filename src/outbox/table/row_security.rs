@@ -50,6 +50,13 @@ pub(crate) fn hidden_from(
     Ok(Some(Finding::warning("grants", text("may hide"), fix)))
 }
 
+/// Returns true if row security applies to the role, and no policy allows it one of the SQL `commands`.
+pub(crate) fn lacks_policy(client: &mut Client, table: &TableName, commands: &[&str]) -> Queried<bool> {
+    let policies =
+        client.rows(sql::row_security::POLICIES, values![table = quoted_table(table), commands])?;
+    policies.first().map_or(Ok(false), |row| Ok(!row.try_get::<_, bool>("has_policy")?))
+}
+
 /// Returns the result of `sql::row_security::POLICIES`, or `None` if the role's policies are known to allow every row.
 fn filtering(client: &mut Client, table: &str, commands: &[&str]) -> Queried<Option<Row>> {
     let Some(row) = client.rows(sql::row_security::POLICIES, values![table, commands])?.pop() else {

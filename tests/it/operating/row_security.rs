@@ -4,7 +4,7 @@ use super::{DEAD, PUBLISHED, write};
 use crate::world::World;
 
 #[test]
-fn commands_fail_if_all_rows_are_hidden_and_warn_if_some_may_be() {
+fn commands_fail_without_a_policy_and_warn_if_a_policy_may_hide_rows() {
     let mut world = World::new();
     write(&mut world, DEAD);
     write(&mut world, PUBLISHED);
@@ -15,12 +15,12 @@ fn commands_fail_if_all_rows_are_hidden_and_warn_if_some_may_be() {
     world.sql(&format!("grant create on schema public to {}", role.name));
     world.database.url = role.url;
     world.sql("alter table event_outbox enable row level security");
-    let (fails, warns, is_quiet) = ((Some(77), true), (Some(0), true), (Some(0), false));
+    let (fails, warns, is_quiet) = ((true, true), (false, true), (false, false));
     for (policy, of_reading, of_changing) in [
         ("for insert with check (true)", fails, fails),
-        ("using (id = 0)", fails, fails),
+        ("using (id = 0)", warns, warns),
         ("using (id = 1)", warns, warns),
-        ("for select using (true)", is_quiet, warns),
+        ("for select using (true)", is_quiet, fails),
         ("using (true)", is_quiet, is_quiet),
     ] {
         world.sql(&format!(
@@ -29,7 +29,8 @@ fn commands_fail_if_all_rows_are_hidden_and_warn_if_some_may_be() {
         for (lines, expected) in [(reading, of_reading), (changing, of_changing)] {
             for line in lines {
                 let output = world.outboxd(&Vec::from_iter(line.split(' ')));
-                let found = (output.code, output.stderr.contains("row security"));
+                assert!(matches!(output.code, Some(0 | 66 | 77)), "{line}: {output:?}");
+                let found = (output.code == Some(77), output.stderr.contains("row security"));
                 assert_eq!(found, expected, "{policy}: {line}: {output:?}");
             }
         }
