@@ -94,7 +94,11 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
         sentences.push(caveat.into());
     }
     let why_left = |event: &Listed| why_left(event, &filter.statuses, outbox.table());
-    Ok(retried.report(why_left, &sentences, json!({ "last_due_in_seconds": last_due })))
+    Ok(retried.report(
+        why_left,
+        &sentences,
+        json!({ "last_due_in_seconds": last_due, "scheduled": scheduled }),
+    ))
 }
 
 /// Warns of events that will expire while they wait for their turn. The warning goes to standard error, so that it also

@@ -270,6 +270,7 @@ fn only_a_retry_by_id_and_without_a_rate_overrides_an_earlier_rate() {
         assert!(!text.contains("is due in"), "{text}");
     }
     assert_eq!(contents(&mut world), before);
+    assert_eq!(json(&world, &["retry", "--all"])["scheduled"], 1);
     assert_eq!(says(&world, &["retry", "2"]), "retried 1 event\n");
     assert!(holds(&mut world, last, FRESH));
     assert_eq!(json(&world, &["retry", "2"])["changed"], 0);
