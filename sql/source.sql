@@ -309,7 +309,9 @@ order by 3
 -- $rows_max int8
 select {row_version} as version, outboxd_key as key
 from (
-    select ctid, tableoid, xmin, {key_hash} as outboxd_key
+    -- The server computes a volatile expression after the sort, and so only for the rows within the limit. That matters
+    -- if the key is read from a large payload.
+    select ctid, tableoid, xmin, case when clock_timestamp() is not null then {key_hash} end as outboxd_key
     from {source}
     where {is_pending}
         and (cardinality($held_rows) = 0 or {row_version} <> all ($held_rows))

@@ -1,4 +1,4 @@
-//! Chooses the size of a table's next batch, from the time that its earlier batches took. This file does no I/O.
+//! Chooses the sizes of a table's next batch and list, from the time that the earlier ones took. This file does no I/O.
 
 use std::time::Duration;
 
@@ -16,8 +16,14 @@ const LIST_FACTOR: u32 = 4;
 /// rows would not lower.
 const SMALL_BATCH_TIME: Duration = Duration::from_secs(5);
 
+/// After a timeout, the next list is this many times shorter. It then doubles with each turn, because the timeout may have
+/// had another cause.
+const LIST_CUT: usize = 32;
+
 pub(super) struct BatchSize {
     pub(super) rows: usize,
+    /// The next turn lists at most this many rows.
+    pub(super) listed_max: usize,
     /// This is true if the next batch should be moved step by step. The last batch met a problem, so moving in one
     /// statement would probably fail again.
     pub(super) is_step_by_step: bool,
@@ -25,7 +31,7 @@ pub(super) struct BatchSize {
 
 impl Default for BatchSize {
     fn default() -> Self {
-        Self { rows: FIRST_ROWS, is_step_by_step: false }
+        Self { rows: FIRST_ROWS, listed_max: usize::MAX, is_step_by_step: false }
     }
 }
 
@@ -35,6 +41,16 @@ pub(super) fn batch_time(listing: Duration) -> Duration {
 }
 
 impl BatchSize {
+    /// Shortens the next list after one of `rows` rows has timed out. Returns false if that list was short already.
+    pub(super) fn shorten_list(&mut self, rows: usize) -> bool {
+        self.listed_max = (rows / LIST_CUT).max(FIRST_ROWS);
+        self.listed_max < rows
+    }
+
+    pub(super) fn lengthen_list(&mut self) {
+        self.listed_max = self.listed_max.saturating_mul(2);
+    }
+
     /// Adjusts the size after a batch of `rows` rows took the time `took`. A batch that was quick only because few rows
     /// were pending does not change the size.
     pub(super) fn adapt(&mut self, rows: usize, took: Duration, time_max: Duration) {

@@ -79,8 +79,17 @@ impl Turn<'_> {
     /// the total number of rows that all turns have moved, and returns whether another batch may follow.
     pub(super) fn run(&mut self, limits: TurnLimits<'_>, goes_on: &dyn Fn(usize) -> bool) -> Tried<TurnEnd> {
         let (began, goal) = (Instant::now(), self.moved.rows + limits.rows);
-        let asked = (limits.rows + self.held.expected() + 1).min(LISTED_MAX);
-        let listed = self.list(asked, limits.without_keys)?;
+        let asked = (limits.rows + self.held.expected() + 1).min(LISTED_MAX).min(self.batch_size.listed_max);
+        let listed = self.list(asked, limits.without_keys);
+        // A list that fails so late has probably run into the statement timeout. A dry run has no next turn, and a list
+        // without the busy keys spends its time on their rows, however short it is.
+        let has_timed_out = matches!(listed, Err(Fault::Table(_))) && began.elapsed() > TURN_MAX;
+        let is_ordinary = self.dry_run.is_none() && limits.without_keys.is_empty();
+        if has_timed_out && is_ordinary && self.batch_size.shorten_list(asked) {
+            return Ok(TurnEnd::Limit);
+        }
+        let listed = listed?;
+        self.batch_size.lengthen_list();
         if listed.is_empty() {
             // Running an empty batch checks the operator's SQL, so a mistake such as a renamed column is reported
             // before it delays any row.

@@ -4,6 +4,7 @@ mod adopt;
 mod backlog;
 mod concurrency;
 mod events;
+mod listing;
 mod marking;
 mod migrating;
 mod prepared;
