@@ -51,6 +51,8 @@ struct TableMemory {
     last_turn: Option<Instant>,
     /// Every row that was pending at this moment has been moved, unless a locked or stuck row holds it.
     moved_all_before: Option<Instant>,
+    /// This is true if held rows have used up a whole turn. It stays true once the table has caught up, until its next turn.
+    has_many_held: bool,
     /// The warnings about stuck rows, and about row security.
     warnings: Vec<Finding>,
 }
@@ -138,12 +140,16 @@ impl Mover {
     /// Queues the tables that need a turn, and forgets the tables that are gone.
     fn fill_queue(&mut self, pooled: &mut PooledSession, tables: Vec<(TableId, SourceTable)>) -> Result<()> {
         let (mut before, mut caught_up) = (std::mem::take(&mut self.tables), Vec::new());
+        let is_any_among_held = before.values().any(|it| it.has_many_held && it.state.has_more());
         for (id, table) in tables {
             let memory = self.tables.entry(id.clone()).or_insert(before.remove(&id).unwrap_or_default());
-            if matches!(memory.state, TableState::CaughtUp)
-                && memory.warnings.is_empty()
-                && table.found.exists
-            {
+            let is_caught_up = matches!(memory.state, TableState::CaughtUp);
+            // Tables that need several turns to get past their held rows start over together. Otherwise one of them
+            // would always have more rows, and the relay would never rest.
+            if is_caught_up && memory.has_many_held && is_any_among_held {
+                continue;
+            }
+            if is_caught_up && memory.warnings.is_empty() && table.found.exists {
                 caught_up.push((id, table));
             } else if !memory.state.is_paused() {
                 self.queue.push_back((id, table));
@@ -223,7 +229,7 @@ impl TableMemory {
         moved: &mut Moved,
         between_batches: &dyn Fn(usize) -> bool,
     ) -> Tried<TableState> {
-        let table = &describe(pooled, table)?;
+        let (table, moved_before) = (&describe(pooled, table)?, moved.rows);
         let (held, batch_size) = (&mut self.held, &mut self.batch_size);
         let mut turn = Turn { pooled, table, held, batch_size, moved, dry_run: None };
         let end = turn.run(limits, between_batches)?;
@@ -233,6 +239,10 @@ impl TableMemory {
         if starts_over || self.warnings.is_empty() {
             self.warnings = turn.warnings()?;
         }
+        self.has_many_held = match end {
+            TurnEnd::Limit => moved.rows == moved_before && self.held.expected() > 0,
+            TurnEnd::LastRow => self.has_many_held && self.state.has_more() && limits.without_keys.is_empty(),
+        };
         let waits_for_event = self.held.waits_for_event;
         let may_move_held_rows = starts_over && self.held.start_over();
         // This turn did not list the rows with the ordering keys in `without_keys`, so those may still be pending.

@@ -37,6 +37,21 @@ fn a_running_relay_moves_all_stuck_rows_once_the_cause_is_fixed() {
     app.await_published(300, &relay);
 }
 
+#[test]
+fn once_ends_although_several_tables_each_hold_more_rows_than_a_turn_lists() {
+    let mut app = App::new(&[("table", "t_*.app")]);
+    for tenant in 1..=3 {
+        app.sql(&format!(
+            "create schema t_{tenant} create table app {};
+             insert into t_{tenant}.app (key, body) select 'k', nullif(n, 1) from generate_series(1, 150) as n;
+             insert into t_{tenant}.app (key, body) values ('other', '{tenant}')",
+            super::TABLE
+        ));
+        app.once(&["--max-events", "200"], 75);
+        assert_eq!(app.bodies(), [tenant.to_string()]);
+    }
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
