@@ -201,35 +201,22 @@ where case
 end
 order by nspname
 
--- part: event_expressions
--- Lists the operator's expressions for an event. Within EXISTS they are parsed but not computed, so that a renamed
--- column is noticed even while no row is pending.
-({event_id}), ({event_type}), ({payload}), ({ordering_key}), ({headers}), ({exchange}), ({routing_key}),
-({created_at}), ({available_at}), ({expired_at})
-
 -- name: has_pending
 -- Returns whether the source has a pending row. The statement is sent for many tables in one round trip.
-select exists (select {event_expressions} from {source} where ({pending}) order by {order_by})
-
--- name: has_due
--- Replaces `has_pending` if `pending` waits for a due time. `src/source/due.rs` fills the placeholders named due_.
--- The planner knows that many rows are unsent and that many due times have passed, but not that no row is both. Within
--- EXISTS, it would expect a scan of the table to end soon. A materialized query is planned for all its rows, and is still
--- read only up to the first. Rows without a due time are looked up separately, because an index scan cannot search for
--- an OR. ORDER BY would not do, because it favours an index on the due time of the whole history.
-with outboxd_due as materialized (
-    select from {source} where ({pending}) and {due_comparison}
-    union all
-    select from {source} where ({pending}) and ({due_time}) is null and {due_allows_null}
+-- With a due time, the planner knows that many rows are unsent and that many due times have passed, but not that no row
+-- is both. Within EXISTS, it would expect a scan of the table to end soon. A materialized query is planned for all its
+-- rows, and is still read only up to the first.
+-- The second query is parsed but never run, so that a renamed column is noticed even while no row is pending.
+with outboxd_pending as materialized (
+    select from {source} where ({pending})
+), outboxd_parsed as (
+    select
+        ({event_id}), ({event_type}), ({payload}), ({ordering_key}), ({headers}), ({exchange}), ({routing_key}),
+        ({created_at}), ({available_at}), ({expired_at})
+    from {source}
+    order by {order_by}
 )
-select exists (select from outboxd_due) or exists (select {event_expressions} from {source} where false order by {order_by})
-
--- name: by_fewest_rows
--- Precedes `has_due`, and makes the planner take the index that yields the fewest rows. It would otherwise prefer an index
--- in the table's physical order, to save the pages of due rows that do not exist. Sequential pages keep a small cost,
--- because a table that was once large has many pages and few rows.
-set local seq_page_cost = 0.01;
-set local random_page_cost = 0
+select exists (select from outboxd_pending)
 
 -- name: releasing_locks
 -- Runs {statement}, and then releases the locks that it has taken. The locks of many tables, partitions and indexes together

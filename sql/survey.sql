@@ -104,8 +104,8 @@ from (
 explain (verbose, format json) select ctid from {source} where ({expression})
 
 -- name: measured_plan
--- Runs {statement}, and returns its plan with the number of rows that each scan has read in vain.
-explain (analyze, timing off, verbose, format json) {statement}
+-- Runs {statement}, and returns its plan with the rows and pages that each scan has read.
+explain (analyze, buffers, timing off, verbose, format json) {statement}
 
 -- name: find_contradictions
 -- Makes the planner look for conditions that contradict each other, which `immutable_plan` relies on.
@@ -129,6 +129,23 @@ select nspname::text as schema, relname::text as name
 from family
 join pg_class using (oid)
 join pg_namespace on pg_namespace.oid = relnamespace
+
+-- name: indexes
+-- Lists the first column and the predicate of the given tables' B-tree indexes. Each such pair comes with the tables that
+-- have it.
+-- $tables text[]: quoted names
+select
+    pg_get_indexdef(indexrelid, 1, false) as first_column,
+    coalesce(pg_get_expr(indpred, indrelid), 'true') as predicate,
+    array_agg(given.name) as tables
+from unnest($tables) as given (name)
+join pg_index on indrelid = {oid_of given.name} and indisvalid
+join pg_class on pg_class.oid = indexrelid and relam = (select oid from pg_am where amname = 'btree')
+group by 1, 2
+
+-- name: spelling_plan
+-- Returns a plan whose output has the server's own spelling of an expression, so that two expressions can be compared.
+explain (verbose, format json) select {expression} from {source} where false
 
 -- name: pending_index
 -- Creates an index on the pending rows. The relay never runs this statement, but suggests it to the operator.

@@ -19,7 +19,7 @@ const PLACEHOLDERS: [&str; 5] = ["source_oid", "id_seed", "payload_type", "event
 
 /// A source's table together with the facts that [`describe`] has read from the catalog, such as the type of the
 /// outbox's payload column. Those facts fill placeholders in the statements of `sql/source.sql`, so a table must be
-/// described before its rows are listed or moved. Only `has_pending` and `has_due` work without them.
+/// described before its rows are listed or moved. Only `has_pending` works without them.
 pub(super) struct DescribedTable {
     table: SourceTable,
     pub(super) facts: TableFacts,

@@ -1,7 +1,6 @@
 //! Finds the due time for which a source's condition `pending` waits, as in `send_at <= now()`. This file does no I/O.
 //!
-//! An idle poll looks only at the rows that pass the test found here. So a test is recognized only in forms that every
-//! pending row must pass.
+//! The result only chooses the column of a proposed index. PostgreSQL alone decides which rows are pending.
 
 use super::tokens::{Token, joined, split, tokens, unwrapped};
 
@@ -9,45 +8,24 @@ use super::tokens::{Token, joined, split, tokens, unwrapped};
 const CLOCKS: [&str; 5] =
     ["now()", "current_timestamp", "localtimestamp", "transaction_timestamp()", "statement_timestamp()"];
 
-pub(super) struct DueTest {
-    /// The SQL of the due time, such as `send_at`.
-    pub(super) time: String,
-    /// The SQL that compares the due time with the clock.
-    comparison: String,
-    /// This is true if a row without a due time passes too.
-    allows_null: bool,
+/// Returns the SQL of the due time, such as `send_at`. Of several, one that may not be null is preferred, because the others
+/// are usually for a lease or a retry.
+pub(super) fn due_time(pending: &str) -> Option<String> {
+    let pending = tokens(pending);
+    let mut conditions = required_conditions(&pending);
+    conditions.sort_by_key(|condition| has(condition, "or"));
+    conditions.into_iter().find_map(due_time_in).map(joined)
 }
 
-impl DueTest {
-    /// Of several tests, one that allows no null is preferred, because the others are usually for a lease or a retry.
-    pub(super) fn of(pending: &str) -> Option<Self> {
-        let pending = tokens(pending);
-        required_conditions(&pending)
-            .into_iter()
-            .filter_map(Self::of_condition)
-            .min_by_key(|it| it.allows_null)
-    }
-
-    /// Returns the values for the placeholders of the statement `has_due`.
-    pub(super) fn placeholders(&self) -> [(&'static str, &str); 3] {
-        let allows_null = if self.allows_null { "true" } else { "false" };
-        [("due_time", &self.time), ("due_comparison", &self.comparison), ("due_allows_null", allows_null)]
-    }
-
-    fn of_condition(condition: &[Token<'_>]) -> Option<Self> {
-        let alternatives = split(condition, "or").into_iter().map(unwrapped);
-        let (null_tests, others): (Vec<_>, Vec<_>) =
-            alternatives.partition(|it| tested_for_null(it).is_some());
-        let [comparison] = others.as_slice() else { return None };
-        let time = compared_with_clock(comparison)?;
-        let is_of_time =
-            |test: &&[Token<'_>]| tested_for_null(test).map(joined) == Some(joined(without_zone(time)));
-        null_tests.iter().all(is_of_time).then(|| Self {
-            time: joined(time),
-            comparison: joined(comparison),
-            allows_null: !null_tests.is_empty(),
-        })
-    }
+/// Returns the `send_at` of `send_at <= now()`, or of `send_at is null or send_at <= now()`.
+fn due_time_in<'a>(condition: &'a [Token<'a>]) -> Option<&'a [Token<'a>]> {
+    let alternatives = split(condition, "or").into_iter().map(unwrapped);
+    let (null_tests, others): (Vec<_>, Vec<_>) = alternatives.partition(|it| tested_for_null(it).is_some());
+    let [comparison] = others.as_slice() else { return None };
+    let time = compared_with_clock(comparison)?;
+    let is_of_time =
+        |test: &&[Token<'_>]| tested_for_null(test).map(joined) == Some(joined(without_zone(time)));
+    null_tests.iter().all(is_of_time).then_some(time)
 }
 
 /// Splits `pending` at each AND, also within parentheses, into the conditions that every pending row meets.
@@ -112,18 +90,17 @@ mod tests {
 
     #[test]
     fn a_due_time_is_found_in_its_usual_forms() {
-        for (pending, time, allows_null) in [
-            ("due <= now()", "due", false),
-            ("not sent and (due<CURRENT_TIMESTAMP) -- or later\n", "due", false),
-            ("now() >= coalesce(due, written) and tries < 5", "coalesce(due, written)", false),
-            ("due <= (now() at time zone 'utc')", "due", false),
-            ("(not sent and due <= now()) and tries < 5", "due", false),
-            ("(lease is null or lease < now()) and due <= now()", "due", false),
-            ("due <= now() or due is null", "due", true),
-            ("not sent and (due is null or due at time zone 'UTC' <= now())", "due at time zone 'UTC'", true),
+        for (pending, time) in [
+            ("due <= now()", "due"),
+            ("not sent and (due<CURRENT_TIMESTAMP) -- or later\n", "due"),
+            ("now() >= coalesce(due, written) and tries < 5", "coalesce(due, written)"),
+            ("due <= (now() at time zone 'utc')", "due"),
+            ("(not sent and due <= now()) and tries < 5", "due"),
+            ("(lease is null or lease < now()) and due <= now()", "due"),
+            ("due <= now() or due is null", "due"),
+            ("not sent and (due is null or due at time zone 'UTC' <= now())", "due at time zone 'UTC'"),
         ] {
-            let test = DueTest::of(pending).unwrap();
-            assert_eq!((test.time.as_str(), test.allows_null), (time, allows_null), "{pending}");
+            assert_eq!(due_time(pending).as_deref(), Some(time), "{pending}");
         }
     }
 
@@ -141,7 +118,7 @@ mod tests {
             "due <> now()",
             "due > now()",
         ] {
-            assert!(DueTest::of(pending).is_none(), "{pending}");
+            assert!(due_time(pending).is_none(), "{pending}");
         }
     }
 }

@@ -39,13 +39,13 @@
 //! Those three files are the main path, and `sql/source.sql` has their statements. The other files serve them:
 //!
 //! - **The table.** `table` fills the operator's SQL into statements, `describe` adds the catalog's facts, and
-//!   `transaction` runs the statements. `due` finds a due time in the condition `pending`.
+//!   `transaction` runs the statements.
 //! - **Between turns.** `state`, `held` and `batch_size` hold a table's memory. `flow` makes the mover wait while the
 //!   drain has no room, and `busy_keys` lets it go past the ordering keys that use up that room.
 //! - **Errors.** `fault` says whether a row, the table or the session is to blame, and `expressions` which key of the
 //!   `[[source]]`. `group` joins the findings that many tenants have alike.
-//! - **Without moving.** `survey` serves `status`, `check` and a dry run, with the help of `done`, `grants`, `index` and
-//!   `tokens`. `adopt` proposes a `[[source]]` for a table.
+//! - **Without moving.** `survey` serves `status`, `check` and a dry run, with the help of `done`, `due`, `grants`,
+//!   `index` and `tokens`. `adopt` proposes a `[[source]]` for a table.
 
 pub(crate) mod adopt;
 mod batch;

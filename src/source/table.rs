@@ -5,7 +5,6 @@ use std::sync::Arc;
 use postgres::Client;
 use postgres::fallible_iterator::FallibleIterator;
 
-use super::due::DueTest;
 use super::fault::{Fault, Tried};
 use super::transaction::{self, Access};
 use crate::config::{Settings, Source, TableName};
@@ -65,7 +64,7 @@ fn tables_with(client: &mut Client, prepared: &Prepared, name: &TableName) -> Qu
 pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
     for tables in tables.chunks(ASKED_MAX) {
-        let mut questions = Vec::from_iter(tables.iter().map(|it| it.has_pending()));
+        let mut questions = Vec::from_iter(tables.iter().map(|it| it.sql(source::HAS_PENDING)));
         // The commit releases the locks of the last table.
         for question in questions.iter_mut().rev().skip(1) {
             *question = filled(source::RELEASING_LOCKS, &[("statement", question)]);
@@ -176,16 +175,6 @@ impl SourceTable {
             outdated("describing a source", &error, prepared).map_or_else(|| error.into(), Fault::Session)
         };
         prepared.rows(client, query, values).map_err(fault)
-    }
-
-    /// Returns the SQL that asks whether any row is pending.
-    fn has_pending(&self) -> String {
-        match DueTest::of(&self.expression("pending")) {
-            Some(due) => {
-                [source::BY_FEWEST_ROWS, &self.sql_with(source::HAS_DUE, &due.placeholders())].join(";\n")
-            }
-            None => self.sql(source::HAS_PENDING),
-        }
     }
 
     /// Returns the statement that applies `done` to given rows.

@@ -258,6 +258,7 @@ mod slow {
                 "id",
                 "(body = 'public' or body is null) and id > 0",
             ),
+            ("app", "due < now()", "id", "(due)"),
             ("parts", "not parts.sent", "id", r#"index on "public"."parts""#),
             ("parent", "not sent", "id", r#""child""#),
         ] {
@@ -268,10 +269,8 @@ mod slow {
             assert_eq!(app.problems(), [], "{statements}");
         }
         // An index for only one side of an OR would not hold all pending rows.
-        for pending in ["due < now()", "key = 'c' or due < now()"] {
-            app.configure(&app.source(&[("pending", pending)]));
-            says(&app.problem().1, &["add a condition to `pending`"]);
-        }
+        app.configure(&app.source(&[("pending", "key = 'c' or due < now()")]));
+        says(&app.problem().1, &["add a condition to `pending`"]);
     }
 
     #[test]
