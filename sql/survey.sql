@@ -300,8 +300,8 @@ select array(
 select {row_version} as outboxd_row from {source} order by {reversed} limit 1
 
 -- name: preview
--- Returns the given rows as a claim would fetch them after they were moved. Rows that would not be due are left out,
--- unless {even_if_not_due} is true.
+-- Returns the given rows as a claim would fetch them after they were moved. Rows that would be scheduled are left out,
+-- unless {even_if_not_due} is true. min_age leaves out no row, because an event's age may begin only with the move.
 -- The join with `unfilled` supplies null for each column of the outbox that a source does not fill.
 with outboxd_moved as (
     select
@@ -313,5 +313,7 @@ with outboxd_moved as (
 select fetched.*
 from (select) as one
 left join {table} as unfilled on false
-cross join lateral (select {fetched}, outboxd_number from outboxd_moved as outbox where {even_if_not_due} or {due}) as fetched
+cross join lateral (
+    select {fetched}, outboxd_number from outboxd_moved as outbox where {even_if_not_due} or {state} <> 'scheduled'
+) as fetched
 order by outboxd_number

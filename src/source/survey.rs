@@ -82,7 +82,7 @@ pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source], counting: Counting
 }
 
 /// Works like [`survey`], and also calls `each` with the first `limit` events that would be due if the pending rows
-/// were moved now.
+/// were moved now, and `min_age` had passed.
 pub(crate) fn preview(
     outbox: &mut Outbox,
     sources: &[Source],

@@ -211,6 +211,17 @@ fn check_advises_a_purge_for_a_corrected_row_only_if_its_event_is_published() {
     assert_eq!(sent, [("it's", "wrong"), ("it's", "right")]);
 }
 
+#[test]
+fn min_age_hides_no_pending_row_from_the_dry_run_or_from_check() {
+    let mut app = App::new(&[("event_type", "'no-such-queue'")]);
+    app.sql("insert into app (body) values ('the body')");
+    says(&app.once(&["--dry-run", "--payload", "--min-age", "1h"], 0).stdout, &["the body"]);
+    says(
+        &app.outboxd(&["check", "--config", app.config_path(), "--min-age", "1h"]).stdout,
+        &["no-such-queue"],
+    );
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
