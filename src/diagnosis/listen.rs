@@ -6,6 +6,8 @@ use std::time::{Duration, Instant};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::Listener;
+use crate::outbox::sql::{filled, listen, quoted_table};
+use crate::outbox::table::literal;
 use crate::shell;
 use crate::text;
 
@@ -17,7 +19,7 @@ const HEARD_WITHIN: Duration = Duration::from_secs(5);
 /// The payload of the test notification.
 const TEST: &str = "outboxd check";
 
-pub(super) fn look(Settings { database, listen_url, .. }: &Settings) -> Vec<Finding> {
+pub(super) fn look(Settings { database, listen_url, sources, .. }: &Settings) -> Vec<Finding> {
     let mut listener = Listener::new(database, listen_url.as_ref());
     let told = match listener.open() {
         Ok(told) => told,
@@ -33,7 +35,16 @@ pub(super) fn look(Settings { database, listen_url, .. }: &Settings) -> Vec<Find
     };
     let heard = hear(&mut listener).unwrap_or_else(|error| Finding::of("notify", &error));
     listener.close();
-    vec![trigger, heard]
+    let mut findings = vec![trigger, heard];
+    if !sources.is_empty() {
+        let table = literal(&quoted_table(&database.table));
+        findings.push(Finding::warning(
+            "notify",
+            "the outbox's trigger does not cover a source, whose rows wait for the next poll unless their writer notifies",
+            format!("have the writer run in its transaction: {}", filled(listen::BY_WRITER, &[("table_name", &table)])),
+        ));
+    }
+    findings
 }
 
 fn hear(listener: &mut Listener) -> Result<Finding> {

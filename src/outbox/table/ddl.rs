@@ -106,7 +106,7 @@ pub(super) fn named(text: &str, table: &TableName) -> String {
 }
 
 /// Returns the text as an SQL string constant, which is valid with any value of `standard_conforming_strings`.
-pub(super) fn literal(text: &str) -> String {
+pub(crate) fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 

@@ -222,6 +222,20 @@ fn min_age_hides_no_pending_row_from_the_dry_run_or_from_check() {
     );
 }
 
+#[test]
+fn check_tells_the_writer_of_a_source_how_to_wake_a_listening_relay() {
+    let (mut app, advice) = (App::new(&[]), "have the writer run in its transaction: ");
+    assert!(!app.outboxd(&["check", "--listen"]).stdout.contains(advice));
+    let said = app.outboxd(&["check", "--listen", "--config", app.config_path()]).stdout;
+    let notify = said.lines().find_map(|line| line.split_once(advice)).unwrap_or_else(|| panic!("{said}")).1;
+    let relay = app.start(&["--listen", "--interval", "1h"]);
+    // The relay polls at its start, and again once it listens. So the later rows need the notification.
+    for count in 1..=4 {
+        app.sql(&format!("insert into app (body) values ('a'); {notify}"));
+        app.await_published(count, &relay);
+    }
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
