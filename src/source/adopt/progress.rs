@@ -6,6 +6,7 @@
 //! only from marks whose meaning is certain, and only if the rows give no sign that the poller tests another column
 //! too.
 
+use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::column::{Coverage, FUTURE, MARKS, SourceColumn, TIMES, WORDS, ZERO, joined};
@@ -41,28 +42,28 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     if marks.is_empty() {
         return without_marks(roles);
     }
-    let tested = marks_to_test(marks);
-    let (unset, set) = (all_unset(&tested), joined(marks, SourceColumn::set, ", "));
+    let (unset, set) = (all_unset(marks), joined(marks, SourceColumn::set, ", "));
     let mut doubts = Vec::from_iter(doubt_of_marks(marks));
     doubts.extend(roles.rest.iter().filter_map(|it| doubt_of_column(it, roles, &unset)));
     doubts.extend(doubt_of_coverage(roles, coverage));
     // An empty table may be new, or its poller may delete each row that it has sent.
     let has_pending_rows = marks.iter().any(|it| !it.seen.pending.is_empty());
     let has_marked_rows = marks.iter().any(|it| !it.seen.done.is_empty());
-    let done = match has_marked_rows || (has_pending_rows && doubts.is_empty()) {
-        true => Line::filled("done", set),
-        false => Line::open(
-            "done",
-            "no row is marked as sent, so the poller may be deleting rows instead of marking them".into(),
-            [set, delete()],
-        ),
+    let done = if disagree(marks) {
+        let why = "some rows have only one of these columns set, so the other may not be the poller's";
+        Line::open("done", why.into(), setting_each(marks)).offering([set])
+    } else if has_marked_rows || (has_pending_rows && doubts.is_empty()) {
+        Line::filled("done", set)
+    } else {
+        let why = "no row is marked as sent, so the poller may be deleting rows instead of marking them";
+        Line::open("done", why.into(), [set, delete()])
     };
     let remarks = remarks_on_prefilled(marks);
     if doubts.is_empty() {
         return [Line::filled("pending", unset).remarking(remarks).remarking(remark_on_filters(roles)), done];
     }
     let pending = Line { key: "pending", sql: None, remarks, candidates: Vec::new() };
-    [with_doubts(pending, doubts).offering([unset, all_unset(marks)]), done]
+    [with_doubts(pending, doubts).offering([unset]), done]
 }
 
 fn with_doubts(mut pending: Line, doubts: Vec<Doubt>) -> Line {
@@ -123,10 +124,31 @@ fn is_set_by_default(mark: &SourceColumn) -> bool {
     mark.starts_set && mark.all_values().iter().all(|it| is_set(mark, *it))
 }
 
-/// Leaves out the times that may be prefilled, if another mark is in use. With such a time, no row would ever be pending.
-fn marks_to_test<'a>(marks: &[&'a SourceColumn]) -> Vec<&'a SourceColumn> {
-    let others = Vec::from_iter(marks.iter().copied().filter(|it| !may_be_prefilled(it)));
-    if others.iter().any(|it| is_ever_set(it, &it.all_values())) { others } else { marks.to_vec() }
+/// Returns a candidate for `done` for each mark. The mark that most rows have comes first, because a later step, such as a
+/// receipt, is recorded only in rows that were sent.
+fn setting_each(marks: &[&SourceColumn]) -> Vec<String> {
+    let mut marks = marks.to_vec();
+    marks.sort_by_key(|mark| {
+        let marked_rows = mark.seen.pending.iter().filter(|it| is_set(mark, it.as_deref())).count();
+        (is_set_by_default(mark), Reverse(marked_rows))
+    });
+    marks.into_iter().map(SourceColumn::set).collect()
+}
+
+/// Returns the candidates for `done` that set a status. The first leaves out each mark that some row with that status lacks,
+/// because that mark may not be the poller's.
+fn setting_status(status: &SourceColumn, value: Option<&str>, marks: &[&SourceColumn]) -> Vec<String> {
+    let Some(assignment) = status.equals(value) else { return Vec::new() };
+    let (mut certain, mut all) = (assignment.clone(), assignment);
+    for mark in marks {
+        let also = format!(", {}", mark.set());
+        let rows = status.seen.pending.iter().zip(&mark.seen.pending);
+        if rows.filter(|(it, _)| it.as_deref() == value).all(|(_, it)| is_set(mark, it.as_deref())) {
+            certain += &also;
+        }
+        all += &also;
+    }
+    vec![certain, all]
 }
 
 fn remarks_on_prefilled(marks: &[&SourceColumn]) -> Vec<String> {
@@ -163,8 +185,13 @@ pub(super) fn is_mark_in_use(roles: &Roles<'_>) -> bool {
     })
 }
 
+/// Returns whether a row has one mark set, and the other unset.
+fn disagree(marks: &[&SourceColumn]) -> bool {
+    marks.iter().any(|it| is_ever_set(it, &it.pending_values()))
+}
+
 fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
-    if marks.iter().any(|it| is_ever_set(it, &it.pending_values())) {
+    if disagree(marks) {
         let mut why = format!(
             "the columns {} disagree on whether some rows were sent",
             joined(marks, |it| it.name.clone(), " and ")
@@ -175,8 +202,15 @@ fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
                 unset(unused)
             );
         }
-        let likeliest_first = marks_to_test(marks).into_iter().chain(marks.iter().copied());
-        return Some(Doubt { why, candidates: likeliest_first.map(unset).collect() });
+        // The first candidate sends no old row again, whichever mark is the poller's.
+        let candidates = [all_unset(marks)].into_iter().chain(marks.iter().copied().map(unset)).collect();
+        return Some(Doubt { why, candidates });
+    }
+    if let (Some(flag), Some(time)) =
+        (marks.iter().find(|it| it.is("bool")), marks.iter().find(|it| may_be_prefilled(it)))
+    {
+        let why = format!("no row shows whether the poller tests {} or {}", flag.name, time.name);
+        return Some(Doubt { why, candidates: vec![unset(flag)] });
     }
     let mark = marks.iter().find(|it| it.has_zero_time())?;
     let why = format!("{} holds a time such as the year 1, which may mean \"not sent\"", mark.name);
@@ -323,7 +357,6 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
 
     let mut pending = Line::open("pending", why.clone(), []);
     let mut done = Line::open("done", why, []);
-    let also_set = String::from_iter(marks.iter().map(|it| format!(", {}", it.set())));
     let has_marked_rows = marks.iter().any(|it| is_ever_set(it, &it.all_values()));
     let mut has_status_for_done = false;
     for column in &statuses {
@@ -340,12 +373,10 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         }
         pending = pending.remarking(remark_on_only_value(column)).remarking(status::remark_on_values(column));
         has_status_for_done |= !values.done.is_empty();
-        done = done.offering(values.done.into_iter().filter_map(|it| Some(column.equals(it)? + &also_set)));
+        done = done.offering(values.done.into_iter().flat_map(|it| setting_status(column, it, &marks)));
     }
     if !has_status_for_done {
-        // The first candidate for `done` has to match the first for `pending`.
-        let in_use = marks_to_test(&marks).into_iter().filter(|it| is_ever_set(it, &it.all_values()));
-        done = done.offering(in_use.chain(marks.iter().copied()).map(SourceColumn::set));
+        done = done.offering(setting_each(&marks));
     }
     let pending = if states.is_empty() {
         offering_all_rows(pending, roles, &given_up)
@@ -421,6 +452,6 @@ fn unmarked_rows<'a>(
     if marks.is_empty() {
         return Vec::new();
     }
-    let together = all_unset(&[&marks_to_test(&marks), given_up].concat());
+    let together = all_unset(&[&marks, given_up].concat());
     [together].into_iter().chain(marks.into_iter().map(unset)).collect()
 }

@@ -213,8 +213,8 @@ fn adopt_suggests_pending_and_done_expressions_from_the_values_in_status_columns
         ("sent_at timestamptz required = zero past", &format!("# {zero}"), "# sent_at = now()"),
         (
             "sent bool required = false, sent_at timestamp = past",
-            "# not sent",
-            "# sent = true, sent_at = now()",
+            "# not sent and sent_at is null",
+            "# sent_at = now()",
         ),
         (
             "status text = FAILED SENT PENDING, sent_at timestamp",
@@ -376,8 +376,7 @@ fn adopt_offers_an_id_column_that_has_no_unique_index() {
 #[test]
 fn adopt_does_not_rely_on_a_time_that_may_be_filled_at_the_insert() {
     for (table, expected) in [
-        ("sent bool required = / true, sent_at timestamp = / past", "not sent"),
-        ("sent_at timestamp = past / past, sent bool required = false / true", "# not sent"),
+        ("sent bool required = / true, sent_at timestamp = / past", "# not sent"),
         (
             "sent bool required = false / true, sent_at timestamp = null / past",
             "not sent and sent_at is null",
@@ -432,4 +431,32 @@ fn adopt_says_if_the_candidate_for_one_of_two_marks_selects_every_row() {
         let remarks = find(&table, "pending", &Coverage::AllPendingRows).unwrap().remarks.concat();
         assert_eq!(remarks.contains("not sent selects every row"), has_remark, "{remarks}");
     }
+}
+
+#[test]
+fn the_first_candidates_neither_resend_a_row_without_a_receipt_nor_make_up_a_receipt() {
+    for (table, pending) in [
+        (
+            "sent_at timestamp = past past, delivered_at timestamp = past null",
+            "# sent_at is null and delivered_at is null",
+        ),
+        (
+            "delivered_at timestamp = past null null, sent_at timestamp = past past null",
+            "# delivered_at is null and sent_at is null",
+        ),
+        (
+            "delivered bool required = false / true, sent_at timestamp = past / past",
+            "# not delivered and sent_at is null",
+        ),
+    ] {
+        assert_eq!(
+            [offer(table, "pending"), offer(table, "done")],
+            [pending, "# sent_at = now()"],
+            "{table}"
+        );
+    }
+    let table = "status text = SENT SENT NEW, sent_at timestamp = past past null, delivered_at timestamp = past null null";
+    assert_eq!(offer(table, "done"), "# status = 'SENT', sent_at = now()");
+    let agreeing = "sent bool = false / true, sent_at timestamp = null / past";
+    assert_eq!(line(agreeing, "done"), "sent = true, sent_at = now()");
 }
