@@ -44,15 +44,8 @@ select
         where split_part(split_part(ltrim(term, '('), ' = ', 1), '::', 1) in (quote_ident(attname), 'VALUE')
         order by is_check, length(condition), condition, term_number, constant_number
     ) || array(select enumlabel::text from pg_enum where enumtypid = base.oid order by enumsortorder) as declared_values,
-    (
-        select min(seqrelid::regclass::text)
-        from pg_sequence
-        where seqcache > 1 and seqrelid in (
-            select refobjid from pg_depend where classid = pg_attrdef.tableoid and objid = pg_attrdef.oid
-            union all
-            select objid from pg_depend where refobjid = attrelid and refobjsubid = attnum and deptype = 'i'
-        )
-    ) as cached_sequence
+    cached_sequence,
+    has_blocks
 from pg_attribute
 join pg_class on pg_class.oid = attrelid and relkind in ('r', 'p')
 join pg_type as own on own.oid = atttypid
@@ -60,6 +53,17 @@ join pg_type as base on base.oid = coalesce(nullif(own.typbasetype, 0), own.oid)
 left join pg_partitioned_table on partrelid = attrelid
 left join pg_attrdef on adrelid = attrelid and adnum = attnum
 cross join coalesce(pg_get_expr(adbin, adrelid), own.typdefault, 'null') as preset
+cross join lateral (
+    select
+        min(seqrelid::regclass::text) filter (where seqcache > 1) as cached_sequence,
+        bool_or(seqincrement > 1) is true as has_blocks
+    from pg_sequence
+    where seqrelid in (
+        select refobjid from pg_depend where classid = pg_attrdef.tableoid and objid = pg_attrdef.oid
+        union all
+        select objid from pg_depend where refobjid = attrelid and refobjsubid = attnum and deptype = 'i'
+    )
+) as sequences
 where attrelid = to_regclass($table) and attnum > 0 and not attisdropped
 order by attnum
 

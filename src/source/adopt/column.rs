@@ -48,6 +48,8 @@ pub(super) struct SourceColumn {
     pub(super) declared_values: Vec<String>,
     /// The quoted name of the column's sequence, if that sequence has a cache of more than one number.
     pub(super) cached_sequence: Option<String>,
+    /// This is true if the column's sequence steps by more than one, as it does for an ORM that reserves ids in blocks.
+    pub(super) has_blocks: bool,
     pub(super) seen: Seen,
 }
 

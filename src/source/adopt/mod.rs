@@ -109,6 +109,7 @@ fn column(row: &Row) -> Queried<SourceColumn> {
         default_value: row.try_get("default_value")?,
         declared_values: row.try_get("declared_values")?,
         cached_sequence: row.try_get("cached_sequence")?,
+        has_blocks: row.try_get("has_blocks")?,
         seen: Seen::default(),
     })
 }

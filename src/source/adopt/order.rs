@@ -24,6 +24,7 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
     // A numeric id is preferred to the creation time only if the database assigns it. An application may reserve its
     // own ids in blocks, and then they are not in order.
     let others = match roles.serial {
+        Some(serial) if serial.has_blocks => roles.created.into_iter().chain([serial]).collect(),
         Some(serial) if serial.cached_sequence.is_none() => {
             return Some(Line::filled(KEY, serial.name.clone()));
         }
@@ -39,11 +40,27 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
                 "put {} first in order_by only if that column is a sequence number within each ordering key",
                 version.name
             );
-            Line::open(KEY, why, [with_version(version)]).offering(without_version)
+            Line::open(KEY, why, without_version).offering([with_version(version)])
         }
-        Some((_, Counting::No)) | None => Line::filled(KEY, without_version?),
+        Some((_, Counting::No)) | None => match doubtful_id(roles) {
+            Some(SourceColumn { name, .. }) => {
+                let why = format!(
+                    "the application may reserve {name} in blocks, as Hibernate does, and a later row can then get a lower number"
+                );
+                Line::open(KEY, why, without_version).offering([name.clone()])
+            }
+            None => Line::filled(KEY, without_version?),
+        },
     };
     Some(line.remarking(roles.serial.and_then(cache_warning)))
+}
+
+/// Returns the id on which the order would rest, if the application may reserve its values in blocks.
+fn doubtful_id<'a>(roles: &Roles<'a>) -> Option<&'a SourceColumn> {
+    match roles.serial {
+        Some(serial) => serial.has_blocks.then_some(serial),
+        None => roles.number.filter(|_| roles.created.is_none()),
+    }
 }
 
 fn counting(version: &SourceColumn, key: Option<&SourceColumn>) -> Counting {
@@ -62,9 +79,10 @@ fn counting(version: &SourceColumn, key: Option<&SourceColumn>) -> Counting {
         Counting::Yes
     } else if repeats_in_a_key {
         if differs_in_a_key { Counting::Unknown } else { Counting::No }
-    } else if version.is_named(SEQUENCE) || differs_in_a_key && key.is_some() {
+    } else if version.is_named(SEQUENCE) {
         Counting::Yes
     } else {
+        // The version of the payload's format also differs within a key, if the key's events have different types.
         Counting::Unknown
     }
 }

@@ -6,7 +6,7 @@ use super::line::Line;
 use super::roles::Roles;
 
 /// Parses the description of a table, in which commas separate the columns.
-/// A column is written as its name, its kind, and any of `required`, `unique`, `serial`, `cached`, `set` and
+/// A column is written as its name, its kind, and any of `required`, `unique`, `serial`, `cached`, `blocks`, `set` and
 /// `default:VALUE`. After ` = ` come its values in pending rows, the oldest first, and after a `/` those in done rows.
 fn columns(table: &str) -> Vec<SourceColumn> {
     let values = |text: &str| {
@@ -27,6 +27,7 @@ fn columns(table: &str) -> Vec<SourceColumn> {
             default_value: words.iter().find_map(|it| it.strip_prefix("default:")).map(Into::into),
             declared_values: Vec::new(),
             cached_sequence: words.contains(&"cached").then(|| "numbers".into()),
+            has_blocks: words.contains(&"blocks"),
             seen: Seen { pending: values(pending), done: values(done), ..Seen::default() },
         }
     };
@@ -295,14 +296,14 @@ fn adopt_orders_by_a_version_column_first_if_that_column_numbers_each_keys_event
     for (columns, expected) in [
         ("aggregate_id text, aggregate_version number", "aggregate_version, created_at"),
         ("aggregate_id text = a a, aggregate_version number = 1 1", "aggregate_version, created_at"),
-        ("aggregate_id text = a a b, version number = 1 2 1", "version, created_at"),
+        ("aggregate_id text = a a b, version number = 1 2 1", "# created_at"),
         ("aggregate_id text = a a b, event_version number = 1 1 1", "created_at"),
-        ("aggregate_id text = a a a, event_version number = 1 1 2", "# event_version, created_at"),
-        ("aggregate_id text = a b, version number = 1 1", "# version, created_at"),
-        ("aggregate_id text = a a, aggregate_version number = 1 null", "# aggregate_version, created_at"),
-        ("aggregate_version number = 1 2", "# aggregate_version, created_at"),
+        ("aggregate_id text = a a a, event_version number = 1 1 2", "# created_at"),
+        ("aggregate_id text = a b, version number = 1 1", "# created_at"),
+        ("aggregate_id text = a a, aggregate_version number = 1 null", "# created_at"),
+        ("aggregate_version number = 1 2", "# created_at"),
         ("sequence number = 1 2", "sequence, created_at"),
-        ("sequence number = 0 1 0", "# sequence, created_at"),
+        ("sequence number = 0 1 0", "# created_at"),
         ("id number serial, aggregate_id text, aggregate_version number", "id"),
         ("id number serial cached, aggregate_id text, aggregate_version number", "aggregate_version, id"),
     ] {
@@ -459,4 +460,18 @@ fn the_first_candidates_neither_resend_a_row_without_a_receipt_nor_make_up_a_rec
     assert_eq!(offer(table, "done"), "# status = 'SENT', sent_at = now()");
     let agreeing = "sent bool = false / true, sent_at timestamp = null / past";
     assert_eq!(line(agreeing, "done"), "sent = true, sent_at = now()");
+}
+
+#[test]
+fn adopt_only_offers_an_order_by_a_format_version_or_by_ids_that_may_come_in_blocks() {
+    for (table, expected) in [
+        (
+            "created_at timestamp, aggregate_id text = a a, event_version number = 2 1",
+            &["created_at", "event_version, created_at"][..],
+        ),
+        ("created_at timestamp, id number serial blocks", &["created_at, id", "id"]),
+        ("id number", &["id"]),
+    ] {
+        assert_eq!(candidates(table, "order_by"), expected, "{table}");
+    }
 }
