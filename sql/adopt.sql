@@ -102,13 +102,15 @@ select oid::text as number from pg_largeobject_metadata where oid = any ($number
 -- name: counts
 -- Counts the most frequent values of the columns that may mark a row as done. Each result row also has the total number
 -- of pending rows. The values of the oldest row come first, judged by {column}, which grows with time.
+-- `examples` has one value of each column that was null throughout the sample, and is the same in each result row.
 -- The statement reads the whole table. Locks: none.
-select texts, count, pending
+select texts, count, pending, examples
 from (
     select
         array[{values}]::text[] as texts,
         count(*),
         (sum(count(*) filter (where {pending})) over ())::int8 as pending,
+        array[{examples}]::text[] as examples,
         min({column}) as oldest
     from {table}
     group by 1

@@ -139,9 +139,12 @@ impl SourceColumn {
         pending.iter().chain(done).chain(counted).map(Option::as_deref).collect()
     }
 
-    /// Returns the values of the pending rows. If no row is pending, returns the values of the done rows.
+    /// Returns the values of the pending rows. If no row is pending, returns the values of the done rows. Values that
+    /// only the count has found are included.
     pub(super) fn expected_values(&self) -> BTreeSet<Option<&str>> {
-        if self.seen.pending.is_empty() { self.done_values() } else { self.pending_values() }
+        let Seen { pending, done, counted, .. } = &self.seen;
+        let sampled = if pending.is_empty() { done } else { pending };
+        sampled.iter().chain(counted).map(Option::as_deref).collect()
     }
 
     /// Returns whether the column is null in every row that was read. The result is false for an empty table.

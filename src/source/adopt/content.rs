@@ -25,7 +25,7 @@ pub(super) fn event_type(roles: &Roles<'_>) -> Line {
                 .offering(others)
         }
         Some(column) if column.is_always_null() => {
-            Line::open("event_type", format!("{} is null in every row", column.name), others)
+            Line::open("event_type", format!("{} is null in all rows that were read", column.name), others)
         }
         Some(column) if is_ever_null(column) || column.expected_values().contains(&Some("")) => {
             let why =
@@ -49,7 +49,7 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
     };
     let name = &column.name;
     if column.is_always_null() {
-        return Line::open("payload", format!("{name} is null in every row"), others);
+        return Line::open("payload", format!("{name} is null in all rows that were read"), others);
     }
     let open = |why: &str, candidates: &[String]| {
         Line::open("payload", format!("{name} {why}"), candidates.to_vec()).offering([name.clone()])

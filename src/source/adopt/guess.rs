@@ -123,7 +123,7 @@ fn open_if_always_null(line: Line, roles: &Roles<'_>) -> Line {
     if read.is_empty() || !read.iter().all(|it| it.is_always_null()) {
         return line;
     }
-    let why = format!("{} is null in every row", joined(&read, |it| it.name.clone(), " and "));
+    let why = format!("{} is null in all rows that were read", joined(&read, |it| it.name.clone(), " and "));
     Line::open(line.key, why, [sql.clone()])
 }
 

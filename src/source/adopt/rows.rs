@@ -55,7 +55,8 @@ pub(super) fn sample(
     read.unwrap_or_else(|error| Coverage::Unread(error.what().into()))
 }
 
-/// Counts the rows by their state, and stores the distinct values of each state column in that column.
+/// Counts the rows by their state, and stores the distinct values of each state column in that column. Also looks for a
+/// value of each other column that the sample shows as null, because a migration may have added it after the oldest rows.
 pub(super) fn count(
     session: DatabaseSession,
     tables: &[TableName],
@@ -70,22 +71,40 @@ pub(super) fn count(
     let labels = Vec::from_iter(roles.states.iter().map(|it| label_of(it)));
     // If no column shows how old a row is, the row's physical position (`ctid`) is the best guess.
     let age = roles.serial.or(roles.created).or(roles.number).map_or("ctid", |it| &it.name).to_owned();
+    let blank = Vec::from_iter(columns.iter().filter(|it| it.is_always_null() && !roles.states.contains(it)));
+    let examples = joined(&blank, |it| format!("min(min({})) over ()", it.reading()), ", ");
+    let blank_names = Vec::from_iter(blank.iter().map(|it| it.name.clone()));
     let mut counts = Counts { tables: tables.len(), states: labels.join(", "), ..Counts::default() };
     for table in tables {
-        let read = |row: &Row| Ok((row.try_get("texts")?, row.try_get("count")?, row.try_get("pending")?));
+        let read = |row: &Row| {
+            Ok((
+                row.try_get("texts")?,
+                row.try_get("count")?,
+                row.try_get("pending")?,
+                row.try_get("examples")?,
+            ))
+        };
         let statement = filled(
             sql::adopt::COUNTS,
             &[
                 ("table", &quoted_table(table)),
                 ("pending", &reader.pending),
                 ("values", &readings),
+                ("examples", &examples),
                 ("column", &age),
             ],
         );
-        let groups: Vec<(Texts, i64, i64)> =
+        let groups: Vec<(Texts, i64, i64, Texts)> =
             reader.rows(&format!("counting the rows of {table}"), statement, values![], read)?;
-        counts.pending += groups.first().map_or(0, |(_, _, pending)| *pending);
-        for (texts, count, _) in groups {
+        if let Some((_, _, pending, examples)) = groups.first() {
+            counts.pending += pending;
+            for (column, example) in
+                columns.iter_mut().filter(|it| blank_names.contains(&it.name)).zip(examples)
+            {
+                column.seen.counted.push(example.clone());
+            }
+        }
+        for (texts, count, ..) in groups {
             *counts.by_state.entry(shown(&texts)).or_default() += count;
             for (label, text) in labels.iter().zip(texts) {
                 match columns.iter_mut().find(|it| label_of(it) == *label) {

@@ -8,6 +8,7 @@ const PARTS: Texts = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
 /// A sample for each placeholder that the code fills in. `topic::name` stands for that statement. A key may begin with
 /// `topic.`, and then holds for that topic only.
 const SAMPLES: Texts = &[
+    ("adopt.examples", "min(min(status)) over ()"),
     ("adopt.pending", "true"),
     ("adopt.values", "status"),
     ("among", "{among_due}"),

@@ -189,6 +189,21 @@ fn adopt_leaves_the_order_open_if_the_id_sequence_steps_in_blocks() {
     says(&adopt(&world, "plain").stdout, &["\norder_by = \"id\""]);
 }
 
+#[test]
+fn adopt_finds_the_values_of_columns_that_were_added_after_the_sampled_rows() {
+    for mark in ["sent_at timestamptz default now()", "status text default 'SENT'"] {
+        let (world, _) = application(&format!(
+            "create table outbox (n int, {mark});
+            insert into outbox select generate_series(1, 6000);
+            alter table outbox add aggregate_id text, add exchange text, add message_id uuid, add traceparent text;
+            insert into outbox (aggregate_id, message_id, traceparent) values ('7', gen_random_uuid(), '{TRACEPARENT}')"
+        ));
+        let file = adopt(&world, "outbox").stdout;
+        says(&file, &["\nordering_key = \"aggregate_id\"", "\n# event_id = \"message_id\"", "\nheaders = "]);
+        says(&file, &["exchange is null in all rows that were read"]);
+    }
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
