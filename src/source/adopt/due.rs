@@ -3,9 +3,41 @@
 //! The source's key `available_at` is not proposed. With it, a row would be moved before it is due, and the application
 //! could no longer cancel or postpone the event by changing its row.
 
-use super::column::SourceColumn;
+use super::column::{FUTURE, SourceColumn, joined};
 use super::line::Line;
-use super::progress::and;
+use super::progress::{EVERY_ROW, Filter, and, filter};
+use super::roles::Roles;
+
+/// A time with one of these words anywhere in its name may be a due time.
+const POSSIBLY_DUE: &str = "next due after until retry schedul delay defer execut fire wake";
+
+/// Leaves `pending` open if a column may be a due time, and offers first the candidates that wait for it. The rows cannot
+/// rule that out, because the table may hold no timer at the moment.
+pub(super) fn offering_to_wait(pending: Line, roles: &Roles<'_>) -> Line {
+    // A table that keeps no sent rows has little other use for a time, whatever its name.
+    let keeps_no_rows = pending.candidates.iter().any(|it| it == EVERY_ROW);
+    let may_be_due = |time: &&SourceColumn| {
+        let has_fitting_name = (keeps_no_rows || time.mentions(POSSIBLY_DUE)) && !time.mentions("last");
+        let is_ignored_by_poller = time.done_values().contains(&Some(FUTURE));
+        matches!(filter(time), Some(Filter::Time)) && has_fitting_name && !is_ignored_by_poller
+    };
+    let times = Vec::from_iter(roles.rest.iter().copied().filter(may_be_due));
+    if times.is_empty() {
+        return pending;
+    }
+    let names = joined(&times, |it| it.name.clone(), " or ");
+    let why =
+        format!("the poller may wait until the time in {names}; without that test, a row is sent at once");
+    let with_tests = |sql: &String| {
+        let untested = times.iter().filter(|time| !sql.contains(&time.is_unset()));
+        untested.fold(sql.clone(), |sql, time| and(&sql, &time.is_null_or_past()))
+    };
+    let at_once = Vec::from_iter(pending.sql.into_iter().chain(pending.candidates));
+    Line::open(pending.key, why, at_once.iter().map(with_tests))
+        .remarking(times.iter().filter_map(|it| it.zone_warning()))
+        .remarking(pending.remarks)
+        .offering(at_once)
+}
 
 /// Adds the test of the `due` time to the SQL of `pending`, and to each of its candidates.
 pub(super) fn waiting_for(pending: Line, due: &SourceColumn) -> Line {

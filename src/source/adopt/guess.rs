@@ -86,6 +86,7 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         roles.expired.map(|it| expired_at(it, roles)),
     ];
     let [mut pending, done] = progress::pending_and_done(roles, coverage);
+    pending = due::offering_to_wait(pending, roles);
     if let Some(due) = roles.available {
         pending = due::waiting_for(pending, due);
     }

@@ -28,7 +28,7 @@ const TYPE: &str = "type kind operation action";
 const RECEIVER: &str = "target bus consumer consumergroup subscriber listener listenerid handler";
 
 /// The condition `pending` for a table that keeps no sent rows.
-const EVERY_ROW: &str = "true";
+pub(super) const EVERY_ROW: &str = "true";
 
 /// A reason to suspect that the poller selects its rows by more than an unset mark such as `published_at`.
 struct Doubt {
@@ -218,7 +218,7 @@ fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
 }
 
 /// The kinds of columns that a poller's query may test in addition to a mark such as `published_at`.
-enum Filter {
+pub(super) enum Filter {
     Attempts,
     Error,
     Queue,
@@ -226,7 +226,7 @@ enum Filter {
     Time,
 }
 
-fn filter(column: &SourceColumn) -> Option<Filter> {
+pub(super) fn filter(column: &SourceColumn) -> Option<Filter> {
     let is_status = |value| status::means_sent(value) || status::means_stopped(value);
     let has_statuses = column.is("text") && column.all_values().into_iter().any(is_status);
     if column.is("bool") {

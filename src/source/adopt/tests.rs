@@ -177,10 +177,10 @@ fn adopt_warns_of_due_times_and_attempts_in_a_table_without_a_mark() {
             "not dead and tries < 5",
             "earlier attempts",
         ),
-        ("due_at timestamptz", "true", "also filters on due_at"),
+        ("due_at timestamptz", "(due_at is null or due_at <= now())", "also filters on due_at"),
         (
             "status text = SENT NEW, due_at timestamptz = past future",
-            "status = 'NEW'",
+            "status = 'NEW' and (due_at is null or due_at <= now())",
             "also filters on due_at",
         ),
         ("created_at timestamptz = past", "true", "no column says whether a row was sent"),
@@ -473,5 +473,20 @@ fn adopt_only_offers_an_order_by_a_format_version_or_by_ids_that_may_come_in_blo
         ("id number", &["id"]),
     ] {
         assert_eq!(candidates(table, "order_by"), expected, "{table}");
+    }
+}
+
+#[test]
+fn adopt_offers_to_wait_for_a_possible_due_time_although_no_row_waits() {
+    for table in ["eta timestamptz", "eta timestamptz = past"] {
+        assert_eq!(candidates(table, "pending"), ["(eta is null or eta <= now())", "true"]);
+    }
+    assert_eq!(candidates("updated_at timestamptz, last_tried_at timestamptz", "pending"), ["true"]);
+    for (time, expected) in [
+        ("next_try timestamptz = / past", "# not sent and (next_try is null or next_try <= now())"),
+        ("keep_until timestamptz = / future", "not sent"),
+        ("locked_at timestamptz = / past", "not sent"),
+    ] {
+        assert_eq!(offer(&format!("sent bool required = / true, {time}"), "pending"), expected);
     }
 }
