@@ -18,6 +18,10 @@ const HINTS: [(&str, &str); 4] = [
 /// The arguments of the command that shows the messages that the relay would send, without sending them.
 const DRY_RUN: &str = "once --dry-run --payload";
 
+/// A source without an ordering key gets this setting, because most pollers publish on one channel, and so keep their order.
+const ONE_WORKER: &str = r#"# One worker keeps most events in order, but only ordering_key guarantees it: see "Keep the order" in docs/migrating.md.
+workers = 1"#;
+
 /// The commented-out `retention` setting that the proposal offers. Its text says where the line belongs, because TOML
 /// assigns every key that follows a table header to that table.
 const RETENTION: &str = r#"# If your table keeps its sent rows, the setting below speeds up the relay by keeping no copies in the outbox.
@@ -51,6 +55,9 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
         print::line(entry("table", &proposal.outbox.to_string()));
     }
     print::line("interval = \"1s\"\nmin_age = \"0s\"");
+    if proposal.guess.get("ordering_key").is_none() {
+        print::line(ONE_WORKER);
+    }
     if proposal.guess.may_keep_history() {
         print::line(RETENTION);
     }

@@ -63,19 +63,19 @@ impl Guess {
 }
 
 pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -> Guess {
-    let (mut ordering_key, mut headers) = (roles.ordering_key.map(ordering_key), content::headers(roles));
     let unless_null = |line: Option<Line>| line.map(|line| open_if_always_null(line, roles));
-    (ordering_key, headers) = (unless_null(ordering_key), unless_null(headers));
+    let (mut ordering_key, mut headers) =
+        (open_if_always_null(ordering_key(roles), roles), unless_null(content::headers(roles)));
     if has_tenants {
         // All tenants share one outbox. So the schema is added to the ordering key, to keep one tenant from blocking
         // another, and to the headers, to let consumers tell the tenants apart.
-        ordering_key = ordering_key.map(|it| it.map(|sql| format!("{{schema}} || '/' || {sql}")));
+        ordering_key = ordering_key.map(|sql| format!("{{schema}} || '/' || {sql}"));
         headers = Some(with_tenant(headers));
     }
     let optional = [
         order::order_by(roles),
         event_id(roles),
-        ordering_key,
+        Some(ordering_key),
         headers,
         roles
             .exchange
@@ -168,7 +168,12 @@ fn created_at(roles: &Roles<'_>) -> Option<Line> {
     })
 }
 
-fn ordering_key(column: &SourceColumn) -> Line {
+fn ordering_key(roles: &Roles<'_>) -> Line {
+    let Some(column) = roles.ordering_key else {
+        let why = "if consumers rely on the order, name a key such as a customer's id; a constant orders all events, but is \
+                   slower, and one failed event holds back the rest";
+        return Line::open("ordering_key", why.into(), ["'all'".into()]);
+    };
     let name = &column.name;
     if column.expected_values().contains(&Some("")) {
         let why = format!(

@@ -166,6 +166,26 @@ fn adopt_offers_a_retention_setting_if_the_source_keeps_its_sent_rows() {
     assert!(world.client.query("table event_outbox", &[]).unwrap().is_empty());
 }
 
+#[test]
+fn a_file_without_an_ordering_key_has_one_worker_and_offers_a_key() {
+    let (mut world, queue) = application(
+        "create table outbox (id serial, type text default 'QUEUE', payload text, sent bool);
+        insert into outbox (payload) select generate_series(1, 50);
+        create table keyed as select 7 as aggregate_id;
+        create table unused as select null::int as aggregate_id",
+    );
+    assert!(!adopt(&world, "keyed").stdout.contains("workers"));
+    let file = adopt(&world, "outbox").stdout;
+    for file in [&file, &adopt(&world, "unused").stdout] {
+        says(file, &["\nworkers = 1\n", "\n# ordering_key = "]);
+    }
+    let with_key = file.replace("workers = 1", "").replace("# ordering_key = ", "ordering_key = ");
+    for file in [file, with_key] {
+        assert_eq!(relayed(&world, &queue, &file), Vec::from_iter((1..=50).map(|it| it.to_string())));
+        world.sql("update outbox set sent = false");
+    }
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
