@@ -78,6 +78,10 @@ fn ask_about_the_message(possible_headers: &[String]) {
         let names = one_line(&possible_headers.join(", ")).to_string();
         print::line(format_args!("# These unused columns could be headers: {names}"));
     }
+    print::line(
+        "# A property such as the correlation id, reply-to or priority needs a reserved header, such as \
+         x-outboxd-correlation-id: see \"Send the same message\" in docs/migrating.md.",
+    );
     print::line(format_args!(
         "# Compare your poller's message with: outboxd {DRY_RUN} --config outboxd.toml"
     ));

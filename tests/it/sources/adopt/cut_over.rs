@@ -159,3 +159,17 @@ fn the_events_of_a_dropped_outbox_come_back_from_their_source() {
     world.once(&[], 0);
     assert_eq!(arrived(&world, &queue, 1), [(id, "1".into())]);
 }
+
+#[test]
+fn adopt_and_the_manual_lead_to_the_header_that_sets_the_correlation_id() {
+    let (mut world, queue, file) = with_one_row();
+    says(&file, &["x-outboxd-correlation-id"]);
+    world.sql(
+        "alter table outbox_messages add correlation_id int;
+        insert into outbox_messages (payload, correlation_id) values ('2', 7)",
+    );
+    world.configure(&format!("{file}{}", inline_code(PAGE, "headers = \"jsonb_strip_nulls")));
+    world.once(&[], 0);
+    let messages = world.broker.drain(&queue, 2, DEADLINE);
+    assert_eq!(Vec::from_iter(messages.iter().map(|it| it.correlation_id.as_deref())), [None, Some("7")]);
+}
