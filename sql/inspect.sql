@@ -307,8 +307,17 @@ order by id
 -- name: migration_tools
 -- Names the migration tools that drop tables which their models lack, and whose version table is in this database.
 -- Returns null if there is none. Reads the catalog only.
-select string_agg(tool, ' or ' order by tool)
+select string_agg(distinct tool, ' or ' order by tool)
 from (
-    values ('Alembic', 'alembic_version'), ('Drizzle', '__drizzle_migrations'), ('Prisma', '_prisma_migrations')
-) as tools (tool, version_table)
-where exists (select from pg_class where relname = version_table::name and relkind = 'r')
+    values
+        ('Alembic', null, 'alembic_version'),
+        ('Drizzle', null, '__drizzle_migrations'),
+        ('Prisma', null, '_prisma_migrations'),
+        ('Prisma', 'prisma_contract', 'marker')
+) as tools (tool, version_schema, version_table)
+where exists (
+    select
+    from pg_class
+    where relname = version_table::name and relkind = 'r'
+        and (version_schema is null or relnamespace = to_regnamespace(version_schema))
+)

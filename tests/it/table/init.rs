@@ -394,12 +394,16 @@ fn init_warns_once_of_a_migration_tool_that_would_drop_the_new_table() {
         ("alembic_version", Some("Alembic")),
         ("_prisma_migrations", Some("Prisma")),
         ("drizzle.__drizzle_migrations", Some("Drizzle")),
+        ("prisma_contract.marker", Some("Prisma")),
+        ("marker", None),
         ("flyway_schema_history", None),
     ] {
         let database = Servers::shared().database();
         database
             .connect()
-            .batch_execute(&format!("create schema drizzle; create table {version_table} ()"))
+            .batch_execute(&format!(
+                "create schema drizzle; create schema prisma_contract; create table {version_table} ()"
+            ))
             .unwrap();
         let first = outboxd_on(&database.url, &["init"]);
         assert_eq!((first.code, first.stdout.as_str()), (Some(0), "table event_outbox is created\n"));
