@@ -31,19 +31,38 @@ const PENDING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// A closure that runs on a session's thread.
 type Call = Box<dyn FnOnce(&mut Client) + Send>;
 
-/// Opens database sessions. An attempt to connect that times out is kept, and the next call waits for that same attempt
-/// again. Clones share these attempts. So if a server accepts connections but never responds, the number of blocked
-/// threads does not grow beyond the number of simultaneous callers.
+/// Opens database sessions. An attempt to connect cannot be cancelled, so one that times out is kept, and the next call
+/// waits for that same attempt again. Clones share these attempts.
+///
+/// An attempt may never be answered, although its address leads to a working server by now. So once the attempt is
+/// overdue, a fresh one begins beside it, and the first answer counts. [`patience`] bounds the number of their threads.
 #[derive(Default, Clone)]
 pub(crate) struct SessionOpener {
     pending: Arc<Mutex<Vec<Connecting>>>,
+    /// Each thread holds a weak reference to this value until its login ends, even if its attempt has been dropped.
+    logins: Arc<()>,
 }
 
-/// An attempt to connect that is still running on its session's thread.
+/// An attempt to connect that is still running on its session's thread. If the attempt is dropped, the thread closes
+/// the connection as soon as the login ends.
 struct Connecting {
     server: DatabaseServer,
     opened: Receiver<Result<LoginFacts>>,
     calls: Sender<Call>,
+    overdue_at: Instant,
+}
+
+impl Connecting {
+    fn is_overdue(&self) -> bool {
+        self.opened.is_empty() && Instant::now() >= self.overdue_at
+    }
+}
+
+/// Returns the time after which a new attempt is overdue. The time grows by half with each earlier login that still
+/// blocks a thread. So a day of silence leaves about 20 threads, and 40 threads would take years.
+fn patience(blocked_logins: usize) -> Duration {
+    // The cap only keeps the time from overflowing.
+    (0..blocked_logins.min(40)).fold(CALL_MAX, |time, _| time + time / 2)
 }
 
 impl SessionOpener {
@@ -91,7 +110,12 @@ impl SessionOpener {
             match self.attempt(address, server, limit, &named) {
                 Ok(Some((calls, facts))) => {
                     let session = DatabaseSession::new(calls, address, database, facts);
-                    let Some(why) = skip_reason(address.target, facts.access) else { return Ok(session) };
+                    let Some(why) = skip_reason(address.target, facts.access) else {
+                        // Later calls may never get to the remaining servers, whose sessions would then stay open.
+                        let tried = || address.servers.iter().take(n);
+                        self.lock_pending().retain(|attempt| tried().any(|it| *it == attempt.server));
+                        return Ok(session);
+                    };
                     failures.push(unavailable(format!("{named} failed: {why}")));
                     skipped.push((session, facts.access));
                 }
@@ -119,13 +143,17 @@ impl SessionOpener {
     ) -> Result<Option<(Sender<Call>, LoginFacts)>> {
         let mut attempt = match self.take_pending(server) {
             Some(attempt) => attempt,
-            None => spawn(address, server, limit, what)?,
+            None => spawn(address, server, limit, what, &self.logins)?,
         };
         let started = Instant::now();
         loop {
             let left = limit.saturating_sub(started.elapsed());
             match attempt.opened.recv_timeout(left.min(PENDING_CHECK_INTERVAL)) {
-                Ok(facts) => return Ok(Some((attempt.calls, facts?))),
+                Ok(facts) => {
+                    // The other attempts would hold connections, and give later calls their outdated answers.
+                    self.lock_pending().retain(|it| it.server != *server);
+                    return Ok(Some((attempt.calls, facts?)));
+                }
                 Err(RecvTimeoutError::Timeout) if left.is_zero() => break,
                 Err(RecvTimeoutError::Timeout) => self.swap_for_finished(&mut attempt),
                 Err(RecvTimeoutError::Disconnected) => return Err(thread_gone(what)),
@@ -146,10 +174,10 @@ impl SessionOpener {
         }
     }
 
-    /// Removes and returns the attempt on `server` that has been in the pending list the longest.
+    /// Removes and returns the attempt on `server` that has been in the pending list the longest, and is not overdue.
     fn take_pending(&self, server: &DatabaseServer) -> Option<Connecting> {
         let mut pending = self.lock_pending();
-        let at = pending.iter().position(|it| it.server == *server)?;
+        let at = pending.iter().position(|it| it.server == *server && !it.is_overdue())?;
         Some(pending.remove(at))
     }
 
@@ -191,7 +219,10 @@ fn spawn(
     server: &DatabaseServer,
     limit: Duration,
     what: &str,
+    logins: &Arc<()>,
 ) -> Result<Connecting> {
+    let overdue_at = Instant::now() + patience(Arc::weak_count(logins));
+    let running_login = Arc::downgrade(logins);
     let (report_opened, opened) = bounded(1);
     let (calls, queued_calls) = bounded::<Call>(2);
     let (address, thread_server, what) = (address.clone(), server.clone(), what.to_owned());
@@ -199,8 +230,9 @@ fn spawn(
         .name("outboxd-db".into())
         .spawn(move || match login::connect(&address, &thread_server, limit, &what) {
             Ok(mut client) => {
-                let _ =
-                    report_opened.send(LoginFacts::run(&mut client).map_err(|error| failure(&what, &error)));
+                let facts = LoginFacts::run(&mut client).map_err(|error| failure(&what, &error));
+                drop(running_login);
+                let _ = report_opened.send(facts);
                 queued_calls.into_iter().for_each(|call| call(&mut client));
             }
             Err(error) => {
@@ -208,7 +240,7 @@ fn spawn(
             }
         })
         .map_err(|error| Error::new(Kind::Internal, format!("starting a thread failed: {error}")))?;
-    Ok(Connecting { server: server.clone(), opened, calls })
+    Ok(Connecting { server: server.clone(), opened, calls, overdue_at })
 }
 
 /// A handle to one database session. Dropping the handle never blocks, because the client is closed on the session's
@@ -406,14 +438,40 @@ mod tests {
         let address = DatabaseAddress::parse("postgres://u@h/d", &[]).unwrap();
         let server = &address.servers[0];
         let mut opener = SessionOpener::default();
-        let [_hanging, finishing] = [(); 2].map(|()| {
+        let [_hanging, finishing] = [Instant::now() + CALL_MAX, Instant::now()].map(|overdue_at| {
             let (report, opened) = bounded(1);
-            opener.lock_pending().push(Connecting { server: server.clone(), opened, calls: bounded(1).0 });
+            let attempt = Connecting { server: server.clone(), opened, calls: bounded(1).0, overdue_at };
+            opener.lock_pending().push(attempt);
             report
         });
         finishing.send(Err(unavailable("the second attempt".into()))).unwrap();
         let result = opener.attempt(&address, server, Duration::from_secs(10), "connecting");
         assert_eq!(result.err(), Some(unavailable("the second attempt".into())));
-        assert_eq!(opener.lock_pending().len(), 1, "the first attempt stays pending");
+        assert!(opener.lock_pending().is_empty(), "the next call must not wait for the first attempt");
+    }
+
+    #[test]
+    fn a_fresh_attempt_begins_only_when_the_earlier_ones_are_overdue_and_gets_more_time() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("postgres://u@{}/d", silent.local_addr().unwrap());
+        let address = DatabaseAddress::parse(&url, &[]).unwrap();
+        let mut opener = SessionOpener::default();
+        for earlier in 0..3 {
+            let began = Instant::now();
+            for _ in 0..2 {
+                let result =
+                    opener.attempt(&address, &address.servers[0], PENDING_CHECK_INTERVAL, "connecting");
+                assert!(result.unwrap().is_none());
+            }
+            let mut pending = opener.lock_pending();
+            assert_eq!(pending.len(), earlier + 1);
+            assert!(pending[earlier].overdue_at >= began + patience(earlier));
+            pending[earlier].overdue_at = began;
+        }
+    }
+
+    #[test]
+    fn a_day_of_silence_blocks_at_most_twenty_threads() {
+        assert!((0..20).map(patience).sum::<Duration>() > Duration::from_secs(24 * 60 * 60));
     }
 }
