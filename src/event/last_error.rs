@@ -43,6 +43,9 @@ const TIMED_OUT: &str = "no confirm ";
 /// The end of the stored text for [`Doubt::WorkersStuck`]. Older relays write these words without [`TIMED_OUT`].
 const STUCK: &str = "its workers are stuck";
 
+/// The words by which a stored text shows that the broker had a memory or disk alarm.
+pub(crate) const ALARM: &str = "the broker blocks publishers";
+
 /// The reason that a relay gives when a stop, a time limit or a migration ends its wait for confirms, or when a claim
 /// stops waiting for a probe.
 pub(crate) const HAD_TO_GO_ON: &str = "no confirm before the relay had to go on";
@@ -224,6 +227,11 @@ pub(crate) fn timed_out(last_error: Option<&str>) -> bool {
 /// `NoConfirm` after an alarm too, and a caller of `policy::settlement` passes only the text.
 pub(crate) fn is_timeout(why: &str) -> bool {
     why.split(": ").any(|part| part.starts_with(TIMED_OUT)) || why.contains(STUCK)
+}
+
+/// Returns whether the text says that an alarm of the broker held the confirm back.
+pub(crate) fn is_alarm(text: &str) -> bool {
+    text.contains(ALARM)
 }
 
 /// Derives the [`Reason`] from a stored text. Use this only if the attempt's own `Reason` is no longer available.

@@ -11,7 +11,8 @@
 //!
 //! - The event spends no attempt. Its status and `fail_count` stay as they are, so missing confirms never make it DEAD.
 //! - `last_error` becomes `unconfirmed xN: <reason>; it may have been delivered and is sent again`, where N counts the
-//!   unconfirmed attempts in a row. Earlier timeouts do not count once an attempt ends in another way.
+//!   unconfirmed attempts in a row. Earlier timeouts do not count once an attempt ends in another way. An alarm of
+//!   the broker starts the count again.
 //! - After the first and the second such attempt, the event is due again at once. From the third on it backs off,
 //!   starting at `backoff_base` and doubling up to `backoff_max`, but for some seconds at least. It does not back off if
 //!   the cause may lie elsewhere: if it shared a lost connection with other messages, or its destination confirms nothing.
@@ -123,7 +124,9 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
             // A timeout points to the destination and not to the event, which may have been its probe for hours. So a
             // timeout causes no back-off, and the count starts again at the first attempt that ends in another way.
             let is_timeout = last_error::is_timeout(&why);
-            let starts_again = last_error::timed_out(before) && !is_timeout;
+            // An alarm is no event's fault, so its attempts must not add up to a back-off, either now or afterwards.
+            let met_alarm = last_error::is_alarm(&why) || before.is_some_and(last_error::is_alarm);
+            let starts_again = met_alarm || (last_error::timed_out(before) && !is_timeout);
             let in_a_row = if starts_again { 1 } else { unconfirmed_in_a_row(before).saturating_add(1) };
             // If several messages were in flight when the connection was lost, any of them may have caused the loss, so
             // none backs off. They are resent at once in smaller groups, until the one that breaks the connection is in

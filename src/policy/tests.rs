@@ -102,12 +102,17 @@ fn an_event_does_not_back_off_after_losing_a_connection_that_other_events_also_u
 }
 
 #[test]
-fn a_confirm_that_an_alarm_has_held_back_does_not_count_as_a_timeout() {
-    let row = event(0, Some(&last_error::unconfirmed(2, "connection lost: reset"))).into();
-    let alarm = Attempt::unknown(&last_error::Doubt::Abandoned("the broker blocks publishers".into()));
-    assert_eq!(alarm.reason, Some(Reason::NoConfirm));
-    let settled = decide(&row, alarm, &Settings::defaults());
-    assert!(matches!(settled, Settlement::Unconfirmed { backoff: Some(_), .. }), "{settled:?}");
+fn an_alarm_causes_no_back_off_and_does_not_count_towards_a_later_one() {
+    let (alarm, lost) = ("the broker blocks publishers (low on memory)", "connection lost: reset");
+    for (before, why) in [(alarm, alarm), (lost, alarm), (alarm, lost)] {
+        let event = event(0, Some(&last_error::unconfirmed(5, before)));
+        let reason = last_error::unconfirmed(1, why);
+        assert!(!last_error::timed_out(Some(&reason)), "no destination is in doubt");
+        assert_eq!(
+            settlement(&event, Outcome::Unknown(why.into()), &RETRY),
+            Settlement::Unconfirmed { backoff: None, reason }
+        );
+    }
 }
 
 #[test]

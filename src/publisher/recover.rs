@@ -42,7 +42,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, unbounded};
 
 use crate::event::Attempt;
-use crate::event::last_error::Doubt;
+use crate::event::last_error::{ALARM, Doubt};
 
 use super::amiquip::client::ANSWER_LIMIT;
 use super::amiquip::convert::{self, Closed};
@@ -209,7 +209,11 @@ impl Session {
     pub(super) fn on_connection_end(&mut self, seen: String) -> String {
         // The reason is read before the connection is killed; otherwise the client library would report the kill as
         // the reason.
-        let why = self.client.end_reason().map_or(seen, |error| convert::describe(&error));
+        let mut why = self.client.end_reason().map_or(seen, |error| convert::describe(&error));
+        // The broker does not read from a blocked connection, so no message is to blame if a proxy ends it.
+        if matches!(self.state, State::Blocked { .. }) {
+            why = format!("{why} ({ALARM})");
+        }
         self.kill_connection(&Doubt::ConnectionLost(why.clone()));
         why
     }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::TryRecvError;
 
 use crate::error::{Error, Kind, Result, Server};
+use crate::event::last_error::ALARM;
 use crate::event::{Attempt, Outcome, Reason};
 use crate::message::Message;
 
@@ -53,7 +54,7 @@ pub enum Alarms {
 
 /// Returns the error to report when the broker blocks publishers because of an alarm.
 pub fn blocked(reason: &str) -> Error {
-    Error::new(Kind::Unavailable(Server::Broker), format!("the broker blocks publishers ({reason})"))
+    Error::new(Kind::Unavailable(Server::Broker), format!("{ALARM} ({reason})"))
         .with_remedy("free memory or disk space on the broker; see rabbitmq-diagnostics alarms")
 }
 

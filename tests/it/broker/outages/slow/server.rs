@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use crate::broker::outages::{DOWN, EVENTS, Fault, HASTY, IN_FLIGHT, RUN, Scene, UP, ids, lines};
-use crate::harness::{AmqpValue, Broker, Proc, Rabbit, breakable, unique};
+use crate::harness::{AmqpValue, Broker, Proc, Rabbit, breakable, unique, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// This Erlang expression closes every connection, as an operator would. It closes the test's own connection too.
@@ -275,4 +275,40 @@ fn once_reports_a_memory_alarm_even_if_no_event_is_due() {
     rabbit.memory_alarm(false);
     assert!(output.stderr.contains("outboxd: the broker blocks publishers ("), "{output:?}");
     assert_eq!(world.once(&[], 0).stdout, "0 due\n");
+}
+
+#[test]
+fn an_alarm_that_lasts_for_several_runs_of_once_makes_no_event_back_off() {
+    let rabbit = breakable();
+    let mut world = World::with_broker(&rabbit.url());
+    let id = world.insert(&world.queue(), "{}");
+    rabbit.memory_alarm(true);
+    for _ in 0..3 {
+        world.once(&["--min-age", "0s", "--publish-timeout", "1s", "--backoff-base", "5m"], 69);
+    }
+    rabbit.memory_alarm(false);
+    let output = world.once(&["--min-age", "0s"], 0);
+    assert_eq!(world.row(id).status, "PUBLISHED", "{output:?}");
+}
+
+#[test]
+fn a_connection_that_is_lost_during_an_alarm_does_not_count_against_its_event() {
+    let rabbit = breakable();
+    let mut world = World::with_broker(&rabbit.url());
+    world.insert_with(&world.queue(), "{}", "last_error", "'unconfirmed x2: connection lost: reset'");
+    let proxy = world.proxy_broker();
+    rabbit.memory_alarm(true);
+    wait_until("a reset meets a blocked connection", DEADLINE, || {
+        let output = thread::scope(|scope| {
+            scope.spawn(|| {
+                thread::sleep(Duration::from_secs(2));
+                proxy.reset();
+            });
+            world.outboxd(&["once", "--min-age", "0s", "--publish-timeout", "4s", "--backoff-base", "1s"])
+        });
+        output.stderr.contains("(the broker blocks publishers)").then_some(())
+    });
+    rabbit.memory_alarm(false);
+    world.once(&["--min-age", "0s"], 0);
+    assert_eq!(world.published(), 1);
 }
