@@ -30,6 +30,27 @@ fn once_counts_a_row_as_published_if_a_later_attempt_to_write_it_succeeds() {
     assert_eq!(world.row(bad).status, "PUBLISHED");
 }
 
+/// The statistics say that no event waits, so the other index seems free.
+#[test]
+fn claims_beside_a_rejected_update_do_not_read_the_backlog_through_another_index() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.sql(
+        "alter table event_outbox set (autovacuum_enabled = off);
+        create index theirs on event_outbox (status, created_at);
+        insert into event_outbox (event_id, event_type, payload, status)
+        select 'old' || n, 't', '{}', 'PUBLISHED' from generate_series(1, 5000) as n",
+    );
+    world.sql("vacuum analyze event_outbox");
+    world.insert_many(&queue, 2000);
+    world.sql("alter table event_outbox add check (status <> 'PUBLISHED' or id not between 5011 and 5015)");
+    let output = world.once(&["--batch-rows", "100"], 75);
+    world.wait_for_statistics();
+    let sql = "select idx_tup_read from pg_stat_user_indexes where indexrelname = 'theirs'";
+    let entries: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+    assert_eq!((entries, world.published()), (0, 6995), "{output:?}");
+}
+
 /// With such a rule, PostgreSQL rejects a data-modifying statement inside WITH.
 #[test]
 fn a_do_also_rule_on_the_table_does_not_prevent_publishing() {

@@ -189,7 +189,8 @@ fn needs_primary_key(name: &str, samples: Texts, indexes: &BTreeSet<&str>) -> bo
 fn begin(name: &str) -> String {
     let text = |name| find(STATEMENTS, name).unwrap().1;
     match name.split_once("::").unwrap().0 {
-        "claim" | "order" | "scheduled" | "settle" => "{claim_settings}".into(),
+        "claim" | "order" | "scheduled" => "{claim_settings}".into(),
+        "settle" if name != "settle::late_identities" => "{claim_settings}".into(),
         "source" if name != "source::busy_keys" => [text("source::begin"), text("source::by_ctid")].join(";"),
         "operate" if name == "operate::named" => {
             [text("session::begin"), text("session::by_index"), text("operate::without_loops")].join(";")
