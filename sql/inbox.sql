@@ -27,18 +27,36 @@ select
     bool_and(has_table_privilege(to_regclass('event_inbox_purged'), privilege)) as may_record
 from unnest(array['select', 'insert', 'update']) as privilege
 
+-- name: ranges
+-- Finds the old rows in one scan, and returns the first and the last ctid of each batch. A batch that searched for its
+-- own rows would read the table from its start. The ranges only say where to look, so a ctid may be outdated.
+-- Index: none. Locks: none.
+-- $before timestamptz
+-- $rows_max int8
+-- $batch_rows int8
+select array[min(place), max(place)]::text[] as places
+from (
+    select place, (row_number() over (order by place) - 1) / $batch_rows as batch
+    from (select ctid as place from event_inbox where received_at < $before limit $rows_max) as found
+) as numbered
+group by batch
+order by batch
+
 -- name: purge
 -- Deletes a batch of old rows. A ctid can repeat among partitions, so it identifies a row only together with the
 -- tableoid.
 -- Index: none, unless event ids are given. Locks: the deleted rows. Rows that are already locked are skipped.
 -- $before timestamptz
 -- $rows_max int8
+-- $places text[]: if not null, only the rows between these two ctids are read
 -- $consumer text: if not null, only this consumer's rows with the given event ids are deleted
 -- $event_ids text[]
 with free as materialized (
     select tableoid as part, ctid as place
     from event_inbox
-    where received_at < $before and ($consumer is null or (consumer = $consumer and event_id = any($event_ids)))
+    where received_at < $before
+        and ($places is null or ctid between $places[1]::tid and $places[2]::tid)
+        and ($consumer is null or (consumer = $consumer and event_id = any($event_ids)))
     limit $rows_max
     for update skip locked
 )

@@ -106,7 +106,7 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
 /// A duplicate that arrives after its row was deleted is handled again. Choose an age above the longest possible delay
 /// of a message, including its time in queues and a manual `retry` of published events.
 ///
-/// The purge reads the whole inbox.
+/// The purge reads the whole inbox to find the old rows, and then the parts that hold them.
 ///
 /// The purge covers the rows of all consumers, in transactions of 1,000 rows. It skips rows that are locked, or that a
 /// foreign key or a trigger protects. The role needs `select`, `delete` and `update` on the table.
@@ -124,20 +124,36 @@ pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u6
 
 fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u64> {
     let (mut purged, consumer, event_ids) = (0, None::<&str>, None::<&[String]>);
-    while purged < limit {
-        let batch = BATCH.min(limit - purged);
-        match client
-            .changed(sql::inbox::PURGE, values![before, rows_max = bigint(batch), consumer, event_ids])
-        {
-            Err(error) if is_vetoed(&error) => {
-                log::warn!("{}", failure(PURGING, &error).after("some rows could not be purged"));
-                return Ok(purged + delete_unprotected(client, before, limit - purged)?);
+    for places in &old_ranges(client, before, limit)? {
+        while purged < limit {
+            let batch = BATCH.min(limit - purged);
+            let values = values![before, rows_max = bigint(batch), places, consumer, event_ids];
+            let deleted = match client.changed(sql::inbox::PURGE, values) {
+                Err(error) if is_vetoed(&error) => {
+                    log::warn!("{}", failure(PURGING, &error).after("some rows could not be purged"));
+                    return Ok(purged + delete_unprotected(client, before, limit - purged)?);
+                }
+                deleted => deleted?,
+            };
+            purged += deleted;
+            if deleted < batch {
+                break;
             }
-            Ok(deleted) if deleted < batch => return Ok(purged + deleted),
-            deleted => purged += deleted?,
         }
     }
     Ok(purged)
+}
+
+/// Returns the ranges of ctids in which to look for old rows. `None` stands for the whole table.
+fn old_ranges(client: &mut Client, before: SystemTime, limit: u64) -> Queried<Vec<Option<Vec<String>>>> {
+    let values = values![before, rows_max = bigint(limit), batch_rows = bigint(BATCH)];
+    let rows = client.rows(sql::inbox::RANGES, values)?;
+    let mut ranges = rows.iter().map(|row| row.try_get("places")).collect::<Queried<Vec<_>>>()?;
+    // If the search has stopped at the limit, further rows may have to stand in for locked ones.
+    if ranges.len() as u64 * BATCH >= limit {
+        ranges.push(None);
+    }
+    Ok(ranges)
 }
 
 /// Deletes the old rows that no foreign key or trigger protects. It reads them in primary key order, which is slower
@@ -152,9 +168,9 @@ fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> Qu
         (consumer, event_id) = (first.try_get("consumer")?, old.last().cloned().unwrap_or_default());
         let mut parts = Bisect::new(&old);
         while let Some(event_ids) = parts.next() {
-            match client
-                .changed(sql::inbox::PURGE, values![before, rows_max, consumer = &consumer, event_ids])
-            {
+            let values =
+                values![before, rows_max, places = None::<&[String]>, consumer = &consumer, event_ids];
+            match client.changed(sql::inbox::PURGE, values) {
                 Err(error) if is_vetoed(&error) => _ = parts.split(event_ids),
                 deleted => purged += deleted?,
             }

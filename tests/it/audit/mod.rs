@@ -154,3 +154,27 @@ fn each_batch_of_a_purge_is_a_transaction_of_its_own() {
     let transactions: i64 = client.query_one("select count(distinct id) from noted", &[]).unwrap().get(0);
     assert_eq!(transactions, 3);
 }
+
+#[test]
+fn an_inbox_purge_reaches_its_limit_although_the_first_old_row_is_locked() {
+    let database = consumer();
+    let (mut client, mut other) = (database.connect(), database.connect());
+    assert!(receive(&mut client, "billing", "locked") && receive(&mut client, "billing", "free"));
+    other.batch_execute("begin; select from event_inbox where event_id = 'locked' for update").unwrap();
+    assert_eq!(purge(&mut client, Duration::ZERO, 1), Ok(1));
+}
+
+/// Young rows come first in a table whose free space has been used again.
+#[test]
+fn an_inbox_purge_does_not_read_the_young_rows_again_for_each_batch() {
+    let database = consumer();
+    let mut client = database.connect();
+    let fill = "insert into event_inbox
+        select 'b', n::text, case when n <= 20000 then now() else '2020-01-01' end from generate_series(1, 40000) as n";
+    // The server keeps a session's counts apart for as long as its transaction is open.
+    client.batch_execute(&format!("begin; {fill}")).unwrap();
+    assert_eq!(purge(&mut client, Duration::from_secs(86_400), u64::MAX), Ok(20_000));
+    let sql = "select pg_stat_get_xact_tuples_returned('event_inbox'::regclass)";
+    let rows_read: i64 = client.query_one(sql, &[]).unwrap().get(0);
+    assert!((40_000..=120_000).contains(&rows_read), "{rows_read} rows");
+}
