@@ -136,6 +136,18 @@ fn check_proposes_an_index_beside_one_that_only_contains_a_column_of_pending() {
     }
 }
 
+#[test]
+fn check_judges_an_index_alike_during_a_backlog() {
+    let mut app = App::new(&[("pending", "not sent and extra < '5'")]);
+    app.sql(
+        "insert into app (body, sent) select 'x', n <= 2000 from generate_series(1, 6000) as n; analyze app",
+    );
+    for (index, problems) in [("(extra)", 1), ("(sent, id)", 0)] {
+        app.sql(&format!("drop index if exists own; create index own on app {index}"));
+        assert_eq!(app.problems().len(), problems, "{index}");
+    }
+}
+
 /// Under row security, no index is searched for a comparison of times with and without a zone, which is not leakproof.
 #[test]
 fn check_does_not_propose_an_index_that_exists() {
