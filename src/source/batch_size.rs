@@ -16,10 +16,6 @@ const LIST_FACTOR: u32 = 4;
 /// rows would not lower.
 const SMALL_BATCH_TIME: Duration = Duration::from_secs(5);
 
-/// After a timeout, the next list is this many times shorter. It then doubles with each turn, because the timeout may have
-/// had another cause.
-const LIST_CUT: usize = 32;
-
 pub(super) struct BatchSize {
     pub(super) rows: usize,
     /// The next turn lists at most this many rows.
@@ -43,10 +39,11 @@ pub(super) fn batch_time(listing: Duration) -> Duration {
 impl BatchSize {
     /// Shortens the next list after one of `rows` rows has timed out. Returns false if that list was short already.
     pub(super) fn shorten_list(&mut self, rows: usize) -> bool {
-        self.listed_max = (rows / LIST_CUT).max(FIRST_ROWS);
+        self.listed_max = FIRST_ROWS;
         self.listed_max < rows
     }
 
+    /// Doubles the next list after one that has worked, because a timeout may have had another cause than the length.
     pub(super) fn lengthen_list(&mut self) {
         self.listed_max = self.listed_max.saturating_mul(2);
     }
