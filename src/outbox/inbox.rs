@@ -28,6 +28,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use postgres::error::SqlState;
 use postgres::{Client, Transaction};
 
 use crate::config::{Database, Settings};
@@ -147,7 +148,11 @@ fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u6
 /// Returns the ranges of ctids in which to look for old rows. `None` stands for the whole table.
 fn old_ranges(client: &mut Client, before: SystemTime, limit: u64) -> Queried<Vec<Option<Vec<String>>>> {
     let values = values![before, rows_max = bigint(limit), batch_rows = bigint(BATCH)];
-    let rows = client.rows(sql::inbox::RANGES, values)?;
+    let rows = match client.rows(sql::inbox::RANGES, values) {
+        // The scan may outlast the caller's statement_timeout, within which single batches still make progress.
+        Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => return Ok(vec![None]),
+        rows => rows?,
+    };
     let mut ranges = rows.iter().map(|row| row.try_get("places")).collect::<Queried<Vec<_>>>()?;
     // If the search has stopped at the limit, further rows may have to stand in for locked ones.
     if ranges.len() as u64 * BATCH >= limit {
@@ -208,7 +213,7 @@ pub(crate) fn check_name(what: &str, text: &str) -> Result<()> {
 /// missing outbox, not a missing inbox.
 pub(crate) fn with_inbox_remedy(ours: Error, error: &postgres::Error, remedy: &str) -> Error {
     match error.code() {
-        Some(&postgres::error::SqlState::UNDEFINED_TABLE) => ours.with_remedy(remedy),
+        Some(&SqlState::UNDEFINED_TABLE) => ours.with_remedy(remedy),
         _ => ours,
     }
 }

@@ -178,3 +178,21 @@ fn an_inbox_purge_does_not_read_the_young_rows_again_for_each_batch() {
     let rows_read: i64 = client.query_one(sql, &[]).unwrap().get(0);
     assert!((40_000..=120_000).contains(&rows_read), "{rows_read} rows");
 }
+
+/// A policy stands in for the timeout. It cancels the only statement that numbers its rows.
+#[test]
+fn an_inbox_purge_goes_on_if_its_first_scan_times_out() {
+    let database = consumer();
+    let mut client = database.connect();
+    assert!(receive(&mut client, "billing", "old"));
+    let sql = "create function is_in_time() returns boolean language plpgsql as $$ begin
+            if current_query() like '%row_number%' then raise query_canceled; end if;
+            return true;
+        end $$;
+        alter table event_inbox enable row level security;
+        create policy slow on event_inbox using (is_in_time());
+        grant all on all tables in schema public to pg_monitor;
+        set role pg_monitor";
+    client.batch_execute(sql).unwrap();
+    assert_eq!(purge(&mut client, Duration::ZERO, 10), Ok(1));
+}
