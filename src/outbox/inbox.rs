@@ -107,7 +107,8 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
 /// A duplicate that arrives after its row was deleted is handled again. Choose an age above the longest possible delay
 /// of a message, including its time in queues and a manual `retry` of published events.
 ///
-/// The purge reads the whole inbox to find the old rows, and then the parts that hold them.
+/// The purge reads the whole inbox to find the old rows, and then the parts that hold them. If that first scan times
+/// out or is cancelled, the purge goes on in slower batches.
 ///
 /// The purge covers the rows of all consumers, in transactions of 1,000 rows. It skips rows that are locked, or that a
 /// foreign key or a trigger protects. The role needs `select`, `delete` and `update` on the table.
@@ -150,7 +151,12 @@ fn old_ranges(client: &mut Client, before: SystemTime, limit: u64) -> Queried<Ve
     let values = values![before, rows_max = bigint(limit), batch_rows = bigint(BATCH)];
     let rows = match client.rows(sql::inbox::RANGES, values) {
         // The scan may outlast the caller's statement_timeout, within which single batches still make progress.
-        Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => return Ok(vec![None]),
+        Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => {
+            log::warn!(
+                "the scan for old rows of event_inbox was cancelled; the purge goes on in slower batches"
+            );
+            return Ok(vec![None]);
+        }
         rows => rows?,
     };
     let mut ranges = rows.iter().map(|row| row.try_get("places")).collect::<Queried<Vec<_>>>()?;
