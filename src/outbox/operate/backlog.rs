@@ -237,6 +237,6 @@ pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
 
 /// Returns true if one of the table's oldest rows was published, expired or skipped at least `age` ago.
 pub(crate) fn has_finished_before(outbox: &mut Outbox, age: Duration) -> Result<bool> {
-    let parameters = values![age = sql::seconds(age), rows_max = OLDEST_ROWS];
+    let parameters = values![age = sql::seconds(age), began = outbox.now()?, rows_max = OLDEST_ROWS];
     Query::new("looking for old events", sql::status::HAS_OLD, parameters).row(outbox)?.get("has_old")
 }
