@@ -7,7 +7,6 @@ use super::environment::Environment;
 use super::exit::Exit;
 use super::flags::{all, examples, settings, switch};
 use super::print;
-use super::sandbox;
 use super::settings::{Gathered, exposed_passwords, gather};
 use crate::config::origins;
 use crate::diagnosis::{self, Report, Routed, Seen, Subject};
@@ -29,9 +28,6 @@ pub(crate) fn check(matches: &ArgMatches, environment: &Environment) -> Exit {
     let mut of_this_machine = configuration(&gathered);
     of_this_machine.extend(gathered.ignored_file.clone());
     of_this_machine.extend(exposed_passwords(matches));
-    if let Some(service) = &gathered.service {
-        of_this_machine.extend(sandbox::unreadable_files(service, &gathered.installed, &subject.settings));
-    }
     report.findings.splice(0..0, of_this_machine);
     if matches.get_flag("json") {
         print::line(document(&report));

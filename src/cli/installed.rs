@@ -16,8 +16,8 @@ const FOLDER: &str = "outboxd";
 /// The folder from which the systemd units load their credentials, within [`ETC`].
 pub(super) const STORE: &str = "credstore";
 
-/// The limit in bytes for reading a unit's `EnvironmentFile` or one of its drop-in files.
-pub(super) const UNIT_FILE_MAX: u64 = 64 * 1024;
+/// The limit in bytes for reading a unit's `EnvironmentFile`.
+const UNIT_FILE_MAX: u64 = 64 * 1024;
 
 /// One relay of the package. Its service and its timer share all files.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -22,7 +22,6 @@ mod preview;
 mod print;
 mod progress;
 mod relay;
-mod sandbox;
 mod secrets;
 mod settings;
 mod signals;

@@ -76,9 +76,9 @@ pub(super) struct Gathered {
     /// incomplete.
     pub(super) is_half_read: bool,
     /// The packaged service whose settings this command uses.
-    pub(super) service: Option<Service>,
+    service: Option<Service>,
     /// The paths of the packaged service's files that were read without being named.
-    pub(super) installed: Vec<PathBuf>,
+    installed: Vec<PathBuf>,
     /// The error for the first file of the packaged service that this user may not read.
     denied: Option<Problem>,
     /// The warning about an `outboxd.toml` that is not read.

@@ -1,5 +1,4 @@
 //! These tests give the binary an `/etc` of its own, for which they need a namespace.
 
 mod installed;
-mod sandbox;
 mod second_outbox;
