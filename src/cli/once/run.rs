@@ -15,7 +15,7 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
 use crate::monitoring::Figures;
-use crate::outbox::{BacklogSample, Outbox, are_many_scheduled, sample_backlog};
+use crate::outbox::{BacklogSample, are_many_scheduled, sample_backlog};
 use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::source::Mover;
 
@@ -102,16 +102,8 @@ fn relay(
     run: &Arc<Mutex<RunSummary>>,
 ) {
     let (wants_figures, observed) = (config.metrics_file.is_some(), Arc::clone(run));
-    let (early, advice) = bounded(1);
-    let mut adviser = Some((Outbox::with(&config), early));
     let relay = Relay::with(config).observed_by(ignored_file::warn_at_refusal(asked.ignored_file.clone()));
     let mut relay = relay.observed_by(move |happening| {
-        // Checking the table for warnings takes a dozen round trips. A long run does that on a second thread while it
-        // publishes, instead of afterwards.
-        let is_long = matches!(happening, Happening::Claimed { events: 1000.., .. });
-        if let Some((mut outbox, early)) = adviser.take_if(|_| is_long) {
-            let _ = thread::Builder::new().spawn(move || outbox.findings().map(|it| early.send(it)));
-        }
         if let Happening::Settled { tally, .. } = happening {
             if let Some(count) = &count {
                 count.add(tally.claimed.saturating_sub(tally.unconfirmed + tally.released));
@@ -159,7 +151,7 @@ fn relay(
         }
     }
     if trouble.as_ref().is_none_or(|it| it.error.may_be_of_table()) && !stop.requested() {
-        match advice.try_recv().or_else(|_| relay.outbox().findings()) {
+        match relay.outbox().findings() {
             Ok(findings) => {
                 // A finding that is an error is not logged here, because it is printed at the end as the command's
                 // error. If the run has already failed with another error, the finding is logged instead.
