@@ -222,26 +222,25 @@ explain (costs off)
 {statement}
 
 -- name: kinds
--- Counts a sample of events by type and destination. The sample is the oldest and the newest events with the given
--- statuses. Texts are grouped and returned as bytes, so that their collation does not matter.
--- Index: the partial index on the ids of unfinished rows, or of FAILED and DEAD rows, from both ends. Locks: none.
+-- Counts a sample of events by type and destination. The sample is the oldest and the newest unfinished
+-- events. Texts are grouped and returned as bytes, so that their collation does not matter.
+-- Index: the partial index on the ids of unfinished rows, from both ends. Locks: none.
 -- $sample int8: how many events to read at each end
 -- $kinds_max int8
 -- $left_out int8[]: the ids of rows that are not counted
--- $only_delayed bool: whether only events with an x-delay header count
 with outboxd_seen as (
     (
-        select id, event_type, exchange, routing_key, headers, ordering_key is null as keyless
+        select id, event_type, exchange, routing_key, ordering_key is null as keyless
         from {table}
-        where status in ({statuses})
+        where status in ('WAITING', 'FAILED')
         order by id
         limit $sample
     )
     union all
     (
-        select id, event_type, exchange, routing_key, headers, ordering_key is null
+        select id, event_type, exchange, routing_key, ordering_key is null
         from {table}
-        where status in ({statuses})
+        where status in ('WAITING', 'FAILED')
         order by id desc
         limit $sample
     )
@@ -253,7 +252,7 @@ select
     count(distinct id) as events,
     count(distinct id) filter (where keyless) as keyless
 from outboxd_seen
-where case when id = any($left_out) then false else not $only_delayed or strpos(headers::text, '"x-delay"') > 0 end
+where (id = any($left_out)) is not true
 group by 1, 2, 3
 order by 4 desc, 1
 limit $kinds_max

@@ -85,12 +85,6 @@ pub(crate) fn check(subject: &Subject) -> Report {
             Some(_) if !subject.has_table => findings.push(table::unknown(&settings.database.table)),
             Some(role) => {
                 kinds = table::look(settings, &mut inspector, &role, &mut findings);
-                if let (Some(routing), Some(_)) = (routing, &kinds) {
-                    // An error is ignored here, because this query only feeds a warning, and an earlier finding already
-                    // reports the error's cause.
-                    let delayed = inspector.delayed_kinds(table::KINDS_MAX).unwrap_or_default();
-                    findings.extend(routing::delayed(routing, &delayed));
-                }
                 if settings.listen {
                     findings.extend(listen::look(settings));
                 }

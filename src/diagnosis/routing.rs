@@ -213,25 +213,6 @@ impl Routed {
     }
 }
 
-/// Warns about events that have an `x-delay` header while their route treats returned messages as failures. An exchange
-/// of type `x-delayed-message` returns every message as unroutable, even though it delivers the message later.
-pub(super) fn delayed(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Finding> {
-    let warning = |routed: Routed| {
-        let (exchange, _) = routed.to().filter(|(exchange, _)| !exchange.is_empty())?;
-        let text = format!(
-            "events of type {:?} ({}) have an x-delay header: if exchange {exchange:?} is of type x-delayed-message, \
-             the broker returns them as unroutable but still delivers them, so every retry sends a duplicate",
-            routed.event_type,
-            routed.by()
-        );
-        let remedy = "for such an exchange, set unroutable = \"accept\" on the route";
-        (!routed.accepts_unroutable).then(|| Finding::warning("route", text, remedy))
-    };
-    let delaying = routing.routes.iter().zip(1..).filter(|(it, _)| it.headers.contains_key("x-delay"));
-    let of_routes = delaying.map(|(route, number)| named(routing, route, Some(name(route, number))));
-    kinds.iter().map(|it| of_kind(routing, it)).chain(of_routes).filter_map(warning).collect()
-}
-
 /// Warns about routes that accept unroutable events on the default exchange. That exchange has no subscribers that
 /// could bind later: an event is unroutable there only if its queue is missing, and the event is then dropped.
 pub(super) fn dropping(routing: &RouteTable) -> Vec<Finding> {

@@ -13,7 +13,7 @@ use crate::error::finding::{Finding, State};
 const SMALL: u64 = 8 << 20;
 
 /// `check` lists at most this many kinds of events. A kind is a combination of event type, exchange and routing key.
-pub(super) const KINDS_MAX: usize = 50;
+const KINDS_MAX: usize = 50;
 
 /// `check` lists at most this many unreadable rows.
 const NAMED_MAX: usize = 20;

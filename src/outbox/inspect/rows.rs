@@ -40,22 +40,11 @@ impl Inspector {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub fn kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
-        self.kinds_of(UNFINISHED, false, kinds_max)
-    }
-
-    /// Returns the kinds of the unfinished events that have an `x-delay` header. If there are none, returns the kinds
-    /// of the DEAD events with that header.
-    pub(crate) fn delayed_kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
-        let kinds = self.kinds_of(UNFINISHED, true, kinds_max)?;
-        if kinds.is_empty() { self.kinds_of(DEAD, true, kinds_max) } else { Ok(kinds) }
-    }
-
-    fn kinds_of(&mut self, statuses: &str, only_delayed: bool, kinds_max: usize) -> Result<Vec<Kind>> {
-        let statement = self.statements().with(sql::inspect::KINDS, &[("statuses", statuses)]);
+        let statement = self.statements().of(sql::inspect::KINDS);
         let (kinds_max, left_out) = (i64::try_from(kinds_max).unwrap_or(i64::MAX), self.unreadable.clone());
         self.ask("looking for the types of events", move |client| {
             client.batch_execute(sql::session::BY_INDEX)?;
-            let values = values![sample = SAMPLE_ROWS, kinds_max, left_out, only_delayed];
+            let values = values![sample = SAMPLE_ROWS, kinds_max, left_out];
             let rows = client.rows(&statement, values)?;
             rows.iter().map(kind).collect()
         })

@@ -116,19 +116,6 @@ fn check_samples_event_types_at_both_ends_of_a_backlog_and_lists_at_most_50() {
 }
 
 #[test]
-fn check_warns_of_x_delay_headers_unless_the_route_accepts_unroutable() {
-    let mut world = World::new();
-    let route = "[[route]]\nevent_type = \"later\"\nexchange = \"amq.direct\"\n";
-    world.configure(route);
-    world.insert("later", "{}");
-    Told::of(&world, &[]).ends(0).lacks("route");
-    world.insert_with("later", "{}", "headers", r#"'{"x-delay": 5000}'"#);
-    Told::of(&world, &[]).ends(0).is("route", "warning", &["x-delayed-message", "unroutable = \"accept\""]);
-    world.configure(&format!("{route}unroutable = \"accept\""));
-    Told::of(&world, &[]).ends(0).lacks("route");
-}
-
-#[test]
 fn a_hash_sign_in_a_route_pattern_is_accepted_with_a_warning() {
     let world = World::new();
     let route = |pattern| format!("[[route]]\nevent_type = '{pattern}'\nexchange = 'amq.topic'\n");
