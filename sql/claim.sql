@@ -222,7 +222,7 @@ id not in (select unnest($skipped))
 -- Index: the partial index on the ids of unfinished rows. Locks: the rows, against other relays' claims and against
 -- changes. Rows that are already locked are skipped.
 -- $rows_max int4
-select {stored}, last_error, {size} as bytes
+select {stored}, {size} as bytes
 from {table}
 where {is_wanted} and status in ('WAITING', 'FAILED') and {due}
 order by id
@@ -272,10 +272,9 @@ id = any(array(select id from outboxd_wanted))
 (case {state} when 'due' then not {paused} else {due} end)
 
 -- part: stored
--- Lists the table's columns from which the part `fetched` computes its values. last_error is left out, so that a
--- statement can supply another text in its place.
+-- Lists the table's columns from which the part `fetched` computes its values.
 id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
-ordering_key, headers, exchange, routing_key, available_at
+ordering_key, headers, exchange, routing_key, available_at, last_error
 
 -- part: fetched
 -- Lists the columns that a claim fetches from a row of `outbox`, with the payload as stored. `claim/fetch.rs` reads
@@ -371,7 +370,7 @@ from (
     order by 1 desc
 ) as candidate
 cross join lateral (
-    select {stored}, last_error, {size} as bytes
+    select {stored}, {size} as bytes
     from {table} as outbox
     where {of_id candidate.id}
         and status in ('WAITING', 'FAILED')
@@ -391,7 +390,7 @@ limit $rows_max
 select outbox.*
 from unnest($keys) as wanted (key)
 cross join lateral (
-    select {stored}, last_error, {size} as bytes
+    select {stored}, {size} as bytes
     from {table} as outbox
     where {of_key wanted.key}
         and status in ('WAITING', 'FAILED')
@@ -433,7 +432,7 @@ cross join lateral (
             left(coalesce(event_type::text, ''), 256) collate "C" in (select unnest($event_types)) as has_given_type,
             created_at < statement_timestamp() - make_interval(secs => $backlog_age) as is_old
         from (
-            select {stored}, last_error
+            select {stored}
             from {table} as outbox
             where {of_key held.key}
                 and status in ({holding})
@@ -454,7 +453,7 @@ cross join lateral (
 -- Index: the unique index on event_id. The ids are cast to varchar, which uses that index whether the column is text,
 -- varchar or char(n); comparing with text would scan a whole table with char(n). Locks: as in `lock_wanted`.
 -- $event_ids text[]
-select {stored}, last_error, {size} as bytes
+select {stored}, {size} as bytes
 from {table}
 where event_id = any($event_ids::varchar[])
     and status in ('WAITING', 'FAILED')
@@ -531,20 +530,6 @@ select id::bigint, {size} as bytes, ordering_key::text as key
 from {table} as outbox
 where id = any($ids) and status in ('WAITING', 'FAILED')
 order by outbox.id
-
--- name: fetch_without_last_error
--- Fetches rows as `fetch` does, but without reading last_error. So an event can still be sent if the server fails to
--- read only its last_error, for example because that text is damaged.
--- Index: the partial index on the ids of unfinished rows. Locks: as in `fetch`.
--- $ids int8[]
--- $note text: the text to return in place of last_error
-select {fetched}
-from (
-    select {stored}, $note as last_error, true as fits
-    from {table}
-    where id = any($ids) and status in ('WAITING', 'FAILED')
-    order by id
-) as outbox
 
 -- name: remains
 -- Reads a few values of locked rows that `fetch` has failed to read, so that the relay can mark the rows as DEAD and

@@ -242,13 +242,10 @@ from {table} as outbox
 where outbox.id = any($ids)
     and $identities[{entry}] in (0, {identity})
     and outbox.status in ('WAITING', 'FAILED')
-    and case
-        -- The claim got this text from `claim/unreadable.rs` because the server failed to read the row's last_error.
-        -- Reading that column here would fail the whole statement, for the other rows too, so the test is skipped.
-        when $retried[{entry}] like '%: last_error cannot be read' then true
-        else not coalesce(outbox.last_error collate "C" like any ($marks), false)
-            or left(outbox.last_error, 1000) = $retried[{entry}]
-    end
+    and (
+        not coalesce(outbox.last_error collate "C" like any ($marks), false)
+        or left(outbox.last_error, 1000) = $retried[{entry}]
+    )
     and (
         outbox.status = 'WAITING'
         or outbox.last_retried_at is null

@@ -13,14 +13,14 @@ use postgres::error::SqlState;
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::event::Row;
-use crate::event::last_error::{RESENT, UNREADABLE};
+use crate::event::last_error::UNREADABLE;
 use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
 
 use super::batch::{Batch, ClaimScope, Left, LeftEvent, SpanSummary};
-use super::fetch::{self, lossy};
+use super::fetch::lossy;
 use super::order::Locked;
 use super::queries::{PostgresQueries, Reads, locked_reader};
 use super::steps::{ClaimQueries, Search, take};
@@ -162,9 +162,6 @@ impl ClaimQueries for BisectingQueries<'_> {
         let (mut bad, rest): (Vec<i64>, Vec<i64>) =
             ids.iter().partition(|id| self.unreadable.contains_key(id));
         let (mut rows, failed) = self.bisect(&rest, |queries, ids| queries.fetch(ids))?;
-        let failed: Vec<i64> = failed.into_iter().map(|(id, _)| id).collect();
-        let (sendable, failed) = self.bisect(&failed, without_last_error)?;
-        rows.extend(sendable);
         bad.extend(failed.iter().map(|(id, _)| id));
         self.unreadable.extend(failed);
         for values in [3, 2, 1, 0] {
@@ -188,14 +185,6 @@ impl ClaimQueries for BisectingQueries<'_> {
         }
         Ok(left)
     }
-}
-
-/// Fetches rows whose `last_error` cannot be read, and puts a fixed note in its place. The lost text may have recorded
-/// an earlier send, so the note marks the events as possible duplicates. `sql/settle.sql` looks for the words
-/// "last_error cannot be read", so change both together.
-fn without_last_error(queries: &mut PostgresQueries<'_>, ids: &[i64]) -> Result<Vec<Row>> {
-    let note = format!("{RESENT}, perhaps: last_error cannot be read");
-    queries.query(sql::claim::FETCH_WITHOUT_LAST_ERROR, values![ids, note], fetch::reader())
 }
 
 /// Reads just enough of unreadable rows to mark them as DEAD and to name them in the log. `values` says how many of

@@ -74,16 +74,17 @@ fn characters_that_the_database_encoding_lacks_are_escaped_in_last_error() {
 }
 
 #[test]
-fn an_event_with_an_unreadable_last_error_is_sent_as_a_possible_duplicate() {
+fn an_event_with_an_unreadable_last_error_is_dead_until_it_is_retried() {
     let mut world = world_in("WIN1252");
     let queue = world.queue();
     world.sql("alter table event_outbox alter last_error set storage external");
     odd(&mut world, &queue, "last_error = E'\\x81'");
     odd(&mut world, &queue, "status = 'FAILED', last_error = repeat('x', 9000)");
     world.sql(DAMAGE);
+    world.once(&[], 75);
+    assert_eq!(world.count("DEAD"), 2);
+    assert_eq!(world.outboxd(&["retry", "--status", "dead"]).code, Some(0));
     assert_eq!(world.once(&[], 0).stdout, "claimed 2: published 2\n");
-    let arrived = format!("{:?}", world.broker.drain_ready(&queue));
-    assert_eq!(arrived.matches("x-outboxd-possible-duplicate").count(), 2, "{arrived}");
 }
 
 #[test]
