@@ -128,7 +128,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
                 break;
             }
         }
-        self.report.silent(self.destinations.silences(&self.report.silences));
+        self.report.silent(self.destinations.silences());
         false
     }
 

@@ -70,7 +70,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
         if end == Ok(DrainEnd::NothingDue) && has_resumed && mode != DrainMode::OnRequest {
             end = Ok(DrainEnd::LimitReached);
         }
-        self.report.silent(self.destinations.silences(&self.report.silences));
+        self.report.silent(self.destinations.silences());
         self.report_broker_state();
         if let Some(peers) = self.table.peers() {
             self.report.saw_peers(&peers);

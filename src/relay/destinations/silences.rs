@@ -9,13 +9,13 @@ use super::state::{State, Tracked};
 use super::{Admission, Destinations, PROBES_PER_GROUP};
 
 impl Destinations {
-    /// Returns the destinations whose probes have timed out, without duplicates. `reported` is the previous result.
-    pub(in crate::relay) fn silences(&self, reported: &[Silence]) -> Vec<Silence> {
+    /// Returns the destinations whose probes have timed out, without duplicates.
+    pub(in crate::relay) fn silences(&self) -> Vec<Silence> {
         let failed = || self.tracked.values().filter(|it| it.has_failed_probe());
         let groups: BTreeSet<&String> = failed().map(|it| &it.group).collect();
         let mut silences = BTreeSet::new();
         for group in groups {
-            let is_group = self.is_reported_whole(group) || self.may_be_recovering(group, reported);
+            let is_group = self.is_reported_whole(group);
             let is_queue_at_fault = self.has_member(group, State::Silent);
             for Tracked { addresses, .. } in self.members(group).filter(|it| it.has_failed_probe()) {
                 let routing_key = if is_group { &addresses.pattern } else { &addresses.routing_key };
@@ -38,16 +38,6 @@ impl Destinations {
         };
         let mut failed = self.tracked.values().filter(|it| it.has_failed_probe()).map(|it| &it.addresses);
         forgotten.iter().any(is_named) && !failed.any(is_named)
-    }
-
-    /// Returns whether a group that was reported under one pattern has just begun to answer. Its silent destinations may
-    /// only be waiting for their next probes, so a new warning for each of them would be a false alarm.
-    fn may_be_recovering(&self, group: &str, reported: &[Silence]) -> bool {
-        let confirming = self.members(group).filter(|it| it.state() == State::Confirming);
-        let Some(first) = confirming.max_by_key(|it| it.idle_time()) else { return false };
-        let Addresses { exchange, pattern, .. } = &first.addresses;
-        first.idle_time() < self.long_wait()
-            && reported.iter().any(|it| it.is_group && it.exchange == *exchange && it.routing_key == *pattern)
     }
 
     /// Returns whether a group is reported under one pattern, such as `order.*`. That is so if its untried destinations

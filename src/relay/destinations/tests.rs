@@ -132,7 +132,7 @@ impl Scene {
     }
 
     fn silent_keys(&self) -> Vec<String> {
-        self.destinations.silences(&[]).into_iter().map(|it| it.routing_key).collect()
+        self.destinations.silences().into_iter().map(|it| it.routing_key).collect()
     }
 }
 
@@ -195,7 +195,7 @@ fn a_connection_that_confirms_nothing_gets_no_queue_blamed() {
     for probe in ["a.1", "b.1", "c.1"].map(|routing_key| scene.leave_probe(routing_key)) {
         scene.time_out(probe, Doubt::NothingConfirmed);
     }
-    let silences = scene.destinations.silences(&[]);
+    let silences = scene.destinations.silences();
     assert_eq!(Vec::from_iter(silences.iter().map(|it| it.is_queue_at_fault)), [false; 3]);
     scene.assert_paused("b.1");
     assert_eq!(
@@ -434,26 +434,11 @@ fn a_few_silent_routing_keys_pause_their_whole_group_which_is_reported_as_one_pa
     assert_eq!(scene.offer("us.vip.2"), Send);
     probes.into_iter().for_each(|probe| scene.time_out(probe, Doubt::Overdue));
     assert_eq!(scene.silent_keys(), ["us.*"]);
-    assert!(scene.destinations.silences(&[])[0].finding().text.contains("also those for queues that work"));
+    assert!(scene.destinations.silences()[0].finding().text.contains("also those for queues that work"));
 
     pass_time(PUBLISH_TIMEOUT);
     scene.confirm_probe("us.999");
     assert_eq!([scene.offer("us.0"), scene.offer("us.1000")], [Send, Send]);
-}
-
-#[test]
-fn a_group_that_begins_to_answer_keeps_its_one_warning_until_its_silent_keys_have_had_their_probes() {
-    let mut scene = Scene::after_a_timeout_of("us.0");
-    for probe in ["us.0", "us.1"].map(|routing_key| scene.leave_probe(routing_key)) {
-        scene.time_out(probe, Doubt::Overdue);
-    }
-    let reported = scene.destinations.silences(&[]);
-    scene.confirm_probe("us.2");
-    assert_eq!(scene.destinations.silences(&reported), reported);
-
-    pass_time(SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT);
-    let silences = scene.destinations.silences(&reported);
-    assert_eq!(Vec::from_iter(silences.iter().map(|it| &it.routing_key)), ["us.0", "us.1"]);
 }
 
 #[test]
@@ -567,7 +552,7 @@ fn a_destination_that_answers_while_another_is_forgotten_is_not_reported_as_forg
     for probe in ["gone.1", "back.1"].map(|routing_key| scene.leave_probe(routing_key)) {
         scene.time_out(probe, Doubt::Overdue);
     }
-    let mut reported = scene.destinations.silences(&[]);
+    let mut reported = scene.destinations.silences();
     assert_eq!(reported.len(), 2);
     pass_time(2 * SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT);
     scene.confirm_probe("back.1");

@@ -66,7 +66,7 @@ pub(super) struct Reporter {
     /// logged only once.
     findings: BTreeMap<&'static str, Vec<Finding>>,
     /// The destinations that were last reported as silent.
-    pub(super) silences: Vec<Silence>,
+    silences: Vec<Silence>,
     /// The outcomes that the current tick has settled so far.
     tally: Tally,
     /// The number of events in the current tick that got no confirm from the broker, and must wait for a back-off
