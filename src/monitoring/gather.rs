@@ -4,8 +4,6 @@
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};
 
-use crossbeam_channel::Receiver;
-
 use super::history::SAMPLE_EVERY;
 use super::{SharedNumbers, file, text};
 use crate::clock::Throttle;
@@ -23,14 +21,12 @@ use crate::source::{Counting, Survey};
 /// The table is read this often, unless the pause after a slow read lasts longer.
 const READ_EVERY: Duration = Duration::from_secs(30);
 
-/// Each read is followed by a pause, which keeps the reads below 1.5 % of one core of the database server. Once the
-/// pause is over, an event that fails or recovers triggers a read at once. Otherwise the status page would show old
-/// counts from the table next to the relay's new counts.
-const THROTTLE: Throttle = Throttle::new(70, Duration::from_secs(2));
+/// Each read is followed by a pause, which keeps the reads below 1.5 % of one core of the database server.
+const THROTTLE: Throttle = Throttle::new(70, Duration::ZERO);
 
 /// The pause is shorter if the table has at most `FEW_EVENTS` events to count. Such a read mostly waits for the
 /// network, so it puts little load on the database.
-const THROTTLE_WITH_FEW_EVENTS: Throttle = Throttle::new(20, Duration::from_secs(2));
+const THROTTLE_WITH_FEW_EVENTS: Throttle = Throttle::new(20, Duration::ZERO);
 const FEW_EVENTS: u64 = 100;
 
 /// The longest pause ends before the figures are [`STALE`], so that one slow read does not make the gauges vanish.
@@ -122,26 +118,19 @@ impl Figures {
     }
 }
 
-/// Starts the monitoring thread, which runs until `stop` is requested. A message on `changes` asks it to read the table
-/// again soon.
+/// Starts the monitoring thread, which runs until `stop` is requested.
 ///
 /// # Errors
 /// Fails if the operating system cannot start a thread.
-pub(super) fn start(
-    shared: &SharedNumbers,
-    config: &Settings,
-    changes: Receiver<()>,
-    stop: Stop,
-) -> std::io::Result<()> {
+pub(super) fn start(shared: &SharedNumbers, config: &Settings, stop: Stop) -> std::io::Result<()> {
     let shared = shared.clone();
     let outbox = Outbox::with(config);
-    let mut reader =
-        TableReader { outbox, shared: shared.clone(), changes, stop, pause_ends: Instant::now() };
+    let mut reader = TableReader { outbox, shared: shared.clone(), pause_ends: Instant::now() };
     let path = config.metrics_file.clone();
     thread::Builder::new().name("outboxd-watch".into()).spawn(move || {
         let (mut next_read, mut is_failing) = (0, false);
         for sample in 0.. {
-            if reader.stop.requested() {
+            if stop.requested() {
                 return;
             }
             if sample >= next_read && Instant::now() >= reader.pause_ends {
@@ -160,7 +149,7 @@ pub(super) fn start(
                 }
                 is_failing = written.is_err();
             }
-            reader.follow_changes(Instant::now() + SAMPLE_EVERY);
+            stop.wait_until(Instant::now() + SAMPLE_EVERY);
         }
     })?;
     Ok(())
@@ -170,24 +159,11 @@ pub(super) fn start(
 struct TableReader {
     outbox: Outbox,
     shared: SharedNumbers,
-    changes: Receiver<()>,
-    stop: Stop,
     /// The table is not read again before this moment.
     pause_ends: Instant,
 }
 
 impl TableReader {
-    /// Waits until `until`. Meanwhile it reads the table whenever the relay reports a change, but never during the
-    /// pause after the previous read.
-    fn follow_changes(&mut self, until: Instant) {
-        while self.pause_ends < until && !self.stop.wait_until(self.pause_ends) {
-            if self.changes.recv_deadline(until).is_err() || !self.read() {
-                break;
-            }
-        }
-        self.stop.wait_until(until);
-    }
-
     /// Reads the table, and starts the pause. Returns whether the database answered.
     fn read(&mut self) -> bool {
         let answer = self.outbox.server();
@@ -259,8 +235,7 @@ mod tests {
 
     #[test]
     fn slower_reads_of_the_table_are_followed_by_longer_pauses_up_to_a_limit() {
-        for (took_ms, events, seconds) in [(2, 5000, 2), (200, 3, 4), (2000, 5000, 140), (20_000, 5000, 480)]
-        {
+        for (took_ms, events, seconds) in [(200, 3, 4), (2000, 5000, 140), (20_000, 5000, 480)] {
             let pause = pause_after(Duration::from_millis(took_ms), events);
             assert_eq!(pause, Duration::from_secs(seconds));
             assert!(pause < STALE);

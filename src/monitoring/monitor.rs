@@ -12,7 +12,7 @@ use super::serve::{self, HttpServer};
 use super::{SharedNumbers, gather, health, process, text};
 use crate::diagnosis::ServerState;
 use crate::error::{Error, Kind, Result};
-use crate::relay::{Happening, Relay, Stop};
+use crate::relay::{Relay, Stop};
 use crate::text::one_line;
 
 const HAS_ENDED: &str = "the relay has ended";
@@ -63,7 +63,6 @@ struct Threads {
 /// Records the relay's happenings in the numbers.
 struct Observer {
     numbers: SharedNumbers,
-    count_again: crossbeam_channel::Sender<()>,
     /// The threads keep running for the relay, even if the application does not keep the monitor.
     _threads: Arc<Threads>,
 }
@@ -82,13 +81,11 @@ impl Monitor {
         let numbers = Numbers { interval: settings.interval, ..Numbers::new() };
         let numbers = SharedNumbers(Arc::new(Mutex::new(numbers)));
         let threads = Arc::new(Threads { gathering: Stop::new(), servers: Mutex::default() });
-        let (count_again, changes) = crossbeam_channel::bounded(1);
-        gather::start(&numbers, settings, changes, threads.gathering.clone()).map_err(no_thread)?;
-        let observer =
-            Arc::new(Observer { numbers: numbers.clone(), count_again, _threads: Arc::clone(&threads) });
+        gather::start(&numbers, settings, threads.gathering.clone()).map_err(no_thread)?;
+        let observer = Arc::new(Observer { numbers: numbers.clone(), _threads: Arc::clone(&threads) });
         let view =
             View { numbers, deployment: Deployment::of(settings), observer: Arc::downgrade(&observer) };
-        relay.add_observer(move |happening| observer.record(happening));
+        relay.add_observer(move |happening| observer.numbers.lock().record(happening));
         Ok(Self { view: Arc::new(view), threads })
     }
 
@@ -193,19 +190,6 @@ impl Drop for Observer {
     }
 }
 
-impl Observer {
-    fn record(&self, happening: Happening<'_>) {
-        let mut numbers = self.numbers.lock();
-        numbers.record(happening);
-        // Ask for a recount of the table only after a commit, because the monitoring session cannot see a change
-        // earlier. If the channel is full, a recount has already been requested.
-        if matches!(happening, Happening::Settled { .. }) && numbers.recounts_left > 0 {
-            numbers.recounts_left -= 1;
-            let _ = self.count_again.try_send(());
-        }
-    }
-}
-
 fn no_thread(error: io::Error) -> Error {
     Error::new(Kind::Internal, format!("starting a thread failed: {error}"))
 }
@@ -241,7 +225,6 @@ mod tests {
         let numbers = SharedNumbers(Arc::new(Mutex::new(numbers)));
         let observer = Arc::new(Observer {
             numbers: numbers.clone(),
-            count_again: crossbeam_channel::bounded(1).0,
             _threads: Arc::new(Threads { gathering: Stop::new(), servers: Mutex::default() }),
         });
         let settings =

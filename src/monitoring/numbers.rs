@@ -18,10 +18,6 @@ use crate::outbox::Refusals;
 use crate::policy::Settlement;
 use crate::relay::{Contact, Happening, Reason};
 
-/// After an event has failed or recovered, the table is counted again after each of this many commits. Up to four
-/// claims are open at once, so one of the next four commits usually includes that event.
-const RECOUNTS: u8 = 4;
-
 /// The number of attempts that ended with each reason.
 pub(super) type ByReason = BTreeMap<Reason, u64>;
 
@@ -79,9 +75,6 @@ pub(super) struct Numbers {
     /// The relay's latest outcome for an event that it did not publish. The reason arrives in the next notification,
     /// and is counted under this outcome.
     pub(super) last_decided: Option<Became>,
-    /// The number of upcoming commits that each trigger a recount of the table, because an event has failed or
-    /// recovered.
-    pub(super) recounts_left: u8,
     pub(super) figures: Option<Figures>,
     /// A sentence that says why the table's newest DEAD events died.
     pub(super) dead_cause: Option<String>,
@@ -127,7 +120,6 @@ impl Numbers {
             alive: Instant::now(),
             failures: Failures::default(),
             last_decided: None,
-            recounts_left: 0,
             figures: None,
             dead_cause: None,
             refusals: Refusals::default(),
@@ -205,7 +197,6 @@ impl Numbers {
         let now = SystemTime::now();
         self.tick.observe(took.as_secs_f64());
         self.last_tick = Some(now);
-        self.recounts_left = 0;
         let [succeeded, failed] = &mut self.ticks;
         match trouble {
             None => {
@@ -223,18 +214,11 @@ impl Numbers {
             Settlement::Dead { reason, .. } => (Became::Dead, reason),
             Settlement::Expired { reason } => (Became::Expired, reason),
             Settlement::Unconfirmed { reason, .. } => (Became::Unconfirmed, reason),
-            Settlement::Published(_) => {
-                self.failures.update(event.id, Became::Published);
-                if event.failed || event.last_error.is_some() {
-                    self.recounts_left = RECOUNTS;
-                }
-                return;
-            }
+            Settlement::Published(_) => return self.failures.update(event.id, Became::Published),
             Settlement::Released => return,
         };
         self.failures.record(event.id, &event.event_type, became, reason);
         self.last_decided = Some(became);
-        self.recounts_left = RECOUNTS;
     }
 }
 

@@ -1,7 +1,5 @@
 //! The status page of a running relay that has real problems.
 
-use std::time::Instant;
-
 use super::{get, shown, wait_for_samples};
 use crate::harness::{unique, wait_until};
 use crate::world::{DEADLINE, World, database_env, run_in_shell};
@@ -128,34 +126,29 @@ fn a_confirmed_event_that_cannot_be_marked_shows_on_the_page_until_it_is_marked(
 mod slow {
     use super::*;
 
-    /// Regular reads of the table are 30 s apart, so they alone could not show all three changes within one `DEADLINE`.
     #[test]
-    fn the_page_updates_its_counts_soon_after_events_change_and_lists_each_event_once() {
+    fn the_page_lists_each_failed_event_once_with_its_latest_status() {
         let mut world = World::new();
         let (_relay, addr) = shown(&world, &["--backoff-base", "1ms"]);
-        wait_for_samples(addr, &[("outboxd_events{status=\"dead\"}", 0.0)]);
-        let end = Instant::now() + DEADLINE;
-        let wait_for_page = |dead: u64, failures: &[&str]| {
-            let left = end.saturating_duration_since(Instant::now());
-            wait_until(&format!("the page has {dead} dead events, and lists {failures:?}"), left, || {
+        let wait_for_page = |failures: &[&str]| {
+            wait_until(&format!("the page lists {failures:?}"), DEADLINE, || {
                 let page = get(addr, "/").body;
-                let counted = page.split_once("<dt>DEAD</dt>")?.1.split(['>', '<']).nth(2)?;
                 let pills = page.split_once("Last failures")?.1.split("class=\"pill ").skip(1);
                 let mut listed = Vec::from_iter(pills.filter_map(|pill| pill.split(['>', '<']).nth(1)));
                 listed.sort_unstable();
-                (counted == dead.to_string() && listed == failures && !page.contains("tried again"))
-                    .then_some(())
+                (listed == failures).then_some(())
             });
         };
         let queue = unique("late");
         let [retried, skipped] = ["{}"; 2].map(|payload| world.insert(&queue, payload).to_string());
-        wait_for_page(2, &["DEAD"]);
+        wait_for_page(&["DEAD"]);
+        wait_until("both events are dead", DEADLINE, || (world.count("DEAD") == 2).then_some(()));
         world.broker.declare_queue(&queue, &[]);
         for arguments in [["skip", &skipped], ["retry", &retried]] {
             assert_eq!(world.outboxd(&arguments).code, Some(0));
         }
-        wait_for_page(0, &["PUBLISHED", "SKIPPED"]);
+        wait_for_page(&["PUBLISHED", "SKIPPED"]);
         world.insert(&unique("nobody"), "{}");
-        wait_for_page(1, &["DEAD", "PUBLISHED", "SKIPPED"]);
+        wait_for_page(&["DEAD", "PUBLISHED", "SKIPPED"]);
     }
 }
