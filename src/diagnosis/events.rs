@@ -141,12 +141,9 @@ pub(crate) fn backoff_note(outbox: &mut Outbox, backlog: &Backlog) -> String {
 /// Returns a warning if events have been due for several polls, which suggests that no relay is running. Call it only
 /// after both servers were found usable.
 pub(crate) fn unattended(backlog: &Backlog, settings: &Settings) -> Option<Finding> {
-    let once = shell::outboxd("once", &settings.database.table);
     let text =
         "events have been due for several poll intervals, although the database and the broker are usable";
-    let remedy = format!(
-        "is a relay running? Look at its service or container, or send them now with {once}; if one is, {OTHER_CAUSES}"
-    );
+    let remedy = format!("is a relay running? Look at its service or container; if one is, {OTHER_CAUSES}");
     backlog.is_left_lying(settings.interval).then(|| Finding::warning(ITEM, text, remedy))
 }
 

@@ -35,7 +35,7 @@ fn check_asks_whether_a_relay_runs_if_events_are_overdue_and_nothing_else_is_wro
     world.insert("x", "{}");
     let found = Told::of(&world, &[]).ends(0).about("events");
     assert_eq!((found.len(), found[1].0.as_str()), (2, "warning"));
-    assert!(found[1].2.starts_with("is a relay running?"), "{found:?}");
+    assert!(found[1].2.starts_with("is a relay running?") && !found[1].2.contains("once"), "{found:?}");
     world.configure("exchange = \"missing\"");
     Told::of(&world, &[]).ends(78).is("events", "ok", &["no event is dead"]);
 }
