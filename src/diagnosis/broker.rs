@@ -10,12 +10,11 @@ use crate::event::Reason;
 use crate::outbox::Inspector;
 use crate::publisher::{self, BrokerInfo, CLOSE_MAX, ConnectedNode, NodeSurvey, Presence, Session};
 use crate::route::{ExchangeType, RouteTable};
-use crate::shell;
 use crate::text;
 
 use super::routing::{self, Routed, Seen, There};
 use super::{Subject, queues};
-use crate::error::finding::{Finding, State};
+use crate::error::finding::Finding;
 
 /// The RabbitMQ versions on which outboxd is tested.
 const TESTED: &str = "3.10, 4.0 and 4.3";
@@ -39,13 +38,7 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
 }
 
 /// Returns the findings about the broker, and records in each route's `there` whether its destination exists.
-/// `without_default` is the severity to report if the user may not publish to the default exchange.
-pub(super) fn look(
-    subject: &Subject,
-    routes: &mut [Routed],
-    without_default: State,
-    has_table: bool,
-) -> Vec<Finding> {
+pub(super) fn look(subject: &Subject, routes: &mut [Routed], has_table: bool) -> Vec<Finding> {
     let settings = &subject.settings;
     let (asked, url) = (Instant::now(), settings.amqp_url.expose());
     // The survey opens a channel for every worker, so that it fails if the broker's channel limit is too low.
@@ -69,9 +62,9 @@ pub(super) fn look(
             let seen = if refusal.is_ok() { with_write_denials(&mut session, seen) } else { seen };
             findings.push(match refusal {
                 Ok(None) => Finding::ok("alarms", "none: the broker takes messages"),
-                Ok(Some(refusal)) if refusal.reason == Some(Reason::Denied) => {
-                    not_known(without_default, || permission(url, &settings.routing, routes))
-                }
+                Ok(Some(refusal)) if refusal.reason == Some(Reason::Denied) => default_exchange_denied(
+                    subject.has_routing && routing::uses_default_exchange(settings, routes),
+                ),
                 Ok(Some(refusal)) => Finding::warning(
                     "alarms",
                     format!("not known: the broker refused the test message: {}", refusal.into_text()),
@@ -136,48 +129,19 @@ fn relays(subject: &Subject, connected_to: &ConnectedNode) -> Vec<Finding> {
 }
 
 /// Returns the finding that the broker's alarms are unknown, because the user may not publish the probe to the default
-/// exchange. `state` is the severity for the events, and the finding is at least a warning.
-fn not_known(state: State, permission: impl Fn() -> String) -> Finding {
+/// exchange. The remedy is not a command, because `rabbitmqctl` can only replace permissions, and we cannot read them.
+fn default_exchange_denied(uses_default: bool) -> Finding {
     let text = "not known: the test for alarms needs the default exchange, but the user has no permission to publish to that exchange";
-    let warning = |more: &str, remedy: String| Finding::warning("alarms", format!("{text}; {more}"), remedy);
-    match state {
-        // The relay works with these permissions, and the application may share the user, so nothing is replaced.
-        State::Ok => {
-            warning("no event is routed there", "add amq.default to the user's write permission".into())
-        }
-        State::Warning => warning("events that match no route would go there and be refused", permission()),
-        State::Error(_) => {
-            Finding { state, ..warning("events are routed there, and will be refused", permission()) }
-        }
+    let remedy = "add amq.default to the user's write permission";
+    if !uses_default {
+        return Finding::warning(
+            "alarms",
+            format!("{text}; an event that is routed there would be refused"),
+            remedy,
+        );
     }
-}
-
-/// Returns a remedy with the `rabbitmqctl` command that lets the user publish to the events' exchanges, and declare the
-/// exchanges that routes ask for.
-fn permission(url: &str, routing: &RouteTable, routes: &[Routed]) -> String {
-    let user = publisher::login(url).0.unwrap_or_else(|| "the certificate's user".into());
-    let exchanges = routes.iter().filter_map(Routed::to).map(|(exchange, _)| exchange);
-    let write = any_of(exchanges.filter(|it| !it.is_empty()).chain(["amq.default"]));
-    let declared = routes.iter().filter(|it| type_to_declare(routing, it).is_some());
-    let configure = any_of(declared.filter_map(Routed::to).map(|(exchange, _)| exchange));
-    format!(
-        "replace the user's permissions with those that a relay needs: rabbitmqctl set_permissions -p {} {} {} {} '^$'",
-        shell::word(&publisher::vhost(url)),
-        shell::word(&user),
-        shell::word(&configure),
-        shell::word(&write)
-    )
-}
-
-/// Returns the regular expression for a RabbitMQ permission that matches exactly these exchanges.
-fn any_of<'a>(exchanges: impl Iterator<Item = &'a str>) -> String {
-    let names = Vec::from_iter(exchanges.map(escaped).collect::<BTreeSet<_>>());
-    if names.is_empty() { "^$".into() } else { format!("^({})$", names.join("|")) }
-}
-
-/// Escapes an exchange's name for use in a regular expression.
-fn escaped(name: &str) -> String {
-    text::escaped(name, |c| r"\.+*?()|[]{}^$".contains(c), |c| format!("\\{c}"))
+    let text = format!("{text}; events are routed there, and will be refused");
+    Finding::error("alarms", Kind::Denied(Server::Broker), text).with_remedy(remedy)
 }
 
 fn reached(url: &str, took: Duration) -> Finding {
@@ -294,17 +258,17 @@ impl RejectedDestination {
 /// Fails if the broker blocks publishers, or the connection is lost.
 pub(crate) fn rejected_destinations(
     session: &mut Session,
-    routing: &RouteTable,
+    settings: &Settings,
 ) -> Result<Vec<RejectedDestination>> {
     session.forget_missing();
     session.declare_route_exchanges()?;
-    let routes = routing::routes(routing, &[]);
+    let routes = routing::destinations(settings, &[]);
     let mut destinations = BTreeMap::new();
     for routed in &routes {
         let queue = routed.queue().filter(|_| !routed.accepts_unroutable);
         destinations.extend(routed.to().map(|(exchange, _)| ((exchange, queue), Some(routed))));
     }
-    if routes.is_empty() {
+    if routes.is_empty() && routing::uses_default_exchange(settings, &routes) {
         // Every event goes through the default exchange, to a queue whose name depends on the event.
         destinations.insert(("", None), None);
     }
@@ -452,6 +416,7 @@ fn hidden(item: &'static str, kind: &str, name: &str) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::error::finding::State;
 
     #[test]
     fn a_broker_other_than_rabbitmq_gets_a_warning() {

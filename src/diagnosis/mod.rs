@@ -95,14 +95,12 @@ pub(crate) fn check(subject: &Subject) -> Report {
     if let Some(kinds) = &mut kinds {
         findings.extend(table::or_failure("source", sources::look(settings, kinds)));
     }
-    let mut routes =
-        routing.map(|it| routing::routes(it, kinds.as_deref().unwrap_or_default())).unwrap_or_default();
-    if settings.sources.iter().any(|source| source.get("exchange").is_some()) {
-        routes.retain(|routed| !routed.leaves_exchange_to_rows());
-    }
+    let mut routes = match subject.has_routing {
+        true => routing::destinations(settings, kinds.as_deref().unwrap_or_default()),
+        false => Vec::new(),
+    };
     if *has_broker {
-        let without_default = routing::without_default(routing, &routes);
-        findings.extend(broker::look(subject, &mut routes, without_default, kinds.is_some()));
+        findings.extend(broker::look(subject, &mut routes, kinds.is_some()));
     }
     findings.extend(routes.iter().filter_map(Routed::finding));
     if kinds.is_some() {

@@ -1,7 +1,8 @@
 //! Works out the route and destination of each event type, and finds routes that no event can match. This file does no
 //! I/O.
 
-use crate::error::{Kind, Server};
+use crate::config::Settings;
+use crate::error::Kind;
 use crate::event::Attempt;
 use crate::event::{Event, Payload};
 use crate::message::Message;
@@ -65,8 +66,27 @@ pub struct Routed {
 /// A route is compared with at most this many earlier routes, so that checking a huge configuration takes linear time.
 const COMPARED_MAX: usize = 1000;
 
+/// Returns the destinations that `check` and a new relay ask the broker about.
+pub(super) fn destinations(settings: &Settings, kinds: &[EventKind]) -> Vec<Routed> {
+    let mut routes = routes(&settings.routing, kinds);
+    if rows_name_exchanges(settings) {
+        routes.retain(|routed| !routed.leaves_exchange_to_rows());
+    }
+    routes
+}
+
+/// Returns whether one of the `destinations` is the default exchange, or nothing names another exchange.
+pub(super) fn uses_default_exchange(settings: &Settings, destinations: &[Routed]) -> bool {
+    let is_default = |it: &Routed| it.to().is_some_and(|(exchange, _)| exchange.is_empty());
+    destinations.iter().any(is_default) || (destinations.is_empty() && !rows_name_exchanges(settings))
+}
+
+fn rows_name_exchanges(settings: &Settings) -> bool {
+    settings.sources.iter().any(|source| source.get("exchange").is_some())
+}
+
 /// Returns the destinations of the event types in the table, of each route, and of events that match no route.
-pub(super) fn routes(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Routed> {
+fn routes(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Routed> {
     let of_table = kinds.iter().map(|it| of_kind(routing, it));
     let of_routes = routing
         .routes
@@ -88,20 +108,6 @@ pub(super) fn routes(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Routed> {
         }
     }
     all
-}
-
-/// Returns the severity of a missing permission to publish to the default exchange. It is an error if known events go
-/// there, and a warning if only events that match no route would.
-pub(super) fn without_default(routing: Option<&RouteTable>, routes: &[Routed]) -> State {
-    let falls_back = routing.is_some_and(|it| it.fallback.exchange.is_empty());
-    let goes = |it: &Routed| it.to().is_some_and(|(exchange, _)| exchange.is_empty());
-    if routes.iter().any(goes) || (falls_back && routes.is_empty()) {
-        State::Error(Kind::Denied(Server::Broker))
-    } else if falls_back {
-        State::Warning
-    } else {
-        State::Ok
-    }
 }
 
 fn of_kind(routing: &RouteTable, kind: &EventKind) -> Routed {
@@ -168,7 +174,7 @@ impl Routed {
 
     /// Returns true for a route with neither an exchange nor a routing key. It has no destination that could be checked,
     /// and only gives an empty routing key to rows that name their own exchange.
-    pub(super) fn leaves_exchange_to_rows(&self) -> bool {
+    fn leaves_exchange_to_rows(&self) -> bool {
         self.seen == Seen::Route && self.to() == Some(("", ""))
     }
 
@@ -332,19 +338,18 @@ mod tests {
     }
 
     #[test]
-    fn a_denied_default_exchange_is_an_error_only_if_events_go_there() {
-        let refused = State::Error(Kind::Denied(Server::Broker));
-        let state = |routing: &RouteTable, kinds: &[EventKind]| {
-            without_default(Some(routing), &super::routes(routing, kinds))
+    fn the_default_exchange_counts_as_used_only_if_events_go_there() {
+        let is_used = |routing: &RouteTable, kinds: &[EventKind]| {
+            let settings = Settings { routing: routing.clone(), ..Settings::defaults() };
+            uses_default_exchange(&settings, &destinations(&settings, kinds))
         };
         let mut some = routing(&[("order.*", "orders", "k")]);
-        assert_eq!(state(&routing(&[]), &[]), refused);
-        assert_eq!(state(&some, &[]), State::Warning);
-        assert_eq!(state(&some, &[kind("order.a", 1, 1)]), State::Warning);
-        assert_eq!(state(&some, &[kind("user.made", 1, 1)]), refused);
+        assert!(is_used(&routing(&[]), &[]));
+        assert!(!is_used(&some, &[]));
+        assert!(!is_used(&some, &[kind("order.a", 1, 1)]));
+        assert!(is_used(&some, &[kind("user.made", 1, 1)]));
         some.fallback.exchange = "rest".into();
-        assert_eq!(state(&some, &[kind("user.made", 1, 1)]), State::Ok);
-        assert_eq!(without_default(None, &[]), State::Ok);
+        assert!(!is_used(&some, &[kind("user.made", 1, 1)]));
     }
 
     #[test]

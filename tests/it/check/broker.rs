@@ -69,16 +69,16 @@ mod slow {
         told(&world, &url).ends(77).is("exchange", "error", &["amq.topic", "write permission"]);
         rabbit.set_permissions("/", "app", ["^$", "^amq.topic$", "^$"]);
         // At first all events use another exchange. Once the table is empty, new events would use the default exchange.
-        told(&world, &url).ends(0).is("alarms", "warning", &["needs the default exchange", "match no route"]);
+        told(&world, &url).ends(0).is(
+            "alarms",
+            "warning",
+            &["needs the default exchange", "would be refused"],
+        );
         world.sql("delete from event_outbox");
         let seen = told(&world, &url);
         seen.ends(77).is("broker", "ok", &["as app"]).is("alarms", "error", &["events are routed there"]);
-        // The suggested command is enough to fix the error.
-        let remedy = seen.about("alarms").remove(0).2;
-        let (_, command) = remedy.split_once("rabbitmqctl ").unwrap();
-        assert_eq!(command, r"set_permissions -p / app '^$' '^(amq\.default)$' '^$'");
-        let words: Vec<&str> = command.split(' ').map(|word| word.trim_matches('\'')).collect();
-        rabbit.ctl(&words);
+        assert_eq!(seen.about("alarms").remove(0).2, "add amq.default to the user's write permission");
+        rabbit.set_permissions("/", "app", ["^$", "^amq.(topic|default)$", "^$"]);
         told(&world, &url).ends(0).is("alarms", "ok", &["takes messages"]);
 
         // A missing queue or exchange is never reported as ok, although newer brokers do not let this user look it up.

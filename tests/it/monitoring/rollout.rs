@@ -53,6 +53,20 @@ fn a_missing_queue_of_the_only_route_keeps_a_new_relay_unready() {
 }
 
 #[test]
+fn an_idle_relay_is_ready_if_the_rows_of_its_source_name_their_exchange() {
+    let mut world = World::new();
+    world.sql("create table mails (id serial primary key, kind text, exchange text, body jsonb)");
+    world.configure(
+        "[[source]]\ntable = 'mails'\npending = 'true'\ndone = 'delete'\norder_by = 'id'\n\
+         event_type = 'kind'\npayload = 'body'\nexchange = 'exchange'\n\
+         [[route]]\nevent_type = '*'\nexchange = ''\nrouting_key = ''\n",
+    );
+    assert_eq!(world.outboxd(&["check", "--config", world.config_path()]).code, Some(0));
+    let (_relay, addr) = shown(&world, &[]);
+    wait_for_status(addr, "/readyz", 200);
+}
+
+#[test]
 fn the_write_permission_check_delivers_no_message() {
     let world = World::new();
     let queue = route_to_exchange(&world);
