@@ -197,7 +197,12 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
         });
     }
     for queue in routes.iter().filter_map(Routed::queue).map(str::to_owned).collect::<BTreeSet<_>>() {
-        let presence = session.find_queue(&queue)?;
+        let Some(presence) = session.find_queue(&queue)? else {
+            let text = format!("it is not known whether queue {queue:?} works: it has not answered in time");
+            let remedy = "look at the queue's state with rabbitmqctl list_queues";
+            findings.push((None, Finding::warning("route", text, remedy)));
+            continue;
+        };
         for route in routes.iter_mut().filter(|it| it.queue() == Some(&queue)) {
             route.there = there(&presence);
         }
@@ -294,7 +299,7 @@ pub(crate) fn rejected_destinations(
 /// Returns the error of a route that leads to one queue, if that queue is missing.
 fn missing_queue(session: &mut Session, routed: Option<&Routed>) -> Result<Option<Finding>> {
     let Some((routed, queue)) = routed.and_then(|it| Some((it, it.queue()?))) else { return Ok(None) };
-    Ok(Routed { there: there(&session.look_for_queue(queue)?), ..routed.clone() }.finding())
+    Ok(session.find_queue(queue)?.and_then(|it| Routed { there: there(&it), ..routed.clone() }.finding()))
 }
 
 /// A destination that accepts messages but does not confirm them.

@@ -184,24 +184,14 @@ impl Session {
         Ok(presence)
     }
 
-    pub(crate) fn find_queue(&mut self, queue: &str) -> Result<Presence, Error> {
-        self.ask_for_queue(queue).map(|(presence, _)| presence)
-    }
-
-    /// Works like [`Session::find_queue`], but a queue that does not answer counts as there, and the connection goes on.
-    pub(crate) fn look_for_queue(&mut self, queue: &str) -> Result<Presence, Error> {
-        let answer = self.request_about(queue, no_queue(queue), |client| client.look_for_queue(queue));
-        self.presence_of(answer)
-    }
-
-    /// Returns whether a queue exists, and the numbers of its ready messages and consumers if the broker reports them.
-    fn ask_for_queue(&mut self, queue: &str) -> Result<(Presence, Option<(u32, u32)>), Error> {
-        let mut counts = None;
+    /// Returns whether a queue exists, or `None` if no answer comes soon. The connection then goes on.
+    pub(crate) fn find_queue(&mut self, queue: &str) -> Result<Option<Presence>, Error> {
+        let mut has_answered = true;
         let answer = self.request_about(queue, no_queue(queue), |client| {
-            counts = client.declare_queue_passively(queue)?;
+            has_answered = client.look_for_queue(queue)?;
             Ok(())
         });
-        Ok((self.presence_of(answer)?, counts))
+        Ok(has_answered.then_some(self.presence_of(answer)?))
     }
 
     /// Returns whether the broker's auth backend (an LDAP server, for example) is able to check permissions, and kills
@@ -241,7 +231,7 @@ impl Session {
     /// # Errors
     /// Fails if the connection is lost.
     pub fn check_queue(&mut self, queue: &str) -> Result<Result<(), String>, Error> {
-        self.find_queue(queue).map(Presence::into_result)
+        Ok(self.queue_counts(queue)?.map(drop))
     }
 
     /// Checks a queue as [`Session::check_queue`] does, and returns its number of ready messages if the broker
@@ -256,8 +246,12 @@ impl Session {
     /// Returns the numbers of a queue's ready messages and of its consumers, if the broker reports them.
     #[allow(clippy::type_complexity)]
     pub(crate) fn queue_counts(&mut self, queue: &str) -> Result<Result<Option<(u32, u32)>, String>, Error> {
-        let (presence, counts) = self.ask_for_queue(queue)?;
-        Ok(presence.into_result().map(|()| counts))
+        let mut counts = None;
+        let answer = self.request_about(queue, no_queue(queue), |client| {
+            counts = client.declare_queue_passively(queue)?;
+            Ok(())
+        });
+        Ok(self.presence_of(answer)?.into_result().map(|()| counts))
     }
 
     /// Forgets which exchanges were missing, so that the next check of such an exchange asks the broker again.

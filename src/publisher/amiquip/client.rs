@@ -3,6 +3,7 @@
 //! When the broker stalls or dies, the client may wait for ever. A watchdog thread then shuts the socket down, which
 //! makes the call return with an error.
 
+use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
@@ -48,8 +49,8 @@ pub(in crate::publisher) struct Client {
     /// The maximum frame size in bytes, as negotiated with the broker.
     pub(in crate::publisher) frame_max: u32,
     switch: Arc<KillSwitch>,
-    /// The answer to the last call of [`Client::look_for_queue`], if that call did not wait for it.
-    late_answer: Option<Receiver<amiquip::Result<()>>>,
+    /// The answers that [`Client::look_for_queue`] has not waited for, by queue.
+    late_answers: HashMap<String, Receiver<amiquip::Result<()>>>,
 }
 
 impl Client {
@@ -59,7 +60,7 @@ impl Client {
         frame_max: u32,
     ) -> amiquip::Result<Self> {
         let alarms = connection.listen_for_connection_blocked()?;
-        Ok(Self { connection: Some(connection), alarms, frame_max, switch, late_answer: None })
+        Ok(Self { connection: Some(connection), alarms, frame_max, switch, late_answers: HashMap::new() })
     }
 
     /// Returns the server property `name` that the broker sent at login, if that property is a string.
@@ -144,26 +145,26 @@ impl Client {
             .map_err(|source| Closed::of(&amiquip::Error::ForkFailed { source }))
     }
 
-    /// Fails if the broker says that a queue is missing. A queue that exists has to answer for itself, and a silent one
-    /// never does. So this method waits only briefly, and leaves the question open instead of ending the connection.
-    pub(in crate::publisher) fn look_for_queue(&mut self, queue: &str) -> Result<(), Closed> {
-        // Each open question keeps a channel and a thread, so there is only one.
-        if self.late_answer.as_ref().is_some_and(Receiver::is_empty) {
-            return Ok(());
+    /// Returns whether a queue has answered, and fails if the broker says that it is missing. A silent queue never
+    /// answers. So this method waits only briefly, and leaves the question open instead of ending the connection.
+    pub(in crate::publisher) fn look_for_queue(&mut self, queue: &str) -> Result<bool, Closed> {
+        // Each open question keeps a channel and a thread, so a queue has only one.
+        if self.late_answers.get(queue).is_some_and(Receiver::is_empty) {
+            return Ok(false);
         }
         let channel = self.on_new_channel(ANSWER_LIMIT, Ok).map_err(|error| Closed::of(&error))?;
-        let queue = queue.to_owned();
+        let name = queue.to_owned();
         let ask = move || {
-            let answer = channel.queue_declare_passive(queue).map(drop);
+            let answer = channel.queue_declare_passive(name).map(drop);
             answer.and(channel.close())
         };
         let answer = spawn_with_result("outboxd-broker-ask", ask)
             .map_err(|source| Closed::of(&amiquip::Error::ForkFailed { source }))?;
         let Ok(found) = answer.recv_timeout(MISSING_QUEUE_LIMIT) else {
-            self.late_answer = Some(answer);
-            return Ok(());
+            self.late_answers.insert(queue.into(), answer);
+            return Ok(false);
         };
-        found.map_err(|error| Closed::of(&error))
+        found.map(|()| true).map_err(|error| Closed::of(&error))
     }
 
     /// Publishes a message that reaches no queue, to see whether the broker closes the channel because of that message.

@@ -1,7 +1,7 @@
 //! `check` on the broker: the connection, alarms, and the user's permissions.
 
 use super::{PASSWORD, Told};
-use crate::harness::{Rabbit, breakable, wait_until};
+use crate::harness::{Rabbit, breakable, rabbit, wait_until};
 use crate::world::{DEADLINE, World, servers_env};
 
 fn told(world: &World, amqp_url: &str) -> Told {
@@ -89,6 +89,22 @@ mod slow {
         told(&world, &url).is("route", state, &["nobody", words]);
         world.insert_with("x", "{}", "exchange", "'missing'");
         told(&world, &url).is("exchange", state, &["missing"]);
+    }
+
+    #[test]
+    fn a_silent_queue_gets_a_warning_and_does_not_hide_a_missing_one() {
+        let mut world = World::with_broker(&rabbit().url());
+        let silent = world.queue();
+        world.insert(&silent, "{}");
+        Told::of(&world, &[]).ends(0).lacks("route");
+        world.insert(&format!("{silent}-typo"), "{}");
+        rabbit().suspend_queue(&silent);
+        let seen = Told::of(&world, &[]);
+        rabbit().resume_queue(&silent);
+        seen.ends(78).is("alarms", "ok", &[]);
+        let found = seen.about("route");
+        assert!(found[0].1.contains("has not answered"), "{found:?}");
+        assert!(found[1].1.contains("-typo\", which does not exist"), "{found:?}");
     }
 
     #[test]
