@@ -14,7 +14,7 @@ use crate::text;
 
 use super::routing::{self, Routed, Seen, There};
 use super::{Subject, queues};
-use crate::error::finding::Finding;
+use crate::error::finding::{Finding, State};
 
 /// The RabbitMQ versions on which outboxd is tested.
 const TESTED: &str = "3.10, 4.0 and 4.3";
@@ -193,7 +193,7 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
                 (Some(exchange.clone()), warning.unwrap_or(is_there))
             }
             Presence::Hidden => (Some(exchange.clone()), hidden("exchange", "exchange", &exchange)),
-            Presence::Unusable(_, why) | Presence::NotDeclared(why) => (None, missing(&why)),
+            Presence::Unusable(_, why) | Presence::NotDeclared(why) => (None, why),
         });
     }
     for queue in routes.iter().filter_map(Routed::queue).map(str::to_owned).collect::<BTreeSet<_>>() {
@@ -211,12 +211,6 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
         }
     }
     Ok(findings)
-}
-
-/// Returns the error for a missing exchange. The part of `why` after its last colon becomes the remedy.
-fn missing(why: &str) -> Finding {
-    let (text, remedy) = why.rsplit_once(": ").unwrap_or((why, "declare it"));
-    Finding::error("exchange", Kind::Configuration, text).with_remedy(remedy)
 }
 
 /// Tests the write permission on each exchange, and replaces the exchange's finding with an error if it is missing.
@@ -283,7 +277,7 @@ pub(crate) fn rejected_destinations(
         if let Presence::Unusable(Reason::NoExchange, why) | Presence::NotDeclared(why) =
             session.find_exchange(exchange)?
         {
-            rejected.push(whole(missing(&why)));
+            rejected.push(whole(why));
         } else if let Some(why) = session.write_denial(exchange)? {
             rejected.push(whole(denied(&why)));
         } else if let Some(finding) = missing_queue(session, routed)? {
@@ -362,8 +356,7 @@ fn to_be_declared(
     needs_binding: bool,
 ) -> Result<Finding> {
     if let Some(why) = session.declare_denial(exchange, kind)? {
-        let (text, remedy) = why.rsplit_once(": ").unwrap_or((&why, "declare it"));
-        return Ok(Finding::error("exchange", Kind::Denied(Server::Broker), text).with_remedy(remedy));
+        return Ok(Finding { state: State::Error(Kind::Denied(Server::Broker)), ..why });
     }
     let text = format!("{exchange:?} is missing; the relay will declare it, with the type {}", kind.name());
     if !needs_binding {
@@ -421,7 +414,6 @@ fn hidden(item: &'static str, kind: &str, name: &str) -> Finding {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::error::finding::State;
 
     #[test]
     fn a_broker_other_than_rabbitmq_gets_a_warning() {

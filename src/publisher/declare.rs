@@ -6,7 +6,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::error::Result;
+use crate::error::finding::Finding;
+use crate::error::{Kind, Result};
 use crate::event::Reason;
 use crate::message::Message;
 use crate::route::ExchangeType;
@@ -29,7 +30,7 @@ impl Session {
     ///
     /// # Errors
     /// Fails if the connection is lost.
-    pub(crate) fn declare_route_exchanges(&mut self) -> Result<Vec<String>> {
+    pub(crate) fn declare_route_exchanges(&mut self) -> Result<Vec<Finding>> {
         let exchanges: BTreeMap<String, _> =
             self.config.routing.declared().map(|(exchange, kind)| (exchange.into(), kind)).collect();
         let mut refusals = Vec::new();
@@ -84,11 +85,11 @@ impl Session {
     }
 
     /// Checks whether the user has the permission to declare `exchange`, without creating the exchange. Returns the
-    /// error text if the permission is missing.
+    /// error if the permission is missing.
     ///
     /// # Errors
     /// Fails if the connection is lost.
-    pub(crate) fn declare_denial(&mut self, exchange: &str, kind: ExchangeType) -> Result<Option<String>> {
+    pub(crate) fn declare_denial(&mut self, exchange: &str, kind: ExchangeType) -> Result<Option<Finding>> {
         // Another product might accept the invalid declare, and create the exchange.
         if self.broker().product != "RabbitMQ" {
             return Ok(None);
@@ -138,16 +139,16 @@ impl Session {
     }
 }
 
-/// Builds the error text for a declare that the broker rejected. The remedy follows the last colon, as in the text for
-/// a missing exchange.
-fn explain(exchange: &str, error: &ChannelError) -> String {
+/// Returns the error for a declare that the broker rejected.
+fn explain(exchange: &str, error: &ChannelError) -> Finding {
     let remedy = match error.code {
         DENIED => {
             "give the broker's user the configure permission on the exchange, or declare the exchange yourself"
         }
         _ => "see the broker's log, or declare the exchange yourself",
     };
-    format!("exchange {exchange:?} is missing (404), and declaring it is refused: {error}: {remedy}")
+    let text = format!("exchange {exchange:?} is missing (404), and declaring it is refused: {error}");
+    Finding::error("exchange", Kind::Configuration, text).with_remedy(remedy)
 }
 
 #[cfg(test)]
@@ -157,7 +158,7 @@ mod tests {
 
     #[test]
     fn the_text_of_a_denied_declare_is_read_back_as_a_missing_exchange() {
-        let text = explain("shop", &ChannelError { code: DENIED, text: "ACCESS_REFUSED".into() });
+        let text = explain("shop", &ChannelError { code: DENIED, text: "ACCESS_REFUSED".into() }).to_string();
         assert_eq!(last_error::reason(&text), Reason::NoExchange);
     }
 }

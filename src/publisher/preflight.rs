@@ -4,7 +4,8 @@
 
 use std::collections::{HashMap, HashSet};
 
-use crate::error::Error;
+use crate::error::finding::Finding;
+use crate::error::{Error, Kind};
 use crate::event::last_error::Doubt;
 use crate::event::{Attempt, Reason};
 use crate::message::{FRAME_MAX, Message, check_frame};
@@ -22,18 +23,22 @@ pub(crate) enum Presence {
     /// The user lacks the permission to ask. Since RabbitMQ 4.2.6 a passive declare needs a permission.
     Hidden,
     /// The exchange or queue does not exist, or does not accept this user's messages.
-    Unusable(Reason, String),
+    Unusable(Reason, Finding),
     /// The exchange does not exist, and the broker refused to declare it.
-    NotDeclared(String),
+    NotDeclared(Finding),
 }
 
 impl Presence {
+    pub(super) fn after(error: &ChannelError) -> Self {
+        Self::Unusable(error.reason(), Finding::error("exchange", Kind::Configuration, error.to_string()))
+    }
+
     /// Returns the failure to report for a message to this exchange or queue, or `None` if the message may be
     /// published.
     pub(super) fn refusal(&self) -> Option<Attempt> {
         match self {
-            Self::Unusable(reason, text) => Some(Attempt::refused(*reason, text)),
-            Self::NotDeclared(text) => Some(Attempt::refused(Reason::NoExchange, text)),
+            Self::Unusable(reason, why) => Some(Attempt::refused(*reason, why.to_string())),
+            Self::NotDeclared(why) => Some(Attempt::refused(Reason::NoExchange, why.to_string())),
             Self::There | Self::Hidden => None,
         }
     }
@@ -87,8 +92,7 @@ impl ExchangeCache {
     /// Records that the broker closed a channel with `error` because of `message`.
     pub(super) fn remember_refusal(&mut self, message: &Message, error: &ChannelError) {
         if error.is_about(&message.exchange) {
-            self.known
-                .insert(message.exchange.clone(), Presence::Unusable(error.reason(), error.to_string()));
+            self.known.insert(message.exchange.clone(), Presence::after(error));
         } else if error.denies_topic_of(message) {
             if self.denied_topics.len() >= DENIED_MAX {
                 self.denied_topics.clear();
@@ -177,8 +181,8 @@ impl Session {
         let answer =
             self.request_about(exchange, missing, |client| client.declare_exchange_passively(exchange));
         let mut presence = self.presence_of(answer)?;
-        if let Presence::Unusable(Reason::NoExchange, text) = &mut presence {
-            *text = format!("{text}: declare exchange \"{exchange}\", or route the type elsewhere");
+        if let Presence::Unusable(Reason::NoExchange, why) = &mut presence {
+            why.remedy = Some(format!("declare exchange \"{exchange}\", or route the type elsewhere"));
         }
         self.exchanges.known.insert(exchange.into(), presence.clone());
         Ok(presence)
@@ -210,7 +214,7 @@ impl Session {
             // connection.
             Ok(()) | Err(Closed::Channel(ChannelError { code: 405, .. })) => Ok(Presence::There),
             Err(Closed::Channel(ChannelError { code: 403, .. })) => Ok(Presence::Hidden),
-            Err(Closed::Channel(error)) => Ok(Presence::Unusable(error.reason(), error.to_string())),
+            Err(Closed::Channel(error)) => Ok(Presence::after(&error)),
             Err(Closed::Connection(why)) => Err(lost(&self.on_connection_end(why))),
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::confirm::Ledger;
 use crate::event::last_error::Doubt;
-use crate::event::{Attempt, Reason};
+use crate::event::Attempt;
 use crate::message::Message;
 
 use super::broker::{ModelledBroker, Nature, queue_of};
@@ -216,10 +216,10 @@ impl ModelledConnection {
         }
         let known = self.exchanges.known.entry(exchange.clone());
         let ask = || match broker.nature(message) {
-            Nature::NoExchange => Presence::Unusable(
-                Reason::NoExchange,
-                format!("NOT_FOUND - no exchange '{exchange}' in vhost '/' (404)"),
-            ),
+            Nature::NoExchange => Presence::after(&ChannelError {
+                code: 404,
+                text: format!("NOT_FOUND - no exchange '{exchange}' in vhost '/'"),
+            }),
             _ => Presence::There,
         };
         known.or_insert_with(ask).clone()
