@@ -28,17 +28,6 @@ pub enum Kind {
     Unpublished,
 }
 
-impl Kind {
-    /// Returns the server that this error makes unusable. An error that names no server, such as a missing or
-    /// unsuitable table, is attributed to the database.
-    pub(crate) fn server(self) -> Server {
-        match self {
-            Self::Unavailable(server) | Self::Denied(server) => server,
-            Self::Configuration | Self::Invalid | Self::Internal | Self::Unpublished => Server::Database,
-        }
-    }
-}
-
 /// One of the two servers that a relay connects to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Server {
@@ -63,6 +52,12 @@ pub struct Error {
     kind: Kind,
     what: String,
     remedy: Option<String>,
+    /// The server that this error makes unusable. That is the database unless the kind or the publisher names the broker.
+    server: Server,
+    /// The code of the error, if PostgreSQL has reported it.
+    sqlstate: Option<Box<str>>,
+    /// This is true if nothing has failed, but a request to stop has ended the wait for the server.
+    is_stop: bool,
 }
 
 /// The result of an operation that can fail with an [`Error`].
@@ -73,7 +68,25 @@ impl Error {
     /// Creates an error. `what` says in one lower-case line what failed on which object, and why. Control characters
     /// are escaped, so that a server's message can neither add a line nor move the terminal's cursor.
     pub(crate) fn new(kind: Kind, what: impl Into<String>) -> Self {
-        Self { kind, what: escaped(&what.into(), char::is_control, char::escape_default), remedy: None }
+        let what = escaped(&what.into(), char::is_control, char::escape_default);
+        let server = match kind {
+            Kind::Unavailable(server) | Kind::Denied(server) => server,
+            Kind::Configuration | Kind::Invalid | Kind::Internal | Kind::Unpublished => Server::Database,
+        };
+        Self { kind, what, remedy: None, server, sqlstate: None, is_stop: false }
+    }
+
+    /// Creates the error for a wait for `server` that a request to stop has ended.
+    pub(crate) fn stopped(server: Server, what: &str) -> Self {
+        Self { is_stop: true, ..Self::new(Kind::Unavailable(server), what) }
+    }
+
+    pub(crate) fn of_server(self, server: Server) -> Self {
+        Self { server, ..self }
+    }
+
+    pub(crate) fn with_sqlstate(self, code: &str) -> Self {
+        Self { sqlstate: Some(code.into()), ..self }
     }
 
     /// Sets the action that the operator should take.
@@ -94,9 +107,21 @@ impl Error {
     }
 
     /// Returns whether a problem with the table may have caused the error, so that inspecting the table may explain it.
-    /// This is false if a server is unavailable or has denied access.
     pub(crate) fn may_be_of_table(&self) -> bool {
-        !matches!(self.kind, Kind::Unavailable(_) | Kind::Denied(_))
+        self.server == Server::Database && !matches!(self.kind, Kind::Unavailable(_) | Kind::Denied(_))
+    }
+
+    pub(crate) fn server(&self) -> Server {
+        self.server
+    }
+
+    pub(crate) fn sqlstate(&self) -> Option<&str> {
+        self.sqlstate.as_deref()
+    }
+
+    /// Returns whether this error was made by [`Error::stopped`] for `server`.
+    pub(crate) fn is_stop_at(&self, server: Server) -> bool {
+        self.is_stop && self.server == server
     }
 
     /// Returns the category of the error's cause.

@@ -65,7 +65,8 @@ impl Session {
     }
 
     pub(crate) fn open_in(config: &Settings, order: NodeOrder) -> Result<Self> {
-        Ok(Self::open_first(config, order)?.0)
+        // An error such as an untrusted certificate has a kind that names no server.
+        Ok(Self::open_first(config, order).map_err(|error| error.of_server(Server::Broker))?.0)
     }
 
     /// Opens a connection as [`Session::open`] does, and also tests whether each of the other nodes accepts one.

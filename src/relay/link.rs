@@ -106,16 +106,16 @@ fn open<B: Connector>(
     loop {
         match opened.recv_timeout(STOP_CHECK_EVERY) {
             Ok(result) => return result,
-            Err(RecvTimeoutError::Timeout) if stop.requested() => return Err(stopped_while_connecting()),
+            Err(RecvTimeoutError::Timeout) if stop.requested() => {
+                return Err(Error::stopped(
+                    Server::Broker,
+                    "the relay was stopped while it connected to the broker",
+                ));
+            }
             Err(RecvTimeoutError::Timeout) => {}
             Err(RecvTimeoutError::Disconnected) => {
                 return Err(Error::new(Kind::Internal, "the thread that connects to the broker panicked"));
             }
         }
     }
-}
-
-/// Returns the error that ends a drain which was asked to stop before it had a connection.
-pub(super) fn stopped_while_connecting() -> Error {
-    Error::new(Kind::Unavailable(Server::Broker), "the relay was stopped while it connected to the broker")
 }

@@ -4,7 +4,7 @@
 use std::time::Instant;
 
 use crate::clock;
-use crate::error::Result;
+use crate::error::{Result, Server};
 use crate::outbox::Store;
 use crate::publisher::State;
 
@@ -14,8 +14,6 @@ use super::cursor::Cursor;
 use super::destinations::Revisit;
 use super::drain::drain;
 use super::engine::Engine;
-use super::link::stopped_while_connecting;
-use super::pending::abandoned_at_stop;
 use super::phase::DrainEnd;
 use super::walk::Walk;
 use super::{Stop, Tick};
@@ -57,7 +55,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
             }
             end = drain(self, cursor, mode, stop);
         }
-        if end == Err(stopped_while_connecting()) {
+        if end.as_ref().is_err_and(|error| error.is_stop_at(Server::Broker)) {
             // A stop during the connection attempt does not count as an outage. But if an outage had already begun, the
             // tick still reports it.
             end =
@@ -101,13 +99,13 @@ impl<T: Store, B: Connector> Engine<T, B> {
     /// tick. Returns the result of the tick. If both the drain and this write failed, the drain's error is normally
     /// returned.
     fn write_pending_after(&mut self, end: Result<DrainEnd>, stop: &Stop) -> Result<DrainEnd> {
-        if end == Err(abandoned_at_stop()) {
+        if end.as_ref().is_err_and(|error| error.is_stop_at(Server::Database)) {
             return end;
         }
         match self.write_pending(stop) {
             // A write that a stop cut short is reported even if the drain failed too, because the user should know that
             // these events may be sent again.
-            Err(error) if end.is_ok() || error == abandoned_at_stop() => Err(error),
+            Err(error) if end.is_ok() || error.is_stop_at(Server::Database) => Err(error),
             Ok(()) | Err(_) => end,
         }
     }

@@ -12,7 +12,7 @@ use crate::cli::progress::Count;
 use crate::config::Settings;
 use crate::diagnosis::events;
 use crate::error::finding::Finding;
-use crate::error::{Error, Kind, Result, Server};
+use crate::error::{Error, Result, Server};
 use crate::event::Tally;
 use crate::monitoring::Figures;
 use crate::outbox::{BacklogSample, are_many_scheduled, sample_backlog};
@@ -161,8 +161,7 @@ fn relay(
             Err(error) => log::debug!("{error}"),
         }
     }
-    let of_broker = [Kind::Unavailable(Server::Broker), Kind::Denied(Server::Broker)];
-    if wants_figures && trouble.is_none_or(|it| of_broker.contains(&it.error.kind())) {
+    if wants_figures && trouble.is_none_or(|it| it.error.server() == Server::Broker) {
         match Figures::gather(relay.outbox(), backlog) {
             Ok((figures, _)) => lock(run).figures = Some(figures),
             Err(error) => log::warn!("reading the backlog for metrics_file failed: {error}"),

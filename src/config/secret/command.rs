@@ -59,7 +59,7 @@ impl PasswordCommand {
             return Ok(password.clone());
         }
         let output = shell::run(&self.script, deadline).map_err(|error| {
-            self.error(Kind::Unavailable(server), &format!("could not be run with {SHELL}: {error}"))
+            self.error(Kind::Unavailable, server, &format!("could not be run with {SHELL}: {error}"))
         })?;
         let text = self.extract_password(server, &output, last.as_ref().map_or("", |it| &it.text))?;
         let (now, expires) = (Instant::now(), expiry(&text, requested_at, lifetime));
@@ -86,11 +86,11 @@ impl PasswordCommand {
             redacted_stderr(&String::from_utf8_lossy(&output.stderr), &secrets)
         };
         let unusable = |why: &str| {
-            self.error(Kind::Denied(server), why)
+            self.error(Kind::Denied, server, why)
                 .with_remedy("make the command print only the password on its first line")
         };
         let failed = |why: &str| {
-            self.error(Kind::Unavailable(server), &format!("{why}{}", stderr())).with_remedy(
+            self.error(Kind::Unavailable, server, &format!("{why}{}", stderr())).with_remedy(
                 "to find the cause, run the command by hand as the system user that runs outboxd",
             )
         };
@@ -100,7 +100,7 @@ impl PasswordCommand {
             // Standard error is not quoted here: if a password was configured in place of the command, the shell's "not
             // found" message would reveal it.
             CommandEnd::Exited(status) if status.code() == Some(NOT_FOUND) => Err(self
-                .error(Kind::Denied(server), "names a program that was not found")
+                .error(Kind::Denied, server, "names a program that was not found")
                 .with_remedy("install the program, or give its full path")),
             CommandEnd::Exited(status) if !status.success() => Err(failed(&format!("failed ({status})"))),
             // A pipeline such as `curl | jq` exits with 0 even if its server is down, so empty output counts as a
@@ -115,14 +115,14 @@ impl PasswordCommand {
     }
 
     fn timed_out(&self, server: Server, stderr: &str) -> Error {
-        self.error(Kind::Unavailable(server), &format!("did not end within open_timeout{stderr}"))
+        self.error(Kind::Unavailable, server, &format!("did not end within open_timeout{stderr}"))
             .with_remedy(
                 "make sure that the command does not wait for input; if it is just slow, raise open_timeout",
             )
     }
 
-    fn error(&self, kind: Kind, why: &str) -> Error {
-        Error::new(kind, format!("no password for the {}: {} {why}", kind.server(), self.name))
+    fn error(&self, kind: fn(Server) -> Kind, server: Server, why: &str) -> Error {
+        Error::new(kind(server), format!("no password for the {server}: {} {why}", self.name))
     }
 }
 

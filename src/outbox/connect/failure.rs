@@ -161,7 +161,7 @@ fn client_failure(what: &str, reason: &str) -> Error {
 
 fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
     let text = format!("{what} failed: {message} (SQLSTATE {})", db.code().code());
-    let error = Error::new(kind_of(sqlstate(db)), text);
+    let error = Error::new(kind_of(sqlstate(db)), text).with_sqlstate(db.code().code());
     match *db.code() {
         _ if lacks_replica_identity(db) => {
             error.of_kind(Kind::Configuration).with_remedy(replica_identity(db))
@@ -221,7 +221,7 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
 /// Returns true if a statement met a row that another transaction had just moved to another partition. `skip locked`
 /// does not skip such a row, but a repeated statement sees the row in its new partition.
 pub(crate) fn met_moved_row(error: &Error) -> bool {
-    error.what().ends_with("(SQLSTATE 40001)")
+    error.sqlstate() == Some(SqlState::T_R_SERIALIZATION_FAILURE.code())
 }
 
 /// Returns true if a lock timeout arose while our own statement waited for a table. A wait for a row, or inside a

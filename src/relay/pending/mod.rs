@@ -224,10 +224,10 @@ fn applies_to(confirm: &LateConfirm, row: &Row) -> bool {
 }
 
 /// Returns the error for a relay that had to stop before it finished writing its pending confirms.
-pub(super) fn abandoned_at_stop() -> Error {
+fn abandoned_at_stop() -> Error {
     let what =
         "the relay stopped before it could mark some confirmed events as PUBLISHED: they may be sent again";
-    Error::new(Kind::Unavailable(Server::Database), what)
+    Error::stopped(Server::Database, what)
 }
 
 #[cfg(test)]

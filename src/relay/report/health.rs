@@ -15,8 +15,7 @@ use super::outage_log::OutageLog;
 #[derive(Debug, Clone)]
 #[doc(alias = "outage")]
 pub struct Trouble {
-    /// The latest error. It says what failed and, where possible, how to fix it. Its [kind](Error::kind) names the
-    /// server.
+    /// The latest error. It says what failed and, where possible, how to fix it.
     pub error: Error,
     /// When this relay first noticed the outage, by this machine's clock.
     pub since: SystemTime,
@@ -64,12 +63,12 @@ impl Health {
     /// to be usable. A broker error says nothing about the database, because a tick tries the broker first.
     pub(super) fn update(&mut self, error: Option<Error>) -> Vec<LogLine> {
         let now = clock::now();
-        self.failing_server = error.as_ref().map(|it| it.kind().server());
+        self.failing_server = error.as_ref().map(Error::server);
         self.failures_in_a_row = if error.is_some() { self.failures_in_a_row.saturating_add(1) } else { 0 };
         let (broker, database) = (&mut self.broker, &mut self.database);
         let lines = match error {
             None => [broker.ended(now), database.ended(now)],
-            Some(error) if error.kind().server() == Server::Broker => [Some(broker.failed(error, now)), None],
+            Some(error) if error.server() == Server::Broker => [Some(broker.failed(error, now)), None],
             Some(error) if broker.state == ServerState::Usable => {
                 [broker.ended(now), Some(database.failed(error, now))]
             }

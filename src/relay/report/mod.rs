@@ -342,7 +342,7 @@ impl Reporter {
     ) -> Tally {
         let tally = std::mem::take(&mut self.tally);
         self.backing_off = 0;
-        let server = error.as_ref().map_or(Server::Database, |it| it.kind().server());
+        let server = error.as_ref().map_or(Server::Database, Error::server);
         // Record the state of the server that caused the tick's error; with no error, record the database as usable.
         // Skip a broker error while a broker connection exists, because `broker_is` records that connection's state.
         if server == Server::Database || !has_connection {

@@ -48,14 +48,14 @@ impl OutageLog {
 
     /// Returns the log line for the end of the outage, or `None` if its beginning was not logged.
     pub(crate) fn ended(&mut self, error: &Error, lasted: Duration) -> Option<LogLine> {
-        let line = || LogLine::new(Level::Info, ended(error.kind())).with("lasted", rounded(lasted));
+        let line = || LogLine::new(Level::Info, ended(error)).with("lasted", rounded(lasted));
         std::mem::take(&mut self.is_logged).then(line)
     }
 }
 
-fn ended(kind: Kind) -> &'static str {
-    match kind.server() {
-        _ if kind == Kind::Internal => "the relay is usable again after an outage",
+fn ended(error: &Error) -> &'static str {
+    match error.server() {
+        _ if error.kind() == Kind::Internal => "the relay is usable again after an outage",
         Server::Broker => "the broker is usable again after an outage",
         Server::Database => "the database is usable again after an outage",
     }

@@ -12,6 +12,7 @@ use std::{fs, thread};
 use crate::harness::{
     Behaviour, Broker, Certificates, Hostile, Identity, Output, Proc, Rabbit, free_port, rabbit,
 };
+use crate::monitoring;
 use crate::world::{DEADLINE, OUTBOXD, Row, World, servers_env, temp_path};
 
 const USER: &str = "tls-app";
@@ -178,6 +179,17 @@ fn an_untrusted_mismatched_or_expired_certificate_exits_with_78_and_gives_advice
         (case(listeners.tls, &(ca.clone() + "&server_name_indication=other.example")), 78, &[check]),
         (case(listeners.expired, &ca), 78, &[check, "expired"]),
     ]);
+}
+
+#[test]
+fn an_untrusted_certificate_is_an_outage_of_the_broker_and_not_of_the_database() {
+    let mut world = world();
+    world.amqp_url = url("amqps", "localhost", listeners().tls, "");
+    let mut relay = world.start(&["--metrics-addr", "127.0.0.1:0"]);
+    let addr = monitoring::address(&mut relay);
+    relay.wait_for_line("outage began", DEADLINE);
+    let reason = monitoring::get(addr, "/readyz").body;
+    assert!(reason.starts_with("the broker is not usable"), "{reason}");
 }
 
 #[test]
