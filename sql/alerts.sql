@@ -10,13 +10,11 @@ id::bigint,
 case when $reads_texts then ordering_key::text end collate "C" as key,
 status = 'WAITING' as is_waiting,
 case when {due} then coalesce({due_since}, created_at) end as due_at,
--- No column says when an event was first refused, so the time counts from created_at. That overstates the wait of an
--- event that was scheduled or retried by hand, which is why a first failure is left out. Nacks are not counted in the
--- row, so a first nack cannot be told from a later one.
+-- The time overstates the wait of an event that was scheduled or retried by hand, which is why a first failure is left
+-- out. Nacks are not counted in the row, so a first nack cannot be told from a later one.
 case
     when fail_count = 1 and not coalesce($reads_texts and (last_error::text collate "C") ^@ any($doubts), false) then null
-    when status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) then created_at
-    when {state} = 'backing_off' then created_at
+    else {refused_since}
 end as refused_at
 
 -- name: waits

@@ -43,6 +43,16 @@ nullif(
     '-infinity'
 )
 
+-- part: refused_since
+-- Yields a time if an unfinished event was refused: it has failed, or has had to back off after sends without a confirm.
+-- No column says when that first happened, so the time is created_at.
+case
+    when not isfinite(created_at) then null
+    when status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) then created_at
+    when status = 'WAITING' and last_error is not null and available_at > coalesce(last_retried_at, statement_timestamp())
+        then created_at
+end
+
 -- part: backlog_columns
 -- Lists the values of an unfinished event that `backlog` needs.
 -- $by_key bool: whether to read ordering keys. If false, every event counts as having no key
@@ -51,9 +61,7 @@ case when $by_key then ordering_key::text end collate "C" as key,
 status = 'WAITING' as is_waiting,
 {state} as state,
 {due_since} as due_at,
-case
-    when status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) and isfinite(created_at) then created_at
-end as refused_at
+{refused_since} as refused_at
 
 -- part: waits_for_due_time
 -- True if an event is scheduled or in back-off.

@@ -128,7 +128,13 @@ fn due(wait: Wait, table: &TableName) -> Finding {
 
 /// This is the only alert that reveals a full queue, because rejected events back off and so are never due for long.
 fn refused(wait: Wait, table: &TableName) -> Finding {
-    refused_since(wait.time, false, table).fatal_if(true)
+    let Finding { text, remedy, .. } = refused_since(wait.time, false, table);
+    // An event that is never confirmed stays WAITING, so only `show` is sure to explain this alert.
+    alert(
+        REFUSED,
+        text,
+        format!("{}; for the oldest, see: {}", remedy.unwrap_or_default(), show(wait.row, table)),
+    )
 }
 
 /// Returns the warning that events were refused, the oldest of which has this `age`.
@@ -136,7 +142,7 @@ pub(super) fn refused_since(age: Duration, is_lower_bound: bool, table: &TableNa
     let age = format!("{}{}", at_least(is_lower_bound), text::age(age));
     let text = format!("events were refused and will be tried again; the oldest is {age} old");
     let [list, retry] = ["list --status failed", RETRY_FAILED].map(|it| shell::outboxd(it, table));
-    Finding::warning(REFUSED, text, format!("see: {list}; to try them again now, run: {retry}"))
+    Finding::warning(REFUSED, text, format!("see: {list}; to try those again now, run: {retry}"))
 }
 
 fn dead(facts: &AlertFacts, table: &TableName) -> Option<Finding> {

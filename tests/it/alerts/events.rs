@@ -214,3 +214,23 @@ fn the_command_reads_as_many_rows_of_a_large_table_as_of_a_small_one() {
     let (small, large) = (rows_read(11_000), rows_read(22_000));
     assert!(small > 10_000 && large <= small + 100, "{small} rows, and then {large}");
 }
+
+#[test]
+fn an_unconfirmed_event_counts_as_refused_during_and_after_its_back_off() {
+    // The last event is a reminder whose first send was not confirmed, and which has had no back-off.
+    for (due_in, is_refused) in [("1 hour", true), ("-1 second", true), ("-70 seconds", false)] {
+        let mut world = World::new();
+        let times =
+            format!("now() - interval '1 hour', now() - interval '1 minute', now() + interval '{due_in}'");
+        let columns = "created_at, last_retried_at, available_at, last_error";
+        write(&mut world, 1, columns, &format!("{times}, 'unconfirmed x3: connection lost'"));
+        if is_refused {
+            assert!(assert_alerts(&world, &[], 75, &["refused"]).contains("outboxd show row:1"));
+        } else {
+            assert_quiet(&world, &[]);
+        }
+        let settings = outboxd::Settings::builder(&world.database.url, &world.amqp_url).build().unwrap();
+        let backlog = outboxd::outbox::Outbox::with(&settings).backlog().unwrap();
+        assert_eq!(backlog.oldest_refused.is_some(), is_refused, "{due_in}");
+    }
+}
