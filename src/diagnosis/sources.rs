@@ -43,7 +43,7 @@ pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Ve
     for survey in source::check(&mut outbox, &settings.sources, Counting::PendingAndLate(late_after))? {
         if let Some(pending) = survey.pending.filter(|_| !survey.findings.iter().any(Finding::is_error)) {
             let limit = if survey.late.is_none() {
-                "; their age is not known, so no alert is raised if they are late"
+                "; the age of its rows is not known, so no alert is raised if they are late"
             } else {
                 ""
             };

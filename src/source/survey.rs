@@ -46,8 +46,8 @@ pub(crate) struct Survey {
     /// The age of the oldest pending row. This is `None` if no row is pending, if the table has no column for a row's
     /// age, or if `pending` is `None`.
     pub(crate) oldest: Option<Duration>,
-    /// The number of rows that have been pending for too long, at most [`LATE_MAX`] for each table. This is `None` if a
-    /// table has pending rows but no column for their age, or if its rows could not be read.
+    /// The number of rows that have been pending for too long, at most [`LATE_MAX`] for each table. This is `None` if an
+    /// examined table has no column for their age, or if its rows could not be read.
     pub(crate) late: Option<u64>,
     /// The findings of all the source's tables. An outage is reported as an error, and a stuck row as a warning.
     pub(crate) findings: Vec<Finding>,
@@ -288,6 +288,7 @@ fn count_late(
     with_created_at(pooled, table, move |client, table, created_at| {
         // If no column looks like the time of writing, the row's times may all be old dates of the business.
         let times: String = match written_at(client, table)?.as_str() {
+            "null" if created_at == "null" => return Ok(None),
             "null" => "null::timestamptz[]".into(),
             _ => client.value(survey::TIMES, table.names())?,
         };

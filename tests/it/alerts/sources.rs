@@ -60,13 +60,15 @@ fn the_late_rows_of_a_table_without_a_time_of_writing_are_not_known() {
     assert_quiet(&world, &[]);
     assert_eq!(status_of_source(&world)["late"], json!(null));
     let check = || world.outboxd(&["check", "--config", world.config_path()]).stdout;
-    assert!(check().contains("1 pending; their age is not known"));
+    assert!(check().contains("1 pending; the age of its rows is not known"));
+    world.database.connect().batch_execute("delete from mails").unwrap();
+    assert!(check().contains("0 pending; the age of its rows is not known"));
     world
         .database
         .connect()
         .batch_execute("alter table mails add created_at timestamptz default now()")
         .unwrap();
-    assert!(check().contains("1 pending\n"));
+    assert!(check().contains("0 pending\n"));
 }
 
 #[test]
