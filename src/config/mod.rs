@@ -31,11 +31,11 @@ pub use libpq::{is_ignored_variable, is_libpq_variable};
 pub use read::Builder;
 #[doc(hidden)]
 pub use read::{InEffect, parse_toml};
-pub(crate) use secret::Login;
 #[doc(hidden)]
 pub use secret::Secret;
 #[doc(hidden)]
 pub use secret::file::read_text;
+pub(crate) use secret::{Login, LoginNames};
 #[doc(hidden)]
 pub use settings::{Given, GivenRoute, Origin, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
 pub use settings::{Group, Problem, Problems, SETTINGS, Setting, Settings, Source};

@@ -100,6 +100,12 @@ impl Error {
         Self { what: format!("{words}: {}", self.what), ..self }
     }
 
+    /// Puts a semicolon and `words` behind the error's description.
+    pub(crate) fn and(self, words: &str) -> Self {
+        let words = escaped(words, char::is_control, char::escape_default);
+        Self { what: format!("{}; {words}", self.what), ..self }
+    }
+
     /// Returns the same error with another kind.
     pub(crate) fn of_kind(mut self, kind: Kind) -> Self {
         self.kind = kind;

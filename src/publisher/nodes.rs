@@ -16,8 +16,6 @@ use super::amiquip::client::spawn_with_result;
 use super::amiquip::socket;
 use crate::config::url::broker::{BrokerAddress, Host};
 
-const IS_IT_RUNNING: &str = "is it running? check host and port in AMQP_URL";
-
 /// One address of a host in the broker URL.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Node {
@@ -96,16 +94,25 @@ pub(super) struct Nodes {
     /// The nodes that accepted a TCP connection.
     reached: Vec<Node>,
     failed: Vec<(Node, Error)>,
+    /// The remedy for a node that cannot be reached.
+    remedy: String,
 }
 
 impl Nodes {
-    pub(super) fn new(hosts: &[Host], order: NodeOrder, began: Instant, open_timeout: Duration) -> Self {
+    pub(super) fn new(
+        hosts: &[Host],
+        url_name: String,
+        order: NodeOrder,
+        began: Instant,
+        open_timeout: Duration,
+    ) -> Self {
         let (mut hosts, random) = (hosts.to_vec(), RandomState::new());
         let is_first = |host: &Host| matches!(&order, NodeOrder::First(first) if first.host == *host);
         hosts.sort_by_key(|host| (!is_first(host), random.hash_one(host)));
         let untried = hosts.into_iter().map(Node::from).collect();
         let deadline = began + open_timeout;
-        Self { untried, order, deadline, open_timeout, reached: Vec::new(), failed: Vec::new() }
+        let remedy = format!("is it running? check host and port in {url_name}");
+        Self { untried, order, deadline, open_timeout, reached: Vec::new(), failed: Vec::new(), remedy }
     }
 
     /// Tries the remaining nodes in order, and returns the result of the first on which `open` succeeds.
@@ -113,8 +120,10 @@ impl Nodes {
         while let Some(node) = self.untried.pop_front() {
             let share = self.share();
             let tried = match node.address {
-                None => resolve(&node.host, share).map(|found| self.add(&node.host, found)).map(|()| None),
-                Some(address) => reach(address, share).and_then(|socket| {
+                None => resolve(&node.host, share, &self.remedy)
+                    .map(|found| self.add(&node.host, found))
+                    .map(|()| None),
+                Some(address) => reach(address, share, &self.remedy).and_then(|socket| {
                     self.reached.push(node.clone());
                     open(&node, socket, share).map(Some)
                 }),
@@ -204,7 +213,7 @@ impl Nodes {
 
 /// Resolves a host name. The system's resolver cannot be interrupted, so it runs on a thread of its own, which is
 /// left behind if the deadline passes.
-fn resolve(host: &Host, share: TimeShare) -> Result<Vec<SocketAddr>> {
+fn resolve(host: &Host, share: TimeShare, remedy: &str) -> Result<Vec<SocketAddr>> {
     if let Ok(address) = host.name.parse() {
         return Ok(vec![SocketAddr::new(address, host.port)]);
     }
@@ -217,14 +226,14 @@ fn resolve(host: &Host, share: TimeShare) -> Result<Vec<SocketAddr>> {
         Ok(Err(error)) => format!("its name does not resolve: {error}"),
         Err(_) => return Err(share.timed_out("the host name to resolve")),
     };
-    Err(unavailable(format!("failed: {why}")).with_remedy(IS_IT_RUNNING))
+    Err(unavailable(format!("failed: {why}")).with_remedy(remedy))
 }
 
-fn reach(address: SocketAddr, share: TimeShare) -> Result<TcpStream> {
+fn reach(address: SocketAddr, share: TimeShare, remedy: &str) -> Result<TcpStream> {
     // With several nodes, the combined error already names each node, so the address is not repeated here.
     let at = if share.is_only_node { format!("{address}: ") } else { String::new() };
     socket::connect(address, share.left()).map_err(|error| match share.left().is_zero() {
         true => share.timed_out("a TCP connection"),
-        false => unavailable(format!("failed: {at}{error}")).with_remedy(IS_IT_RUNNING),
+        false => unavailable(format!("failed: {at}{error}")).with_remedy(remedy),
     })
 }

@@ -92,8 +92,8 @@ impl Session {
         let login = config.amqp_url.login(Server::Broker, config.open_timeout)?;
         let mut address = BrokerAddress::parse(&login.url).map_err(|reason| login.invalid(&reason))?;
         address.password = login.password.clone().unwrap_or(address.password);
-        let mut nodes = Nodes::new(&address.hosts, order, began, config.open_timeout);
-        let handshake = Handshake::new(address)?;
+        let mut nodes = Nodes::new(&address.hosts, login.names().url, order, began, config.open_timeout);
+        let handshake = Handshake::new(address, login.names())?;
         match nodes.next(|node, socket, share| Self::open_on(config, &handshake, node, socket, share)) {
             Some(mut session) => {
                 session.token_expiry = login.expires.map(|expires| TokenExpiry::new(Instant::now(), expires));
@@ -160,7 +160,7 @@ impl Session {
                 if share.left().is_zero() {
                     return Err(share.timed_out("a channel to open"));
                 }
-                return Err(opening_failed(address, &session.client.root_cause(error)));
+                return Err(opening_failed(address, &handshake.names, &session.client.root_cause(error)));
             }
         }
         Ok(session)

@@ -1,5 +1,4 @@
-//! Fetches the URL and the password for one login, and makes login errors name the flag, variable, file or command that
-//! the credentials came from.
+//! Fetches the URL and the password for one login, and names the flag, variable, file or command that they came from.
 
 use std::fmt::Display;
 use std::time::{Duration, Instant};
@@ -29,6 +28,15 @@ pub(crate) struct Login {
     server: Server,
     /// The error from reading the URL's file for this login. If it is set, `url` is the last URL that could be read.
     read_error: Option<String>,
+}
+
+/// The words with which a remedy points to the settings of a login.
+#[derive(Clone, Default)]
+pub(crate) struct LoginNames {
+    /// The place that the URL came from, such as `DATABASE_URL` or `--listen-url`.
+    pub(crate) url: String,
+    /// The remedy for a login that the server has refused.
+    pub(crate) check_credentials: String,
 }
 
 impl Secret {
@@ -67,17 +75,10 @@ impl Login {
         Error::new(kind, format!("{name}: {reason}"))
     }
 
-    /// Rewrites a connection error so that it names the real source of the credentials instead of `DATABASE_URL` or
-    /// `AMQP_URL`.
-    ///
-    /// It also discards the cached password after any error, because a pooler that rejects a password looks the same as
-    /// an outage.
-    pub(crate) fn explain(&self, error: Error) -> Error {
-        let variable = self.variable();
-        let name = self.source.name.as_deref().unwrap_or(variable);
+    pub(crate) fn names(&self) -> LoginNames {
+        let name = self.name();
         let mut login = format!("user and password in {name}");
         if let Some(command) = &self.source.command {
-            command.invalidate();
             login = format!("the user in {name}, and the password from {}", command.name);
         } else if self.source.file.as_ref().is_some_and(|it| it.is_systemd_copy()) {
             login.push_str("; if the credentials have changed, restart the service, because systemd loads them only at startup");
@@ -91,24 +92,33 @@ impl Login {
                 "{login}; a token of {bytes} bytes may be too long for the broker (look for frame_too_large in its log)"
             );
         }
-        let renamed = |text: &str| {
-            let usual = format!("user and password in {variable}");
-            let parts =
-                text.split(&usual).map(|it| it.replace(&format!("in {variable}"), &format!("in {name}")));
-            parts.collect::<Vec<_>>().join(&login)
-        };
-        let mut what = renamed(error.what());
+        LoginNames { url: name.into(), check_credentials: format!("check {login}") }
+    }
+
+    /// Adds to a connection error what may be wrong with the URL itself.
+    ///
+    /// It also discards the cached password after any error, because a pooler that rejects a password looks the same as
+    /// an outage.
+    pub(crate) fn explain(&self, mut error: Error) -> Error {
+        let name = self.name();
+        if let Some(command) = &self.source.command {
+            command.invalidate();
+        }
         if let Some(why) = &self.read_error {
-            what = format!(
-                "{what}; {name} cannot be read now ({why}), so the login used the last URL that was read"
-            );
+            error = error.and(&format!(
+                "{name} cannot be read now ({why}), so the login used the last URL that was read"
+            ));
         }
         // A password may really hold `${NAME}`, so it is suspected only if the login was denied.
         let password = password_in(&self.url).filter(|_| !matches!(error.kind(), Kind::Denied(_)));
         if holds_variable(&self.url.replacen(password.unwrap_or_default(), "", 1)) {
-            what = format!("{what}; {name} seems to contain an environment variable ({NOT_EXPANDED})");
+            error = error.and(&format!("{name} seems to contain an environment variable ({NOT_EXPANDED})"));
         }
-        error.remedy().map(renamed).into_iter().fold(Error::new(error.kind(), what), Error::with_remedy)
+        error
+    }
+
+    fn name(&self) -> &str {
+        self.source.name.as_deref().unwrap_or(self.variable())
     }
 
     fn variable(&self) -> &'static str {
@@ -152,8 +162,7 @@ mod tests {
         for (bytes, expected) in [(3000, false), (5000, true)] {
             let secret = Secret::new(format!("amqp://u:{}@mq", "x".repeat(bytes)));
             let login = secret.login(Server::Broker, Duration::ZERO).unwrap();
-            let refused = Error::new(Kind::Denied(Server::Broker), "check user and password in AMQP_URL");
-            assert_eq!(login.explain(refused).what().contains("too long"), expected);
+            assert_eq!(login.names().check_credentials.contains("too long"), expected);
         }
     }
 
@@ -165,9 +174,7 @@ mod tests {
             let (source, server) = (Secret::default().with_file(path.into()), Server::Broker);
             let login =
                 Login { url: String::new(), password: None, expires: None, source, server, read_error: None };
-            let refused = Error::new(Kind::Denied(server), "refused")
-                .with_remedy("check user and password in AMQP_URL");
-            assert_eq!(login.explain(refused).to_string().contains("restart the service"), expected);
+            assert_eq!(login.names().check_credentials.contains("restart the service"), expected);
         }
     }
 
@@ -204,8 +211,7 @@ mod tests {
             (Secret::new("amqp://u:Xk3%4eT9@mq").with_password_command("echo other"), false),
         ] {
             let login = secret.login(Server::Broker, Duration::from_secs(60)).unwrap();
-            let refused = Error::new(Kind::Denied(Server::Broker), "check user and password in AMQP_URL");
-            let told = login.explain(refused).to_string();
+            let told = login.names().check_credentials;
             assert_eq!((told.contains("%25"), told.contains("Xk3")), (expected, false), "{told}");
         }
     }

@@ -16,7 +16,7 @@ use std::{fmt, io, thread};
 
 use command::PasswordCommand;
 use file::UrlFile;
-pub(crate) use login::Login;
+pub(crate) use login::{Login, LoginNames};
 
 /// The time between two checks while a thread waits for a command to exit or for a lock.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

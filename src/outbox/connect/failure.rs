@@ -6,6 +6,8 @@ use std::error::Error as _;
 
 use postgres::error::{DbError, SqlState};
 
+use crate::config::LoginNames;
+use crate::config::url::database::DatabaseAddress;
 use crate::error::{Error, Kind, Server};
 
 use super::cause::{lacks_replica_identity, sqlstate};
@@ -28,13 +30,15 @@ pub(crate) fn ask_check_for_grant() -> String {
     )
 }
 
+pub(crate) const GRANT_PRIVILEGE: &str = "grant the relay's role the privilege";
+
 const UNAVAILABLE: Kind = Kind::Unavailable(Server::Database);
 
 pub(super) const SCHEMA_AT_POOLER: &str =
     "behind a pooler, remove the schema from the URL, and use --table SCHEMA.TABLE instead";
 
 const STANDBY: &str =
-    "the server takes no writes; check that DATABASE_URL names the primary server, not a standby";
+    "the server takes no writes; check that the URL names the primary server, not a standby";
 
 /// Returns the error for a server on which commits wait for a synchronous standby. `why` says how that is known.
 pub(crate) fn standby_missing(why: &str) -> Error {
@@ -70,32 +74,49 @@ pub(crate) fn failure_needing(what: &str, error: &postgres::Error, remedy: &str)
 
 /// Works like [`failure`], for an error while connecting. No row has been read yet, so the server's message is safe to
 /// show.
-pub(super) fn opening_failure(
-    what: &str,
-    error: &postgres::Error,
-    database: &str,
-    role: &str,
-    shows_certificate: bool,
-) -> Error {
-    let Some(db) = error.as_db_error() else {
-        let reason = with_causes(error);
-        return match client_failure(what, &reason) {
-            ours if !ours.is_transient() => ours,
-            // A server that rejects our client certificate may reset the connection before its TLS alert arrives.
-            ours if shows_certificate && reason.contains("reset") => {
-                ours.with_remedy("check that the server accepts the client certificate in sslcert")
-            }
-            ours if reason.contains("authentication error: unsupported") => ours.with_remedy(format!(
-                "outboxd cannot log in with oauth, gss or sspi; give {} another method in pg_hba.conf, such as scram-sha-256",
-                quoted(role)
-            )),
-            ours => ours.with_remedy("is it running? check host and port in DATABASE_URL"),
-        };
-    };
+pub(super) fn opening_failure(what: &str, error: &postgres::Error, address: &DatabaseAddress) -> Error {
+    match error.as_db_error() {
+        Some(db) => refused_login(what, db, address),
+        None => failed_connection(what, &with_causes(error), address),
+    }
+}
+
+fn failed_connection(what: &str, reason: &str, address: &DatabaseAddress) -> Error {
+    let (error, url) = (client_failure(what, reason), &address.names.url);
+    if reason.contains("password missing") {
+        Error::new(Kind::Denied(Server::Database), format!("{what} failed: the server asks for a password"))
+            .with_remedy(format!("set the password in {url}, PGPASSWORD or a password file"))
+    } else if !error.is_transient() {
+        error
+    } else if address.tls.has_client_certificate() && reason.contains("reset") {
+        // A server that rejects our client certificate may reset the connection before its TLS alert arrives.
+        error.with_remedy("check that the server accepts the client certificate in sslcert")
+    } else if reason.contains("authentication error: unsupported") {
+        error.with_remedy(
+            "outboxd cannot log in with oauth, gss or sspi; give the role another method in pg_hba.conf, such as scram-sha-256",
+        )
+    } else {
+        error.with_remedy(format!("is it running? check host, port and parameters in {url}"))
+    }
+}
+
+fn refused_login(what: &str, db: &DbError, address: &DatabaseAddress) -> Error {
+    let LoginNames { url, check_credentials } = &address.names;
     let ours = server_failure(what, db, db.message());
+    // If the URL has `user%3Apassword` instead of `user:password`, the password becomes part of the user's name. The
+    // server's error quotes that name, so the error is replaced to keep the password out of the log.
+    let user = address.options.get_user().and_then(|it| it.get(..=it.find(':')?));
+    if user.is_some_and(|it| db.message().contains(&format!("\"{it}"))) {
+        let text = format!("{what} failed: the server rejected the user name, which contains a colon");
+        return Error::new(ours.kind(), text).with_remedy(
+            "in the URL, write the colon between user and password as a plain colon, not as %3A",
+        );
+    }
     match *sqlstate(db) {
+        // Only the error's detail names the privilege CONNECT.
         SqlState::INSUFFICIENT_PRIVILEGE => {
-            ours.with_remedy(format!("grant connect on database {} to {}", quoted(database), quoted(role)))
+            let details = db.detail().map(|it| it.trim_end_matches('.'));
+            details.into_iter().fold(ours, Error::and).with_remedy(GRANT_PRIVILEGE)
         }
         // No password helps against these two refusals, although they have the code of a failed login.
         SqlState::INVALID_AUTHORIZATION_SPECIFICATION if checks_system_user(db.message()) => ours.with_remedy(
@@ -103,12 +124,14 @@ pub(super) fn opening_failure(
              role's name, or give the role the method scram-sha-256 in pg_hba.conf; if only root can read outboxd's settings, \
              map both root and the service's user to the role in pg_ident.conf",
         ),
-        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if db.message().contains("pg_hba.conf") => ours.with_remedy(
-            "check user, database and sslmode in DATABASE_URL, or allow this connection in pg_hba.conf",
-        ),
-        SqlState::TOO_MANY_CONNECTIONS => ours.with_remedy(
-            "close unused connections, or raise the connection limit; a relay uses two to four connections",
-        ),
+        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if db.message().contains("pg_hba.conf") => {
+            ours.with_remedy(format!("check user, database and sslmode in {url}, or allow this connection in pg_hba.conf"))
+        }
+        SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION => ours.with_remedy(check_credentials),
+        // This message comes from PgBouncer, which does not translate its messages.
+        SqlState::PROTOCOL_VIOLATION if db.message().contains("authentication failed") => ours.with_remedy(check_credentials),
+        SqlState::INVALID_CATALOG_NAME => ours.with_remedy(format!("check the database's name in {url}")),
+        SqlState::TOO_MANY_CONNECTIONS => ours.with_remedy("close unused connections, or raise the connection limit"),
         // Amazon RDS Proxy refuses the startup parameter `options` with this code.
         SqlState::FEATURE_NOT_SUPPORTED if !is_standby(db) => refused_by_pooler(ours),
         _ => ours,
@@ -140,10 +163,7 @@ fn with_causes(error: &postgres::Error) -> String {
 fn client_failure(what: &str, reason: &str) -> Error {
     let error = |kind| Error::new(kind, format!("{what} failed: {reason}"));
     let misconfigured = |remedy| error(Kind::Configuration).with_remedy(remedy);
-    if reason.contains("password missing") {
-        Error::new(Kind::Denied(Server::Database), format!("{what} failed: the server asks for a password"))
-            .with_remedy("set the password in DATABASE_URL, PGPASSWORD or a password file")
-    } else if reason.contains("server does not support TLS") {
+    if reason.contains("server does not support TLS") {
         misconfigured(
             "set ssl = on in the server's configuration, or choose an sslmode that does not require TLS",
         )
@@ -199,20 +219,13 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         SqlState::INVALID_TEXT_REPRESENTATION if db.message().contains(" json") => {
             error.with_remedy("the value must be valid JSON")
         }
-        SqlState::INVALID_CATALOG_NAME => error.with_remedy("check the database's name in DATABASE_URL"),
         SqlState::READ_ONLY_SQL_TRANSACTION => error.with_remedy(STANDBY),
         // Searching the message is safe here, because the server does not translate the names of parameters.
         SqlState::INVALID_PARAMETER_VALUE if db.message().contains("TimeZone") => {
             error.with_remedy("the server does not know this time zone: check the setting time_zone")
         }
         SqlState::FEATURE_NOT_SUPPORTED if is_standby(db) => error.of_kind(UNAVAILABLE).with_remedy(STANDBY),
-        SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
-            error.with_remedy("check user and password in DATABASE_URL")
-        }
-        // These messages come from PgBouncer, which does not translate its messages.
-        SqlState::PROTOCOL_VIOLATION if db.message().contains("authentication failed") => {
-            error.with_remedy("check user and password in DATABASE_URL")
-        }
+        // This message comes from PgBouncer, which does not translate its messages.
         _ if db.message().contains("startup parameter") => refused_by_pooler(error),
         _ => error,
     }

@@ -97,15 +97,7 @@ fn log_in(
             Err(why) => hint = Some(why),
         }
     }
-    // If the URL has `user%3Apassword` instead of `user:password`, the password becomes part of the user's name. The
-    // server's error quotes that name, so the error is replaced to keep the password out of the log.
-    let user = address.options.get_user().and_then(|it| it.get(..=it.find(':')?));
     connect_with(address, &mut options, server, what).map_err(|error| match (hint, error.kind()) {
-        (_, kind) if user.is_some_and(|it| error.what().contains(&format!("\"{it}"))) => Error::new(
-            kind,
-            format!("{what} failed: the server rejected the user name, which contains a colon"),
-        )
-        .with_remedy("in the URL, write the colon between user and password as a plain colon, not as %3A"),
         (Some(why), Kind::Denied(_)) => Error::new(error.kind(), format!("{error}; {why}")),
         _ => error,
     })
@@ -122,10 +114,7 @@ fn connect_with(
     } else {
         connect_with_tls(options, address)?
     };
-    let role = options.get_user().unwrap_or_default();
-    connected.map_err(|error| {
-        opening_failure(what, &error, address.database(), role, address.tls.has_client_certificate())
-    })
+    connected.map_err(|error| opening_failure(what, &error, address))
 }
 
 #[cfg(feature = "tls")]

@@ -8,6 +8,7 @@ use crate::error::{Error, Kind, Server};
 use crate::event::Reason;
 use crate::message::Message;
 
+use crate::config::LoginNames;
 use crate::config::url::broker::BrokerAddress;
 
 /// Passes the message to the client's I/O thread. `Ok` does not mean that the broker has received the message.
@@ -171,18 +172,23 @@ pub(in crate::publisher) fn describe(error: &amiquip::Error) -> String {
 
 /// Converts a failure to connect to one node into our error, with a remedy where one is known. `nodes.rs` later
 /// prefixes the text with the broker's name.
-pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiquip::Error) -> Error {
+pub(in crate::publisher) fn opening_failed(
+    address: &BrokerAddress,
+    names: &LoginNames,
+    error: &amiquip::Error,
+) -> Error {
     use amiquip::Error::*;
     const AT_LIMIT: &str = "raise that limit in RabbitMQ; a relay needs one connection, and two channels more than its setting workers";
     let (denied, unavailable) = (Kind::Denied(Server::Broker), Kind::Unavailable(Server::Broker));
     let failed = |kind, why: &str| Error::new(kind, format!("failed: {why}"));
+    let LoginNames { url, check_credentials } = names;
     let vhost = &address.vhost;
     match error {
         // The client also reports invalid credentials when the broker ends the connection during the login for
         // another reason.
         InvalidCredentials => {
             failed(denied, "login refused, or the broker ended the connection during the login")
-                .with_remedy(format!("check user and password in AMQP_URL; the URL's virtual host is {vhost:?}"))
+                .with_remedy(format!("{check_credentials}; the URL's virtual host is {vhost:?}"))
         }
         ServerClosedConnection { code: 530, message } if names_limit(message) => {
             failed(unavailable, message).with_remedy(AT_LIMIT)
@@ -194,17 +200,17 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
         }
         ExhaustedChannelIds => failed(unavailable, &describe(error)).with_remedy(AT_LIMIT),
         ServerClosedConnection { code: 530 | 403, message } => failed(denied, message).with_remedy(format!(
-            "check the virtual host in AMQP_URL, read as {vhost:?}, and the user's permissions on it"
+            "check the virtual host in {url}, read as {vhost:?}, and the user's permissions on it"
         )),
         #[cfg(feature = "tls")]
         TlsHandshake { source } if source.to_string().contains("certificate") => {
             failed(Kind::Configuration, &source.to_string())
-                .with_remedy("check the broker's certificate, and cacertfile in AMQP_URL")
+                .with_remedy(format!("check the broker's certificate, and cacertfile in {url}"))
         }
         #[cfg(feature = "tls")]
         TlsHandshake { source } => failed(unavailable, &format!("the TLS handshake: {source}")).with_remedy(
-            "check that this port uses TLS: RabbitMQ's TLS port is 5671 by default; a port without TLS needs \
-                 amqp:// in AMQP_URL",
+            format!("check that this port uses TLS: RabbitMQ's TLS port is 5671 by default; a port without TLS needs \
+                 amqp:// in {url}"),
         ),
         // With TLS 1.3 the broker rejects a client certificate only after the handshake, so the alert arrives as a
         // read error.
@@ -213,16 +219,16 @@ pub(in crate::publisher) fn opening_failed(address: &BrokerAddress, error: &amiq
             &source.to_string(),
         )
         .with_remedy(
-            "the broker requires a client certificate that it trusts: check certfile and keyfile in AMQP_URL",
+            format!("if the broker requires a client certificate, check certfile and keyfile in {url}"),
         ),
         // A TLS listener answers plain AMQP with an alert, which is not an AMQP frame, or it closes or resets the
         // connection.
         UnexpectedSocketClose | MalformedFrame | IoErrorReadingSocket { .. } => {
             failed(unavailable, &describe(error)).with_remedy(match address.tls {
                 None => {
-                    "check that this is RabbitMQ's AMQP port (5672 by default); a TLS port needs amqps:// in AMQP_URL"
+                    format!("check that this is RabbitMQ's AMQP port (5672 by default); a TLS port needs amqps:// in {url}")
                 }
-                Some(_) => "check that this is RabbitMQ's port for AMQP over TLS (5671 by default)",
+                Some(_) => "check that this is RabbitMQ's port for AMQP over TLS (5671 by default)".into(),
             })
         }
         ForkFailed { .. } => failed(Kind::Internal, &describe(error)),

@@ -19,6 +19,7 @@ use super::password::PLACEHOLDER;
 use super::socket::KillSwitch;
 #[cfg(feature = "tls")]
 use super::tls;
+use crate::config::LoginNames;
 use crate::config::url::broker::{BrokerAddress, Host};
 use crate::publisher::nodes::{TimeShare, no_thread, unavailable};
 
@@ -46,17 +47,19 @@ const LOGIN_FAILURE_DELAY_MAX: Duration = Duration::from_secs(4);
 #[derive(Clone)]
 pub(in crate::publisher) struct Handshake {
     pub(in crate::publisher) address: BrokerAddress,
+    pub(in crate::publisher) names: LoginNames,
     #[cfg(feature = "tls")]
     connector: Option<native_tls::TlsConnector>,
 }
 
 impl Handshake {
     /// Prepares the handshake, and reads the certificate and key files if the URL asks for TLS.
-    pub(in crate::publisher) fn new(address: BrokerAddress) -> Result<Self> {
+    pub(in crate::publisher) fn new(address: BrokerAddress, names: LoginNames) -> Result<Self> {
         Ok(Self {
             #[cfg(feature = "tls")]
             connector: address.tls.as_ref().map(tls::connector).transpose()?,
             address,
+            names,
         })
     }
 
@@ -107,7 +110,8 @@ impl Handshake {
         let stream = match &self.connector {
             Some(connector) => {
                 let name = address.tls.as_ref().and_then(|it| it.server_name.as_ref()).unwrap_or(&host.name);
-                tls::shake_hands(connector, name, stream).map_err(|error| opening_failed(address, &error))?
+                tls::shake_hands(connector, name, stream)
+                    .map_err(|error| opening_failed(address, &self.names, &error))?
             }
             None => stream,
         };
@@ -135,7 +139,7 @@ impl Handshake {
                 {
                     unavailable("failed: the node closed the connection during the login".into())
                 }
-                error => opening_failed(address, &error),
+                error => opening_failed(address, &self.names, &error),
             })
     }
 }

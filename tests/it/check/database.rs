@@ -230,7 +230,7 @@ mod slow {
         let amqp_url = world.amqp_url.clone();
         let told = || Told::by(&[], &servers_env(&url, &amqp_url));
         let fix = format!("grant connect on database \"{name}\" to \"app\"");
-        told().ends(77).is("database", "error", &["42501", &fix]);
+        told().ends(77).is("database", "error", &["42501", "CONNECT privilege"]);
         world.sql(&fix);
         told().ends(0).is("database", "ok", &["as app"]);
         world.sql("alter role app connection limit 0");

@@ -23,9 +23,7 @@ fn the_error_for_a_url_with_only_a_standby_says_that_it_is_a_standby() {
         let output = Proc::run(OUTBOXD, arguments, &environment, DEADLINE);
         assert_eq!(output.code, Some(69), "{output:?}");
         assert!(
-            output
-                .stderr
-                .contains("the server takes no writes; check that DATABASE_URL names the primary server"),
+            output.stderr.contains("the server takes no writes; check that the URL names the primary server"),
             "{output:?}"
         );
     }

@@ -15,7 +15,7 @@ use std::time::Duration;
 use postgres::config::SslMode;
 
 use crate::config::url::{PATH_EXPECTED, is_key_or_certificate, with_encoding_hint};
-use crate::config::{Database, Fallback, Login};
+use crate::config::{Database, Fallback, Login, LoginNames};
 use crate::error::{Error, Kind, Result};
 
 use keywords::Parameters;
@@ -46,6 +46,8 @@ pub(crate) struct DatabaseAddress {
     /// The environment variable that supplied the password, if the URL has no password.
     pub(crate) password_variable: Option<&'static str>,
     pub(crate) password_file: Option<PathBuf>,
+    /// These names are set only in an address that was parsed for a login.
+    pub(crate) names: LoginNames,
 }
 
 /// One of the servers that the URL lists.
@@ -94,7 +96,9 @@ impl std::fmt::Display for DatabaseAddress {
     /// Writes the hosts, the ports and the database's name, and never the password.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let servers: Vec<_> = self.servers.iter().map(DatabaseServer::to_string).collect();
-        write!(f, "{}/{}", servers.join(","), self.database())
+        // The name defaults to the user's, which includes the password if the URL has `user%3Apassword`.
+        let database = self.options.get_dbname().or(self.database().split(':').next());
+        write!(f, "{}/{}", servers.join(","), database.unwrap_or_default())
     }
 }
 
@@ -110,7 +114,8 @@ impl DatabaseAddress {
 
     /// Parses the URL for one login. The output of a password command replaces the URL's password.
     pub(crate) fn for_login(login: &Login, fallbacks: &[Fallback]) -> Result<Self> {
-        let address = Self::parse(&login.url, fallbacks).map_err(|reason| login.invalid(reason))?;
+        let mut address = Self::parse(&login.url, fallbacks).map_err(|reason| login.invalid(reason))?;
+        address.names = login.names();
         Ok(match login.password.clone() {
             Some(password) => Self { password: Some(password), password_variable: None, ..address },
             None => address,
@@ -197,6 +202,7 @@ impl DatabaseAddress {
             password,
             password_variable: None,
             password_file,
+            names: LoginNames::default(),
         })
     }
 
