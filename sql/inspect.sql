@@ -102,25 +102,6 @@ where attrelid = {column} and attname = 'id'
 select (select min(seqrelid::regclass::text) {from_id_sequence outbox} and not has_sequence_privilege(seqrelid, 'select'))
 from (select {oid_of $table} as outbox) as tables
 
--- name: catalog_grants
--- Returns a GRANT for each of the named system catalogs and views that the role may not read. The statement itself
--- reads no catalog, so it works whichever privilege was revoked. Locks: none.
--- $names text[]
-select distinct format('grant select on pg_catalog.%I to %I', name, current_user) as statement
-from unnest($names) as name
-where not has_table_privilege(to_regclass('pg_catalog.' || quote_ident(name)), 'select')
-order by 1
-
--- name: function_grants
--- Returns a GRANT for each of the named system functions that the role may not execute. A grant has to name the
--- argument types of an overloaded function.
--- Reads the catalog only. Locks: none.
--- $names text[]
-select format('grant execute on function pg_catalog.%s to %I', oid::regprocedure, current_user) as statement
-from pg_proc
-where proname = any($names) and pronamespace = 'pg_catalog'::regnamespace and not has_function_privilege(oid, 'execute')
-order by 1
-
 -- name: exposed
 -- Returns the public roles that may read or write the table's rows, or null if there are none. The public roles are
 -- PUBLIC and the roles that web APIs give their visitors (PostgREST, Supabase, Neon). A role is left out if row

@@ -3,7 +3,7 @@
 
 use crate::config::Database;
 use crate::error::{Error, Kind, Server};
-use crate::outbox::connect::failure::ask_check_for_grant;
+use crate::outbox::connect::failure::GRANT_PRIVILEGE;
 use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
 use crate::text;
 
@@ -26,7 +26,7 @@ pub(super) fn look(
     inspector: &mut Inspector,
     findings: &mut Vec<Finding>,
 ) -> Option<String> {
-    let server = inspector.server().map_err(|error| findings.push(Finding::of("database", &error))).ok()?;
+    let server = inspector.server().map_err(|error| findings.push(failed("database", &error))).ok()?;
     findings.extend([reached(&outbox::describe(database), &server), version(&server)]);
     let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
     findings.push(match writable.and_then(|()| inspector.read_only_scope()) {
@@ -60,27 +60,20 @@ pub(super) fn look(
     Some(server.role)
 }
 
-/// Returns the finding for a check whose query failed. A missing privilege is only a warning here, because the relay
-/// itself does not need that query.
-pub(super) fn unchecked(item: &'static str, error: &Error) -> Finding {
+/// Returns the finding for a check whose query failed. The usual remedy for a missing privilege (SQLSTATE 42501) is to run
+/// `check`, which is of no use in the output of `check` itself.
+pub(super) fn failed(item: &'static str, error: &Error) -> Finding {
     let finding = Finding::of(item, error);
+    if error.sqlstate() == Some("42501") { finding.with_remedy(GRANT_PRIVILEGE) } else { finding }
+}
+
+/// Works like [`failed`]. A missing privilege is only a warning here, because the relay itself does not need that query.
+pub(super) fn unchecked(item: &'static str, error: &Error) -> Finding {
+    let finding = failed(item, error);
     if error.kind() != Kind::Denied(Server::Database) {
         return finding;
     }
     Finding { state: State::Warning, text: format!("not checked: {}", finding.text), ..finding }
-}
-
-/// Puts the needed `grant` statement into each finding about a missing privilege. The original remedy of such a finding
-/// is to run `check`, which is of no use in the output of `check` itself.
-pub(super) fn name_grants(mut inspector: Inspector, findings: &mut [Finding]) {
-    let circular = Some(ask_check_for_grant());
-    for finding in findings.iter_mut().filter(|it| it.remedy == circular) {
-        let grants = inspector.catalog_grants(&finding.text);
-        finding.remedy = Some(match grants.is_empty() {
-            true => "grant the relay's role the privilege on that object".into(),
-            false => grants.join("; "),
-        });
-    }
 }
 
 fn reached(address: &str, server: &ServerFacts) -> Finding {

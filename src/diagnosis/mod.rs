@@ -108,6 +108,5 @@ pub(crate) fn check(subject: &Subject) -> Report {
         let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);
         findings.extend(events::look(settings, could_send));
     }
-    database::name_grants(Inspector::with(settings), &mut findings);
     Report { findings, routes }
 }

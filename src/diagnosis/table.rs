@@ -6,7 +6,7 @@ use crate::error::{Kind, Result, Server};
 use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
 use crate::{shell, source, text};
 
-use super::database::unchecked;
+use super::database::{failed, unchecked};
 use crate::error::finding::{Finding, State};
 
 /// In a table smaller than this many bytes, a claim query that does not use the index causes no warning.
@@ -50,7 +50,7 @@ pub(super) fn look(
         Err(error) => {
             // A permission error is left out if a finding above already names the missing privileges.
             if may_look || error.kind() != Kind::Denied(Server::Database) {
-                findings.push(Finding::of("table", &error));
+                findings.push(failed("table", &error));
             }
             return None;
         }
@@ -60,7 +60,7 @@ pub(super) fn look(
     let known = |it: &Finding| it.is_error() && ["writable", "grants", "replica_identity"].contains(&it.item);
     let probed = if findings.iter().any(known) { Ok(()) } else { inspector.probe() };
     let onlookers = or_unchecked("settle", settle(inspector, settings.deletes_confirmed()));
-    findings.extend(probed.as_ref().err().map(|it| Finding::of("settle", it)));
+    findings.extend(probed.as_ref().err().map(|it| failed("settle", it)));
     findings.extend(onlookers.into_iter().filter(|it| probed.is_ok() || it.state != State::Ok));
     if !may_look {
         return None;
@@ -73,12 +73,12 @@ pub(super) fn look(
     let mut kinds = match inspector.kinds(KINDS_MAX + 1) {
         Ok(kinds) => kinds,
         Err(error) if are_readable => {
-            findings.push(Finding::of("routes", &error));
+            findings.push(failed("routes", &error));
             return None;
         }
         // The query probably met an unreadable row that the search above missed, so its failure is only a warning.
         Err(error) => {
-            findings.push(Finding { state: State::Warning, ..Finding::of("routes", &error) });
+            findings.push(Finding { state: State::Warning, ..failed("routes", &error) });
             Vec::new()
         }
     };
@@ -92,7 +92,7 @@ pub(super) fn look(
 }
 
 pub(super) fn or_failure(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Finding> {
-    findings.unwrap_or_else(|error| vec![Finding::of(item, &error)])
+    findings.unwrap_or_else(|error| vec![failed(item, &error)])
 }
 
 fn or_unchecked(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Finding> {

@@ -22,14 +22,6 @@ fn init() -> String {
     shell::command("init", None) + shell::INVOCATION.get().map_or(unknown, |_| "")
 }
 
-/// Returns the remedy for a missing privilege. `check` itself replaces this remedy with the grant.
-pub(crate) fn ask_check_for_grant() -> String {
-    format!(
-        "grant the missing privilege to the relay's role; {} says which grant it needs",
-        shell::command("check", None)
-    )
-}
-
 pub(crate) const GRANT_PRIVILEGE: &str = "grant the relay's role the privilege";
 
 const UNAVAILABLE: Kind = Kind::Unavailable(Server::Database);
@@ -193,7 +185,10 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         _ if sqlstate(db).code().starts_with("53") => {
             error.with_remedy("the database has run out of a resource: see the database's log for details")
         }
-        SqlState::INSUFFICIENT_PRIVILEGE => error.with_remedy(ask_check_for_grant()),
+        SqlState::INSUFFICIENT_PRIVILEGE => error.with_remedy(format!(
+            "{GRANT_PRIVILEGE}; {} prints the grants that a relay needs",
+            shell::command("check", None)
+        )),
         SqlState::LOCK_NOT_AVAILABLE => error.with_remedy(
             "another session holds the lock; look in pg_locks to \
             find that session",

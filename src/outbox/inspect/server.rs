@@ -124,23 +124,6 @@ impl Inspector {
         })
     }
 
-    /// Returns the `grant` statements for the system catalogs and functions that the error message `denial` names. The
-    /// server may have translated the message, so every word is looked up as a possible name. Returns no statement if
-    /// the lookup is denied too.
-    pub(crate) fn catalog_grants(&mut self, denial: &str) -> Vec<String> {
-        let words = denial.split(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-        let names: Vec<String> = words.filter(|it| !it.is_empty()).map(String::from).collect();
-        let mut grants = Vec::new();
-        for statement in [sql::inspect::CATALOG_GRANTS, sql::inspect::FUNCTION_GRANTS] {
-            let names = names.clone();
-            let found: Result<Vec<String>> = self.ask("looking for missing grants", move |client| {
-                client.rows(statement, values![names])?.iter().map(|row| row.try_get("statement")).collect()
-            });
-            grants.extend(found.unwrap_or_default());
-        }
-        grants
-    }
-
     /// Returns the sessions of the relays that work on this table, and for each whether it announces the same `facts`.
     pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Vec<Peer>> {
         let table = quoted_table(&self.database.table);

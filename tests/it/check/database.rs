@@ -72,7 +72,7 @@ fn check_with_the_listen_flag_warns_of_a_missing_notify_trigger() {
 
 /// Each database has its own privileges on the catalogs, so the other tests keep theirs.
 #[test]
-fn check_suggests_the_grant_for_a_revoked_catalog_or_function() {
+fn check_names_a_revoked_catalog_or_function_and_does_not_refer_to_itself() {
     let mut world = World::new();
     let role = world.create_role("select, update");
     let amqp_url = world.amqp_url.clone();
@@ -86,7 +86,8 @@ fn check_suggests_the_grant_for_a_revoked_catalog_or_function() {
         world.sql(&format!("revoke {privilege} from public"));
         let grant = format!("grant {privilege} to {}", role.name);
         let denied = told();
-        denied.ends(code).is(item, state, &["42501", &format!("-> {grant}")]);
+        let object = privilege.split(['.', '(']).nth(1).unwrap();
+        denied.ends(code).is(item, state, &["42501", object, "-> grant"]);
         assert!(!denied.output.stdout.contains("outboxd check"), "{:?}", denied.output);
         world.sql(&grant);
     }

@@ -187,7 +187,8 @@ fn a_role_without_privileges_exits_with_77_and_publishes_once_they_are_granted()
     let url = world.database.url.replace("postgres@", "app:right@");
     let amqp_url = world.amqp_url.clone();
     let environment = servers_env(&url, &amqp_url);
-    let denied = "permission denied for table event_outbox (SQLSTATE 42501): grant the missing privilege to the relay's role";
+    let denied =
+        "permission denied for table event_outbox (SQLSTATE 42501): grant the relay's role the privilege";
     for rights in ["", "grant select on event_outbox to app"] {
         world.sql(rights);
         let output = ends(77, &["once"], &environment);
