@@ -12,7 +12,7 @@ use crate::error::{Error, Kind, Server};
 
 use super::cause::{lacks_replica_identity, sqlstate};
 use super::words::{is_inside, words};
-use crate::outbox::sql::{Prepared, quoted};
+use crate::outbox::sql::Prepared;
 use crate::shell;
 
 /// Returns the `init` command to suggest in a remedy. When the library runs inside an application, the table's name is
@@ -28,6 +28,9 @@ const UNAVAILABLE: Kind = Kind::Unavailable(Server::Database);
 
 pub(super) const SCHEMA_AT_POOLER: &str =
     "behind a pooler, remove the schema from the URL, and use --table SCHEMA.TABLE instead";
+
+const REPLICA_IDENTITY: &str = "a table in a logical replication publication needs a replica identity that fits the \
+    publication; set one with ALTER TABLE ... REPLICA IDENTITY";
 
 const STANDBY: &str =
     "the server takes no writes; check that the URL names the primary server, not a standby";
@@ -161,7 +164,7 @@ fn client_failure(what: &str, reason: &str) -> Error {
         )
     } else if reason.contains(" alert ") {
         // With TLS 1.3 the server rejects a client certificate only after the handshake, by sending an alert.
-        misconfigured("the server requires a client certificate that it trusts: check sslcert and sslkey")
+        misconfigured("if the server requires a client certificate, check sslcert and sslkey")
     } else if reason.contains("TLS handshake") && reason.contains("certificate") {
         misconfigured("check the server's certificate, and sslrootcert")
     } else if reason.contains("deserializing") || reason.contains("serializing parameter") {
@@ -175,9 +178,7 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
     let text = format!("{what} failed: {message} (SQLSTATE {})", db.code().code());
     let error = Error::new(kind_of(sqlstate(db)), text).with_sqlstate(db.code().code());
     match *db.code() {
-        _ if lacks_replica_identity(db) => {
-            error.of_kind(Kind::Configuration).with_remedy(replica_identity(db))
-        }
+        _ if lacks_replica_identity(db) => error.of_kind(Kind::Configuration).with_remedy(REPLICA_IDENTITY),
         SqlState::DISK_FULL => error.with_remedy("the database's disk is full: free some space there"),
         SqlState::OUT_OF_MEMORY => {
             error.with_remedy("the database is out of memory: its log says which limit to raise")
@@ -198,9 +199,8 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         {
             error.with_remedy(format!("to create the table or add its missing parts, run: {}", init()))
         }
-        SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT => error.with_remedy(
-            "the relay stalled for longer than claim_max_idle; other relays may have sent the events since",
-        ),
+        SqlState::IDLE_IN_TRANSACTION_SESSION_TIMEOUT => error
+            .with_remedy("outboxd stalled inside a transaction; for a claim, the limit is claim_max_idle"),
         SqlState::DATATYPE_MISMATCH => error.with_remedy(format!(
             "if a column's type was changed, update outboxd's SQL functions by \
              running: {}",
@@ -242,24 +242,6 @@ pub(crate) fn waited_for_table(lock_timeout: &DbError) -> bool {
 /// timeout with a line that names the lock. The server translates that line, but not the name of the lock's mode.
 fn is_only_lock_wait(context: &str) -> bool {
     context.lines().count() == 1 && (context.contains("ShareLock") || context.contains("ExclusiveLock"))
-}
-
-/// Returns the remedy for a published table without a usable replica identity. The table's name is taken from the
-/// server's message, because no other field of the error has it.
-fn replica_identity(db: &DbError) -> String {
-    let table = db.message().split('"').nth(1).map_or_else(|| "TABLE".into(), quoted);
-    if *db.code() == SqlState::INVALID_COLUMN_REFERENCE {
-        return format!(
-            "a publication's column list or row filter does not fit the table's replica identity; for a column \
-             list, add the replica identity's columns to the list; for a row filter, run: alter table {table} \
-             replica identity full"
-        );
-    }
-    format!(
-        "a table in a logical replication publication needs a replica identity; run: alter table {table} \
-         replica identity default (if the primary key is missing or deferrable, use replica identity full \
-          instead)"
-    )
 }
 
 /// Returns true if a "feature not supported" error is a standby's rejection of READ WRITE. The message may be

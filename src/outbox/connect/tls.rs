@@ -40,11 +40,11 @@ fn connector(tls: &TlsOptions) -> error::Result<native_tls::TlsConnector> {
         .use_sni(tls.sni);
     postgres_native_tls::set_postgresql_alpn(&mut builder);
     if let RootCertificates::File(path) = &tls.root {
-        TlsFile { parameter: "database_url: sslrootcert", path }.trust(&mut builder)?;
+        TlsFile { parameter: "sslrootcert", path }.trust(&mut builder)?;
     }
     if let Some((path, key)) = &tls.identity {
-        let key = TlsFile { parameter: "database_url: sslkey", path: key };
-        builder.identity(TlsFile { parameter: "database_url: sslcert", path }.identity(&key)?);
+        let key = TlsFile { parameter: "sslkey", path: key };
+        builder.identity(TlsFile { parameter: "sslcert", path }.identity(&key)?);
     }
     builder.build().map_err(|error| Error::new(Kind::Internal, format!("starting TLS failed: {error}")))
 }
