@@ -3,9 +3,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::config::url::may_be_secret;
 use crate::config::{Problem, read_text};
-use crate::shell;
 
 /// The folder that holds all of these settings. Functions take it as `etc`, so that a unit test can give them its own.
 pub(super) const ETC: &str = "/etc";
@@ -100,27 +98,10 @@ pub(super) fn may_exist(path: &Path) -> bool {
     path.try_exists().unwrap_or(true)
 }
 
-/// Returns the error for a service file that this user may not read. The error suggests the same command with `sudo`.
+/// Returns the error for a service file that this user may not read. The remedy is not a command, because without this
+/// user's variables the same arguments may act on another outbox.
 pub(super) fn denied(path: &Path) -> Problem {
-    let word = |text: &str| match text {
-        _ if text.starts_with('-') && text.chars().all(|c| c.is_ascii_alphanumeric() || c == '-') => {
-            text.into()
-        }
-        _ => shell::word(text),
-    };
-    let arguments: Vec<String> = std::env::args_os().skip(1).map(|it| it.to_string_lossy().into()).collect();
-    // The suggested command is cut at the first possible secret. That includes a password flag, whose value is secret.
-    let mut words: Vec<_> = arguments
-        .iter()
-        .take_while(|it| !may_be_secret(it) && !it.contains("password"))
-        .map(|it| word(it))
-        .collect();
-    if words.len() < arguments.len() {
-        words.push("...".into());
-    }
-    let why = format!(
-        "this user may not read the outboxd service's settings; name another configuration file with --config, or run: sudo outboxd {}",
-        words.join(" ")
-    );
+    let why = "this user may not read the outboxd service's settings; name another configuration file with --config, or \
+        use sudo, and give as flags what you have set in variables, because sudo drops those";
     Problem::new(path.display(), why)
 }

@@ -225,11 +225,11 @@ fn a_user_who_cannot_read_the_packaged_settings_is_shown_the_sudo_command() {
         etc.set_mode(closed, 0);
         let told = ends(&etc, 78, &["list", "--type", "order.*"], &[]).stderr;
         assert!(told.contains(&format!("/etc/{named}: this user may not")), "{told}");
-        assert!(told.ends_with("sudo outboxd list --type 'order.*'\n"), "{told}");
+        assert!(told.contains("use sudo") && !told.contains("outboxd list"), "{told}");
         let told = ends(&etc, 78, &["check", "--amqp-password-command", PASSWORD], &[]).stdout;
         assert!(told.contains("sudo outboxd check ..."), "{told}");
         let told = ends(&etc, 78, &["list", "--config", "/etc/outboxd/outboxd.toml"], &[]).stderr;
-        assert!(told.ends_with("sudo outboxd list --config /etc/outboxd/outboxd.toml\n"), "{told}");
+        assert!(told.contains("use sudo") && !told.contains("outboxd list"), "{told}");
         ends(&etc, 0, &["init", "--print"], &[]);
         etc.set_mode(closed, 0o700);
     }
