@@ -14,7 +14,7 @@ use crate::config::{InEffect, Problems};
 /// Returns the definition of the `config` command and its flags.
 pub(super) fn command() -> Command {
     flags::settings(Command::new("config"), &all())
-        .about("Print the settings in effect and where each comes from, without secrets")
+        .about("Print the settings in effect and where each comes from, without passwords")
         .arg(switch("json", "print JSON"))
         .after_help(examples("outboxd config", "outboxd config --json --config outboxd.toml"))
 }

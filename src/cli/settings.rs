@@ -126,7 +126,7 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
     logging::use_format(LogFormat::from_given(&gathered.input.given));
     gathered.log_service(environment);
     for name in names().filter(|it| is_ignored_variable(it)) {
-        log::warn!(variable = name; "{name} is set, and outboxd ignores it: put the connection settings into DATABASE_URL");
+        log::warn!(variable = name; "{name} is set, and outboxd ignores it");
     }
     gathered
 }

@@ -33,7 +33,7 @@ const ROUTE_SYNONYMS: [(&str, &str); 4] = [
 ];
 
 /// The names that a user may write in an attempt to choose a queue. outboxd has no such setting.
-const QUEUE: &str = "queue queues queue_name";
+const QUEUE: &str = "queue queue_name";
 
 /// Returns the error for an unknown setting.
 pub(super) fn setting(given: &Given) -> String {
@@ -64,7 +64,8 @@ pub(super) fn setting(given: &Given) -> String {
     } else if is_among(&name, "log log_level") {
         Some("set the log level with -v or RUST_LOG".into())
     } else {
-        let similar = || most_similar(&name, SETTINGS.iter().map(|setting| setting.name));
+        // Names such as `max_delay` resemble `max_age`, but that setting would make events expire.
+        let similar = || most_similar(&name, SETTINGS.iter().map(|it| it.name)).filter(|it| *it != "max_age");
         synonym(&name, &SETTING_SYNONYMS).or_else(similar).and_then(did_you_mean)
     };
     unknown(advice)

@@ -201,7 +201,7 @@ impl BrokerAddress {
                                 url.query().is_some_and(|it| it.contains('@')),
                             );
                             return Err(format!(
-                                "{name} is not supported: remove it; for TLS use amqps:// with cacertfile, certfile and keyfile"
+                                "{name} is not supported; for TLS use amqps:// with cacertfile, certfile and keyfile"
                             ));
                         }
                     };

@@ -111,13 +111,12 @@ fn as_identifier(name: String) -> String {
 
 fn unsupported(name: &str, index: usize, may_be_password: bool) -> String {
     let (may_be_password, instead) = match is_among(name, UNSUPPORTED_TLS) {
-        true => (
-            false,
-            ", and ask for TLS with sslmode=verify-full, sslrootcert, sslcert and an unencrypted sslkey",
-        ),
+        true => {
+            (false, ": ask for TLS with sslmode=verify-full, sslrootcert, sslcert and an unencrypted sslkey")
+        }
         false => (may_be_password && !is_among(name, UNSUPPORTED_OTHER), ""),
     };
-    format!("{} is not supported: remove it{instead}", describe_parameter(name, index, may_be_password))
+    format!("{} is not supported{instead}", describe_parameter(name, index, may_be_password))
 }
 
 /// Replaces the parameter `ssl` with `sslmode`. `ssl=true` verifies the server in JDBC and Node.js but not in libpq, so

@@ -339,7 +339,7 @@ mod tests {
             ("postgres://h%2Fx/d@h/e@secret", "percent-encoded"),
             ("postgres://h:secret/d", "percent-encoded"),
             ("postgres://u:%ffsecret@h/d", "UTF-8"),
-            ("postgres://u:secret@h/d?nope=1", "\"nope\" is not supported: remove it"),
+            ("postgres://u:secret@h/d?nope=1", "\"nope\" is not supported"),
             ("postgres://u:5?secret=x@h/d", "percent-encoding"),
             ("postgres://h/d?postgres://u:secret=1", "parameter number 1"),
             ("postgres://u:secret@h/d?sslmode", "without a value"),
