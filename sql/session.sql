@@ -61,7 +61,7 @@ select 1 as found where $path in (current_setting('search_path'), array_to_strin
 -- Returns whether default_transaction_read_only is set for the whole server. Operators use that setting to keep writers
 -- off a former primary after a failover.
 -- Locks: none.
-select source in ('configuration file', 'command line') from pg_settings where name = 'default_transaction_read_only'
+select source in ('configuration file', 'command line', 'global') from pg_settings where name = 'default_transaction_read_only'
 
 -- name: read_only_by_default
 -- Returns whether this session's transactions are read-only unless they ask otherwise.
