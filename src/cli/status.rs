@@ -143,7 +143,7 @@ fn count(outbox: &mut Outbox, counts_history: bool) -> (Vec<(String, Option<u64>
     };
     let (known, warning) = match outbox.unfinished() {
         Ok(Unfinished { waiting, failed, dead }) => {
-            let remedy = "delete old events with outboxd purge, or add --no-history";
+            let remedy = "add --no-history";
             let warn = |error| {
                 Finding::warning("counts", format!("the finished events are not counted: {error}"), remedy)
             };
@@ -151,7 +151,7 @@ fn count(outbox: &mut Outbox, counts_history: bool) -> (Vec<(String, Option<u64>
         }
         Err(error) => {
             let text = format!("no events are counted: {error}");
-            (Vec::new(), Some(Finding::warning("counts", text, "try again, or run outboxd check")))
+            (Vec::new(), Some(Finding::warning("counts", text, "try again")))
         }
     };
     let counts =

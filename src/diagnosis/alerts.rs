@@ -153,7 +153,7 @@ fn dead(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     Some(alert(
         DEAD,
         text,
-        format!("see: {list}; fix the cause, then run: {retry}; or to give them up, run: {skip}"),
+        format!("see: {list}; fix the cause, then run: {retry}; or to give up all dead events, run: {skip}"),
     ))
 }
 
@@ -191,8 +191,7 @@ fn without_status(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
 fn future(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let Strays { count, first } = facts.future;
     let remedy = format!(
-        "check the clocks of the application and the database, and the setting time_zone; then correct the times of \
-         these events, or skip them; see: {}",
+        "check the clocks of the application and the database, and the setting time_zone; see: {}",
         show(first?, table)
     );
     Some(alert("future", format!("events dated in the future: {count}"), remedy))

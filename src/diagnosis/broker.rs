@@ -365,7 +365,7 @@ fn to_be_declared(
     Ok(Finding::warning(
         "exchange",
         format!("{text}; events sent to the exchange are refused until a queue is bound to it"),
-        "bind a queue before the first event, or set unroutable = \"accept\" on the route",
+        "bind a queue before the first event",
     ))
 }
 

@@ -43,7 +43,7 @@ pub(super) fn look(
     });
     let pooler = inspector.is_direct().map(|is_direct| match is_direct {
         true => "none: outboxd is connected to the server directly",
-        false => "outboxd is connected through a connection pooler; if the pooler is in transaction mode, do not use outboxd init, but run the SQL from outboxd init --print yourself; to test the mode, run outboxd check --listen",
+        false => "outboxd is connected through a connection pooler; if the pooler is in transaction mode, do not use outboxd init, but run the SQL from outboxd init --print yourself; to test the mode, add --listen",
     });
     findings.extend([Finding::tried("time_zone", zone), Finding::tried("pooler", pooler)]);
     match inspector.snapshot_holders(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS) {

@@ -51,7 +51,7 @@ fn unlogged(tables: &[String]) -> Option<Finding> {
         ITEM,
         format!("{subject} UNLOGGED, so a crash or a failover loses the committed events that wait there"),
         format!(
-            "choose a quiet time, because writers wait while a table is rewritten, and run: {statements}"
+            "choose a quiet time, because readers and writers wait while a table is rewritten, and run: {statements}"
         ),
     ))
 }

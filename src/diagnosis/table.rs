@@ -145,14 +145,8 @@ fn elsewhere(table: &TableName, role: &str, found: &[(Grants, Vec<String>)]) -> 
         "table {table} does not exist in the search path of role {role}; schemas that have a table of that name: {}",
         schemas.join(", ")
     );
-    let first = found.first().map(|(it, _)| it.schema.clone());
-    let full = TableName { schema: first, name: table.name.clone() };
-    let also: String =
-        found.iter().take(1).flat_map(|(it, _)| &it.missing).map(|it| format!(", and {it}")).collect();
-    Finding::error("table", Kind::Configuration, text).with_remedy(format!(
-        "name the table's schema too, with --table {}{also}",
-        shell::word(&full.to_string())
-    ))
+    Finding::error("table", Kind::Configuration, text)
+        .with_remedy("name the one to which your application writes, with --table SCHEMA.TABLE")
 }
 
 fn columns(table: &TableName, payload: &str) -> Finding {
@@ -161,7 +155,7 @@ fn columns(table: &TableName, payload: &str) -> Finding {
         "jsonb" => Finding::warning(
             "table",
             format!("{text}, which normalises the JSON and does not keep the bytes that were written"),
-            "if consumers need the exact bytes, change the column's type to json, text or bytea",
+            "ignore this warning, unless consumers need the exact bytes; a json or text column keeps those",
         ),
         _ => Finding::ok("table", text),
     }
@@ -256,16 +250,10 @@ fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
         )]);
     }
     let warnings = found.iter().map(|it| {
-        let (what, fix) = match it {
-            Onlooker::Trigger(name) => (
-                format!("trigger {name} runs at"),
-                "make the trigger fire only for your own columns, with UPDATE OF column, ...",
-            ),
-            Onlooker::Rule(name) => (format!("rule {name} changes"), "drop the rule"),
-            Onlooker::Policy(name) => (
-                format!("policy {name} applies to"),
-                "exempt the relay's role from row security, with BYPASSRLS",
-            ),
+        let what = match it {
+            Onlooker::Trigger(name) => format!("trigger {name} runs at"),
+            Onlooker::Rule(name) => format!("rule {name} changes"),
+            Onlooker::Policy(name) => format!("policy {name} applies to"),
         };
         let kept = if deletes { "kept in the table or " } else { "" };
         let text = format!(
@@ -274,7 +262,7 @@ fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
         Finding::warning(
             "settle",
             text,
-            format!("if it never rejects an update, ignore this warning; otherwise correct its definition, or {fix}"),
+            "if it never rejects an update, ignore this warning; otherwise correct its definition",
         )
     });
     Ok(warnings.collect())

@@ -232,7 +232,8 @@ fn grants(row: &Row, name: &str, role: &str) -> Queried<(Grants, Vec<String>)> {
     for (column, right, object, in_words) in [
         ("may_use_schema", "usage", &format!("schema {}", quoted(&schema)), "the table's schema"),
         ("may_read", "select", &table, "the table"),
-        ("may_write", &format!("update ({})", WRITTEN.join(", ")), &table, "the table"),
+        // The relay does not write expired_at, but `retry` does.
+        ("may_write", &format!("update ({}, expired_at)", WRITTEN.join(", ")), &table, "the table"),
     ] {
         if !row.try_get::<_, bool>(column)? {
             missing.push(grant(right, object));
