@@ -238,15 +238,6 @@ group by 1, 2, 3
 order by 4 desc, 1
 limit $kinds_max
 
--- name: overtaking
--- Looks for a sign that the id sequence is behind the table's ids. Returns the id of an unfinished row, among the first
--- 10,000, that was created over an hour after the row with the highest id. The hour allows for long transactions.
--- Index: primary key, and the partial index on the ids of unfinished rows. Locks: none.
-select min(id)::bigint
-from (select id, created_at from {table} where status in ('WAITING', 'FAILED') order by id limit 10000) as lowest
-where created_at <= statement_timestamp()
-    and created_at > (select created_at + interval '1 hour' from {table} order by id desc limit 1)
-
 -- name: page
 -- Returns the next page of ids of the events with the given statuses.
 -- Index: the partial index on the ids of unfinished rows, or of FAILED and DEAD rows. Locks: none.

@@ -187,19 +187,7 @@ fn sequence(table: &TableName, role: &str, inspector: &mut Inspector) -> Result<
     if sequence.is_readable {
         return Ok(vec![Finding::ok("sequence", format!("{name} is ahead of all ids"))]);
     }
-    Ok(vec![match inspector.overtaking_row()? {
-        Some(row) => Finding::warning(
-            "sequence",
-            format!(
-                "sequence {name} may be behind: row {row} was created much later than the row with the highest id"
-            ),
-            format!(
-                "to move the sequence past the highest id, run as the table's owner: {}",
-                shell::outboxd("init", table)
-            ),
-        ),
-        None => unreadable_sequence(name, role),
-    }])
+    Ok(vec![unreadable_sequence(name, role)])
 }
 
 fn unreadable_sequence(name: &str, role: &str) -> Finding {

@@ -50,16 +50,6 @@ impl Inspector {
         })
     }
 
-    /// Returns the id of an unfinished row that was created over an hour after the row with the highest id. Such a row
-    /// shows that the id sequence is behind.
-    pub(crate) fn overtaking_row(&mut self) -> Result<Option<i64>> {
-        let statement = self.statements().of(sql::inspect::OVERTAKING);
-        self.ask("comparing the order of ids with the order of created_at", move |client| {
-            client.batch_execute(sql::session::BY_INDEX)?;
-            client.value(&statement, values![])
-        })
-    }
-
     /// Searches for rows that cannot be read, and remembers them so that [`Inspector::kinds`] can skip them.
     pub(crate) fn unreadable(&mut self) -> Result<UnreadableRows> {
         let statements = self.statements();

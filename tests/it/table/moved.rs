@@ -15,7 +15,7 @@ fn printed_sql_works_under_any_search_path() {
 }
 
 #[test]
-fn check_detects_a_lagging_id_sequence_even_without_permission_to_read_the_sequence() {
+fn check_prints_the_grant_for_a_sequence_that_it_may_not_read() {
     let mut world = World::new();
     let name = world.database.name.clone();
     let sql = format!(
@@ -31,8 +31,6 @@ fn check_detects_a_lagging_id_sequence_even_without_permission_to_read_the_seque
         check.stdout.contains("warning  sequence          not checked") && check.stdout.contains(&grant),
         "{check:?}"
     );
-    world.sql("update event_outbox set created_at = 'yesterday' where id = 2");
-    assert!(complaints(&world).contains("may be behind: row 1 "));
 }
 
 /// These tests take several seconds each.

@@ -16,10 +16,9 @@ use headers::PRIMARY_KEY;
 use scans::{Planning, Scan, Session, Work};
 
 /// These statements are meant to read the whole backlog, or more of it than a case has. All others may read a tenth.
-const READ_THE_BACKLOG: [&str; 9] = [
+const READ_THE_BACKLOG: [&str; 8] = [
     "claim::newest",
     "flush::unpublished",
-    "inspect::overtaking",
     "inspect::page",
     "scheduled::are_many",
     "status::backlog",
