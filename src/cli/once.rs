@@ -113,8 +113,7 @@ fn relay(config: Settings, asked: &Once) -> Option<RunSummary> {
 fn overdue(grace: Duration, was_signalled: bool) -> String {
     let end = if was_signalled { "the signal" } else { "--max-duration" };
     format!(
-        "the run did not stop within its grace period of {grace:?} after {end}: a server does not answer, or a trigger or lock on the table \
-         delays the status updates. Events that were in flight will be sent again"
+        "the run did not stop within its grace period of {grace:?} after {end}. Events that were in flight will be sent again"
     )
 }
 
@@ -171,7 +170,7 @@ impl RunSummary {
     }
 
     fn text(&self, asked: &Once, min_age: Duration) -> String {
-        let left = if self.leaves_work() { "more events are due" } else { "no more events are due" };
+        let left = if self.drained { "no more events are due" } else { "more events are due" };
         match &self.backlog {
             Some(Ok(sample)) => nothing_due(sample, min_age, &self.backoff_note),
             _ if self.is_uncounted => format!(
@@ -232,7 +231,7 @@ pub(super) fn nothing_due(sample: &BacklogSample, min_age: Duration, backoff_not
                 shell::command("status", None)
             ),
         ),
-        (backlog.due, "locked by another database session".into()),
+        (backlog.due, "locked by another session, or due only since this run".into()),
     ];
     let mut text = String::from("0 due");
     for (count, reason) in reasons.iter().filter(|(count, _)| *count > 0) {
@@ -257,7 +256,7 @@ mod tests {
         assert_eq!(
             nothing_due(&BacklogSample { backlog, more: true }, Duration::from_secs(30), ""),
             "0 due; at least 2 failed and backing off; at least 3 scheduled for later; at least 4 locked by another \
-             database session"
+             session, or due only since this run"
         );
     }
 

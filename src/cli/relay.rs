@@ -83,7 +83,7 @@ fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
         let say = move || {
             let min_age = config.min_age;
             let mut outbox = Outbox::with(&config);
-            let sample = sample_backlog(&mut outbox).unwrap_or_default();
+            let Ok(sample) = sample_backlog(&mut outbox) else { return };
             let backoff = events::backoff_note(&mut outbox, &sample.backlog);
             log::info!(
                 min_age:% = humantime::format_duration(min_age),

@@ -46,7 +46,7 @@ impl ServerState {
                 (format!("the {server} is not usable: {reason}"), shell::outboxd("status", table))
             }
         };
-        let remedy = format!("nothing is lost, and the relay resumes by itself; see: {see}");
+        let remedy = format!("the relay resumes by itself; see: {see}");
         Some(Finding::error("server", Kind::Unavailable(server), text).with_remedy(remedy))
     }
 }

@@ -15,7 +15,7 @@ use crate::shell::{Invocation, word};
 
 /// These settings are repeated in addition to the table and the servers, because they change which events a command
 /// finds or how it updates them.
-const REPEATED: [&str; 2] = ["time_zone", "on_dead"];
+const REPEATED: [&str; 4] = ["time_zone", "on_dead", "max_failures", "max_age"];
 
 /// The places from which this process has its settings.
 pub(super) struct Process<'a> {

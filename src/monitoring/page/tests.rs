@@ -131,7 +131,7 @@ fn the_page_shows_each_problem_with_the_commands_to_run() {
         "more than 1,000 wait",
         "outboxd retry --id row:7",
         "<p>refused</p>",
-        "nothing is lost",
+        "resumes by itself",
         "skip --id row:7</code><span class=\"faint\">skips the event, so that it is never sent",
         "need the same variables",
         "12,345",

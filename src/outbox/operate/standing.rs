@@ -122,7 +122,7 @@ impl Standing {
             Self::Due => "due now: a running relay will send it at its next poll; beside many events that cannot be sent, it \
                 may wait for the relay's slow sweep over the table"
                 .into(),
-            Self::Sending => "being sent right now: another session has locked its row".into(),
+            Self::Sending => "locked by another session, which may be a relay that is sending it".into(),
             Self::Young(moment) => format!("not due: younger than min_age, due {moment}"),
             Self::BackingOff(moment) => {
                 format!("not due: waiting to be retried after a failed attempt, due {moment}")

@@ -54,7 +54,7 @@ fn show_reports_a_locked_event_as_being_sent() {
     let (head, follower) = (write_keyed(&mut world, "k", WAITING), write_keyed(&mut world, "k", WAITING));
     assert_eq!(state(&world, follower, "due now"), "due");
     let relay = sending(&world, head);
-    assert_eq!(state(&world, head, "another session has locked its row"), "sending");
+    assert_eq!(state(&world, head, "locked by another session"), "sending");
     assert_eq!(
         state(&world, follower, &format!("(row {head}, WAITING); that event is being sent")),
         "held_back"

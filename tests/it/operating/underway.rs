@@ -34,7 +34,7 @@ fn retry_and_skip_neither_wait_for_nor_change_an_event_in_flight() {
     let retried = json(&world, &["retry", "--id", &text, "--status", "failed"]);
     assert_eq!((&retried["changed"], &retried["being_sent"]), (&json!(0), &json!(1)), "{retried}");
     let skipped = says(&world, &["skip", "--key", "k", "--head"]);
-    assert!(skipped.contains(", is being sent right now"), "{skipped}");
+    assert!(skipped.contains(", is locked by another session"), "{skipped}");
     assert_eq!(world.row(id), before);
 
     proxy.heal();
