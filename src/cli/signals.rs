@@ -3,7 +3,7 @@
 
 use std::io;
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use crossbeam_channel::Sender;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -18,6 +18,9 @@ use crate::relay::Stop;
 /// After `grace` has passed, `once` gets this long to print its summary. The time is limited because printing can block
 /// on a slow reader.
 const SUMMARY_MAX: Duration = Duration::from_secs(3);
+
+/// Signals within this time count as one, because `timeout` signals both its child and that child's process group.
+const SAME_SIGNAL_MAX: Duration = Duration::from_millis(100);
 
 /// Starts the thread that waits for signals. When `grace` has passed after the first signal, the thread sends on
 /// `grace_over`, whose receiver then has `SUMMARY_MAX` to print a summary and exit. Without a receiver the process
@@ -35,6 +38,7 @@ pub(crate) fn listen(
     thread::Builder::new().name("outboxd-signals".into()).spawn(move || {
         let mut signals = signals.forever();
         let Some(signal) = signals.next() else { return };
+        let first_at = Instant::now();
         let name = low_level::signal_name(signal).unwrap_or("a signal");
         log::info!(signal = name, grace:? = grace; "stopping: finishing or handing back the events in flight");
         stop.request();
@@ -53,7 +57,7 @@ pub(crate) fn listen(
         if let Err(error) = timer {
             log::error!(error:%; "starting the timer for the grace period failed: send a second signal if the relay does not stop");
         }
-        if let Some(signal) = signals.next() {
+        if let Some(signal) = signals.find(|_| first_at.elapsed() > SAME_SIGNAL_MAX) {
             logging::flush();
             low_level::exit(128 + signal);
         }

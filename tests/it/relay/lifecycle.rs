@@ -140,6 +140,8 @@ fn a_second_signal_makes_the_relay_exit_at_once() {
         world.broker.drain(&queue, 2, DEADLINE);
         relay.signal(signal);
         relay.wait_for_line("finishing or handing back", DEADLINE);
+        // Signals within 0.1 seconds count as one.
+        std::thread::sleep(std::time::Duration::from_millis(150));
         assert!(relay.is_running(), "{relay}");
         relay.signal(signal);
         let ended = relay.wait(DEADLINE);
