@@ -21,7 +21,7 @@ pub(crate) const SUSPECT_AFTER: u32 = 3;
 /// lowered to its `fail_count`. Returns `None` if the event may be sent.
 pub(crate) fn end_unsent(event: &Row, config: &Settings) -> Option<Settlement> {
     let expired = |limit| {
-        let why = format!("{limit} passed before it was sent");
+        let why = format!("{limit} passed before it was published");
         Some(Settlement::Expired { reason: last_error::keeping_doubt(event.last_error.as_deref(), why) })
     };
     if event.expires_in == Some(Duration::ZERO) {

@@ -182,7 +182,7 @@ impl Session {
             self.request_about(exchange, missing, |client| client.declare_exchange_passively(exchange));
         let mut presence = self.presence_of(answer)?;
         if let Presence::Unusable(Reason::NoExchange, why) = &mut presence {
-            why.remedy = Some(format!("declare exchange \"{exchange}\", or route the type elsewhere"));
+            why.remedy = Some(format!("declare exchange \"{exchange}\", or correct its name"));
         }
         self.exchanges.known.insert(exchange.into(), presence.clone());
         Ok(presence)

@@ -48,7 +48,7 @@ pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> R
     outbox.with_session(|pooled| {
         pooled.session.ensure_commits_finish()?;
         let (confirms, statements) = (confirms.to_vec(), Arc::clone(&pooled.statements));
-        pooled.session.call("marking events that the broker confirmed late as PUBLISHED", move |client| {
+        pooled.session.call("marking confirmed events as PUBLISHED", move |client| {
             Settle { client, statements: &statements, began: Instant::now() }.late(&confirms)
         })
     })

@@ -178,6 +178,8 @@ pub(in crate::publisher) fn opening_failed(
     error: &amiquip::Error,
 ) -> Error {
     use amiquip::Error::*;
+    const TLS_PORT: &str =
+        "check that RabbitMQ is running, and that this port uses TLS, as 5671 does by default";
     const AT_LIMIT: &str = "raise that limit in RabbitMQ; a relay needs one connection, and two channels more than its setting workers";
     let (denied, unavailable) = (Kind::Denied(Server::Broker), Kind::Unavailable(Server::Broker));
     let failed = |kind, why: &str| Error::new(kind, format!("failed: {why}"));
@@ -209,8 +211,7 @@ pub(in crate::publisher) fn opening_failed(
         }
         #[cfg(feature = "tls")]
         TlsHandshake { source } => failed(unavailable, &format!("the TLS handshake: {source}")).with_remedy(
-            format!("check that this port uses TLS: RabbitMQ's TLS port is 5671 by default; a port without TLS needs \
-                 amqp:// in {url}"),
+            TLS_PORT,
         ),
         // With TLS 1.3 the broker rejects a client certificate only after the handshake, so the alert arrives as a
         // read error.
@@ -226,9 +227,9 @@ pub(in crate::publisher) fn opening_failed(
         UnexpectedSocketClose | MalformedFrame | IoErrorReadingSocket { .. } => {
             failed(unavailable, &describe(error)).with_remedy(match address.tls {
                 None => {
-                    format!("check that this is RabbitMQ's AMQP port (5672 by default); a TLS port needs amqps:// in {url}")
+                    format!("check that RabbitMQ is running, and that this is its AMQP port (5672 by default); a TLS port needs amqps:// in {url}")
                 }
-                Some(_) => "check that this is RabbitMQ's port for AMQP over TLS (5671 by default)".into(),
+                Some(_) => TLS_PORT.into(),
             })
         }
         ForkFailed { .. } => failed(Kind::Internal, &describe(error)),

@@ -164,7 +164,7 @@ impl FailureKind {
             Self::Expired => "event EXPIRED",
             Self::ConnectionLost => "the broker's connection was lost; opening another",
             Self::NoSecondSession => {
-                "the relay cannot get an additional database session; continuing with one batch of events at a time"
+                "claiming another batch failed; continuing with one batch of events at a time"
             }
             Self::ConfirmRejected => {
                 "a confirmed event's status cannot be written to the table; the update is retried while this \
@@ -189,8 +189,7 @@ impl FailureKind {
             Self::Expired => "events EXPIRED",
             Self::ConnectionLost => "the broker's connection was lost again",
             Self::NoSecondSession => {
-                "the relay still cannot get an additional database session; continuing with one batch of events \
-                 at a time"
+                "claiming another batch failed again; continuing with one batch of events at a time"
             }
             Self::ConfirmRejected => "the status of confirmed events cannot be written to the table",
             Self::OutcomeRejected => "the results of attempts to send events cannot be written to the table",

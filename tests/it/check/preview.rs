@@ -37,7 +37,7 @@ fn a_dry_run_lists_each_due_event_with_its_outcome_and_changes_nothing() {
         of(1, "publish", " key \"order-7\"", &to),
         of(2, "refuse", "", ": the event lacks a value: its route's routing key needs {ordering_key}"),
         of(3, "refuse", "", ": payload has 2000 bytes, payload_max is 1024"),
-        of(4, "expire", "", ": expired_at passed before it was sent"),
+        of(4, "expire", "", ": expired_at passed before it was published"),
         of(5, "dead", "", ": headers are not a JSON object"),
         of(6, "dead", "", ": no route"),
         format!("7 due: keyed 1, {queue} 6; nothing was sent or changed"),

@@ -49,8 +49,8 @@ fn each_command_takes_only_the_events_with_the_given_cause() {
         assert_eq!(listed(&world, &["--cause", cause]), [*id], "{cause}");
     }
     assert_eq!(listed(&world, &["--cause", "other"]), [0; 0]);
-    assert_eq!(listed(&world, &["--error", "route"]).len(), 3);
-    assert_eq!(listed(&world, &["--error", "route", "--cause", "No_Exchange"]), [dead["no_exchange"]]);
+    assert_eq!(listed(&world, &["--error", "route"]).len(), 2);
+    assert_eq!(listed(&world, &["--error", "route", "--cause", "Unroutable"]), [dead["unroutable"]]);
 
     says(&world, &["purge", "--older-than", "0s", "--status", "dead", "--cause", "route"]);
     says(&world, &["skip", "--cause", "invalid"]);
