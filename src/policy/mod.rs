@@ -115,6 +115,8 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
         // back-off doubles with each nack, because a queue may stay full for hours.
         Outcome::Busy(why) => {
             let backoff = event.last_backoff.saturating_mul(2).max(backoff(fail_count, config));
+            // A DEAD row that was set to WAITING by hand still has its count, at which a FAILED row would die.
+            let fail_count = fail_count.min(config.max_failures.saturating_sub(1));
             Settlement::Failed { fail_count, backoff: backoff.min(config.backoff_max), reason: text(why) }
         }
         Outcome::Invalid(why) => Settlement::Dead { fail_count, reason: text(why) },

@@ -37,6 +37,7 @@ fn each_outcome_leads_to_the_expected_settlement() {
         ("beyond the limit", 7, Outcome::Refused(why()), dead(8)),
         ("a nack backs off, uncounted", 0, Outcome::Busy(why()), failed(0, 30)),
         ("a nack after refusals", 2, Outcome::Busy(why()), failed(2, 60)),
+        ("a nack at the limit", 3, Outcome::Busy(why()), failed(2, 100)),
         ("invalid dies at once, uncounted", 0, Outcome::Invalid(why()), dead(0)),
         ("unsent", 2, Outcome::Unsent, Settlement::Released),
     ];
