@@ -27,9 +27,13 @@ returning true
 -- part: entry
 -- Yields the position of a row of `outbox` in the parameter arrays. A join with the arrays would depend on the
 -- statistics: if those say that no row is unfinished, the planner compares every unfinished row with every array
--- element.
+-- element. `array_position` would search the array for each row, which takes seconds in a batch of 10,000. The JSON
+-- object is built once, and its keys are sorted.
 -- $ids int8[]
-array_position($ids, outbox.id::bigint)
+(
+    (select jsonb_object_agg(given.id, given.place) from unnest($ids) with ordinality as given (id, place))
+        ->> outbox.id::bigint::text
+)::integer
 
 -- name: failed
 -- Marks events as FAILED. Each event is due again after a random time between half of its back-off and all of it.
