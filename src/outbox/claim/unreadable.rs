@@ -14,6 +14,7 @@ use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::event::Row;
 use crate::event::last_error::UNREADABLE;
+use crate::outbox::bisect::Bisect;
 use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
@@ -80,8 +81,8 @@ impl BisectingQueries<'_> {
         items: &[I],
         read: impl Fn(&mut PostgresQueries<'_>, &[I]) -> Result<Vec<T>>,
     ) -> Result<Bisected<T, I>> {
-        let (mut good, mut bad, mut parts) = (Vec::new(), Vec::new(), vec![items]);
-        while let Some(part) = parts.pop().filter(|part| !part.is_empty()) {
+        let (mut good, mut bad, mut parts) = (Vec::new(), Vec::new(), Bisect::new(items));
+        while let Some(part) = parts.next() {
             // Each part gets a savepoint of its own. Rolling back to an earlier savepoint would release the rows locked
             // since then.
             self.queries.execute("savepoint part")?;
@@ -90,10 +91,7 @@ impl BisectingQueries<'_> {
                 Err(error) => {
                     let why = why_unreadable(&mut self.queries).ok_or(error)?;
                     self.queries.execute("rollback to savepoint part; release savepoint part")?;
-                    match part {
-                        [item] => bad.push((item.clone(), why)),
-                        _ => parts.extend(part.chunks(part.len().div_ceil(2))),
-                    }
+                    bad.extend(parts.split(part).map(|item| (item.clone(), why)));
                 }
             }
         }
