@@ -113,7 +113,7 @@ groups:
           severity: ticket
         annotations:
           summary: "{{ $value }} dead events wait for a person"
-          description: "Fix the cause, then: outboxd retry --status dead; or give them up: outboxd skip --status dead"
+          description: "Fix the cause, and retry or skip them. For the commands, run outboxd status with this outbox's configuration"
 
       # The three parts are as in OutboxdDeadEvents. No gauge has the table's expired events, so this alert misses those of
       # stage 1, and a run of `outboxd once` whose file is replaced before a scrape.

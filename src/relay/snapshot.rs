@@ -31,13 +31,7 @@ impl SnapshotLog {
             log::info!("{owner} no longer keeps vacuum from removing dead rows");
         }
         if let Some(oldest) = holders.first().filter(|_| was_search_slow && self.named.is_none()) {
-            let mut finding = oldest.finding();
-            if oldest.is_certain {
-                // The snapshot may be that of a dump, which should be allowed to finish.
-                finding.remedy =
-                    finding.remedy.map(|remedy| format!("wait until it is released, or {remedy}"));
-            }
-            finding.log();
+            oldest.finding().log();
             self.named = Some(oldest.owner());
         }
     }

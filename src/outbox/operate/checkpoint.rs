@@ -85,9 +85,7 @@ impl CheckpointStore {
     pub(crate) fn load(&mut self) -> Result<Option<Checkpoint>> {
         let table = quoted_replays(self.outbox.table());
         let denied = Error::new(Kind::Denied(Server::Database), format!("{WHAT} is not permitted"))
-            .with_remedy(format!(
-                "the role needs these privileges: grant select, insert, update, delete on {table}"
-            ));
+            .with_remedy(format!("the role needs the privileges select, insert, update, delete on {table}"));
         match Query::new(WHAT, sql::replay::TABLE, values![table]).row(&mut self.outbox)?.get("is_usable")? {
             Some(true) => self.has_table = true,
             Some(false) => return Err(denied),
@@ -119,7 +117,7 @@ impl CheckpointStore {
     fn create_table(&mut self) -> Result<()> {
         let what = "creating the table for checkpoints";
         let print = shell::outboxd("replay --print-schema", self.outbox.table());
-        let remedy = format!("have the outbox's owner run: {print} | psql");
+        let remedy = format!("have the outbox's owner run, in the outbox's database, the SQL from: {print}");
         if self.lock.is_some() {
             let create = Query::new(what, schema!("0011_replays"), values![]).writing();
             create

@@ -116,15 +116,18 @@ impl OldSnapshot {
 
     /// Returns advice for the operator, with the SQL statement that releases the snapshot, if there is one.
     pub fn remedy(&self) -> String {
-        let name = self.name.replace('\'', "''");
+        let name = &self.name;
         match self.kind.as_str() {
-            SESSION => format!("end the session with: select pg_terminate_backend({name})"),
+            SESSION => format!(
+                "wait until its transaction ends, or if its work may be lost, end the session with: select pg_terminate_backend({name})"
+            ),
             // Ending the WAL sender would cut the replication, and the standby would come back with the same snapshot.
             "standby" => END_ON_STANDBY.into(),
             "replication slot" => format!(
                 "{END_ON_STANDBY}; if the slot is no longer needed, drop it with: select pg_drop_replication_slot('{name}')"
             ),
-            _ => format!("end the transaction with: rollback prepared '{name}'"),
+            // The other participants may have committed already, so only the manager knows how the transaction must end.
+            _ => "have its transaction manager commit it or roll it back".into(),
         }
     }
 }
@@ -157,22 +160,4 @@ fn holder(row: &Row) -> std::result::Result<SnapshotHolder, postgres::Error> {
     let transactions = u64::try_from(row.try_get::<_, i64>("transactions")?).unwrap_or(0);
     let snapshot = from_row!(row => OldSnapshot { kind, name, application, state; age, transactions });
     Ok(from_row!(row => SnapshotHolder { is_certain, is_own; snapshot }))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_quote_in_the_name_of_a_prepared_transaction_is_doubled_in_the_remedy() {
-        let snapshot = OldSnapshot {
-            kind: "prepared transaction".into(),
-            name: "it's".into(),
-            application: None,
-            age: None,
-            transactions: 1,
-            state: None,
-        };
-        assert!(snapshot.remedy().ends_with(" 'it''s'"), "{}", snapshot.remedy());
-    }
 }

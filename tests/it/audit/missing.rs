@@ -202,7 +202,7 @@ fn the_documented_grants_are_enough_for_audit_and_replay() {
     }
     shop.sql(&shop.run(0, "outboxd replay --print-schema").stdout);
     for replay in &replays {
-        shop.says(77, replay, &["grant select, insert, update, delete"]);
+        shop.says(77, replay, &["privileges select, insert, update, delete"]);
     }
     shop.sql(&grants[3]);
     for replay in &replays {
