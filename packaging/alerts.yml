@@ -136,7 +136,7 @@ groups:
         labels:
           severity: ticket
         annotations:
-          summary: "The status update of {{ $value }} events fails"
+          summary: "The status update of events fails"
           description: "They may be sent again. See the log for the reason, and the table's triggers: outboxd check"
 
       - alert: OutboxdEventsGone

@@ -249,7 +249,7 @@ limit 1
 
 -- name: blocked_keys
 -- Lists the events that block their keys. DEAD and FAILED events come before WAITING ones, and within each group the
--- event that has blocked its key the longest comes first.
+-- event that has gone the longest without an attempt comes first.
 -- Index: the partial index on the ids of FAILED and DEAD rows, so that many scheduled events cannot hide those rows;
 -- the index of `candidates`; and the partial index on key and id.
 -- Locks: none. Returns at least one row.

@@ -418,7 +418,7 @@ fn blocked_keys_json(keys: &BlockedKeys) -> Value {
 
 /// Returns a line such as `  order-7: event 12 (01J..., order.paid) DEAD for 3h, 2 waiting: NO_ROUTE (312): ...`
 fn blocked_key_line(head: &BlockedKey, with_reason: bool) -> String {
-    let age = head.age.map(|age| format!(" for {}", text::age(age))).unwrap_or_default();
+    let age = head.time_in_status().map(|age| format!(" for {}", text::age(age))).unwrap_or_default();
     let due = head.due_at.as_ref().map(|at| format!(", due at {at}")).unwrap_or_default();
     let BlockedKey { key, id, event_id, event_type, status, .. } = head;
     let depth = if head.depth > DEPTH_MAX { format!("{DEPTH_MAX}+") } else { head.depth.to_string() };

@@ -1,5 +1,5 @@
 //! Reads the backlog from the table for the metrics and the status page. It uses its own thread and database session,
-//! so that it never delays the relay. The thread also takes the samples for the plots and writes `metrics_file`.
+//! so that the relay does not wait for it. The thread also takes the samples for the plots and writes `metrics_file`.
 
 use std::thread;
 use std::time::{Duration, Instant, SystemTime};

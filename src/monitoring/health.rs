@@ -2,7 +2,6 @@
 
 use std::time::{Duration, Instant};
 
-use super::failures::Became;
 use super::numbers::Numbers;
 use crate::config::TableName;
 use crate::diagnosis::{alerts, events};
@@ -80,18 +79,16 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
     all.extend(because(events::unmarked(numbers.unmarked, table), numbers.not_marked.as_ref()));
     if let Some(figures) = figures {
         let sample = figures.sample.clone().unwrap_or_default();
-        let refusal = numbers.failures.groups().find(|it| it.became == Became::Failed).map(|it| &it.reason);
         for alert in alerts.iter().cloned() {
             all.extend(match alert.item {
                 // The usual advice asks whether a relay is running.
                 alerts::DUE => Some(alert.with_remedy(format!("see: {}", shell::outboxd("status", table)))),
-                alerts::REFUSED => because(Some(alert), refusal),
                 alerts::DEAD => because(Some(alert), numbers.dead_cause.as_ref()),
                 _ => Some(alert),
             });
         }
         if alerts.iter().all(|alert| alert.item != alerts::REFUSED) {
-            all.extend(because(events::refused(&sample, table), refusal));
+            all.extend(events::refused(&sample, table));
         }
         all.extend(figures.blocked.as_ref().and_then(|it| events::blocked(it, table)));
     }

@@ -12,8 +12,7 @@ use maud::{DOCTYPE, Markup, PreEscaped, html};
 use super::failures::{Became, FailureGroup};
 use super::health;
 use super::numbers::{Numbers, ServerRecord};
-use crate::config::Settings;
-use crate::config::TableName;
+use crate::config::{Database, Secret, Settings, TableName};
 use crate::diagnosis::ServerState;
 use crate::error::finding::{Finding, State};
 use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX, Refusals, with_new_causes};
@@ -31,12 +30,12 @@ const REFRESH_S: u64 = 15;
 /// Backlog figures that are older than this are marked as old. By then, two reads of the table have been missed.
 const OLD: Duration = Duration::from_secs(90);
 
-/// The facts about this relay that do not change while it runs, such as its table and its servers.
+/// The settings that the page shows. A URL may change while the relay runs, if it comes from a file.
 #[derive(Debug, Clone)]
 pub(super) struct Deployment {
     pub(super) table: TableName,
-    database: String,
-    broker: String,
+    database: Database,
+    amqp_url: Secret,
     /// The relay counts as stuck if it gives no sign of life for longer than this.
     pub(super) silence_max: Duration,
 }
@@ -45,8 +44,8 @@ impl Deployment {
     pub(super) fn of(config: &Settings) -> Self {
         Self {
             table: config.database.table.clone(),
-            database: outbox::describe(&config.database),
-            broker: publisher::describe_url(config.amqp_url.expose()),
+            database: config.database.clone(),
+            amqp_url: config.amqp_url.clone(),
             silence_max: health::silence_max(config.database.open_timeout),
         }
     }
@@ -68,7 +67,7 @@ pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
     if findings.is_empty() {
         findings.push(Finding::ok(
             "relay",
-            numbers.last_tick.map_or("the first poll has not ended yet", |_| "all is well"),
+            numbers.last_tick.map_or("the first poll has not ended yet", |_| "the relay is running"),
         ));
     }
     // Replace control characters with their escape sequences. This is safe on finished HTML, because the escapes
@@ -96,7 +95,8 @@ struct Page<'a> {
 
 impl Page<'_> {
     fn main(&self, findings: &[Finding]) -> Markup {
-        let Deployment { table, database, broker, .. } = self.deployment;
+        let Deployment { table, database, amqp_url, .. } = self.deployment;
+        let (database, broker) = (&outbox::describe(database), &publisher::describe_url(&amqp_url.current()));
         html! { main {
             header {
                 h1 { "outboxd" }
@@ -275,7 +275,7 @@ impl Page<'_> {
         html! { li {
             div.row {
                 code { b { (head.key) } }
-                span.pill.(class) { (head.status) @if let Some(age) = head.age { " for " (text::age(age)) } }
+                span.pill.(class) { (head.status) @if let Some(age) = head.time_in_status() { " for " (text::age(age)) } }
                 span.when { @if head.depth > DEPTH_MAX { "more than " } (count(head.depth.min(DEPTH_MAX))) " waiting" }
             }
             p.faint {

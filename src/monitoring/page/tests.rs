@@ -82,7 +82,7 @@ fn numbers() -> Numbers {
 fn the_page_of_a_healthy_relay_says_all_is_well() {
     let page = html(&deployment(), &numbers());
     for text in [
-        "All is well",
+        "The relay is running",
         "<title>outboxd: healthy</title>",
         "db:5432/app",
         "mq:5672/shop",
@@ -102,7 +102,7 @@ fn the_page_of_a_stuck_relay_shows_an_error() {
     for text in ["<title>outboxd: error</title>", "The relay is stuck", "no sign of life for 0 s"] {
         assert!(page.contains(text), "{text:?} in {page}");
     }
-    assert!(!page.contains("All is well"), "{page}");
+    assert!(!page.contains("The relay is running"), "{page}");
 }
 
 #[test]
@@ -199,7 +199,7 @@ fn a_full_queue_shows_as_a_warning_and_later_as_an_error() {
         });
         let page = html(&deployment(), &numbers);
         assert!(page.contains(&format!("<title>outboxd: {title}</title>")), "{page}");
-        assert!(page.contains("</b><p>the queue is full</p>") && !page.contains("All is well"), "{page}");
+        assert!(page.contains("Events were refused") && !page.contains("The relay is running"), "{page}");
     }
 }
 

@@ -28,7 +28,7 @@ pub struct BlockedKeys {
     /// This is true if the search reached its limit, so there may be more blocked keys than `count`.
     pub more: bool,
     /// The first 20 blocked keys. Keys with a DEAD or backing-off event come before keys with a scheduled event, and
-    /// within each part the longest blocked key comes first.
+    /// within each part the highest [`BlockedKey::age`] comes first.
     pub heads: Vec<BlockedKey>,
 }
 
@@ -54,6 +54,13 @@ pub struct BlockedKey {
     pub age: Option<Duration>,
     /// The number of unfinished events behind the blocking event. Counting stops at [`DEPTH_MAX`] + 1.
     pub depth: u64,
+}
+
+impl BlockedKey {
+    /// Returns for how long the event has had its status. A FAILED event shows only its last attempt, and not its first.
+    pub(crate) fn time_in_status(&self) -> Option<Duration> {
+        self.age.filter(|_| self.status != "FAILED")
+    }
 }
 
 pub(super) fn blocked_keys(outbox: &mut Outbox) -> Result<BlockedKeys> {
