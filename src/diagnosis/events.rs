@@ -116,14 +116,9 @@ pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
     Some(see(format!("{events} cannot be marked as published"), "check", table))
 }
 
-/// Returns a warning if events were refused or are backing off, for however short a time.
+/// Returns a warning if events were refused, for however short a time.
 pub(crate) fn refused(sample: &BacklogSample, table: &TableName) -> Option<Finding> {
-    if let Some(age) = sample.backlog.oldest_refused {
-        return Some(refused_since(age, sample.more, table));
-    }
-    let events = counted(sample.backlog.backing_off, "event is", "events are")?;
-    let text = format!("{}{events} waiting for a retry", at_least(sample.more));
-    Some(Finding { item: alerts::REFUSED, ..see(text, "list --status failed", table) })
+    sample.backlog.oldest_refused.map(|age| refused_since(age, sample.more, table))
 }
 
 /// Returns the text to append to a count of events that back off: when the next one is due, and the command that ends
