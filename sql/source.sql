@@ -190,7 +190,6 @@ set local enable_mergejoin = off
 -- $name text: the table's name without its schema
 select
     nspname::text as schema,
-    quote_literal(nspname) as literal,
     class.oid is not null as is_there,
     coalesce(row_security_active(class.oid), false) as has_row_security
 from pg_namespace

@@ -124,9 +124,21 @@ pub(crate) fn quoted(identifier: &str) -> String {
     format!("\"{}\"", identifier.replace('"', "\"\""))
 }
 
+/// Returns the text as an SQL string constant. With the prefix `E`, a backslash means the same whatever
+/// `standard_conforming_strings` is.
+pub(crate) fn literal(text: &str) -> String {
+    let prefix = if text.contains('\\') { "E" } else { "" };
+    format!("{prefix}'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn backslashes_and_quotes_are_doubled_in_a_string_constant() {
+        assert_eq!([literal("a'b"), literal(r"a\'b")], ["'a''b'", r"E'a\\''b'"]);
+    }
 
     #[test]
     fn durations_have_at_most_two_units() {

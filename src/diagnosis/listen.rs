@@ -7,9 +7,8 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::Listener;
 use crate::outbox::sql::{filled, listen, quoted_table};
-use crate::outbox::table::literal;
 use crate::shell;
-use crate::text;
+use crate::text::{self, literal};
 
 use crate::error::finding::Finding;
 

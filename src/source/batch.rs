@@ -22,6 +22,7 @@ use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, Step, columns, source, values};
 use crate::outbox::table::{init_command, widen_event_id};
 use crate::shell;
+use crate::text::literal;
 
 /// What a batch does with a row.
 #[derive(Clone, PartialEq)]
@@ -74,7 +75,7 @@ impl SourceBatch {
         let batch = table.sql("{batch_in_setting}");
         let further = [("row_lock", row_lock(table)), ("mark", &mark), ("batch", &batch)];
         let mut steps = vec![
-            Step::Text(table.sql_with(source::SET_BATCH, &[("batch", &self.literal(self.rows_max))])),
+            Step::Text(table.sql_with(source::SET_BATCH, &[("batch", &self.versions(self.rows_max))])),
             Step::Frequent(table.sql_with(source::MOVE_ROWS, &further)),
         ];
         if table.facts.may_have_triggers {
@@ -135,8 +136,8 @@ impl SourceBatch {
         table: &SourceTable,
         lock: &str,
     ) -> Tried<Vec<RowOutcome>> {
-        let statement =
-            table.sql_with(source::EXAMINE, &[("row_lock", lock), ("batch", &self.literal(self.rows.len()))]);
+        let statement = table
+            .sql_with(source::EXAMINE, &[("row_lock", lock), ("batch", &self.versions(self.rows.len()))]);
         let examined = client.rows(&statement, values![])?;
         let Some(at) = examined.first().map(Examined::of) else { return Ok(Vec::new()) };
         let (mut outcomes, mut held_keys, mut event_ids) = (Vec::new(), HashSet::new(), HashSet::new());
@@ -161,11 +162,11 @@ impl SourceBatch {
 
     /// Returns the versions of the batch's first `count` rows as an SQL literal. They are no parameter, because a statement
     /// with parameters cannot share a round trip with BEGIN and COMMIT.
-    fn literal(&self, count: usize) -> String {
+    fn versions(&self, count: usize) -> String {
         let rows = self.rows.iter().take(count);
         let versions =
             Vec::from_iter(rows.map(|(row, beforehand)| beforehand.is_none().then_some(&row.version)));
-        format!("'{}'", json!(versions).to_string().replace('\'', "''"))
+        literal(&json!(versions).to_string())
     }
 }
 

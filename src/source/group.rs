@@ -7,7 +7,7 @@ use super::tokens::{is_in_word, tokens};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{filled, survey};
-use crate::text::{quoted, unquoted};
+use crate::text::{literal, quoted, unquoted};
 
 /// Findings are merged only if more than this many tables have the problem. A merged remedy is less convenient, because
 /// it needs psql's `\gexec`.
@@ -120,8 +120,4 @@ fn template(text: &str, schema: &str) -> String {
         }
         (rest, is_within_word) = (chars.as_str(), rest.starts_with(is_in_word));
     }
-}
-
-fn literal(text: &str) -> String {
-    format!("'{}'", text.replace('\'', "''"))
 }

@@ -14,6 +14,7 @@ use crate::outbox::connect::failure::{failure, outdated};
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Prepared, Statements, Step, Values, filled, quoted_table, source, values};
 use crate::outbox::table::Queried;
+use crate::text::literal;
 
 /// One query checks this many tables for pending rows. If that query fails, each of its tables is examined separately.
 const ASKED_MAX: usize = 50;
@@ -38,7 +39,6 @@ pub(crate) struct FoundTable {
     /// This is false if a schema matches, but does not have the table.
     pub(crate) exists: bool,
     pub(super) has_row_security: bool,
-    schema_literal: String,
 }
 
 /// Returns the tables that match a name, which may have `*` in its schema.
@@ -52,7 +52,6 @@ fn tables_with(client: &mut Client, prepared: &Prepared, name: &TableName) -> Qu
             name: TableName { schema: row.try_get("schema")?, name: name.name.clone() },
             exists: row.try_get("is_there")?,
             has_row_security: row.try_get("has_row_security")?,
-            schema_literal: row.try_get("literal")?,
         })
     };
     let values = values![schema = &name.schema, name = &name.name];
@@ -102,12 +101,7 @@ impl SourceTable {
         })?;
         all.retain(|it| it.exists || had(&it.name));
         if all.is_empty() {
-            all.push(FoundTable {
-                name,
-                exists: false,
-                has_row_security: false,
-                schema_literal: String::new(),
-            });
+            all.push(FoundTable { name, exists: false, has_row_security: false });
         }
         Ok(all.into_iter().map(|found| Self::new(found, &source, config, &pooled.statements)).collect())
     }
@@ -131,10 +125,11 @@ impl SourceTable {
 
     /// Returns the operator's SQL for a key of the `[[source]]`, or that key's default.
     pub(super) fn expression(&self, key: &str) -> String {
+        let schema = self.found.name.schema.as_deref().unwrap_or_default();
         match self.source.get(key) {
             // The SQL may end in a `--` comment. The added line break keeps that comment from swallowing the rest of
             // the statement.
-            Some(sql) => sql.replace("{schema}", &self.found.schema_literal) + "\n",
+            Some(sql) => sql.replace("{schema}", &literal(schema)) + "\n",
             None if key == "order_by" => "age(xmin) desc".into(),
             None => "null".into(),
         }

@@ -23,6 +23,7 @@ use std::time::Duration;
 use crate::config::Settings;
 use crate::config::{Database, OnDead, TableName};
 use crate::message::HEADERS_TEXT_MAX;
+use crate::text::literal;
 pub(super) use crate::text::quoted;
 
 pub(crate) use named::{Run, Values, columns, from_row, values, with_constant};
@@ -209,12 +210,7 @@ pub(super) fn limits_begin(database: &Database) -> String {
 /// Returns the configured time zone as a SQL literal. If none is configured, returns `default`, which selects the
 /// session's own zone.
 fn time_zone(database: &Database) -> String {
-    match &database.time_zone {
-        // The configuration already rejects a zone that needs escaping. Backslashes are dropped here too, because their
-        // meaning depends on the session's `standard_conforming_strings`.
-        Some(zone) => format!("'{}'", zone.replace('\\', "").replace('\'', "''")),
-        None => "default".into(),
-    }
+    database.time_zone.as_deref().map_or("default".into(), literal)
 }
 
 /// Returns the parameters of the SQL parts `state`, `size` and `fetched`. `drain_age` is zero, so a claim overrides it.
@@ -283,7 +279,7 @@ mod tests {
         for (zone, expected) in [
             (None, "set local time zone default"),
             (Some("Asia/Tokyo"), "set local time zone 'Asia/Tokyo'"),
-            (Some("x\\'; drop table y"), "set local time zone 'x''; drop table y'"),
+            (Some("x\\'; drop table y"), r"set local time zone E'x\\''; drop table y'"),
         ] {
             assert!(limits_begin(&database(zone)).contains(expected));
         }

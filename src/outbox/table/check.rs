@@ -17,6 +17,7 @@ use crate::outbox::connect::cause::{Cause, lacks_replica_identity};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Run, Values, filled, quoted, quoted_table, values};
+use crate::text::literal;
 
 /// The column `last_error` must hold at least this many characters, or the relay's marks for possible duplicates may be
 /// cut off.
@@ -124,20 +125,15 @@ impl Write {
         let field = |column: &&Column| {
             let varies = column.is_generated || VARYING.split(' ').any(|it| it == column.name);
             let value = match (self.value(column), &column.default) {
-                (Some(value), _) => literal(value),
+                (Some(value), _) => value.map_or("null".into(), literal),
                 (None, Some(default)) if !varies => default.clone(),
                 _ if varies || column.is_not_null => unknown(column).into(),
-                _ => literal(None),
+                _ => "null".into(),
             };
             format!("({value})::{} as {}", column.base, quoted(&column.name))
         };
         columns.iter().map(field).collect::<Vec<_>>().join(", ")
     }
-}
-
-/// Returns `value` as an SQL literal. Nothing is escaped, so pass only values that this file has made up.
-fn literal(value: Option<&str>) -> String {
-    value.map_or("null".into(), |it| format!("'{it}'"))
 }
 
 /// The reason why a column rejects a write.
@@ -275,7 +271,8 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Opti
     if !column.is_restricted {
         return Ok(None);
     }
-    let cast = filled(sql::check::VALUE, &[("value", &literal(value)), ("type", &column.declared)]);
+    let value = value.map_or("null".into(), literal);
+    let cast = filled(sql::check::VALUE, &[("value", &value), ("type", &column.declared)]);
     let refused = attempt(client, &cast, values![])?.err();
     Ok(refused.as_ref().and_then(postgres::Error::as_db_error).and_then(|error| match *error.code() {
         SqlState::INVALID_TEXT_REPRESENTATION => Some(Obstacle::Enum),
@@ -308,7 +305,7 @@ fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]
         }
         let (name, child): (&str, Option<&str>) = (row.try_get("name")?, row.try_get("child")?);
         let drop = format!("fix it with: alter table {} drop constraint {name}", child.unwrap_or(&table));
-        let more = |between| statuses(&refused, |it| format!("'{it}'")).join(between);
+        let more = |between| statuses(&refused, literal).join(between);
         // If the constraint covers only `status`, the remedy extends it to more statuses instead of dropping it.
         let fix = match row.try_get::<_, Option<&str>>("referenced")? {
             _ if names != ["status"] || !row.try_get::<_, bool>("has_one_column")? => drop,

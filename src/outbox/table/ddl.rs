@@ -3,6 +3,7 @@
 use crate::config::TableName;
 
 use crate::outbox::sql::{self, filled, quoted, quoted_table, schema, suffixed, without_comments};
+use crate::text::literal;
 
 /// This SQL creates the table, or adds the columns that an existing table lacks. The earlier file `0001` is no longer
 /// applied, because its `event_id` is too short for a UUID.
@@ -105,11 +106,6 @@ pub(super) fn named(text: &str, table: &TableName) -> String {
     filled(&text.replace("$do$", &dollar_quote("do", table)), &values)
 }
 
-/// Returns the text as an SQL string constant, which is valid with any value of `standard_conforming_strings`.
-pub(crate) fn literal(text: &str) -> String {
-    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -141,10 +137,5 @@ mod tests {
         {
             assert_eq!(dollar_quote("do", &table(name)), expected, "{name}");
         }
-    }
-
-    #[test]
-    fn backslashes_and_quotes_are_doubled_in_a_string_constant() {
-        assert_eq!(literal(r"a\'b"), r"E'a\\''b'");
     }
 }

@@ -5,11 +5,12 @@ use postgres::Client;
 
 use crate::config::TableName;
 
-use super::ddl::{dollar_quote, literal};
+use super::ddl::dollar_quote;
 use super::shape::{Home, PayloadType, Shape};
 use super::{Queried, init_command};
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, schema, suffixed, values};
+use crate::text::literal;
 
 /// The dollar quote that encloses a function's body in the schema files.
 const BODY: &str = "$body$";

@@ -14,8 +14,6 @@ pub(super) mod sequence;
 pub(crate) mod shape;
 mod wait;
 
-pub(crate) use ddl::literal;
-
 use crate::config::TableName;
 use crate::error::{Error, Kind};
 use crate::shell;

@@ -8,6 +8,7 @@ use super::{Queried, ddl};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values, with_parts};
+use crate::text::literal;
 
 /// Builds one index without blocking writers, and continues an interrupted build. If `gives_up` is true, the index is
 /// dropped instead.
@@ -33,8 +34,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Findi
         flaws.push(Finding::warning("partitions", format!("table {table}: {what}"), remedy));
     };
     for status in ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"] {
-        let explain =
-            filled(sql::partition::HOLDING, &[("table", &quoted), ("value", &format!("'{status}'"))]);
+        let explain = filled(sql::partition::HOLDING, &[("table", &quoted), ("value", &literal(status))]);
         // An error is ignored here, because other checks report a missing privilege or enum label.
         let Some(row) = attempt(client, &explain, values![])?.unwrap_or_default().pop() else { continue };
         let plan: &str = row.try_get(0)?;

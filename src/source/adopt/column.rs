@@ -3,6 +3,8 @@
 
 use std::collections::BTreeSet;
 
+use crate::text::literal;
+
 /// These words in a column's name say nothing about its role, as in `is_sent`, `ProcessedOnUtc` or `event_payload_json`.
 const FILLERS: &str =
     "outbox domain event message msg is was has been at on utc date time timestamp ts json flag";
@@ -248,10 +250,4 @@ pub(super) fn joined(columns: &[&SourceColumn], sql: fn(&SourceColumn) -> String
 
 fn is_filler(text: &str) -> bool {
     text.is_empty() || FILLERS.split(' ').any(|word| text.strip_prefix(word).is_some_and(is_filler))
-}
-
-/// Quotes a text for SQL. With the prefix `E`, a backslash means the same whatever `standard_conforming_strings` is.
-fn literal(text: &str) -> String {
-    let prefix = if text.contains('\\') { "E" } else { "" };
-    format!("{prefix}'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
