@@ -84,6 +84,19 @@ pub(crate) fn one_line(text: &str) -> String {
     escaped(text, is_hidden, char::escape_default)
 }
 
+/// Returns the escape with which JSON and TOML write a quote, a backslash or a [hidden](is_hidden) character.
+pub(crate) fn json_escape(c: char) -> String {
+    match c {
+        '"' | '\\' | '\n' | '\r' | '\t' => c.escape_default().to_string(),
+        _ => format!("\\u{:04x}", u32::from(c)),
+    }
+}
+
+/// Returns the text as a string of JSON or TOML that cannot forge a line or move the terminal's cursor.
+pub(crate) fn json_string(text: &str) -> String {
+    format!("\"{}\"", escaped(text, |c| is_hidden(c) || matches!(c, '"' | '\\'), json_escape))
+}
+
 /// Splits the text before the first unescaped character for which `is_end` is true. A backslash escapes the next
 /// character. Returns the first part without the escaping backslashes, and the remaining text.
 pub(crate) fn unescaped(text: &str, is_end: fn(char) -> bool) -> (String, &str) {

@@ -113,8 +113,7 @@ fn entry(key: &str, text: &str) -> String {
     if text.contains('"') && !text.contains(|c| c == '\'' || text::is_hidden(c)) {
         return format!("{key} = '{text}'");
     }
-    let escape = |c| if text::is_hidden(c) { format!("\\u{:04x}", u32::from(c)) } else { format!("\\{c}") };
-    format!("{key} = \"{}\"", text::escaped(text, |c| text::is_hidden(c) || matches!(c, '"' | '\\'), escape))
+    format!("{key} = {}", text::json_string(text))
 }
 
 fn explain(table: &TableName, Proposal { guess, counts, is_outbox, outbox, outbox_exists }: &Proposal) {

@@ -280,5 +280,5 @@ impl EventsJson {
 
 /// Returns the value as JSON, with control and invisible characters escaped, so that they cannot affect a terminal.
 fn for_terminals(value: &Value) -> String {
-    text::escaped(&value.to_string(), text::is_hidden, |c| format!("\\u{:04x}", u32::from(c)))
+    text::escaped(&value.to_string(), text::is_hidden, text::json_escape)
 }

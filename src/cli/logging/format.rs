@@ -7,7 +7,7 @@ use chrono::{DateTime, SecondsFormat, Utc};
 use log::kv::{Error, Key, Value, VisitSource};
 use log::{Level, Record};
 
-use crate::text::{cut, escaped, is_hidden, one_line};
+use crate::text::{cut, is_hidden, json_string, one_line};
 
 /// A value in a log line is cut after this many characters.
 const TEXT_MAX: usize = 2000;
@@ -77,10 +77,10 @@ impl Style {
             LogValue::Text(text) if !self.json && !text.is_empty() && text.chars().all(is_plain) => {
                 cut(text, TEXT_MAX)
             }
-            LogValue::Text(text) => quoted(&cut(text, TEXT_MAX)),
+            LogValue::Text(text) => json_string(&cut(text, TEXT_MAX)),
         };
         match self.json {
-            true => format!("{}:{value}", quoted(key)),
+            true => format!("{}:{value}", json_string(key)),
             false => format!("{}={value}", key.replace(|c| !is_plain(c), "_")),
         }
     }
@@ -108,17 +108,6 @@ fn priority(level: Level) -> u8 {
 /// Returns whether this character may appear in a value without quotes.
 fn is_plain(c: char) -> bool {
     !c.is_whitespace() && !is_hidden(c) && !"=\"\\".contains(c)
-}
-
-/// Returns `text` in quotes, with JSON's escapes, so that text from a table row cannot forge a log line or move the
-/// terminal's cursor.
-fn quoted(text: &str) -> String {
-    let escape = |c: char| match c {
-        '"' | '\\' | '\n' | '\r' | '\t' => c.escape_default().to_string(),
-        // Four hex digits are enough, because all hidden characters are in Unicode's Basic Multilingual Plane.
-        _ => format!("\\u{:04x}", u32::from(c)),
-    };
-    format!("\"{}\"", escaped(text, |c| is_hidden(c) || matches!(c, '"' | '\\'), escape))
 }
 
 struct Pairs {

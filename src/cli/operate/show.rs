@@ -78,9 +78,7 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches
     }
     let details = Details { shown, rows, unreadable, way, message, why };
     if asked.get_flag("json") {
-        print::line(for_output(&document(details, payload).to_string(), |c| {
-            format!("\\u{:04x}", u32::from(c))
-        }));
+        print::line(for_output(&document(details, payload).to_string(), text::json_escape));
     } else {
         print(details);
     }
