@@ -26,7 +26,7 @@ pub(crate) use gather::Figures;
 pub(crate) use health::silence_max;
 pub use monitor::Monitor;
 pub(crate) use monitor::listen;
-pub(crate) use text::LastRun;
+pub(crate) use text::{LastRun, of_audit};
 
 /// The monitoring numbers behind a mutex, shared by the relay, the HTTP server and the thread that reads the table.
 #[derive(Debug, Clone)]

@@ -14,6 +14,7 @@ use crate::diagnosis::ServerState;
 use crate::error::finding::Finding;
 use crate::event::Reason;
 use crate::event::Tally;
+use crate::outbox::Audited;
 
 /// One line for each metric: its name, type and help text.
 const METRICS: &str = include_str!("metrics.txt");
@@ -97,6 +98,23 @@ pub(super) fn of_once(run: &LastRun, last_success: Option<f64>) -> String {
     out.silent(&run.silent);
     out.figures(run.figures.as_ref());
     out.sources(run.figures.as_ref(), None);
+    out.0
+}
+
+/// Returns the metrics text of `outboxd audit`. `audited` is `None` if the audit failed.
+pub(crate) fn of_audit(consumer: &str, audited: Option<&Audited>) -> String {
+    let mut out = Text::default();
+    let mut gauge = |metric, value: u64| out.labelled(metric, "consumer", [(consumer, value)]);
+    gauge("outboxd_audit_success", audited.is_some_and(|it| it.new_keys == 0).into());
+    gauge("outboxd_audit_timestamp_seconds", unix(SystemTime::now()) as u64);
+    if let Some(audited) = audited {
+        gauge("outboxd_audit_missing_events", audited.missing);
+        gauge("outboxd_audit_expired_events", audited.expired);
+        gauge("outboxd_audit_handled_events", audited.handled);
+        gauge("outboxd_audit_on_their_way_events", audited.on_their_way);
+        gauge("outboxd_audit_not_known_events", audited.not_known);
+        gauge("outboxd_audit_other_events", audited.other);
+    }
     out.0
 }
 

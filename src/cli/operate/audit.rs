@@ -3,8 +3,8 @@
 
 mod inbox_url;
 
-use std::path::{Path, PathBuf};
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::path::PathBuf;
+use std::time::SystemTime;
 
 use clap::{ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
@@ -21,7 +21,7 @@ use crate::cli::progress::{self, Progress};
 use crate::config::Problems;
 use crate::config::read::Input;
 use crate::error::Result;
-use crate::monitoring::file;
+use crate::monitoring::{file, of_audit};
 use crate::outbox::{Audit, Audited, Missing, Outbox};
 
 /// The clap ids of `--grace`, `--routing-key` and `--metrics-file`. They differ from the relay's settings of the same
@@ -81,7 +81,7 @@ pub(super) fn audit(asked: &ArgMatches, environment: &Environment) -> std::resul
     });
     let audited = result.as_ref().ok().and_then(|it| it.as_ref().ok());
     let written = filter::one::<PathBuf>(asked, METRICS_FILE)
-        .map_or(Ok(()), |path| write_metrics(&path, &audit.consumer, audited));
+        .map_or(Ok(()), |path| file::write(&path, &of_audit(&audit.consumer, audited)));
     let done = written.map_err(print::error).map_or(Exit::Lost, |()| Exit::Done);
     Ok(super::ended(result?.map(|it| if it.missing + it.new_keys == 0 { done } else { Exit::Incomplete })))
 }
@@ -236,60 +236,4 @@ fn summary(audit: &Audit, audited: &Audited) -> Vec<String> {
 
 fn time(at: SystemTime) -> String {
     humantime::format_rfc3339_millis(at).to_string()
-}
-
-/// Writes the counts as a file for the node exporter's textfile collector. `audited` is `None` if the audit failed.
-fn write_metrics(path: &Path, consumer: &str, audited: Option<&Audited>) -> std::result::Result<(), String> {
-    let count = |field: fn(&Audited) -> u64| audited.map(field);
-    let gauges = [
-        (
-            "success",
-            "1 if the last audit was conclusive; 0 if it failed or must be rerun with --routing-key.",
-            Some(u64::from(audited.is_some_and(|it| it.new_keys == 0))),
-        ),
-        (
-            "timestamp_seconds",
-            "Unix time at which the last audit ended.",
-            UNIX_EPOCH.elapsed().ok().map(|it| it.as_secs()),
-        ),
-        ("missing_events", "Published events that the consumer never handled.", count(|it| it.missing)),
-        ("expired_events", "Missing events that are past their deadline.", count(|it| it.expired)),
-        ("handled_events", "Published events that are in the consumer's inbox.", count(|it| it.handled)),
-        (
-            "on_their_way_events",
-            "Unhandled events that were published too recently (--grace) to count as missing.",
-            count(|it| it.on_their_way),
-        ),
-        (
-            "not_known_events",
-            "Events without an inbox row that cannot be judged, mostly because they are older than the inbox.",
-            count(|it| it.not_known),
-        ),
-        (
-            "other_events",
-            "Events that were not checked, because the consumer has handled none of their type and destination.",
-            count(|it| it.other),
-        ),
-    ];
-    let consumer = consumer.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-    let families = gauges.into_iter().filter_map(|(name, help, value)| {
-        let (name, value) = (format!("outboxd_audit_{name}"), value?);
-        Some(format!(
-            "# HELP {name} {help}\n# TYPE {name} gauge\n{name}{{consumer=\"{consumer}\"}} {value}\n"
-        ))
-    });
-    file::write(path, &families.collect::<String>())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_consumers_name_is_escaped_in_the_metrics_file() {
-        let path = tempfile::NamedTempFile::new().unwrap().into_temp_path();
-        write_metrics(&path, "a\"b\\c\nd", None).unwrap();
-        let text = std::fs::read_to_string(&path).unwrap();
-        assert!(text.contains(r#"outboxd_audit_success{consumer="a\"b\\c\nd"} 0"#), "{text}");
-    }
 }

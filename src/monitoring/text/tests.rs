@@ -113,6 +113,12 @@ fn the_metrics_text_matches_the_golden_files() {
 }
 
 #[test]
+fn the_consumers_name_is_escaped_in_the_metrics_of_an_audit() {
+    let text = of_audit("a\"b\\c\nd", None);
+    assert!(text.contains(r#"outboxd_audit_success{consumer="a\"b\\c\nd"} 0"#), "{text}");
+}
+
+#[test]
 fn a_metric_with_an_unknown_or_stale_value_has_no_sample() {
     let mut numbers = Numbers::new();
     let text = |numbers: &Numbers| of_run(numbers, &super::super::process::read(numbers.started));
