@@ -14,6 +14,10 @@ use crate::outbox::sql::{self, filled, quoted_table, values};
 pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence; give the newer row a new id \
     (set id = default), then retry the DEAD events";
 
+/// The remedy for an `id` without a default. It is no command, because the catalog does not show where an ORM gets its ids.
+pub(super) const ONE_SEQUENCE: &str =
+    "all writers must take their ids from one sequence: make that sequence the default of the column id";
+
 /// Returns a warning if no unique index keeps two rows from having the same id.
 pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
     let (id, table) = (shape.column("id")?, quoted_table(&shape.table));
@@ -47,10 +51,7 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> 
     let flaws = found.iter().map(|row| {
         let (which, remedy) = match row.try_get::<_, Option<i64>>("id")? {
             Some(id) => (format!("that share the id {id}"), renumber(Some(table))),
-            None => (
-                "with a null id".into(),
-                "give each of these rows an id, and give the column id a default".into(),
-            ),
+            None => ("with a null id".into(), format!("give each of these rows an id; {ONE_SEQUENCE}")),
         };
         let count: i64 = row.try_get("count")?;
         Ok(Finding::warning(

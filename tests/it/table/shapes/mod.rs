@@ -60,10 +60,28 @@ pub fn init(world: &World, code: i32) -> String {
     output.stdout + &output.stderr
 }
 
+/// Words of the remedies that are sentences, each with the change that the table's owner then chooses.
+const OWN_FIXES: &[(&str, &str)] =
+    &[("from one sequence", "event_outbox alter id set default nextval('event_outbox_id_seq')")];
+
 fn apply_fixes(world: &mut World, said: &str) {
     for fix in said.lines().flat_map(|line| line.split("fix it with: ").skip(1)) {
         world.client.batch_execute(fix).expect(fix);
     }
+    for (_, change) in OWN_FIXES.iter().filter(|(words, _)| said.contains(words)) {
+        world.sql(&format!("alter table {change}"));
+    }
+}
+
+#[test]
+fn an_application_that_draws_its_own_ids_can_still_write_after_the_advice_of_init() {
+    let mut world = World::new();
+    table(&mut world, "alter id drop default");
+    let said = init(&world, 0);
+    assert!(said.contains("from one sequence") && !said.contains("fix it with"), "{said}");
+    apply_fixes(&mut world, &said);
+    world.sql("select outbox_append('t', '{}')");
+    assert_eq!(world.insert_with("t", "{}", "id", "nextval('event_outbox_id_seq')"), 2);
 }
 
 #[test]
