@@ -140,6 +140,8 @@ fn exposed(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
         let text = format!(
             "table {table} is open to {roles}: anyone who can reach the database, directly or through a web API, may be able to read or write events"
         );
-        Finding::warning("grants", text, format!("revoke all on {tables} from {roles}"))
+        let remedy =
+            format!("revoke their privileges on {tables}, unless the application or the relay needs them");
+        Finding::warning("grants", text, remedy)
     }))
 }

@@ -217,14 +217,16 @@ fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]
     for write in writes {
         refused.entry(obstacle(client, column, write)?).or_default().push(write);
     }
-    let (Column { name, declared, base, .. }, table) = (column, quoted_table(&home.table));
+    let (Column { name, declared, .. }, table) = (column, quoted_table(&home.table));
     let alter = |change: &str| format!("fix it with: alter table {table} alter {} {change}", quoted(name));
     let flaws = refused.into_iter().filter_map(|(obstacle, writes)| {
         let (cause, fix) = match obstacle? {
             Obstacle::Generated => ("it is a generated column".into(), alter("drop expression")),
             Obstacle::NotNull => ("it is declared NOT NULL".into(), alter("drop not null")),
             Obstacle::NoDefault if name == "id" => ("it has no default".into(), ids::ONE_SEQUENCE.into()),
-            Obstacle::NoDefault => ("it is required and has no default".into(), alter("drop not null")),
+            Obstacle::NoDefault => {
+                ("it is required and has no default".into(), "give the column a default".into())
+            }
             Obstacle::Length => (format!("its type {declared} is too short"), alter("type text")),
             Obstacle::Enum => (
                 format!("enum {declared} has no such label"),
@@ -233,10 +235,10 @@ fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]
                     statuses(&writes, String::from).join(&format!("'; alter type {declared} add value '"))
                 ),
             ),
-            // Other columns may use the same domain, so the remedy changes the column's type and not the domain.
-            Obstacle::Domain => {
-                (format!("domain {declared} forbids the value"), alter(&format!("type {base}")))
-            }
+            Obstacle::Domain => (
+                format!("domain {declared} forbids the value"),
+                "give the column a type that accepts it".into(),
+            ),
         };
         if obstacle? == Obstacle::NoDefault {
             let null_id = "appended events get a null id and are never sent";
@@ -305,7 +307,9 @@ fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]
         let more = |between| statuses(&refused, literal).join(between);
         // If the constraint covers only `status`, the remedy extends it to more statuses instead of dropping it.
         let fix = match row.try_get::<_, Option<&str>>("referenced")? {
-            _ if names != ["status"] || !row.try_get::<_, bool>("has_one_column")? => drop,
+            _ if names != ["status"] || !row.try_get::<_, bool>("has_one_column")? => {
+                format!("change constraint {name} so that it accepts these rows")
+            }
             Some(referenced) => format!("fix it with: insert into {referenced} values ({})", more("), (")),
             None => format!(
                 "{drop}, add constraint {name} check ({condition} or status in ({})) not valid",

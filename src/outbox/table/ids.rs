@@ -22,20 +22,17 @@ pub(super) const ONE_SEQUENCE: &str =
 pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
     let (id, table) = (shape.column("id")?, quoted_table(&shape.table));
     let (cause, fix) = match &id.child {
-        _ if !id.is_unique => ("id alone".into(), format!("unique index concurrently on {table} (id)")),
-        Some(child) => (format!("the ids of child table {child}"), format!("{child} no inherit {table}")),
+        _ if !id.is_unique => {
+            ("id alone".into(), format!(", or fix it with: create unique index concurrently on {table} (id)"))
+        }
+        Some(child) => (format!("the ids of child table {child}"), String::new()),
         None => return None,
     };
-    let verb = if id.is_unique { "alter table" } else { "create" };
     let what = format!(
         "table {}: no unique index covers {cause}, so two rows can get the same id; unsent events that share an id become DEAD",
         shape.table
     );
-    Some(Finding::warning(
-        "columns",
-        what,
-        format!("make sure that no id is used twice, or fix it with: {verb} {fix}"),
-    ))
+    Some(Finding::warning("columns", what, format!("make sure that no id is used twice{fix}")))
 }
 
 /// Returns warnings about the unfinished rows whose id is null or shared with another row.

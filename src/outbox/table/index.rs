@@ -86,7 +86,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -
             }
             IndexState::Different | IndexState::Foreign => (
                 format!("{index} exists, but is not the index that outboxd needs under that name"),
-                format!("drop or rename it, then {run}"),
+                format!("rename it, then {run}"),
             ),
         };
         flaws.push(Finding::warning("indexes", what, remedy));

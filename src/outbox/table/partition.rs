@@ -60,7 +60,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Findi
         let what = format!(
             "no index of partition {name} begins with id, so a lookup by id reads the whole partition"
         );
-        warn(what, &format!("fix it with: create index on {quoted} (id)"));
+        warn(what, "give each partition an index on id");
     }
     Ok(flaws)
 }

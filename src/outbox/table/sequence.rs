@@ -54,7 +54,7 @@ impl Sequence {
                     Some(_) => format!("run {init}"),
                     None => format!(
                         "advancing the sequence past that id would leave hardly any ids; either renumber \
-                         or delete the row with that id, or change the outbox's id column and its sequence to bigint; \
+                         the row with that id, or change the outbox's id column and its sequence to bigint; \
                          then run {init}"
                     ),
                 },

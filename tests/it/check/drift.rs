@@ -103,7 +103,10 @@ mod slow {
             world.sql(sql);
             let (state, text, fix) = Told::of(&world, &[]).ends(0).about(item).pop().unwrap();
             assert!(state == "warning" && text.contains(words), "{sql}: {text}");
-            world.sql(&fix);
+            // Only the owner knows whether the application needs the privileges, so that remedy is a sentence.
+            let is_sentence = fix.starts_with("revoke their privileges");
+            assert_eq!(is_sentence, item == "grants", "{fix}");
+            world.sql(if is_sentence { "revoke all on event_outbox from public, web_anon" } else { &fix });
         }
         let shut_out =
             "grant all on event_outbox to web_anon; alter table event_outbox enable row level security";

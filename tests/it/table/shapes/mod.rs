@@ -61,8 +61,16 @@ pub fn init(world: &World, code: i32) -> String {
 }
 
 /// Words of the remedies that are sentences, each with the change that the table's owner then chooses.
-const OWN_FIXES: &[(&str, &str)] =
-    &[("from one sequence", "event_outbox alter id set default nextval('event_outbox_id_seq')")];
+const OWN_FIXES: &[(&str, &str)] = &[
+    ("from one sequence", "event_outbox alter id set default nextval('event_outbox_id_seq')"),
+    ("give the column a default", "event_outbox alter version set default 0"),
+    ("column tenant: domain", "event_outbox alter tenant type text"),
+    ("column last_error: domain", "event_outbox alter last_error type text"),
+    ("domain nested", "event_outbox alter status type text"),
+    ("change constraint event_outbox_check", "event_outbox drop constraint event_outbox_check"),
+    ("change constraint event_outbox_fail", "event_outbox drop constraint event_outbox_fail_count_check"),
+    ("the ids of child table", "a no inherit event_outbox"),
+];
 
 fn apply_fixes(world: &mut World, said: &str) {
     for fix in said.lines().flat_map(|line| line.split("fix it with: ").skip(1)) {
@@ -130,7 +138,7 @@ fn init_succeeds_with_a_warning_if_it_cannot_build_the_event_id_index() {
     let mut world = World::new();
     for (harm, words) in [
         ("insert into event_outbox (event_id) values (long_text())", "too long for an index"),
-        ("create table event_outbox_event_id ()", "drop or rename it"),
+        ("create table event_outbox_event_id ()", "rename it"),
     ] {
         table(&mut world, &format!("drop event_id, add event_id text; {harm}"));
         assert!(init(&world, 0).contains(words), "{harm}");
