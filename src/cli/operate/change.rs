@@ -15,7 +15,9 @@ use crate::cli::flags::switch;
 use crate::cli::print;
 use crate::cli::progress::{self, Progress, WorkTotal};
 use crate::error::Result;
-use crate::outbox::{ChangeReport, ChangeScope, Changes, Filter, GoOn, Listed, Outbox, Reference, listed};
+use crate::outbox::{
+    ChangeReport, ChangeScope, Changes, Filter, GoOn, Listed, Outbox, Reference, Status, listed,
+};
 
 /// A command spends about this long at most on counting its events, to get a total for the progress line.
 const COUNT_MAX: Duration = Duration::from_secs(1);
@@ -122,13 +124,18 @@ impl Performed<'_> {
     }
 
     /// Prints the result and returns the exit code. The command adds its own `sentences` to the text output, or its own
-    /// `fields` to the JSON output. `why_left` explains why a named event was not changed.
+    /// `fields` to the JSON output. `why_left` returns the reason why a named event of a status was not changed, if that
+    /// status alone decides it.
     pub(super) fn report(
         &self,
-        why_left: impl Fn(&Listed) -> String,
+        why_left: impl Fn(Status) -> Option<&'static str>,
         sentences: &[String],
         fields: Value,
     ) -> Exit {
+        let why_left = |event: &Listed| match Status::parse(&event.status).and_then(&why_left) {
+            Some(why) => format!("it is {}: {why}", event.status),
+            None => format!("it is {}", event.status),
+        };
         if self.asked.get_flag("json") {
             print::line(report::merged(self.json(why_left), fields));
             self.hints.iter().for_each(print::error);

@@ -11,7 +11,7 @@ use super::filter;
 use crate::cli::exit::Exit;
 use crate::cli::flags::examples;
 use crate::error::{Error, Kind};
-use crate::outbox::{self, Listed, Outbox, PURGEABLE};
+use crate::outbox::{self, Outbox, PURGEABLE, Status};
 use crate::text;
 
 pub(super) fn command() -> Command {
@@ -41,6 +41,12 @@ pub(super) fn purge(
     let finished_before = filter.older_than.take().or(retention).ok_or(ageless)?;
     filter::refuse_blank_error(&filter)?;
     filter::refuse(&filter, &PURGEABLE, "unfinished events are never purged")?;
+    let takes_dead = filter.statuses.contains(&Status::Dead);
+    let why_left = |status| match status {
+        Status::Waiting | Status::Failed => Some("unfinished events are never purged"),
+        Status::Dead if !takes_dead => Some("add --status dead"),
+        _ => None,
+    };
     let verb = ("purge", "purged");
     let limit = filter::limit(asked);
     let purged = change::perform(outbox, verb, asked, filter, |outbox, filter, scope, dry_run, go_on| {
@@ -58,14 +64,4 @@ fn cutoff(now: f64, age: Duration) -> String {
     let moment = DateTime::from_timestamp((now - age.as_secs_f64()) as i64, 0);
     let moment = moment.map(|it| format!(", at {}", it.to_rfc3339_opts(SecondsFormat::Secs, true)));
     format!("the cutoff was {} ago{}", text::in_words(age), moment.unwrap_or_default())
-}
-
-fn why_left(event: &Listed) -> String {
-    match event.status.as_str() {
-        "WAITING" | "FAILED" => "it is not finished; skip it first".into(),
-        "DEAD" => "it is DEAD: add --status dead".into(),
-        status => format!(
-            "it is {status}, but is not old enough to be purged, or does not match your other filters"
-        ),
-    }
 }

@@ -11,10 +11,8 @@ use super::report::{self, refuse_if};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::cli::print;
-use crate::config::TableName;
 use crate::error::Error;
-use crate::outbox::{self, ChangeReport, Deadline, Filter, Listed, Outbox, RETRY_STATUSES, Status, When};
-use crate::shell;
+use crate::outbox::{self, ChangeReport, Deadline, Filter, Outbox, RETRY_STATUSES, Status, When};
 use crate::text;
 
 const ABOUT_SKIPPED: &str = "\
@@ -93,7 +91,13 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
         let caveat = "a skipped event is due at once, even if it was scheduled, and may arrive after later events of its key";
         sentences.push(caveat.into());
     }
-    let why_left = |event: &Listed| why_left(event, &filter.statuses, outbox.table());
+    let why_left = |status| match status {
+        _ if filter.statuses.contains(&status) => None,
+        Status::Published => Some("add --status published to send it again"),
+        Status::Expired => Some("add --status expired, with --expires-in TIME or --no-deadline"),
+        Status::Waiting => Some("there is nothing to retry"),
+        _ => None,
+    };
     Ok(retried.report(
         why_left,
         &sentences,
@@ -112,27 +116,6 @@ fn warn_of_deadlines(count: u64, dry_run: bool) {
     print::error(format_args!(
         "warning: at this --rate, {count} {will} be due only after the deadline, and expire unsent; {remedy}"
     ));
-}
-
-/// Returns why an event that the user named was not retried, and which flags would retry it.
-fn why_left(event: &Listed, statuses: &[Status], table: &TableName) -> String {
-    let show = shell::outboxd(&format!("show row:{}", event.id), table);
-    let unnamed = |status| !statuses.contains(&status);
-    match Status::parse(&event.status) {
-        Some(Status::Published) if unnamed(Status::Published) => {
-            "it was published: add --status published to send it again".into()
-        }
-        Some(Status::Expired) if unnamed(Status::Expired) => {
-            "it expired: add --status expired, with --expires-in TIME or --no-deadline".into()
-        }
-        Some(Status::Waiting) => {
-            format!("it is WAITING and has not failed, so there is nothing to retry; see: {show}")
-        }
-        Some(Status::Failed) if !unnamed(Status::Failed) || statuses.is_empty() => {
-            format!("it is FAILED; see: {show}")
-        }
-        _ => format!("it is {}, but another filter excludes it", event.status),
-    }
 }
 
 /// Returns a usage error if no events are selected, or if the chosen statuses cannot be retried with the given flags.

@@ -9,7 +9,7 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::cli::print;
 use crate::error::Error;
-use crate::outbox::{self, Changes, Listed, Outbox, SKIPPABLE};
+use crate::outbox::{self, Changes, Outbox, SKIPPABLE};
 
 pub(super) fn command() -> Command {
     let command = filter::command("skip", &["on_dead"])
@@ -59,14 +59,8 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
         skipped.left.clear();
         head = about_head(outbox, key, &skipped.result.changes);
     }
+    let why_left = |status| (!SKIPPABLE.contains(&status)).then_some("finished events cannot be skipped");
     Ok(skipped.report(why_left, head.as_slice(), Value::Null))
-}
-
-fn why_left(event: &Listed) -> String {
-    match event.status.as_str() {
-        status @ ("PUBLISHED" | "EXPIRED" | "SKIPPED") => format!("it is finished: {status}"),
-        status => format!("it is {status}, but another filter excludes it"),
-    }
 }
 
 /// Returns a sentence that says which event `--head` skipped, or why it skipped none.
@@ -78,7 +72,7 @@ fn about_head(outbox: &mut Outbox, key: String, changes: &Changes) -> Option<Str
     // This query only serves the explanation, so its error is ignored and does not fail the command.
     Some(match outbox.head(key).ok()?.map(|head| (head.listed.id, head.standing)) {
         Some((id, standing)) if standing.blocks_key() => {
-            format!("key {shown} is blocked by event {id}, but another filter excludes that event")
+            format!("key {shown} is blocked by event {id}, which was not skipped")
         }
         Some((id, standing)) => format!("key {shown} is not blocked: its first event, {id}, is {standing}"),
         None => format!("key {shown} is not blocked: it has no unfinished event"),

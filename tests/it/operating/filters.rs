@@ -174,25 +174,28 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
         [PUBLISHED, EXPIRED, SKIPPED, WAITING, DEAD].map(|kind| write(&mut world, kind).to_string());
     let retried = world.insert_with("x", "{}", "status, last_error", "'FAILED', 'retried by hand; was DEAD'");
     let retried = retried.to_string();
+    let overdue = world.insert_with("x", "{}", "status, expired_at", "'DEAD', now()").to_string();
     let cases: &[(&[&str], &str, &str)] = &[
-        (&["retry", "--id"], &published, "it was published: add --status published to send it again"),
+        (&["retry", "--id"], &published, "it is PUBLISHED: add --status published to send it again"),
         (
             &["retry", "--id"],
             &expired,
-            "it expired: add --status expired, with --expires-in TIME or --no-deadline",
+            "it is EXPIRED: add --status expired, with --expires-in TIME or --no-deadline",
         ),
-        (&["retry", "--status", "dead", "--id"], &skipped, "it is SKIPPED, but another filter excludes it"),
-        (&["retry", "--id"], &waiting, "it is WAITING and has not failed"),
-        (&["retry", "--id"], &retried, "it is FAILED; see: outboxd show"),
-        (&["retry", "--type", "other", "--id"], &dead, "it is DEAD, but another filter excludes it"),
-        (&["skip", "--id"], &published, "it is finished: PUBLISHED"),
-        (&["purge", "--older-than", "1s", "--id"], &waiting, "it is not finished"),
-        (&["purge", "--older-than", "1s", "--id"], &dead, "it is DEAD: add --status dead"),
+        (&["retry", "--status", "dead", "--id"], &skipped, "it is SKIPPED"),
+        (&["retry", "--id"], &waiting, "it is WAITING: there is nothing to retry"),
+        (&["retry", "--id"], &retried, "it is FAILED"),
+        (&["retry", "--type", "other", "--id"], &dead, "it is DEAD"),
+        (&["skip", "--id"], &published, "it is PUBLISHED: finished events cannot be skipped"),
         (
-            &["purge", "--older-than", "1d", "--id"],
-            &published,
-            "it is PUBLISHED, but is not old enough to be purged",
+            &["purge", "--older-than", "1s", "--id"],
+            &waiting,
+            "it is WAITING: unfinished events are never purged",
         ),
+        (&["purge", "--older-than", "30d", "--status", "dead", "--id"], &dead, "it is DEAD"),
+        (&["retry", "--id"], &overdue, "it is DEAD"),
+        (&["purge", "--older-than", "1s", "--id"], &dead, "it is DEAD: add --status dead"),
+        (&["purge", "--older-than", "1d", "--id"], &published, "it is PUBLISHED"),
     ];
     for (arguments, id, reason) in cases {
         let line = [arguments, &[*id][..]].concat();
@@ -201,7 +204,7 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
         let output = world.outboxd(&[&line[..], &["--json"]].concat());
         let left = serde_json::from_str::<Value>(&output.stdout).unwrap()["left"].clone();
         assert_eq!(left[0]["id"].to_string(), **id, "{left}");
-        assert!(left[0]["reason"].as_str().unwrap().starts_with(reason), "{left}");
+        assert_eq!(left[0]["reason"], *reason);
     }
     for command in [&["retry"][..], &["skip"], &["purge", "--older-than", "1d"]] {
         let line = [command, &["--id", "999", "--id", "01JD"]].concat();

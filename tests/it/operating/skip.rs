@@ -102,7 +102,7 @@ fn skip_head_leaves_a_first_event_that_does_not_match_the_other_filters() {
         let line = [&["skip", "--key", "k", "--head"], arguments].concat();
         let text = says(&world, &line);
         assert!(
-            text.contains(&format!("is blocked by event {head}, but another filter")),
+            text.contains(&format!("is blocked by event {head}, which was not skipped")),
             "{line:?}: {text}"
         );
     }
