@@ -79,7 +79,7 @@ pub(crate) use operate::backlog::{
 pub(crate) use operate::refusals::{RefusalGroup, Refusals, refusals};
 pub(crate) use operate::{
     ChangeReport, ChangeScope, GoOn, RETRY_STATUSES, SnapshotHolder, checkpoint, list::statuses, listed,
-    newest_match, published, purge, retry, skip, with_new_causes,
+    published, purge, retry, skip, with_new_causes,
 };
 pub(crate) use settle::{confirms, late::LateConfirm, late::write_confirms};
 pub(crate) use store::{ClaimResult, Store};

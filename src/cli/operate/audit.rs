@@ -10,7 +10,7 @@ use clap::{ArgAction, ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::filter;
-use super::no_match::{self, Flag};
+use super::no_match;
 use super::report::{events, fields, merged};
 use crate::cli::document;
 use crate::cli::environment::Environment;
@@ -126,10 +126,8 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
     });
     document::finished();
     warn(audit, &audited);
-    // If no event was found, only `--key` gets a hint. A time range without events is normal for a scheduled audit, and
-    // `--type` was already checked above.
-    if audited.checked() + audited.other == 0 && audit.after.is_none() {
-        no_match::warn_of_published(outbox, &audit.filter, &[Flag::Key]);
+    if audited.checked() + audited.other == 0 {
+        no_match::hints_for_published(&audit.filter).iter().for_each(print::error);
     }
     Ok(audited)
 }

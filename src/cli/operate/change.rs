@@ -8,7 +8,7 @@ use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::filter::{self, Resolved};
-use super::no_match::{self, Flag};
+use super::no_match;
 use super::report::{self, events};
 use crate::cli::exit::Exit;
 use crate::cli::flags::switch;
@@ -32,8 +32,8 @@ pub(super) struct Performed<'a> {
     /// The events that the user named by id, but that the command did not apply to.
     pub(super) left: Vec<Listed>,
     names: Resolved,
-    /// If no event matched, these sentences say which filters are the cause.
-    hints: Vec<String>,
+    /// If no event matched, these sentences say how the flags match.
+    hints: Vec<&'static str>,
 }
 
 /// Adds `--dry-run` and `--json`, which `retry`, `skip` and `purge` all have.
@@ -85,17 +85,7 @@ pub(super) fn perform<'a>(
     // still have been changed, so no event is reported as left.
     let is_known = changes.matched <= changes.overdue + changes.examples.len() as u64;
     left.retain(|event| is_known && changes.examples.iter().all(|it| it.id != event.id));
-    let mut hints = Vec::new();
-    if changes.matched + result.scheduled == 0 {
-        hints = no_match::hints(&filter, scope.cause, &Flag::ALL, |wider, cause, until| {
-            let go_on = &mut |so_far: &Changes| so_far.examples.is_empty() && Instant::now() < until;
-            Ok(change(outbox, wider, ChangeScope { cause, ..scope }, true, go_on)?
-                .changes
-                .examples
-                .into_iter()
-                .next())
-        });
-    }
+    let hints = if changes.matched + result.scheduled == 0 { no_match::hints(&filter) } else { Vec::new() };
     Ok(Performed { command, done, asked, scope, result, left, names, hints })
 }
 
@@ -181,7 +171,8 @@ impl Performed<'_> {
         for event in &self.left {
             print::line(format_args!("left event {}: {}", event.id, print::one_line(&why_left(event))));
         }
-        sentences.iter().chain(&self.hints).for_each(print::line);
+        sentences.iter().for_each(print::line);
+        self.hints.iter().for_each(print::line);
         if dry_run && !changes.examples.is_empty() {
             print::line("");
             report::table(&changes.examples);

@@ -1,11 +1,10 @@
 //! Defines and parses the flags that select events, such as `--type` and `--status`. The operator's commands share
 //! them.
 
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
-use super::no_match::SEARCH_MAX;
 use super::report::refuse_if;
 use crate::cli::flags::{settings, switch, valued};
 use crate::cli::print;
@@ -98,10 +97,9 @@ pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> crate::error:
     // an empty `events` would match every event.
     filter.events.extend(rows.concat().into_iter().map(Reference::Row));
     let mut resolved = Resolved { missing: Vec::new(), numeric_event_ids: Vec::new() };
-    let until = Instant::now() + SEARCH_MAX;
     for (name, rows) in names.iter().zip(rows) {
         match (rows.first(), name.parse::<i64>()) {
-            (None, _) => resolved.missing.push(super::report::missing(outbox, name, until)),
+            (None, _) => resolved.missing.push(super::report::missing(outbox, name)),
             (Some(row), Ok(number)) if !rows.contains(&number) => {
                 resolved
                     .numeric_event_ids

@@ -3,13 +3,13 @@
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::no_match::{self, Flag};
+use super::no_match;
 use super::{filter, report};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
 use crate::cli::print;
 use crate::error::Error;
-use crate::outbox::{self, Outbox, newest_match};
+use crate::outbox::{self, Outbox};
 
 /// The number of events that are listed if `--limit` is not given.
 const LIMIT: u64 = 100;
@@ -34,12 +34,8 @@ pub(super) fn list(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
     let cause = filter::cause(asked);
     let list = outbox::List { filter: filter.clone(), limit, newest: asked.get_flag("newest"), after };
     let listing = outbox.list_by_cause(&list, cause)?;
-    // Print hints for an empty result, except where it is normal: on a page after `--after`, or when the only filter is
-    // the status, as in `list --status dead`.
-    let is_narrowed = cause.is_some() || !Flag::Status.removed_from(&filter).is_empty();
-    if listing.events.is_empty() && after.is_none() && is_narrowed {
-        let search = |wider, cause, until| newest_match(outbox, wider, cause, until);
-        no_match::hints(&filter, cause, &Flag::ALL, search).iter().for_each(print::error);
+    if listing.events.is_empty() && after.is_none() {
+        no_match::hints(&filter).iter().for_each(print::error);
     }
     if asked.get_flag("json") {
         let events: Vec<_> = listing.events.iter().map(report::event).collect();

@@ -11,7 +11,7 @@ use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::filter;
-use super::no_match::{self, Flag};
+use super::no_match;
 use super::report::{self, events, fields};
 use crate::cli::environment::Environment;
 use crate::cli::exit::Exit;
@@ -108,10 +108,8 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
         summary(&replay, &replayed, not_found).iter().for_each(|line| print::line(print::one_line(line)));
     }
     let Replayed { sent, expired, refused, .. } = replayed;
-    let has_read_all = replay.rows.is_none() && replayed.resumed.is_none() && stopped.is_none();
-    if sent + expired + refused == 0 && has_read_all {
-        let flags = [Flag::Type, Flag::Key, Flag::Published];
-        no_match::warn_of_published(&mut Outbox::with(config), &replay.filter, &flags);
+    if sent + expired + refused == 0 {
+        no_match::hints_for_published(&replay.filter).iter().for_each(print::error);
     }
     warn_of_drops(&replay.queue, &replayed);
     stopped.iter().for_each(|it| print::error(&it.1));

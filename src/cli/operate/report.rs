@@ -1,14 +1,11 @@
 //! Formats events as text and as JSON, and builds the error messages that the operator's commands share.
 
-use std::time::Instant;
-
 use serde_json::{Value, json};
 
 use crate::cli::print;
 use crate::config::settings::given::holds_password;
 use crate::error::{Error, Kind, Result};
-use crate::outbox::{Filter, Listed, Outbox, SKIPPABLE, Status, newest_match};
-use crate::shell;
+use crate::outbox::{Listed, Outbox, Status};
 use crate::text::{self, cut};
 
 /// Builds a JSON object from the listed fields of a struct, with the field names as keys.
@@ -23,41 +20,22 @@ pub(super) fn refuse_if(is_wrong: bool, why: &str) -> Result<()> {
 }
 
 /// Returns the message that no event has the id `name`, with a hint if the user may have meant something else, such as
-/// a status or an ordering key. The search for such an ordering key stops at `until`.
-pub(super) fn missing(outbox: &mut Outbox, name: &str, until: Instant) -> String {
+/// a status or an ordering key.
+pub(super) fn missing(outbox: &Outbox, name: &str) -> String {
     let hint = match Status::parse(name) {
         Some(status) => {
             format!("; to select events of that status, use --status {}", status.name().to_lowercase())
         }
         None if name == "all" => "; to retry or skip all events, use --all".into(),
-        None if !holds_password(name) && is_key(outbox, name, until) => {
-            let list = shell::outboxd(&format!("list --key {}", shell::word(name)), outbox.table());
-            format!(
-                "; that is an ordering key, and this command lists its events: {}",
-                print::one_line(&list)
-            )
-        }
         None if name.contains(',') => "; give the ids as separate arguments, without commas".into(),
         None if outbox.config.deletes_confirmed() => {
             "; with retention 0s, events are deleted as soon as they are published".into()
         }
-        None => String::new(),
+        None => "; to find the events of an ordering key, use list with --key".into(),
     };
     // If the user typed a URL and forgot its flag, the URL arrives here as an id. Its password must not be printed.
     let name = if holds_password(name) { "(hidden)".into() } else { print::one_line(name) };
     format!("there is no event {name} in {}{hint}", outbox.table())
-}
-
-/// Returns whether any event has the ordering key `name`. WAITING, FAILED and DEAD events are searched first, because
-/// an index covers them.
-fn is_key(outbox: &mut Outbox, name: &str, until: Instant) -> bool {
-    if Instant::now() >= until {
-        return false;
-    }
-    [SKIPPABLE.to_vec(), Vec::new()].into_iter().any(|statuses| {
-        let filter = Filter { ordering_key: Some(name.into()), statuses, ..Filter::default() };
-        matches!(newest_match(outbox, filter, None, until), Ok(Some(_)))
-    })
 }
 
 /// Returns the JSON object `document` with the fields of `further` added.

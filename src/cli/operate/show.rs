@@ -1,13 +1,11 @@
 //! The `outboxd show` command, which prints one event and explains why it is or is not due.
 
 use std::io::{IsTerminal, stdout};
-use std::time::Instant;
 
 use clap::{Arg, ArgMatches, Command};
 use serde_json::{Value, json};
 
 use super::filter;
-use super::no_match::SEARCH_MAX;
 use super::report::{self, fields};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
@@ -51,7 +49,7 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches
     let rows = outbox.named(std::slice::from_ref(&name))?.concat();
     let first = rows.first().map(|id| outbox.show(&outbox::Show { event: Reference::Row(*id), payload }));
     let Some(shown) = first.transpose()?.flatten() else {
-        print::error(report::missing(outbox, &name, Instant::now() + SEARCH_MAX));
+        print::error(report::missing(outbox, &name));
         return Ok(Exit::Missing);
     };
     let unreadable = outbox.unreadable(shown.listed.id)?;

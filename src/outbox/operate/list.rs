@@ -2,7 +2,7 @@
 
 use std::cmp::Reverse;
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::filter::{Filter, Status};
 use super::query::{Fields, Query, read_rows};
@@ -88,35 +88,6 @@ pub(super) fn list(outbox: &mut Outbox, list: &List, cause: Option<Reason>) -> R
         events.sort_by_key(|event| Reverse(event.id));
     }
     Ok(Listing { events, next_after: cursor.after.filter(|_| cursor.left == 0) })
-}
-
-/// Returns the matching event with the highest id. The search reads at least one page of the table, and begins no
-/// further page after the time `until`.
-pub(crate) fn newest_match(
-    outbox: &mut Outbox,
-    filter: Filter,
-    cause: Option<Reason>,
-    until: Instant,
-) -> Result<Option<Listed>> {
-    let selection = Selection {
-        what: "looking for events",
-        filter,
-        cause,
-        limit: Some(1),
-        newest: true,
-        ..Selection::default()
-    };
-    let now = outbox.now()?;
-    let mut cursor = FilterCursor::open(outbox, selection, now)?;
-    while let Some(rows) = cursor.next(outbox)? {
-        if !rows.is_empty() {
-            return Ok(listed(outbox, &rows)?.pop());
-        }
-        if Instant::now() >= until {
-            break;
-        }
-    }
-    Ok(None)
 }
 
 /// Reads the events with the ids `rows`. If those ids ascend, the events come in the same order.

@@ -41,7 +41,7 @@ pub use standing::{Moment, Standing};
 pub(crate) use {
     change::{ChangeReport, ChangeScope, RETRY_STATUSES},
     edit::GoOn,
-    list::{listed, newest_match},
+    list::listed,
     purge::purge,
     retry::retry,
     skip::skip,

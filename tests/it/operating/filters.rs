@@ -61,45 +61,34 @@ fn each_list_filter_selects_exactly_the_matching_events() {
 }
 
 #[test]
-fn commands_name_the_filter_that_excluded_every_event_and_suggest_a_fix() {
+fn a_command_that_finds_no_event_explains_a_flag_that_is_easily_misread() {
     let mut world = World::new();
     write_keyed(&mut world, "order-1", DEAD);
     let before = contents(&mut world);
-    for (line, flag, remedy) in [
-        ("retry --status dead --since 1h --until 1s", "--since or --until", "use --newer-than"),
-        ("retry --status dead --key order-*", "--key", "exact key"),
-        ("retry --status failed --json", "--status", "has the status \"DEAD\""),
-        ("skip --type some.# --key order-1", "--type", "has the type \"some.type\""),
-        ("purge --older-than 1s --status dead --error NO*", "--error", "312 NO_ROUTE"),
-        ("skip --cause denied", "--cause", "312 NO_ROUTE"),
-        ("list --cause denied --json", "--cause", "312 NO_ROUTE"),
-        ("retry --cause unroutable --key other", "--key", "exact key"),
-        ("list --status dead --newer-than 1m --json", "--newer-than", "creation time"),
+    for (line, hint) in [
+        ("retry --status dead --since 1h --until 1s", "use --newer-than"),
+        ("retry --status dead --key order-*", "exact key"),
+        ("list --key order-% --json", "exact key"),
+        ("skip --type some.# --key order-1", "* is the only wildcard"),
+        ("purge --older-than 1s --status dead --error NO*", "without wildcards"),
     ] {
         let output = world.outboxd(&Vec::from_iter(line.split(' ')));
         assert_eq!(output.code, Some(0), "{line}: {output:?}");
         let said = if line.ends_with("--json") { &output.stderr } else { &output.stdout };
-        assert!(
-            said.contains(&format!("{flag} excludes all")) && said.contains(remedy),
-            "{line}: {output:?}"
-        );
-        assert_eq!(said.matches("excludes all").count(), 1, "{line}: {output:?}");
+        assert!(said.contains(hint), "{line}: {output:?}");
     }
     assert_eq!(contents(&mut world), before);
-    // The key is not the cause here: without it, no event would be purged either.
-    assert!(!says(&world, &["purge", "--older-than", "1s", "--key", "other"]).contains("excludes"));
+    assert_eq!(says(&world, &["retry", "--type", "other.*", "--key", "other"]), "retried 0 events\n");
 }
 
 #[test]
 fn an_ordering_key_given_as_an_id_gets_a_hint_to_use_the_key_flag() {
     let mut world = World::new();
     write_keyed(&mut world, "order-1", DEAD);
-    write_keyed(&mut world, "order-2", PUBLISHED);
-    for (command, key) in [("show", "order-1"), ("show", "order-2"), ("retry", "order-1")] {
-        let said = ends(&world, 66, &[command, key]).stderr;
-        assert!(said.contains(&format!("outboxd list --key {key}")), "{said}");
+    for command in ["show", "retry"] {
+        let said = ends(&world, 66, &[command, "order-1"]).stderr;
+        assert!(said.contains("use list with --key"), "{said}");
     }
-    assert!(!ends(&world, 66, &["show", "order-3"]).stderr.contains("--key"));
 }
 
 #[test]
@@ -209,7 +198,7 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
     for command in [&["retry"][..], &["skip"], &["purge", "--older-than", "1d"]] {
         let line = [command, &["--id", "999", "--id", "01JD"]].concat();
         let missing = ends(&world, 66, &line);
-        for event in ["there is no event 999 in event_outbox\n", "there is no event 01JD in event_outbox\n"] {
+        for event in ["there is no event 999 in event_outbox;", "there is no event 01JD in event_outbox;"] {
             assert!(missing.stderr.contains(event), "{missing:?}");
         }
     }

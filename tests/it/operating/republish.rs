@@ -100,7 +100,8 @@ fn retry_resends_a_published_event_only_with_status_published_and_an_id_or_time_
     assert!(refused.stderr.contains("--since"), "{refused:?}");
     ends(&world, 64, &["retry", "--status", "published", "--all"]);
     for arguments in [&["--all"][..], &["--since", "1d"], &["--id", &id.to_string()], &["--type", "*"]] {
-        assert_eq!(json(&world, &[&["retry"], arguments].concat())["matched"], 0, "{arguments:?}");
+        let said = says(&world, &[&["retry"], arguments].concat());
+        assert!(said.starts_with("retried 0 events"), "{arguments:?}: {said}");
     }
     assert_eq!(contents(&mut world), before);
     assert_eq!(json(&world, &["retry", "--status", "published", "--id", &id.to_string()])["changed"], 1);
