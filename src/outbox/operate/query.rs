@@ -21,6 +21,8 @@ pub(crate) struct Query {
     parameters: Values<'static>,
     /// The statements that run before `text`, in the same transaction.
     setup: Vec<&'static str>,
+    keeps_to_index: bool,
+    deletes: bool,
 }
 
 /// One row of a result, whose columns are read by name.
@@ -37,7 +39,7 @@ impl Query {
     /// Creates a query that keeps to its index, as `sql/indexes.sql` describes. `what` names the operation in error
     /// messages.
     pub(crate) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
-        Self { what, text: text.into(), parameters, setup: vec![sql::session::BY_INDEX] }
+        Self { what, text: text.into(), parameters, setup: Vec::new(), keeps_to_index: true, deletes: false }
     }
 
     /// Makes `setup` run before the query, in the same transaction.
@@ -47,9 +49,8 @@ impl Query {
     }
 
     /// Leaves the choice of a plan to the server, for a query that reads the whole table.
-    pub(super) fn scanning(mut self) -> Self {
-        self.setup.retain(|it| *it != sql::session::BY_INDEX);
-        self
+    pub(super) fn scanning(self) -> Self {
+        Self { keeps_to_index: false, ..self }
     }
 
     /// Lets the query write, even if the role's transactions are read-only by default.
@@ -60,7 +61,7 @@ impl Query {
     /// Marks the query as a delete, so that a row which a constraint or a trigger protects is reported as a
     /// [`BadValue`].
     pub(super) fn deleting(self) -> Self {
-        self.after(sql::operate::CHECK_AT_ONCE)
+        Self { deletes: true, ..self.after(sql::operate::CHECK_AT_ONCE) }
     }
 
     pub(crate) fn rows(self, outbox: &mut Outbox) -> Result<Vec<Fields>> {
@@ -77,11 +78,12 @@ impl Query {
     /// for the row.
     pub(super) fn attempt(self, outbox: &mut Outbox) -> Result<std::result::Result<Vec<Fields>, BadValue>> {
         let parameters = self.parameters.or(&claim_values(&outbox.config));
+        let mut setup = Vec::from_iter(self.keeps_to_index.then_some(sql::session::BY_INDEX));
+        setup.extend(self.setup);
         outbox.with_session(|pooled| {
             // Only a replay fetches events through this function, and `max_age` does not apply to a replay.
             let (what, text) = (self.what, pooled.statements.with(&self.text, &[("over_max_age", "false")]));
-            let deletes = self.setup.contains(&sql::operate::CHECK_AT_ONCE);
-            let (setup, parameters) = (self.setup.join(";\n"), parameters.clone());
+            let (setup, parameters, deletes) = (setup.join(";\n"), parameters.clone(), self.deletes);
             pooled.session.within_limits(what, move |client| {
                 client.batch_execute(&setup)?;
                 match client.rows(&text, parameters) {
