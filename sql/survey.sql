@@ -249,17 +249,6 @@ explain select ctid from {source} order by {order_by}
 -- Plans the source's setting `done` by itself, so that an error can name that setting.
 explain update {source} set {done} where false
 
--- name: names_to_quote
--- Returns each name of the source or of its columns that has to be written in double quotes in SQL.
--- $source text: the source's quoted name
-select name::text
-from (
-    select attname from pg_attribute where attrelid = $source::regclass and attnum > 0 and not attisdropped
-    union all
-    select relname from pg_class where oid = $source::regclass
-) as names (name)
-where quote_ident(name) <> name
-
 -- name: are_large_objects
 -- Returns whether the payload of every given row is the oid of a large object, but has a type other than oid, such as
 -- text. The statement stops at the first payload that is not. COALESCE turns a domain into its base type.

@@ -1,16 +1,14 @@
-//! Finds out which key of a `[[source]]` has failing SQL, either for the whole table or on single rows, and suggests
-//! quotes where they are probably missing. A batch evaluates the SQL of all keys in one statement, so the batch's error
-//! does not name the key.
+//! Finds out which key of a `[[source]]` has failing SQL, either for the whole table or on single rows. A batch evaluates
+//! the SQL of all keys in one statement, so the batch's error does not name the key.
 
 use postgres::Client;
-use postgres::error::{DbError, ErrorPosition, SqlState};
+use postgres::error::SqlState;
 use serde_json::json;
 
 use super::describe::{DescribedTable, describe};
-use super::fault::{FIX_ROW, Fault, Tried, problem};
+use super::fault::{FIX_ROW, FIX_SQL, Fault, Tried, problem};
 use super::held::{HELD_MAX, PendingRow};
 use super::table::SourceTable;
-use super::tokens::{Token, tokens};
 use super::transaction::Access;
 use crate::error::{Error, Kind};
 use crate::outbox::connect::cause::Cause;
@@ -18,7 +16,6 @@ use crate::outbox::connect::words;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Run, quoted_table, source, survey, values};
 use crate::outbox::table::init_command;
-use crate::text::quoted;
 
 /// The kind of SQL that a key holds.
 #[derive(Clone, Copy)]
@@ -52,11 +49,6 @@ const KEYS: [(&str, Form); 13] = [
 /// The query that lists pending rows uses only these keys.
 const USED_FOR_LISTING: [&str; 3] = ["pending", "order_by", "ordering_key"];
 
-/// The keys whose value is often a constant.
-const OFTEN_CONSTANT: [&str; 3] = ["event_type", "exchange", "routing_key"];
-
-const FIT: &str = "correct the SQL in the [[source]] to fit the table's columns";
-
 /// Has the server plan the SQL of each `[[source]]` key separately, and returns a fault that names the key that fails.
 /// Returns `fault` unchanged if none fails. This costs a round trip for each key, so call it only for a fault that ends
 /// a table's turn. The caller need not have called `describe`.
@@ -76,8 +68,6 @@ pub(super) fn with_key(pooled: &mut PooledSession, table: &SourceTable, fault: F
 fn first_rejected(client: &mut Client, table: &SourceTable) -> Tried<Option<Error>> {
     // If the server cannot even plan a constant, no key is to blame.
     client.rows(&value_plan(table, "null", "text"), values![])?;
-    let names = client.rows(survey::NAMES_TO_QUOTE, table.names())?;
-    let names = names.iter().map(|row| row.try_get("name")).collect::<Result<Vec<String>, _>>()?;
     for (key, form) in keys_set(table) {
         let sql = table.expression(key);
         let statement = match form {
@@ -93,13 +83,10 @@ fn first_rejected(client: &mut Client, table: &SourceTable) -> Tried<Option<Erro
         if Cause::of(&error) == Cause::ReplicaIdentity {
             return Err(error.into());
         }
-        let place = error.as_db_error().and_then(|db| Place::of(db, &statement));
-        let hint =
-            place.and_then(|it| it.double_quotes(&names).or_else(|| it.single_quotes(key, sql.trim())));
         return match Fault::from(error) {
-            Fault::Table(error) | Fault::SomeRow(error) if error.kind() == Kind::Configuration => Ok(Some(
-                error.after(&format!("`{key}` fails")).with_remedy(hint.unwrap_or_else(|| FIT.into())),
-            )),
+            Fault::Table(error) | Fault::SomeRow(error) if error.kind() == Kind::Configuration => {
+                Ok(Some(error.after(&format!("`{key}` fails")).with_remedy(FIX_SQL)))
+            }
             fault => Err(fault),
         };
     }
@@ -181,60 +168,6 @@ fn error_on_row(table: &SourceTable, key: &str, code: &str) -> Error {
             table.sql(source::TAKE_BYTES)
         ),
     )
-}
-
-/// The place in a statement at which the server reports an error.
-struct Place<'a> {
-    code: &'a SqlState,
-    before: Vec<Token<'a>>,
-    /// The token that the server points at, and all that follow.
-    rest: Vec<Token<'a>>,
-}
-
-impl<'a> Place<'a> {
-    fn of(error: &'a DbError, statement: &'a str) -> Option<Self> {
-        let &ErrorPosition::Original(position) = error.position()? else { return None };
-        // The server gives the position in characters, not bytes, and counts from 1.
-        let (offset, _) = statement.char_indices().nth(usize::try_from(position).ok()?.checked_sub(1)?)?;
-        let (before, rest) = statement.split_at_checked(offset)?;
-        Some(Self { code: error.code(), before: tokens(before), rest: tokens(rest) })
-    }
-
-    /// Suggests double quotes if the error points at one of `names`. Those names need quotes in SQL, because they have
-    /// capitals or are reserved words.
-    fn double_quotes(&self, names: &[String]) -> Option<String> {
-        let word = match (self.code, self.rest.as_slice()) {
-            (&SqlState::UNDEFINED_COLUMN, [_, dot, column, ..]) if dot.is(".") => column,
-            (&SqlState::SYNTAX_ERROR, [_, dot, ..]) if dot.is(".") => return None,
-            (
-                &SqlState::UNDEFINED_COLUMN | &SqlState::UNDEFINED_TABLE | &SqlState::SYNTAX_ERROR,
-                [word, ..],
-            ) => word,
-            _ => return None,
-        };
-        let name = quoted(names.iter().find(|name| word.is(name))?);
-        Some(format!(
-            r#"put the name in SQL's double quotes (in a TOML string, write each quote as \"): {name}"#
-        ))
-    }
-
-    /// Suggests single quotes if the user probably meant a string constant, which the server read as a column's name.
-    /// `sql` is the value of `key`.
-    fn single_quotes(&self, key: &str, sql: &str) -> Option<String> {
-        let advice = format!("{FIT}; if you meant a constant, put it in SQL's single quotes");
-        if OFTEN_CONSTANT.contains(&key) && sql.chars().all(|c| c.is_alphanumeric() || "._-/".contains(c)) {
-            return Some(format!(r#"{advice}: {key} = "'{sql}'""#));
-        }
-        let is_value = match self.before.as_slice() {
-            [.., word, last] if last.is("(") => word.is("in"),
-            [.., last] => last.is_any(&["=", ">"]),
-            [] => false,
-        };
-        let is_qualified = self.rest.get(1).is_some_and(|next| next.is("."));
-        let text = self.rest.first()?.text.trim_matches('"');
-        (*self.code == SqlState::UNDEFINED_COLUMN && is_value && !is_qualified)
-            .then(|| format!("{advice}: '{text}'"))
-    }
 }
 
 #[cfg(test)]

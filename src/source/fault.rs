@@ -51,8 +51,7 @@ impl From<postgres::Error> for Fault {
         let message = if is_placed { db.message().into() } else { words(db) };
         let text = format!("{message} (SQLSTATE {})", db.code().code());
         let of_row = Self::SomeRow(problem(&text, FIX_ROW));
-        let of_settings =
-            Self::Table(problem(&text, "correct the SQL in the [[source]] to fit the table's columns"));
+        let of_settings = Self::Table(problem(&text, FIX_SQL));
         let is_lock_timeout = *db.code() == SqlState::LOCK_NOT_AVAILABLE;
         match Cause::of(&error) {
             // A trigger or a policy has rejected a row. The SQLSTATE cannot show that: RAISE may use any code, and a
@@ -71,6 +70,9 @@ impl From<postgres::Error> for Fault {
         }
     }
 }
+
+pub(super) const FIX_SQL: &str = "correct the SQL in the [[source]] to fit the table's columns; in SQL, a text needs \
+    single quotes, and a name that has capitals or is a reserved word needs double quotes";
 
 pub(super) const FIX_ROW: &str =
     "fix the row or the [[source]], or mark the row as done so that it is never sent";

@@ -142,21 +142,20 @@ fn stuck_rows_of_many_tenants_are_one_warning() {
 fn a_faulty_source_expression_is_reported_with_its_setting_and_a_quoting_hint() {
     let mut app = App::new(&[]);
     app.sql(r#"alter table app add "CreatedAt" timestamptz, add "order" int"#);
-    for (key, sql, remedy) in [
-        ("event_type", "order.paid", r#"event_type = "'order.paid'""#),
-        ("exchange", "orders", r#"exchange = "'orders'""#),
-        ("pending", "extra = \"NEW\"", "single quotes: 'NEW'"),
-        ("done", "extra = 'é', body = Sent_Out", "single quotes: 'Sent_Out'"),
-        ("created_at", "app.CreatedAt", r#"each quote as \"): "CreatedAt""#),
-        ("order_by", "id, order", r#"each quote as \"): "order""#),
-        ("pending", "id", "fit the table's columns"),
-        ("headers", "id", "fit the table's columns"),
-        ("payload", "no_such(body)", "fit the table's columns"),
-        ("ordering_key", "(key", "fit the table's columns"),
+    for (key, sql) in [
+        ("event_type", "order.paid"),
+        ("exchange", "orders"),
+        ("done", "body = Sent_Out"),
+        ("created_at", "app.CreatedAt"),
+        ("order_by", "id, order"),
+        ("pending", "id"),
+        ("headers", "id"),
+        ("payload", "no_such(body)"),
+        ("ordering_key", "(key"),
     ] {
         app.configure(&app.source(&[(key, sql)]));
         let outage = app.status()["outages"][0].as_str().unwrap_or(sql).to_owned();
-        assert!(outage.contains(&format!("`{key}` fails: ")) && outage.ends_with(remedy), "{outage}");
+        says(&outage, &[&format!("`{key}` fails: "), "single quotes", "double quotes"]);
     }
 }
 
