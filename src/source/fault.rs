@@ -5,8 +5,8 @@ use postgres::error::{ErrorPosition, SqlState};
 
 use crate::error::{Error, Kind};
 use crate::outbox::connect::cause::Cause;
-use crate::outbox::connect::failure::{failure, waited_for_table};
-use crate::outbox::connect::words::words;
+use crate::outbox::connect::failure::{failure, function_frame, waited_for_table};
+use crate::outbox::connect::words::{is_inside, words};
 
 /// The result of a transaction on a source.
 pub(super) type Tried<T> = Result<T, Fault>;
@@ -49,9 +49,11 @@ impl From<postgres::Error> for Fault {
         // to show, because it cannot quote a row.
         let is_placed = matches!(db.position(), Some(ErrorPosition::Original(_)));
         let message = if is_placed { db.message().into() } else { words(db) };
-        let text = format!("{message} (SQLSTATE {})", db.code().code());
-        let of_row = Self::SomeRow(problem(&text, FIX_ROW));
-        let of_settings = Self::Table(problem(&text, FIX_SQL));
+        let context = function_frame(db).map(|frame| format!(", in {frame}")).unwrap_or_default();
+        let text = format!("{message} (SQLSTATE {}){context}", db.code().code());
+        let advising = |remedy| problem(&text, if is_inside(db) { SEE_CONTEXT } else { remedy });
+        let of_row = Self::SomeRow(advising("fix the row, the table or the [[source]]"));
+        let of_settings = Self::Table(advising(FIX_SQL));
         let is_lock_timeout = *db.code() == SqlState::LOCK_NOT_AVAILABLE;
         match Cause::of(&error) {
             // A trigger or a policy has rejected a row. The SQLSTATE cannot show that: RAISE may use any code, and a
@@ -61,6 +63,9 @@ impl From<postgres::Error> for Fault {
             _ if *db.code() == SqlState::UNDEFINED_OBJECT && db.routine() == Some("inv_open") => of_row,
             Cause::Contention if is_lock_timeout && waited_for_table(db) => Self::Locked(general),
             Cause::Contention if is_lock_timeout => Self::SomeRow(general),
+            Cause::Environment if is_inside(db) => {
+                Self::Table(problem(&text, SEE_CONTEXT).of_kind(general.kind()))
+            }
             Cause::ReplicaIdentity | Cause::Environment | Cause::Resources | Cause::Interrupted => {
                 Self::Table(general)
             }
@@ -70,6 +75,10 @@ impl From<postgres::Error> for Fault {
         }
     }
 }
+
+/// The remedy for an error that has a context. The row and the `[[source]]` may both be sound then.
+const SEE_CONTEXT: &str =
+    "the database's log has the whole error, with any trigger or function that raised it";
 
 pub(super) const FIX_SQL: &str = "correct the SQL in the [[source]] to fit the table's columns; in SQL, a text needs \
     single quotes, and a name that has capitals or is a reserved word needs double quotes";

@@ -10,7 +10,7 @@ use super::batch::{RowOutcome, SourceBatch};
 use super::batch_size::{BatchSize, FIRST_ROWS, batch_time};
 use super::describe::DescribedTable;
 use super::expressions::{self, Among};
-use super::fault::{FIX_ROW, Fault, Tried, problem};
+use super::fault::{Fault, Tried, problem};
 use super::held::{HELD_MAX, Held, PendingRow};
 use super::transaction::Access;
 use crate::error::Error;
@@ -270,7 +270,7 @@ impl Turn<'_> {
             if stuck > names.len() {
                 findings.push(table.warning(problem(
                     "further rows, not listed here, also cannot be moved to the outbox and stay pending",
-                    FIX_ROW,
+                    "they are named once the listed rows have been moved",
                 )));
             }
             Ok(findings)

@@ -232,6 +232,11 @@ pub(crate) fn met_moved_row(error: &Error) -> bool {
     error.sqlstate() == Some(SqlState::T_R_SERIALIZATION_FAILURE.code())
 }
 
+/// Returns the outermost line of the error's context, if it names a function. The other lines may quote a payload.
+pub(crate) fn function_frame(error: &DbError) -> Option<&str> {
+    error.where_()?.lines().next_back().filter(|line| line.starts_with("PL/pgSQL function "))
+}
+
 /// Returns true if a lock timeout arose while our own statement waited for a table. A wait for a row, or inside a
 /// function, is recognised by a line in the error's context.
 pub(crate) fn waited_for_table(lock_timeout: &DbError) -> bool {

@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use crate::confirm::Ledger;
-use crate::event::last_error::Doubt;
 use crate::event::Attempt;
+use crate::event::last_error::Doubt;
 use crate::message::Message;
 
 use super::broker::{ModelledBroker, Nature, queue_of};

@@ -28,6 +28,28 @@ fn check_names_a_row_whose_time_cannot_be_read() {
 }
 
 #[test]
+fn a_failing_trigger_is_named_and_neither_the_rows_nor_the_source_are_blamed() {
+    let mut app = App::new(&[]);
+    app.sql("create table history (who text not null); insert into app (body) select 's3cr3t' from generate_series(1, 22)");
+    for (who, code, error) in [
+        ("current_setting('app.user', true)", 75, "23502"),
+        ("current_setting('app.user')", 78, "42704"),
+        ("new.body::json", 75, "22P02"),
+        ("currval('app_id_seq')", 69, "55000"),
+    ] {
+        app.sql(&format!(
+            "drop function if exists note cascade;
+             create function note() returns trigger language plpgsql
+                 as $$ begin insert into history values ({who}); return null; end $$;
+             create trigger note after update on app for each row execute function note()"
+        ));
+        let log = app.once(&[], code).stderr;
+        says(&log, &[error, "function note() line 1", "trigger"]);
+        assert!(!["as done", "[[source]]", "s3cr3t"].iter().any(|it| log.contains(it)), "{log}");
+    }
+}
+
+#[test]
 fn a_running_relay_moves_all_stuck_rows_once_the_cause_is_fixed() {
     let mut app = App::new(&[("payload", "(select 'x' from ready)")]);
     app.sql("create table ready (); insert into app (body) select null from generate_series(1, 300)");
