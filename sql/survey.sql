@@ -151,11 +151,6 @@ explain (verbose, format json) select {expression} from {source} where false
 -- Creates an index on the pending rows. The relay never runs this statement, but suggests it to the operator.
 create index {concurrently}on {source} ({index_columns}){index_predicate}
 
--- name: for_each_schema
--- Generates one statement for each schema. The operator runs this in psql, followed by \gexec. A DO block is not used,
--- because it cannot create an index concurrently.
-select format({template}, name) from unnest(array[{schemas}]) as name
-
 -- name: describe_done
 -- Reads from the catalog what the statement `after_done` needs to simulate the operator's `done`. Each result column
 -- except the first fills that statement's placeholder of the same name.

@@ -107,7 +107,7 @@ fn nesting(token: &Token<'_>) -> i32 {
     i32::from(token.is_any(&["(", "[", "case"])) - i32::from(token.is_any(&[")", "]", "end"]))
 }
 
-pub(super) fn is_in_word(c: char) -> bool {
+fn is_in_word(c: char) -> bool {
     c.is_ascii_alphanumeric() || c == '_' || c == '$' || !c.is_ascii()
 }
 
