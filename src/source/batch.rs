@@ -208,13 +208,15 @@ fn id_taken(event_id: &str, is_published: bool, outbox: &TableName) -> RowOutcom
         )
     } else {
         format!(
-            "the event in the outbox was not sent, see: {}",
+            "the event in the outbox is not PUBLISHED, see: {}",
             shell::outboxd(&format!("show {event}"), outbox)
         )
     };
     RowOutcome::Stuck(Some(problem(
         format!("the outbox has a different event with event_id {event_id:?}"),
-        format!("if the row is a new event, it needs an id of its own; {of_event}"),
+        format!(
+            "if the row is a new event, give it an id of its own, or leave event_id out of the [[source]]; {of_event}"
+        ),
     )))
 }
 

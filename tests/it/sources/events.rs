@@ -114,7 +114,7 @@ fn an_event_id_too_long_for_the_outbox_is_reported_with_the_alter_table_that_fix
 fn a_source_row_can_be_sent_again_but_a_different_row_with_the_same_event_id_is_rejected() {
     let mut app = App::new(&[("event_id", "extra")]);
     app.sql("insert into app (body) values ('first'), ('second')");
-    says(&app.once(&[], 75).stderr, &["id = '2'", "a different event"]);
+    says(&app.once(&[], 75).stderr, &["id = '2'", "a different event", "leave event_id out"]);
     assert_eq!(app.bodies(), ["first"]);
     for status in ["PUBLISHED", "DEAD", "WAITING"] {
         app.sql(&format!(
