@@ -176,7 +176,7 @@ fn warn(audit: &Audit, audited: &Audited) {
     }
     if !audit.routing_keys.is_empty() && audited.checked() + other == 0 {
         print::error(
-            "warning: --routing-key matches no event; routing keys are computed from the routes, so run audit with the relay's configuration file",
+            "warning: --routing-key matches no event that the other flags select; routing keys are computed from this command's routes, which must be the relay's",
         );
     }
 }

@@ -74,10 +74,7 @@ pub(super) fn perform<'a>(
     });
     drop(progress);
     if result.is_err() && changed > 0 {
-        print::error(format_args!(
-            "{done} {} before the command failed; the other events are unchanged",
-            events(changed)
-        ));
+        print::error(format_args!("{done} at least {} before the command failed", events(changed)));
     }
     let result = result?;
     let changes = &result.changes;

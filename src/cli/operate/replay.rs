@@ -139,7 +139,11 @@ fn send(config: &Settings, replay: &Replay) -> Result<Replayed, Error> {
         (Ok(replayed), None) => say_if_resumed(replayed),
         (Err(error), Some(sent)) if !replay.dry_run => {
             // A configuration error has its own advice on how to continue.
-            let next = if error.kind() == Kind::Configuration { "" } else { "; the same command resumes it" };
+            let next = if error.kind() == Kind::Configuration {
+                ""
+            } else {
+                "; the same command, without --restart, resumes it"
+            };
             print::error(format_args!("sent {} before the replay failed{next}", events(sent)));
         }
         _ => {}
@@ -184,9 +188,9 @@ fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
         Stopped::AnotherReplay => ("another_replay", "is being filled by another replay: wait until that replay has ended".into()),
         Stopped::QueueFull => (
             "queue_full",
-            "accepted no message within publish_timeout; it is full or not available: the same command resumes the replay".into(),
+            "accepted no message within publish_timeout; it is full or not available: the same command, without --restart, resumes the replay".into(),
         ),
-        Stopped::Asked => ("other", "did not get all events: the same command resumes the replay".into()),
+        Stopped::Asked => ("other", "did not get all events: the same command, without --restart, resumes the replay".into()),
     };
     (word, format!("queue {queue:?} {why}"))
 }

@@ -82,7 +82,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -
             }
             IndexState::Missing => (lacks + ", so a lookup by event_id may read the whole table", run),
             IndexState::Invalid => {
-                (format!("the index {index} is not valid, because its build was interrupted"), run)
+                (format!("the index {index} is not valid, because its build has not finished"), run)
             }
             IndexState::Different | IndexState::Foreign => (
                 format!("{index} exists, but is not the index that outboxd needs under that name"),

@@ -238,7 +238,7 @@ mod slow {
         let end = "select count(pg_terminate_backend(pid)) from pg_stat_progress_create_index where datname = current_database()";
         assert_eq!(number(&mut world, end), 1);
         assert_eq!(running.wait(DEADLINE).code, Some(69));
-        assert!(complaints(&world).contains("its build was interrupted"));
+        assert!(complaints(&world).contains("its build has not finished"));
 
         // A writer's open transaction blocks the steps of `init` that are not concurrent.
         report.batch_execute("commit; begin; lock only event_outbox in row exclusive mode").unwrap();
