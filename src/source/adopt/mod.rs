@@ -98,20 +98,10 @@ fn log_readers(database: &Database, tables: &[TableName]) -> Vec<String> {
 }
 
 fn column(row: &Row) -> Queried<SourceColumn> {
-    Ok(SourceColumn {
-        name: row.try_get("name")?,
-        kind: row.try_get("kind")?,
-        is_not_null: row.try_get("is_not_null")?,
-        is_unique: row.try_get("is_unique")?,
-        is_serial: row.try_get("is_serial")?,
-        starts_set: row.try_get("starts_set")?,
-        has_clock_default: row.try_get("has_clock_default")?,
-        default_value: row.try_get("default_value")?,
-        declared_values: row.try_get("declared_values")?,
-        cached_sequence: row.try_get("cached_sequence")?,
-        has_blocks: row.try_get("has_blocks")?,
-        seen: Seen::default(),
-    })
+    Ok(from_row!(row => SourceColumn {
+        name, kind, is_not_null, is_unique, is_serial, starts_set, has_clock_default, default_value, declared_values,
+        cached_sequence, has_blocks; seen: Seen::default()
+    }))
 }
 
 fn not_found(session: &mut DatabaseSession, table: &TableName) -> Result<Error> {
