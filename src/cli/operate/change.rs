@@ -14,10 +14,12 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::switch;
 use crate::cli::print;
 use crate::cli::progress::{self, Progress, WorkTotal};
+use crate::config::TableName;
 use crate::error::Result;
 use crate::outbox::{
     ChangeReport, ChangeScope, Changes, Filter, GoOn, Listed, Outbox, Reference, Status, listed,
 };
+use crate::shell;
 
 /// A command spends about this long at most on counting its events, to get a total for the progress line.
 const COUNT_MAX: Duration = Duration::from_secs(1);
@@ -27,6 +29,7 @@ pub(super) struct Performed<'a> {
     command: &'static str,
     done: &'static str,
     asked: &'a ArgMatches,
+    table: TableName,
     pub(super) scope: ChangeScope,
     pub(super) result: ChangeReport,
     /// The events that the user named by id, but that the command did not apply to.
@@ -83,7 +86,7 @@ pub(super) fn perform<'a>(
     let is_known = changes.matched <= changes.overdue + changes.examples.len() as u64;
     left.retain(|event| is_known && changes.examples.iter().all(|it| it.id != event.id));
     let hints = if changes.matched + result.scheduled == 0 { no_match::hints(&filter) } else { Vec::new() };
-    Ok(Performed { command, done, asked, scope, result, left, names, hints })
+    Ok(Performed { command, done, asked, table: outbox.table().clone(), scope, result, left, names, hints })
 }
 
 /// Starts the progress line. Its total comes from `count`, a dry run that is stopped after [`COUNT_MAX`].
@@ -121,7 +124,10 @@ impl Performed<'_> {
     ) -> Exit {
         let why_left = |event: &Listed| match Status::parse(&event.status).and_then(&why_left) {
             Some(why) => format!("it is {}: {why}", event.status),
-            None => format!("it is {}", event.status),
+            None => {
+                let show = shell::outboxd(&format!("show row:{}", event.id), &self.table);
+                format!("it is {}; see: {show}", event.status)
+            }
         };
         if self.asked.get_flag("json") {
             print::line(report::merged(self.json(why_left), fields));

@@ -95,7 +95,6 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
         _ if filter.statuses.contains(&status) => None,
         Status::Published => Some("add --status published to send it again"),
         Status::Expired => Some("add --status expired, with --expires-in TIME or --no-deadline"),
-        Status::Waiting => Some("there is nothing to retry"),
         _ => None,
     };
     Ok(retried.report(

@@ -172,7 +172,7 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
             "it is EXPIRED: add --status expired, with --expires-in TIME or --no-deadline",
         ),
         (&["retry", "--status", "dead", "--id"], &skipped, "it is SKIPPED"),
-        (&["retry", "--id"], &waiting, "it is WAITING: there is nothing to retry"),
+        (&["retry", "--id"], &waiting, "it is WAITING"),
         (&["retry", "--id"], &retried, "it is FAILED"),
         (&["retry", "--type", "other", "--id"], &dead, "it is DEAD"),
         (&["skip", "--id"], &published, "it is PUBLISHED: finished events cannot be skipped"),
@@ -193,7 +193,8 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
         let output = world.outboxd(&[&line[..], &["--json"]].concat());
         let left = serde_json::from_str::<Value>(&output.stdout).unwrap()["left"].clone();
         assert_eq!(left[0]["id"].to_string(), **id, "{left}");
-        assert_eq!(left[0]["reason"], *reason);
+        let show = if reason.contains(':') { String::new() } else { format!("; see: outboxd show row:{id}") };
+        assert_eq!(left[0]["reason"], format!("{reason}{show}"));
     }
     for command in [&["retry"][..], &["skip"], &["purge", "--older-than", "1d"]] {
         let line = [command, &["--id", "999", "--id", "01JD"]].concat();
