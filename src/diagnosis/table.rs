@@ -30,19 +30,11 @@ pub(super) fn look(
     let grants =
         inspector.rights(role).map_err(|it| findings.push(unchecked("grants", &it))).unwrap_or_default();
     let (mut may_look, mut bytes) = (true, 0);
-    match grants.iter().find(|(it, _)| it.is_meant) {
-        Some((it, names)) => {
-            (may_look, bytes) = (it.missing.is_empty() && !matches!(it.sees, Sees::None(_)), it.bytes);
-            findings.extend(rights(it, names, role, settings.retention.is_some()));
-            if !may_look {
-                findings
-                    .extend(or_unchecked("grants", further_grants(settings, inspector, role, &it.schema)));
-            }
-        }
-        None if grants.is_empty() => {}
-        None => {
-            findings.push(elsewhere(table, role, &grants));
-            return None;
+    if let Some((it, names)) = grants.iter().find(|(it, _)| it.is_meant) {
+        (may_look, bytes) = (it.missing.is_empty() && !matches!(it.sees, Sees::None(_)), it.bytes);
+        findings.extend(rights(it, names, role, settings.retention.is_some()));
+        if !may_look {
+            findings.extend(or_unchecked("grants", further_grants(settings, inspector, role, &it.schema)));
         }
     }
     match inspector.payload_type() {
@@ -136,17 +128,6 @@ fn further_grants(
     let mut findings = source::missing_grants(settings, &outbox)?;
     findings.extend(inspector.unreadable_sequence(&outbox)?.map(|name| unreadable_sequence(&name, role)));
     Ok(findings)
-}
-
-/// Returns the error for a table that exists only in schemas outside the role's search path.
-fn elsewhere(table: &TableName, role: &str, found: &[(Grants, Vec<String>)]) -> Finding {
-    let schemas: Vec<&str> = found.iter().map(|(it, _)| it.schema.as_str()).collect();
-    let text = format!(
-        "table {table} does not exist in the search path of role {role}; schemas that have a table of that name: {}",
-        schemas.join(", ")
-    );
-    Finding::error("table", Kind::Configuration, text)
-        .with_remedy("name the one to which your application writes, with --table SCHEMA.TABLE")
 }
 
 fn columns(table: &TableName, payload: &str) -> Finding {
