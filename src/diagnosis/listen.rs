@@ -29,7 +29,10 @@ pub(super) fn look(Settings { database, listen_url, sources, .. }: &Settings) ->
         false => Finding::warning(
             "trigger",
             "the table has no NOTIFY trigger: events wait for the next poll, unless the application sends a NOTIFY itself",
-            format!("create the trigger with: {}", shell::outboxd("init --notify", &database.table)),
+            format!(
+                "unless the application uses two-phase commit, create the trigger with: {}",
+                shell::outboxd("init --notify", &database.table)
+            ),
         ),
     };
     let heard = hear(&mut listener).unwrap_or_else(|error| Finding::of("notify", &error));

@@ -43,7 +43,7 @@ pub(crate) fn parse_body(text: &str) -> Result<String, String> {
     // within a string. A misplaced placeholder therefore makes the JSON invalid.
     if !is_json(&sample(text, &known, |name| if name == PAYLOAD { r#"["x"]"# } else { "x" })?) {
         return Err(
-            "the template is not JSON; write {payload} without quotes, and other placeholders within quotes"
+            "the template is not JSON, given that {payload} stands without quotes, and other placeholders within quotes"
                 .into(),
         );
     }

@@ -33,19 +33,14 @@ pub(crate) fn mistakes(routing: &RouteTable) -> Vec<Finding> {
 
 fn in_type(route: &RouteEntry) -> Option<Mistake> {
     let pattern = route.event_type.0.as_str();
-    let words = Vec::from_iter(pattern.split('.').map(|word| if word == "#" { "*" } else { word }));
-    let meant = words.join(".");
     let (what, remedy) = if is_list(pattern) {
         ("a literal comma", "write a [[route]] for each type, or match several with *".into())
     } else if is_regex(pattern) {
         ("exactly these characters", "event_type is not a regular expression; its only wildcard is *".into())
     } else if holds_variable(pattern) {
         ("a literal $", NOT_EXPANDED.into())
-    } else if meant != pattern {
-        (
-            "a literal #",
-            format!("write {meant}; in event_type the only wildcard is *, which also matches dots"),
-        )
+    } else if pattern.split('.').any(|word| word == "#") {
+        ("a literal #", "in event_type the only wildcard is *, which also matches dots".into())
     } else {
         return None;
     };
@@ -89,7 +84,7 @@ fn in_routing_key(route: &RouteEntry) -> Option<Mistake> {
     let remedy = if holds_variable(key) {
         NOT_EXPANDED
     } else if !is_ignored && key.split('.').any(|word| matches!(word, "*" | "#")) {
-        "* and # are wildcards only in a queue's binding; write {event_type} to send each event's type"
+        "* and # are wildcards only in a queue's binding"
     } else {
         return None;
     };
@@ -111,7 +106,7 @@ fn dollar_sign(route: &RouteEntry) -> Option<Mistake> {
                 spellings.iter().find(|it| text.contains(*it)).filter(|_| !is_placeholder_too)
             {
                 let what = format!("has {typed} in its {key}, so a literal $ is sent");
-                return Some((what, format!("write {{{name}}}")));
+                return Some((what, format!("if you meant the placeholder, write {{{name}}}")));
             }
         }
     }
@@ -132,7 +127,7 @@ mod tests {
             (r"^order\..*", "x", "k", Some("not a regular expression")),
             ("order.(paid|created)", "x", "k", Some("not a regular expression")),
             (".*", "x", "k", Some("not a regular expression")),
-            ("order.#", "x", "k", Some("write order.*")),
+            ("order.#", "x", "k", Some("only wildcard is *")),
             ("${PREFIX}.*", "x", "k", Some("not expanded")),
             ("a", "{event_type}", "k", Some("not replaced")),
             ("a", "${event_type}", "k", Some("not replaced")),

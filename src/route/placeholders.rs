@@ -37,7 +37,7 @@ pub(crate) fn sample(text: &str, known: &[&str], stand_in: fn(&str) -> &str) -> 
     };
     let sample = expand(text, value)?.concat();
     match known.iter().find(|name| sample.contains(&format!("{{{name}"))) {
-        Some(name) => Err(format!("the placeholder {{{name} has no closing }}")),
+        Some(name) => Err(format!("the placeholder {{{name} has no closing }} right after its name")),
         None => Ok(sample),
     }
 }

@@ -31,8 +31,7 @@ const TRIED_ROWS: usize = 200;
 /// Late rows are looked for among this many of each table's first pending rows, which should have been moved first.
 const LATE_MAX: i64 = 1_000;
 
-const SAMPLE_REMEDY: &str =
-    "run this command again when the source has a pending row, or run it on a copy of the database";
+const SAMPLE_REMEDY: &str = "a dry run needs no sample while the source has a pending row";
 
 const DENIED: Kind = Kind::Denied(Server::Database);
 

@@ -160,7 +160,7 @@ impl Performed<'_> {
         self.names.numeric_event_ids.iter().for_each(print::line);
         let would = if dry_run { "would have " } else { "" };
         print::line(format_args!("{would}{} {}", self.done, events(self.count())));
-        let locked = "being sent right now, or changed meanwhile";
+        let locked = "locked by a relay or another session, or changed meanwhile";
         let locked =
             if self.command == "purge" { "locked by another session, or changed meanwhile" } else { locked };
         let kept = "the table rejected or ignored the change; look for a foreign key, a trigger, a rule, a damaged value, or a duplicate id";

@@ -180,9 +180,6 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
     match *db.code() {
         _ if lacks_replica_identity(db) => error.of_kind(Kind::Configuration).with_remedy(REPLICA_IDENTITY),
         SqlState::DISK_FULL => error.with_remedy("the database's disk is full: free some space there"),
-        SqlState::OUT_OF_MEMORY => {
-            error.with_remedy("the database is out of memory: its log says which limit to raise")
-        }
         _ if sqlstate(db).code().starts_with("53") => {
             error.with_remedy("the database has run out of a resource: see the database's log for details")
         }
@@ -204,11 +201,6 @@ fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
         SqlState::DATATYPE_MISMATCH => error.with_remedy(format!(
             "if a column's type was changed, update outboxd's SQL functions by \
              running: {}",
-            init()
-        )),
-        SqlState::INVALID_FUNCTION_DEFINITION => error.with_remedy(format!(
-            "another function has the name of one of outboxd's functions: rename that \
-                other function, then run: {}",
             init()
         )),
         SqlState::INVALID_TEXT_REPRESENTATION if db.message().contains(" json") => {

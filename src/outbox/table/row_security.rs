@@ -38,7 +38,11 @@ pub(crate) fn hidden_from(
     let Some(policies) = filtering(client, &quoted, commands)? else { return Ok(None) };
     let (role, fix): (&str, &str) = (policies.try_get("role")?, policies.try_get("fix")?);
     let hides_all = filled(sql::row_security::HIDES_ALL, &[("table", &quoted)]);
-    let text = |hides| format!("row security {hides} rows of table {table} from role {role}");
+    let text = |hides| {
+        format!(
+            "row security {hides} rows of table {table} from role {role}; if only outboxd uses that role, let it see all rows"
+        )
+    };
     // A policy that raises an error counts as hiding all rows. For example, it may read a setting that only the
     // application's sessions have.
     let finds_none = attempt(client, &hides_all, values![table = &quoted])?.ok().is_none_or(is_true);

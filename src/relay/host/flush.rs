@@ -105,7 +105,8 @@ fn describe(left: &[Unpublished]) -> Error {
     let error =
         Error::new(Kind::Unpublished, format!("events are left in the outbox: {}", groups.join("; ")));
     if left.iter().any(|it| it.cause == Cause::Young) {
-        return error.with_remedy("set min_age to zero, so that new events are due at once");
+        return error
+            .with_remedy("set min_age to zero, unless the application also publishes with its own client");
     }
     error
 }

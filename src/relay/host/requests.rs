@@ -249,9 +249,7 @@ impl Cursor for Requests {
         self.answer(
             &event.event_id,
             &Answer::Left(
-                "sending is paused until the broker confirms a message for the event's exchange and \
-                 routing key"
-                    .into(),
+                "sending is paused until the broker confirms a message for the event's destination".into(),
             ),
         );
     }

@@ -165,7 +165,9 @@ impl ListenLoop {
         if !std::mem::replace(&mut self.trigger_checked, true) && !has_trigger {
             let (channel, table) = (self.listener.channel(), self.listener.table());
             let init = shell::outboxd("init --notify", table);
-            log::warn!("listening on {channel}, but the table has no NOTIFY trigger: run {init}");
+            log::warn!(
+                "listening on {channel}, but the table has no NOTIFY trigger: unless your writers notify or use two-phase commit, run {init}"
+            );
         }
         // Make the relay poll once now, because events may have been committed while no session was listening.
         (self.nudge)(&self.stop);
@@ -204,8 +206,7 @@ impl ListenLoop {
             );
         }
         let advice = if self.listener.is_at_outbox() {
-            "set listen_url to the database server's direct address, because a transaction pooler does \
-             not forward notifications"
+            "if database_url names a pooler, set listen_url to the database server's direct address"
         } else {
             "check that listen_url names the same database as database_url, and does not go through a pooler"
         };

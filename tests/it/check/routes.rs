@@ -120,11 +120,11 @@ fn a_hash_sign_in_a_route_pattern_is_accepted_with_a_warning() {
     let world = World::new();
     let route = |pattern| format!("[[route]]\nevent_type = '{pattern}'\nexchange = 'amq.topic'\n");
     world.configure(&["Order#paid", "order.#"].map(route).concat());
-    let words = ["route 2, order.#", "literal #", "write order.*"];
+    let words = ["route 2, order.#", "literal #", "only wildcard is *"];
     Told::of(&world, &[]).ends(0).is("routes", "warning", &words);
     let logged = world.once(&[], 0).stderr;
     assert!(words.iter().all(|it| logged.matches(it).count() == 1), "{logged}");
-    world.start(&[]).wait_for_line("write order.*", DEADLINE);
+    world.start(&[]).wait_for_line("only wildcard is *", DEADLINE);
 }
 
 #[test]

@@ -159,7 +159,7 @@ fn retry_leaves_an_event_that_a_relay_is_sending() {
     let before = contents(&mut world);
     let mut relay = sending(&world, held);
     let text = says(&world, &["retry", "--all"]);
-    assert!(text.starts_with("retried 1 event\nleft 1 event: being sent right now"), "{text}");
+    assert!(text.starts_with("retried 1 event\nleft 1 event: locked by a relay"), "{text}");
     assert_eq!((&contents(&mut world)[0], holds(&mut world, free, FRESH)), (&before[0], true));
     assert_eq!(json(&world, &["retry", "--all"])["being_sent"], 1);
     // The relay publishes the event, and a later `retry` does not undo that.

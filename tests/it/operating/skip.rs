@@ -117,7 +117,7 @@ fn skip_leaves_an_event_that_a_relay_is_sending() {
     let id = write_keyed(&mut world, "k", WAITING);
     let mut relay = sending(&world, id);
     let text = says(&world, &["skip", "--key", "k"]);
-    assert!(text.starts_with("skipped 0 events\nleft 1 event: being sent right now"), "{text}");
+    assert!(text.starts_with("skipped 0 events\nleft 1 event: locked by a relay"), "{text}");
     relay.batch_execute("rollback").unwrap();
     assert_eq!(says(&world, &["skip", "--key", "k"]), "skipped 1 event\n");
 }
