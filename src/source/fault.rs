@@ -43,7 +43,7 @@ impl Fault {
 
 impl From<postgres::Error> for Fault {
     fn from(error: postgres::Error) -> Self {
-        let general = failure("moving rows", &error);
+        let general = failure("reading or moving rows", &error);
         let Some(db) = error.as_db_error() else { return Self::Session(general) };
         // An error that points at a position in the statement was raised before any row was read. Its message is safe
         // to show, because it cannot quote a row.
