@@ -22,15 +22,6 @@ from {table} as outbox
 where id = any($ids)
 order by outbox.id
 
--- name: statuses
--- Returns the status of each given row that still exists.
--- Index: primary key. Locks: none.
--- $ids int8[]
-select id::bigint, {status} as status
-from {table} as outbox
-where id = any($ids)
-order by outbox.id
-
 -- name: event
 -- Returns all columns of one event, together with its state (see the part `state`).
 -- Index: primary key. Locks: none.

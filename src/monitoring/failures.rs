@@ -1,11 +1,10 @@
-//! Keeps the events that failed most recently, each once and with its latest status, for the status page.
+//! Keeps the events that failed most recently, each once and as this relay last saw it, for the status page.
 //!
 //! All collections here have a bounded size. This file does no I/O.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::time::SystemTime;
 
-use crate::outbox::Status;
 use crate::text::cut;
 
 /// At most this many groups are kept.
@@ -15,7 +14,7 @@ const IDS_MAX: usize = 500;
 /// The reason and the event type of a failure are cut to this many characters.
 const REASON_MAX: usize = 300;
 
-/// The latest status of an event that has failed.
+/// This relay's latest outcome for an event that has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Became {
     Failed,
@@ -23,14 +22,6 @@ pub(super) enum Became {
     Expired,
     Unconfirmed,
     Published,
-    Skipped,
-    Deleted,
-}
-
-impl Became {
-    fn is_final(self) -> bool {
-        matches!(self, Self::Published | Self::Skipped | Self::Deleted)
-    }
 }
 
 /// The events of one type that failed for one reason, and now have the same status.
@@ -38,8 +29,6 @@ impl Became {
 pub(super) struct FailureGroup {
     /// When one of the group's events last failed.
     pub(super) at: SystemTime,
-    /// When an event last joined the group.
-    changed_at: SystemTime,
     /// The events' row ids. The set is never empty.
     pub(super) ids: BTreeSet<i64>,
     /// Whether the group may have more events than `ids` holds.
@@ -63,55 +52,15 @@ impl Failures {
     pub(super) fn record(&mut self, id: i64, event_type: &str, became: Became, reason: &str) {
         let (at, ids) = (SystemTime::now(), BTreeSet::from([id]));
         let (event_type, reason) = (cut(event_type, REASON_MAX), cut(reason, REASON_MAX));
-        self.insert(
-            id,
-            FailureGroup { at, changed_at: at, ids, has_more: false, event_type, became, reason },
-        );
+        self.insert(id, FailureGroup { at, ids, has_more: false, event_type, became, reason });
     }
 
-    /// Changes the status of an event, and keeps the time and the reason of its last failure. Does nothing if the event
-    /// is not listed.
-    pub(super) fn update(&mut self, id: i64, became: Became) {
-        if let Some(group) = self.group_of(id).filter(|group| group.became != became) {
-            let (event_type, reason) = (group.event_type.clone(), group.reason.clone());
-            let (changed_at, ids) = (SystemTime::now(), BTreeSet::from([id]));
-            self.insert(id, FailureGroup { changed_at, ids, event_type, became, reason, ..*group });
-        }
-    }
-
-    /// Returns the events whose status an operator or another relay may still change.
-    pub(super) fn open_ids(&self) -> Vec<i64> {
-        self.groups()
-            .filter(|group| !group.became.is_final())
-            .flat_map(|group| group.ids.iter().copied())
-            .collect()
-    }
-
-    /// Records the status that the table had for an event at `read_at`. `None` means that the event's row was deleted.
-    pub(super) fn update_from_table(&mut self, id: i64, status: Option<Status>, read_at: SystemTime) {
-        // Ignore the table's status if the event's group has changed since the read began, because the relay's status
-        // is then newer.
-        let Some(known) =
-            self.group_of(id).filter(|group| group.changed_at <= read_at).map(|group| group.became)
-        else {
-            return;
-        };
-        let became = match status {
-            // An attempt without a confirm leaves the status in the table as it was.
-            Some(Status::Failed) if known == Became::Unconfirmed => return,
-            Some(Status::Waiting) => return,
-            Some(Status::Failed) => Became::Failed,
-            Some(Status::Dead) => Became::Dead,
-            Some(Status::Expired) => Became::Expired,
-            Some(Status::Published) => Became::Published,
-            Some(Status::Skipped) => Became::Skipped,
-            None => Became::Deleted,
-        };
-        self.update(id, became);
-    }
-
-    fn group_of(&self, id: i64) -> Option<&FailureGroup> {
-        self.groups().find(|group| group.ids.contains(&id))
+    /// Shows a listed event as published, and keeps the time and the reason of its last failure.
+    pub(super) fn published(&mut self, id: i64) {
+        let Some(group) = self.groups().find(|group| group.ids.contains(&id)) else { return };
+        let (event_type, reason) = (group.event_type.clone(), group.reason.clone());
+        let (ids, became) = (BTreeSet::from([id]), Became::Published);
+        self.insert(id, FailureGroup { ids, event_type, became, reason, ..*group });
     }
 
     /// Takes the event `id` out of its group, and adds `new`, which has only that event. Equal groups are merged.
@@ -140,12 +89,12 @@ impl Failures {
         self.0.insert(place, new);
     }
 
-    /// Drops the oldest of the least important groups, and returns whether it dropped one. Published, skipped and
-    /// deleted events are the least important. DEAD events are the most important, because they need an operator.
+    /// Drops the oldest of the least important groups, and returns whether it dropped one. Published events
+    /// are the least important. DEAD events are the most important, because they need an operator.
     fn make_room_for(&mut self, became: Became) -> bool {
-        let place = match self.0.iter().rposition(|group| group.became.is_final()) {
+        let place = match self.0.iter().rposition(|group| group.became == Became::Published) {
             Some(place) => place,
-            None if became.is_final() => return false,
+            None if became == Became::Published => return false,
             None => self.0.iter().rposition(|group| group.became != Became::Dead).unwrap_or(GROUPS_MAX - 1),
         };
         self.0.remove(place).is_some()
@@ -168,20 +117,9 @@ mod tests {
         }
         assert_eq!(listed(&failures), [(Became::Failed, vec![1, 2])]);
         failures.record(1, "t", Became::Dead, "no queue");
-        failures.update(2, Became::Published);
-        failures.update(3, Became::Published);
+        failures.published(2);
+        failures.published(3);
         assert_eq!(listed(&failures), [(Became::Dead, vec![1]), (Became::Published, vec![2])]);
-        assert_eq!(failures.open_ids(), [1]);
-    }
-
-    #[test]
-    fn a_status_read_from_the_table_is_applied_unless_the_relay_has_a_newer_one() {
-        let mut failures = Failures::default();
-        failures.record(1, "t", Became::Dead, "no queue");
-        failures.update_from_table(1, Some(Status::Failed), SystemTime::UNIX_EPOCH);
-        assert_eq!(listed(&failures), [(Became::Dead, vec![1])]);
-        failures.update_from_table(1, Some(Status::Skipped), SystemTime::now());
-        assert_eq!(listed(&failures), [(Became::Skipped, vec![1])]);
     }
 
     #[test]
@@ -190,9 +128,9 @@ mod tests {
         for id in 0..20 {
             failures.record(id, "t", Became::Failed, &format!("full {id}"));
         }
-        failures.update(19, Became::Published);
+        failures.published(19);
         failures.record(20, "t", Became::Failed, "no queue");
-        assert_eq!(failures.open_ids().len(), GROUPS_MAX);
+        assert_eq!(failures.groups().filter(|it| it.became == Became::Failed).count(), GROUPS_MAX);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::{
     AlertFacts, Backlog, BacklogSample, BlockedKeys, Filter, List, OldSnapshot, Outbox, Status, Unfinished,
-    backoff_end, refusals, sample_backlog, statuses,
+    backoff_end, refusals, sample_backlog,
 };
 use crate::relay::Stop;
 use crate::source::{Counting, Survey};
@@ -182,7 +182,6 @@ impl TableReader {
                 // The groups of failed events only explain the counts, so the page omits them if they cannot be read.
                 let groups = if failed + dead > 0 { refusals(&mut self.outbox).ok() } else { None };
                 let backoff_end = figures.backlog().and_then(|it| self.backoff_end(it));
-                self.update_failures();
                 let mut numbers = self.shared.lock();
                 (numbers.dead_cause, numbers.backoff_end) = (cause, backoff_end);
                 numbers.refusals = groups.unwrap_or_default();
@@ -197,17 +196,6 @@ impl TableReader {
     fn backoff_end(&mut self, backlog: &Backlog) -> Option<SystemTime> {
         let left = backoff_end(&mut self.outbox, backlog).ok()??.first.left?;
         SystemTime::now().checked_add(left)
-    }
-
-    /// Reads the current status of the events under "Last failures" on the status page, because the relay does not
-    /// learn when an operator or another relay changes them. If the query fails, the list stays unchanged.
-    fn update_failures(&mut self) {
-        let (read_at, ids) = (SystemTime::now(), self.shared.lock().failures.open_ids());
-        let Ok(found) = statuses(&mut self.outbox, &ids) else { return };
-        let mut numbers = self.shared.lock();
-        for id in ids {
-            numbers.failures.update_from_table(id, found.get(&id).copied(), read_at);
-        }
     }
 }
 

@@ -139,7 +139,7 @@ impl Numbers {
                 Some(Became::Failed) => *self.failed.entry(reason).or_default() += 1,
                 Some(Became::Dead) => *self.dead.entry(reason).or_default() += 1,
                 Some(Became::Unconfirmed) => *self.possible_duplicates.entry(reason).or_default() += 1,
-                Some(Became::Expired | Became::Published | Became::Skipped | Became::Deleted) | None => {}
+                Some(Became::Expired | Became::Published) | None => {}
             },
             Happening::Claimed { events, took } => {
                 self.claimed += events;
@@ -214,7 +214,7 @@ impl Numbers {
             Settlement::Dead { reason, .. } => (Became::Dead, reason),
             Settlement::Expired { reason } => (Became::Expired, reason),
             Settlement::Unconfirmed { reason, .. } => (Became::Unconfirmed, reason),
-            Settlement::Published(_) => return self.failures.update(event.id, Became::Published),
+            Settlement::Published(_) => return self.failures.published(event.id),
             Settlement::Released => return,
         };
         self.failures.record(event.id, &event.event_type, became, reason);

@@ -306,7 +306,7 @@ impl Page<'_> {
             });
         }
         html! {
-            h2 { "Last failures" }
+            h2 { "Last failures " span { "as this relay saw them" } }
             @if rows.is_empty() { p.faint { "None since the start." } } @else {
                 ul.rows { @for row in rows { li { (row) } } }
                 (self.deployment.command("list --status failed,dead"))
@@ -334,8 +334,6 @@ fn fate(FailureGroup { ids, has_more, became, .. }: &FailureGroup) -> Markup {
         Became::Expired => ("EXPIRED", "warn"),
         Became::Unconfirmed => ("unconfirmed", "warn"),
         Became::Published => ("PUBLISHED", "good"),
-        Became::Skipped => ("SKIPPED", "none"),
-        Became::Deleted => ("deleted", "none"),
     };
     html! { span.pill.(class) { (became) } span { (which) } }
 }

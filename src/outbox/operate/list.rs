@@ -1,10 +1,9 @@
 //! Lists events, without their payloads. This file only reads.
 
 use std::cmp::Reverse;
-use std::collections::HashMap;
 use std::time::Duration;
 
-use super::filter::{Filter, Status};
+use super::filter::Filter;
 use super::query::{Fields, Query, read_rows};
 use super::walk::{FilterCursor, Selection};
 use crate::error::Result;
@@ -144,19 +143,4 @@ impl Listed {
 pub(crate) fn text(row: &Fields, name: &str, most: usize, unreadable: &[&str]) -> Result<Option<String>> {
     let bytes = if unreadable.contains(&name) { Some(UNREADABLE.as_bytes()) } else { row.get(name)? };
     Ok(bytes.map(|bytes| String::from_utf8_lossy(bytes).chars().take(most).collect()))
-}
-
-/// Returns the status of each row in `ids`. A row that was deleted, or has an unknown status, is left out.
-pub(crate) fn statuses(outbox: &mut Outbox, ids: &[i64]) -> Result<HashMap<i64, Status>> {
-    let mut statuses = HashMap::new();
-    if ids.is_empty() {
-        return Ok(statuses);
-    }
-    let query = Query::new("looking at events", sql::show::STATUSES, values![ids = ids.to_vec()]);
-    for row in query.rows(outbox)? {
-        if let Some(status) = row.get::<Option<&str>>("status")?.and_then(Status::parse) {
-            statuses.insert(row.get("id")?, status);
-        }
-    }
-    Ok(statuses)
 }

@@ -127,7 +127,7 @@ mod slow {
     use super::*;
 
     #[test]
-    fn the_page_lists_each_failed_event_once_with_its_latest_status() {
+    fn the_page_lists_each_failed_event_once_with_its_latest_outcome() {
         let mut world = World::new();
         let (_relay, addr) = shown(&world, &["--backoff-base", "1ms"]);
         let wait_for_page = |failures: &[&str]| {
@@ -140,15 +140,11 @@ mod slow {
             });
         };
         let queue = unique("late");
-        let [retried, skipped] = ["{}"; 2].map(|payload| world.insert(&queue, payload).to_string());
+        let [retried, _] = ["{}"; 2].map(|payload| world.insert(&queue, payload).to_string());
         wait_for_page(&["DEAD"]);
         wait_until("both events are dead", DEADLINE, || (world.count("DEAD") == 2).then_some(()));
         world.broker.declare_queue(&queue, &[]);
-        for arguments in [["skip", &skipped], ["retry", &retried]] {
-            assert_eq!(world.outboxd(&arguments).code, Some(0));
-        }
-        wait_for_page(&["PUBLISHED", "SKIPPED"]);
-        world.insert(&unique("nobody"), "{}");
-        wait_for_page(&["DEAD", "PUBLISHED", "SKIPPED"]);
+        assert_eq!(world.outboxd(&["retry", &retried]).code, Some(0));
+        wait_for_page(&["DEAD", "PUBLISHED"]);
     }
 }
