@@ -92,12 +92,13 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
         settings::exposed_passwords(matches).iter().for_each(|it| log::warn!("{it}"));
     }
     let has = |switch| matches.get_flag(switch);
+    let gather = || settings::gather(name, matches, environment);
     let config = || {
-        let gathered = settings::gather(name, matches, environment);
+        let gathered = gather();
         gathered.read(Input::for_relay).map(|config| (config, gathered.ignored_file))
     };
-    let database = || settings::read(name, matches, environment, |input| Database::from_given(&input.given));
-    let table = || settings::read(name, matches, environment, |input| TableName::from_given(&input.given));
+    let database = || gather().read(|input| Database::from_given(&input.given));
+    let table = || gather().read(|input| TableName::from_given(&input.given));
     let done = match name {
         "init" if has("inbox") && has("print") => Ok(init::print_inbox()),
         "init" if has("inbox") => database().map(|it| init::apply_inbox(&it)),
@@ -106,13 +107,14 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
         "adopt" => {
             database().map(|it| matches.get_one("source").map_or(Exit::Usage, |of| adopt::adopt(&it, of)))
         }
-        "enqueue" => settings::read(name, matches, environment, enqueue::EnqueueSettings::from_given)
-            .map(|it| enqueue::enqueue(&it, matches)),
+        "enqueue" => {
+            gather().read(enqueue::EnqueueSettings::from_given).map(|it| enqueue::enqueue(&it, matches))
+        }
         "run" => config().map(|(config, ignored_file)| {
             relay::run(config, ignored_file, Manager::of(environment, std::process::id()))
         }),
         "once" if has("dry-run") => {
-            let gathered = settings::gather(name, matches, environment);
+            let gathered = gather();
             gathered.read(Input::for_dry_run).map(|config| {
                 gathered.ignored_file.inspect(|it| it.log());
                 preview::preview(&config, has("payload"), has("json"))

@@ -15,7 +15,7 @@ use super::flags::{duration, switch, valued};
 use super::operate::merged;
 use super::print;
 use super::progress::{Progress, WorkTotal};
-use super::relay::stop_on_signals;
+use super::signals;
 use super::systemd::Manager;
 use crate::config::Settings;
 use crate::error::finding::Finding;
@@ -103,7 +103,7 @@ pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
 /// Runs the relay once. Returns `None` if the run could not start or panicked; the reason has then been printed.
 fn relay(config: Settings, asked: &Once) -> Option<RunSummary> {
     let (over, grace_is_over) = crossbeam_channel::bounded(1);
-    let stop = stop_on_signals(&config, &Manager::default(), Some(over))?;
+    let stop = signals::listen(config.grace, Manager::default(), Some(over))?;
     let progress = start_progress(&config, asked);
     run::run(config, asked, stop, grace_is_over, progress.as_ref().map(Progress::count))
         .inspect_err(|error| print::error(format_args!("starting a thread failed: {error}")))

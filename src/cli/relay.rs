@@ -3,8 +3,6 @@
 use std::io::{self, ErrorKind};
 use std::thread;
 
-use crossbeam_channel::Sender;
-
 use super::exit::Exit;
 use super::systemd::Manager;
 use super::{ignored_file, logging, once, print, signals};
@@ -14,11 +12,11 @@ use crate::error::finding::Finding;
 use crate::monitoring::{self, Monitor};
 use crate::outbox::{self, Outbox, sample_backlog};
 use crate::publisher;
-use crate::relay::{Happening, Relay, Stop};
+use crate::relay::{Happening, Relay};
 
 /// Runs the relay until SIGTERM or SIGINT arrives.
 pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Manager) -> Exit {
-    let Some(stop) = stop_on_signals(&config, &manager, None) else {
+    let Some(stop) = signals::listen(config.grace, manager.clone(), None) else {
         return Exit::Internal;
     };
     log::info!(
@@ -94,22 +92,5 @@ fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
         // The backlog is counted on another thread, so that a large table does not delay the relay. If the thread
         // cannot start, the log line is left out.
         let _ = thread::Builder::new().name("outboxd-count".into()).spawn(say);
-    }
-}
-
-/// Returns a [`Stop`] that is requested when SIGTERM or SIGINT arrives; see [`signals::listen`]. On failure it prints
-/// the error and returns `None`.
-pub(super) fn stop_on_signals(
-    config: &Settings,
-    manager: &Manager,
-    grace_over: Option<Sender<()>>,
-) -> Option<Stop> {
-    let stop = Stop::new();
-    match signals::listen(stop.clone(), config.grace, manager.clone(), grace_over) {
-        Ok(()) => Some(stop),
-        Err(error) => {
-            print::error(format_args!("listening for signals failed: {error}"));
-            None
-        }
     }
 }

@@ -21,19 +21,6 @@ use crate::config::{
 use crate::error::finding::Finding;
 use crate::shell::{INVOCATION, Invocation};
 
-/// Collects the values of all settings for the named `command`, and passes them to `build`, which validates them.
-///
-/// # Errors
-/// Returns every problem that was found in the flags, the environment and the files, not only the first.
-pub(crate) fn read<T>(
-    command: &str,
-    matches: &ArgMatches,
-    environment: &Environment,
-    build: impl FnOnce(&Input) -> Result<T, Problems>,
-) -> Result<T, Problems> {
-    gather(command, matches, environment).read(build)
-}
-
 /// Returns the log format that the environment sets. It is used when the command line cannot be parsed.
 pub(crate) fn log_format(environment: &Environment) -> LogFormat {
     let mut gathered = Gathered::default();
@@ -133,7 +120,7 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
 
 impl Gathered {
     /// Passes the collected values to `build`. If a required setting is missing, also warns about an ignored
-    /// `outboxd.toml`, which may contain that setting.
+    /// `outboxd.toml`, which may contain that setting. The error has every problem, and not only the first.
     pub(super) fn read<T>(&self, build: impl FnOnce(&Input) -> Result<T, Problems>) -> Result<T, Problems> {
         let result = self.finish(build(&self.input));
         if result.is_ok() {

@@ -11,8 +11,8 @@ use signal_hook::iterator::Signals;
 use signal_hook::low_level;
 
 use super::exit::Exit;
-use super::logging;
 use super::systemd::Manager;
+use super::{logging, print};
 use crate::relay::Stop;
 
 /// After `grace` has passed, `once` gets this long to print its summary. The time is limited because printing can block
@@ -26,16 +26,13 @@ const SAME_SIGNAL_MAX: Duration = Duration::from_millis(100);
 /// `grace_over`, whose receiver then has `SUMMARY_MAX` to print a summary and exit. Without a receiver the process
 /// exits at once.
 ///
-/// # Errors
-/// Fails if the signal handlers cannot be installed or the thread cannot be started.
-pub(crate) fn listen(
-    stop: Stop,
-    grace: Duration,
-    manager: Manager,
-    grace_over: Option<Sender<()>>,
-) -> io::Result<()> {
-    let mut signals = Signals::new([SIGTERM, SIGINT])?;
-    thread::Builder::new().name("outboxd-signals".into()).spawn(move || {
+/// Returns the [`Stop`] that the first signal requests. On failure, this prints the error and returns `None`.
+pub(crate) fn listen(grace: Duration, manager: Manager, grace_over: Option<Sender<()>>) -> Option<Stop> {
+    let report = |error: &io::Error| print::error(format_args!("listening for signals failed: {error}"));
+    let mut signals = Signals::new([SIGTERM, SIGINT]).inspect_err(report).ok()?;
+    let for_caller = Stop::new();
+    let stop = for_caller.clone();
+    let started = thread::Builder::new().name("outboxd-signals".into()).spawn(move || {
         let mut signals = signals.forever();
         let Some(signal) = signals.next() else { return };
         let first_at = Instant::now();
@@ -61,6 +58,7 @@ pub(crate) fn listen(
             logging::flush();
             low_level::exit(128 + signal);
         }
-    })?;
-    Ok(())
+    });
+    started.inspect_err(report).ok()?;
+    Some(for_caller)
 }

@@ -74,7 +74,7 @@ pub(super) fn audit(asked: &ArgMatches, environment: &Environment) -> std::resul
     audit.routing_keys = filter::many(asked, ROUTING_KEY);
     audit.grace = filter::one(asked, GRACE).unwrap_or(audit.grace);
     (audit.after, audit.limit) = (filter::one(asked, "after"), filter::limit(asked));
-    let operator = crate::cli::settings::read("audit", asked, environment, Input::for_operator);
+    let operator = crate::cli::settings::gather("audit", asked, environment).read(Input::for_operator);
     let result = operator.and_then(|config| {
         audit.inbox = inbox_url::read(asked, environment, &config.database)?;
         Ok(list_missing(&mut Outbox::with(&config), &audit, asked.get_flag("json")))

@@ -45,7 +45,7 @@ pub(super) fn perform(name: &str, asked: &ArgMatches, environment: &Environment)
         "replay" => return replay::replay(asked, environment),
         _ => {}
     }
-    let config = settings::read(name, asked, environment, Input::for_operator)?;
+    let config = settings::gather(name, asked, environment).read(Input::for_operator)?;
     let outbox = &mut Outbox::with(&config);
     let result = match name {
         "show" => show::show(outbox, &config.routing, asked),

@@ -63,12 +63,12 @@ pub(super) fn command() -> Command {
 
 pub(super) fn replay(asked: &ArgMatches, environment: &Environment) -> Result<Exit, Problems> {
     let Some(queue) = filter::one::<String>(asked, "to") else {
-        let table =
-            settings::read("replay", asked, environment, |input| TableName::from_given(&input.given))?;
+        let table = settings::gather("replay", asked, environment)
+            .read(|input| TableName::from_given(&input.given))?;
         print::line(replay::schema_sql(&table).trim_end());
         return Ok(Exit::Done);
     };
-    let config = settings::read("replay", asked, environment, Input::for_relay)?;
+    let config = settings::gather("replay", asked, environment).read(Input::for_relay)?;
     let mut replay = Replay::to(queue);
     replay.filter = filter::read(asked);
     replay.rate = filter::one(asked, "rate");

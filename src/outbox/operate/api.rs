@@ -147,7 +147,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn backlog(&mut self) -> Result<Backlog> {
-        backlog::backlog(self)
+        Ok(backlog::read_backlog(self, None)?.backlog)
     }
 
     /// Returns true if any event is due and not held back by an earlier event with the same ordering key. An event that

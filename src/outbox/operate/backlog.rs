@@ -129,16 +129,12 @@ pub(super) fn unfinished(outbox: &mut Outbox) -> Result<Unfinished> {
     Ok(Unfinished { waiting: row.count("waiting")?, failed: row.count("failed")?, dead: row.count("dead")? })
 }
 
-pub(super) fn backlog(outbox: &mut Outbox) -> Result<Backlog> {
-    Ok(read_backlog(outbox, None)?.backlog)
-}
-
 /// Measures the backlog. Of a large backlog, only the oldest and the newest `SAMPLE_END_ROWS` events are read.
 pub(crate) fn sample_backlog(outbox: &mut Outbox) -> Result<BacklogSample> {
     read_backlog(outbox, Some(SAMPLE_END_ROWS))
 }
 
-fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<BacklogSample> {
+pub(super) fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result<BacklogSample> {
     let query = |by_key: bool| {
         Query::new("looking at the backlog", sql::status::BACKLOG, values![by_key, rows_max])
             .after(sql::status::NO_WORKERS)
@@ -227,7 +223,7 @@ pub(super) fn has_due(outbox: &mut Outbox) -> Result<bool> {
     }
 }
 
-/// Returns true if enough events are scheduled or backing off that claims use an index to skip them. [`backlog`] would
+/// Returns true if enough events are scheduled or backing off that claims use an index to skip them. [`Outbox::backlog`] would
 /// read all of those events.
 pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
     let query = Query::new("looking for scheduled events", sql::scheduled::ARE_MANY, values![]);
