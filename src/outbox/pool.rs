@@ -177,6 +177,15 @@ impl Outbox {
         Ok(done)
     }
 
+    /// Runs `work` in a transaction with the session's time limits. It must be safe to repeat.
+    pub(crate) fn ask<T: Send + 'static>(
+        &mut self,
+        what: &str,
+        work: impl FnOnce(&mut postgres::Client) -> table::Queried<T> + Clone + Send + 'static,
+    ) -> Result<T> {
+        self.with_session(|pooled| pooled.session.within_limits(what, work.clone()))
+    }
+
     /// Runs `work` on a session, and hands the session to the caller. After an error the session is closed, which rolls
     /// back any open transaction.
     ///

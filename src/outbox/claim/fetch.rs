@@ -63,7 +63,7 @@ fn read(row: &postgres::Row, at: &Columns) -> Queried<Row> {
 
 /// Reads a text column that was selected as bytes, and replaces invalid UTF-8. The server may have cut the text in the
 /// middle of a character.
-pub(super) fn lossy(row: &postgres::Row, column: impl RowIndex + Display) -> Queried<Option<String>> {
+pub(crate) fn lossy(row: &postgres::Row, column: impl RowIndex + Display) -> Queried<Option<String>> {
     Ok(row.try_get::<_, Option<&[u8]>>(column)?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
 }
 

@@ -37,10 +37,7 @@ impl Inspector {
 impl Outbox {
     pub(crate) fn durability(&mut self) -> Result<Durability> {
         let settings = self.config.clone();
-        self.with_session(|pooled| {
-            let settings = settings.clone();
-            pooled.session.within_limits(WHAT, move |client| read(client, &settings))
-        })
+        self.ask(WHAT, move |client| read(client, &settings))
     }
 }
 

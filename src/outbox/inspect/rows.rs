@@ -7,6 +7,7 @@ use postgres::{Client, Row};
 
 use super::{Inspector, Kind};
 use crate::error::Result;
+use crate::outbox::claim::fetch::lossy;
 use crate::outbox::sql::{self, Run, Statements, values};
 use crate::outbox::table::Queried;
 use crate::outbox::table::check::attempt;
@@ -87,7 +88,7 @@ impl UnreadableRows {
                     (Err(error), []) => return Err(error),
                     (Err(_), [id]) => {
                         let row = attempt(client, &name, values![id])?.unwrap_or_default().pop();
-                        self.rows.push((*id, row.map_or(Ok(None), |row| text(&row, "event_id"))?));
+                        self.rows.push((*id, row.map_or(Ok(None), |row| lossy(&row, "event_id"))?));
                     }
                     (Err(_), _) => pieces.extend(ids.rchunks(ids.len().div_ceil(2))),
                 }
@@ -100,14 +101,10 @@ impl UnreadableRows {
 fn kind(row: &Row) -> Queried<Kind> {
     let count = |at: &str| Ok(u64::try_from(row.try_get::<_, i64>(at)?).unwrap_or(0));
     Ok(Kind {
-        event_type: text(row, "event_type")?.unwrap_or_default(),
-        exchange: text(row, "exchange")?,
-        routing_key: text(row, "routing_key")?,
+        event_type: lossy(row, "event_type")?.unwrap_or_default(),
+        exchange: lossy(row, "exchange")?,
+        routing_key: lossy(row, "routing_key")?,
         count: count("events")?,
         keyless: count("keyless")?,
     })
-}
-
-fn text(row: &Row, at: &str) -> Queried<Option<String>> {
-    Ok(row.try_get::<_, Option<&[u8]>>(at)?.map(|it| String::from_utf8_lossy(it).into_owned()))
 }

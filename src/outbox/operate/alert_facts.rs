@@ -153,8 +153,5 @@ pub(super) fn hidden(outbox: &mut Outbox) -> Result<Option<Finding>> {
         return Ok(None);
     }
     let config = outbox.config.clone();
-    outbox.with_session(|pooled| {
-        let config = config.clone();
-        pooled.session.within_limits(what, move |client| row_security::hidden_from_relay(client, &config))
-    })
+    outbox.ask(what, move |client| row_security::hidden_from_relay(client, &config))
 }

@@ -17,17 +17,14 @@ impl Outbox {
         if !read_fact(self, WHAT, sql::row_security::IS_ACTIVE, parameters)?.get::<bool>("is_active")? {
             return Ok(());
         }
-        let (hidden, is_certain) = self.with_session(|pooled| {
-            let table = table.clone();
-            pooled.session.within_limits(WHAT, move |client| {
-                Ok((hidden_from(client, &table, commands)?, lacks_policy(client, &table, commands)?))
-            })
+        let (hidden, is_certain) = self.ask(WHAT, move |client| {
+            Ok((hidden_from(client, &table, commands)?, lacks_policy(client, &table, commands)?))
         })?;
         let Some(finding) = hidden else { return Ok(()) };
         if let Some(error) = finding.to_error().filter(|_| is_certain) {
             return Err(error);
         }
-        log::warn!("row security may hide rows of table {table} from this command");
+        log::warn!("row security may hide rows of table {} from this command", self.table());
         Ok(())
     }
 }

@@ -78,11 +78,7 @@ impl Outbox {
         age: Duration,
         transactions: u64,
     ) -> Result<Vec<SnapshotHolder>> {
-        self.with_session(|pooled| {
-            pooled.session.within_limits("looking for old snapshots", move |client| {
-                read_holders(client, age, transactions)
-            })
-        })
+        self.ask("looking for old snapshots", move |client| read_holders(client, age, transactions))
     }
 }
 
