@@ -66,7 +66,7 @@ pub(crate) fn status(config: Settings, as_json: bool, counts_history: bool) -> E
     let broken =
         [status.database.1.as_ref().err(), broker.err(), broker.ok().and_then(|it| it.alarms.as_ref().err())];
     let outage = status.database.1.iter().find_map(|it| match &it.sources {
-        Ok(sources) => sources.iter().flat_map(|it| &it.findings).find_map(Finding::to_error),
+        Ok(sources) => sources.iter().find_map(Survey::error),
         Err(error) => Some(error.clone()),
     });
     broken.into_iter().flatten().chain(&outage).next().map_or(Exit::Done, |error| error.kind().into())

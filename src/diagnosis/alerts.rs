@@ -10,7 +10,7 @@ use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::outbox::{AlertFacts, Strays, Wait};
 use crate::shell;
-use crate::source::{Survey, grouped};
+use crate::source::Survey;
 use crate::text::{self, at_least, counted};
 
 /// An event may wait this long, and for two polls. `packaging/alerts.yml` has the same limit.
@@ -64,7 +64,7 @@ pub(crate) fn of_hidden_rows(facts: &AlertFacts, table: &TableName) -> Option<Fi
 
 /// Returns an alert for each of a source's `findings`, which are its outages and stuck rows.
 pub(crate) fn of_source(findings: &[Finding], table: &TableName) -> Vec<Finding> {
-    grouped(findings).into_iter().map(|finding| pointing_to_check("source", finding, table)).collect()
+    findings.iter().cloned().map(|finding| pointing_to_check("source", finding, table)).collect()
 }
 
 /// Returns an alert if rows of a source have been pending for too long.

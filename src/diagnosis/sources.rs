@@ -41,7 +41,7 @@ pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Ve
     let late_after = alerts::usually_late_after(settings);
     let mut findings = Vec::new();
     for survey in source::check(&mut outbox, &settings.sources, Counting::PendingAndLate(late_after))? {
-        if let Some(pending) = survey.pending.filter(|_| !survey.findings.iter().any(Finding::is_error)) {
+        if let Some(pending) = survey.pending.filter(|_| survey.error().is_none()) {
             let limit = if survey.late.is_none() {
                 "; the age of its rows is not known, so no alert is raised if they are late"
             } else {

@@ -9,7 +9,7 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server};
 use crate::outbox::{AlertFacts, Outbox};
 use crate::publisher::{CLOSE_MAX, Session, State};
-use crate::source::Counting;
+use crate::source::{Counting, grouped};
 
 /// The broker gets this many probes before it counts as not answering, because one slow confirm shows no failure.
 const PROBES_MAX: usize = 5;
@@ -74,7 +74,7 @@ impl Look {
         self.findings.extend(alerts::of_hidden_rows(&facts, table));
         self.findings.extend(alerts::of_events(&facts, late_after, settings));
         for survey in sources::survey(&mut outbox, Counting::Late(late_after))? {
-            self.findings.extend(alerts::of_source(&survey.findings, table));
+            self.findings.extend(alerts::of_source(&grouped(&survey.findings), table));
             self.findings.extend(alerts::of_late_rows(&survey, late_after, table));
         }
         Ok(())

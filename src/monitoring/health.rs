@@ -7,7 +7,7 @@ use crate::config::TableName;
 use crate::diagnosis::{alerts, events};
 use crate::error::Server;
 use crate::error::finding::Finding;
-use crate::{shell, source};
+use crate::shell;
 
 /// A healthy relay may go this long without notifying its observer (a "sign of life"), not counting the time to open
 /// sessions. Several database calls in a row may each time out after 20 s.
@@ -68,7 +68,7 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
         // The relay's own findings about the sources are newer than those in the figures.
         let mut findings = match *subject {
             "sources" => alerts::of_source(findings, table),
-            _ => source::grouped(findings),
+            _ => findings.clone(),
         };
         findings.retain(|finding| alerts.iter().all(|alert| alert.text != finding.text));
         findings.sort_by_key(|it| !it.is_error());

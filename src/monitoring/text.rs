@@ -205,8 +205,8 @@ impl Text {
         self.labelled("outboxd_source_oldest_pending_age_seconds", "source", ages);
         let late = sources.iter().filter_map(|it| Some((&*it.name, it.late?)));
         self.labelled("outboxd_source_late_rows", "source", late);
-        let surveyed =
-            (!sources.is_empty()).then(|| sources.iter().flat_map(|it| it.findings.clone()).collect());
+        let surveyed = (!sources.is_empty())
+            .then(|| sources.iter().flat_map(|it| &it.findings).map(|it| it.finding.clone()).collect());
         for (metric, is_error) in [("outboxd_source_outages", true), ("outboxd_source_warnings", false)] {
             let count = |all: &Vec<Finding>| all.iter().filter(|it| it.is_error() == is_error).count() as f64;
             self.optional(metric, found.or(surveyed.as_ref()).map(count));

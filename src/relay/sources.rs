@@ -18,7 +18,7 @@ use super::report::line::LogLine;
 use super::walk::Walk;
 use super::{Happening, Stop, Tick};
 use crate::error::Result;
-use crate::source::{Flow, Moved, Mover, Unsettled};
+use crate::source::{Flow, Moved, Mover, Unsettled, grouped};
 
 /// While rows are still being moved, a drain starts as soon as this many moved events are waiting, or after
 /// `DRAIN_DELAY_MAX`. Most moves end sooner, and so need no second database session.
@@ -111,7 +111,9 @@ impl Sources {
     }
 
     fn record(&self, engine: &mut Engine, moved: Moved) {
-        engine.report.found("sources", self.mover.findings().cloned().collect());
+        let findings = Vec::from_iter(self.mover.findings().map(|it| it.finding.clone()));
+        engine.report.emit(super::Happening::Findings { about: "sources", findings: &findings });
+        engine.report.log_new("sources", grouped(self.mover.findings()));
         if let Some(event_id) = &moved.repeated_id {
             let line = LogLine::new(
                 Level::Warn,

@@ -1,35 +1,45 @@
-//! Shortens the findings of sources, because a problem of many tenants has a finding for each of their tables. The
-//! metrics count the findings before that. This file does no I/O.
+//! Merges the findings of tenants' tables that have the same problem, so that people read the problem only once. The
+//! metrics count the findings before they are merged. This file does no I/O.
 
 use std::collections::HashMap;
 
-use super::held::LOGGED_MAX;
+use crate::config::TableName;
 use crate::error::finding::Finding;
 
-/// At most this many outages with the same remedy are listed. Warnings have room for all named rows of one table.
-const OUTAGES_MAX: usize = 3;
+/// Findings are merged only if the tables of more than this many schemas have the problem.
+const SEPARATE_MAX: usize = 3;
 
-/// Keeps only the first few of the sources' findings that have the same remedy. The last of those says how many are left
-/// out. A statement for one table is a remedy of its own, so none is lost.
-pub(crate) fn grouped<'a>(findings: impl IntoIterator<Item = &'a Finding>) -> Vec<Finding> {
-    let (mut groups, mut places) = (Vec::<Vec<Finding>>::new(), HashMap::new());
-    for finding in findings {
-        let place =
-            *places.entry((finding.item, finding.is_error(), &finding.remedy)).or_insert(groups.len());
-        match groups.get_mut(place).filter(|_| finding.item == "source") {
-            Some(group) => group.push(finding.clone()),
-            None => groups.push(vec![finding.clone()]),
-        }
-    }
-    groups.into_iter().flat_map(shortened).collect()
+/// A finding about one table of a source. `Finding` is a released type, and cannot gain these fields.
+#[derive(Debug, Clone, PartialEq)]
+pub(crate) struct TableFinding {
+    pub(crate) finding: Finding,
+    pub(super) table: TableName,
+    /// The cause, without the schema and the row. It is equal for tenants that have the same problem.
+    pub(super) cause: String,
 }
 
-fn shortened(mut group: Vec<Finding>) -> Vec<Finding> {
-    let listed_max = if group.iter().any(Finding::is_error) { OUTAGES_MAX } else { LOGGED_MAX };
-    let left_out = group.len().saturating_sub(listed_max);
-    group.truncate(listed_max);
-    if let Some(last) = group.last_mut().filter(|_| left_out > 0) {
-        last.text += &format!(" (and {left_out} more, not listed here)");
+/// Keeps only the first finding of a problem that many tenants have, with the number of their tables and the remedies for
+/// all of them. The findings of one table must be adjacent.
+pub(crate) fn grouped<'a>(findings: impl IntoIterator<Item = &'a TableFinding>) -> Vec<Finding> {
+    let (mut groups, mut places) = (Vec::<Vec<&TableFinding>>::new(), HashMap::new());
+    for found in findings {
+        let problem = (found.finding.is_error(), &found.table.name, &found.cause);
+        let place = *places.entry(problem).or_insert(groups.len());
+        match groups.get_mut(place) {
+            Some(group) => group.push(found),
+            None => groups.push(vec![found]),
+        }
     }
-    group
+    groups.iter().flat_map(|group| merged(group)).collect()
+}
+
+fn merged(group: &[&TableFinding]) -> Vec<Finding> {
+    let tables = group.chunk_by(|a, b| a.table == b.table).count();
+    let Some(TableFinding { finding: first, .. }) = group.first().filter(|_| tables > SEPARATE_MAX) else {
+        return group.iter().map(|it| it.finding.clone()).collect();
+    };
+    let text = format!("{} (the first of {tables} tables with this problem)", first.text);
+    let mut remedies = Vec::from_iter(group.iter().filter_map(|it| it.finding.remedy.as_deref()));
+    remedies.dedup();
+    vec![Finding { text, remedy: (!remedies.is_empty()).then(|| remedies.join("; ")), ..*first }]
 }

@@ -14,7 +14,7 @@ use crate::error::Error;
 pub(super) const HELD_MAX: usize = 100_000;
 
 /// The log names at most this many stuck rows of a table. Those rows are tried again each time the table starts over.
-pub(super) const LOGGED_MAX: usize = 20;
+const LOGGED_MAX: usize = 20;
 
 /// Retrying a stuck row may cost a transaction. So of the stuck rows that the log does not name, only one in
 /// `RETRY_SHARE` is retried when the table starts over, and at most `RETRIED_MAX`. The rows that have waited longest

@@ -43,7 +43,7 @@
 //! - **Between turns.** `state`, `held` and `batch_size` hold a table's memory. `flow` makes the mover wait while the
 //!   drain has no room, and `busy_keys` lets it go past the ordering keys that use up that room.
 //! - **Errors.** `fault` says whether a row, the table or the session is to blame, and `expressions` which key of the
-//!   `[[source]]`. `group` shortens the findings of many tenants.
+//!   `[[source]]`. `group` joins the findings that many tenants have alike.
 //! - **Without moving.** `survey` serves `status`, `check` and a dry run, with the help of `done`, `due`, `grants`,
 //!   `index` and `tokens`. `adopt` proposes a `[[source]]` for a table.
 
@@ -73,7 +73,7 @@ mod zone;
 
 pub(crate) use flow::{Flow, Unsettled};
 pub(crate) use grants::missing_grants;
-pub(crate) use group::grouped;
+pub(crate) use group::{TableFinding, grouped};
 pub(crate) use mover::Mover;
 pub(crate) use survey::{Counting, Survey, check, preview, sample, survey};
 pub(crate) use table::tables;

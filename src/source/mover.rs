@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use super::TableFinding;
 use super::batch_size::BatchSize;
 use super::busy_keys::BusyKeys;
 use super::describe::describe;
@@ -18,7 +19,6 @@ use super::table::{SourceTable, are_idle};
 use super::turn::{LISTED_MAX, Moved, Turn, TurnEnd, TurnLimits};
 use crate::config::Settings;
 use crate::error::Result;
-use crate::error::finding::Finding;
 use crate::outbox::Outbox;
 use crate::outbox::pool::PooledSession;
 
@@ -54,7 +54,7 @@ struct TableMemory {
     /// This is true if held rows have used up a whole turn. It stays true once the table has caught up, until its next turn.
     has_many_held: bool,
     /// The warnings about stuck rows, and about row security.
-    warnings: Vec<Finding>,
+    warnings: Vec<TableFinding>,
 }
 
 impl Mover {
@@ -117,7 +117,7 @@ impl Mover {
     }
 
     /// Returns the present outages, and then the warnings.
-    pub(crate) fn findings(&self) -> impl Iterator<Item = &Finding> {
+    pub(crate) fn findings(&self) -> impl Iterator<Item = &TableFinding> {
         let outages = self.tables.values().filter_map(|it| it.state.finding());
         outages.chain(self.tables.values().flat_map(|it| &it.warnings))
     }

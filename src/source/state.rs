@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::error::finding::Finding;
+use super::TableFinding;
 
 /// A lock on a table is reported as an outage once it has lasted longer than this.
 const LOCKED_MAX: Duration = Duration::from_secs(2);
@@ -23,18 +23,18 @@ pub(super) enum TableState {
     /// The table or the outbox is locked, as during a migration. Most locks are brief, so the table is tried again at once.
     Locked { since: Instant },
     /// No row can be moved. Each poll after `paused_until` tries again.
-    Outage { finding: Finding, paused_until: Instant },
+    Outage { finding: TableFinding, paused_until: Instant },
 }
 
 impl TableState {
     /// Returns the state after a statement that began at `began` has failed for the whole table.
-    pub(super) fn outage(finding: Finding, began: Instant) -> Self {
+    pub(super) fn outage(finding: TableFinding, began: Instant) -> Self {
         let pause = if began.elapsed() > SLOW { SLOW_PAUSE } else { Duration::ZERO };
         Self::Outage { finding, paused_until: Instant::now() + pause }
     }
 
     /// Returns the state after a statement that began at `began` has given up waiting for a lock on a table.
-    pub(super) fn after_lock_timeout(&self, finding: Finding, began: Instant) -> Self {
+    pub(super) fn after_lock_timeout(&self, finding: TableFinding, began: Instant) -> Self {
         let since = match self {
             Self::CaughtUp | Self::Backlog => began,
             Self::Locked { since } => *since,
@@ -52,7 +52,7 @@ impl TableState {
         matches!(self, Self::Outage { paused_until, .. } if Instant::now() < *paused_until)
     }
 
-    pub(super) fn finding(&self) -> Option<&Finding> {
+    pub(super) fn finding(&self) -> Option<&TableFinding> {
         match self {
             Self::Outage { finding, .. } => Some(finding),
             Self::CaughtUp | Self::Backlog | Self::Locked { .. } => None,

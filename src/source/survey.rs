@@ -14,7 +14,7 @@ use super::table::{SourceTable, are_idle};
 use super::tokens::{joined, sort_items, tokens};
 use super::transaction::Access;
 use super::turn::{Moved, Turn, TurnLimits};
-use super::{done, expressions, grants, index, zone};
+use super::{TableFinding, done, expressions, grants, index, zone};
 use crate::config::{Source, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
@@ -49,7 +49,7 @@ pub(crate) struct Survey {
     /// examined table has no column for their age, or if its rows could not be read.
     pub(crate) late: Option<u64>,
     /// The findings of all the source's tables. An outage is reported as an error, and a stuck row as a warning.
-    pub(crate) findings: Vec<Finding>,
+    pub(crate) findings: Vec<TableFinding>,
 }
 
 /// Says which pending rows a survey counts. A row is late if it has been pending for longer than the given time.
@@ -125,8 +125,12 @@ pub(crate) fn sample(
         }
         Ok(())
     })?;
-    let as_warning = |it: Finding| {
-        Finding::warning("source", format!("could not build a sample message: {}", it.text), SAMPLE_REMEDY)
+    let as_warning = |TableFinding { finding, .. }| {
+        Finding::warning(
+            "source",
+            format!("could not build a sample message: {}", finding.text),
+            SAMPLE_REMEDY,
+        )
     };
     findings.extend(surveys.into_iter().flat_map(|it| it.findings).map(as_warning));
     Ok(found)
@@ -208,6 +212,11 @@ fn each_table(
 }
 
 impl Survey {
+    /// Returns the first outage of the source's tables.
+    pub(crate) fn error(&self) -> Option<Error> {
+        self.findings.iter().find_map(|it| it.finding.to_error())
+    }
+
     /// Adds the counts of `other` to this survey, and moves its findings here.
     pub(crate) fn merge(&mut self, other: &mut Self) {
         self.pending = self.pending.zip(other.pending).map(|(own, other)| own + other);
@@ -240,8 +249,9 @@ impl Survey {
         let limits = TurnLimits { rows: TRIED_ROWS, without_keys: &[] };
         let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
         // An error among these findings can only mean that row security hides rows, in which case a count would be wrong.
-        let is_hidden =
-            findings.as_ref().map_or(table.found.has_row_security, |all| all.iter().any(Finding::is_error));
+        let is_hidden = findings
+            .as_ref()
+            .map_or(table.found.has_row_security, |all| all.iter().any(|it| it.finding.is_error()));
         // The pending rows are counted even if an expression has failed, because that is when they pile up.
         if let Counting::Pending | Counting::PendingAndLate(_) = counting {
             let counted = count_pending(pooled, &table, held.unlistable.clone())?;
@@ -344,7 +354,11 @@ fn try_done(client: &mut Client, table: &SourceTable, row: PendingRow) -> Tried<
     Ok(client.batch_execute("rollback and chain")?)
 }
 
-fn advice(pooled: &mut PooledSession, table: &DescribedTable, rows: &[PendingRow]) -> Tried<Vec<Finding>> {
+fn advice(
+    pooled: &mut PooledSession,
+    table: &DescribedTable,
+    rows: &[PendingRow],
+) -> Tried<Vec<TableFinding>> {
     let rows = Vec::from_iter(rows.iter().map(|row| row.version.clone()));
     let advice = [
         index::missing(pooled, table)?,

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use postgres::Client;
 use postgres::fallible_iterator::FallibleIterator;
 
+use super::TableFinding;
 use super::fault::{Fault, Tried};
 use super::transaction::{self, Access};
 use crate::config::{Settings, Source, TableName};
@@ -77,8 +78,11 @@ pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> R
     Ok(idle.into_iter().zip(tables).map(|(is_idle, it)| is_idle && !it.found.has_row_security).collect())
 }
 
-pub(super) fn outage_of(table: &TableName, error: Error) -> Finding {
-    Finding::of("source", &error.after(&format!("source {table}")))
+pub(super) fn outage_of(table: &TableName, error: Error) -> TableFinding {
+    // The server's message may name the schema.
+    let cause = error.what().replace(table.schema.as_deref().unwrap_or_default(), "");
+    let finding = Finding::of("source", &error.after(&format!("source {table}")));
+    TableFinding { finding, table: table.clone(), cause }
 }
 
 impl SourceTable {
@@ -177,12 +181,14 @@ impl SourceTable {
         self.sql(if self.source.deletes() { source::DELETE } else { source::UPDATE })
     }
 
-    pub(super) fn outage(&self, error: Error) -> Finding {
+    pub(super) fn outage(&self, error: Error) -> TableFinding {
         outage_of(&self.found.name, error)
     }
 
-    pub(super) fn warning(&self, error: Error) -> Finding {
-        Finding { state: State::Warning, ..self.outage(error) }
+    pub(super) fn warning(&self, error: Error) -> TableFinding {
+        let mut found = self.outage(error);
+        found.finding.state = State::Warning;
+        found
     }
 
     /// Runs `work` in a transaction. `work` runs on the session's thread, and so is given a copy of this table.

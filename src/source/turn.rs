@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use postgres::fallible_iterator::FallibleIterator;
 
+use super::TableFinding;
 use super::batch::{RowOutcome, SourceBatch};
 use super::batch_size::{BatchSize, FIRST_ROWS, batch_time};
 use super::describe::DescribedTable;
@@ -14,7 +15,6 @@ use super::fault::{Fault, Tried, problem};
 use super::held::{HELD_MAX, Held, PendingRow};
 use super::transaction::Access;
 use crate::error::Error;
-use crate::error::finding::Finding;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::row_security;
 use crate::outbox::sql::{Run, bigint, columns, source, values};
@@ -249,7 +249,7 @@ impl Turn<'_> {
     }
 
     /// Returns a warning for each stuck row that the log names, and one for row security that may hide rows.
-    pub(super) fn warnings(&mut self) -> Tried<Vec<Finding>> {
+    pub(super) fn warnings(&mut self) -> Tried<Vec<TableFinding>> {
         let (logged, stuck) = (self.held.logged.clone(), self.held.stuck_count());
         if stuck == 0 && !self.table.found.has_row_security {
             return Ok(Vec::new());
@@ -257,15 +257,19 @@ impl Turn<'_> {
         // Locking a row counts as an update, so the policies of UPDATE can hide a row too.
         let commands = ["select", if self.table.facts.may_update { "update" } else { "select" }];
         self.table.transact(self.pooled, Access::Read, move |client, table| {
-            let mut findings =
-                Vec::from_iter(row_security::hidden_from(client, &table.found.name, &commands)?);
+            let hidden = row_security::hidden_from(client, &table.found.name, &commands)?;
+            let of_table =
+                |finding| TableFinding { finding, table: table.found.name.clone(), cause: "policy".into() };
+            let mut findings = Vec::from_iter(hidden.map(of_table));
             let rows = Vec::from_iter(logged.iter().map(|(version, _)| version));
             let row_name: String = client.value(source::ROW_NAME, table.names())?;
             let names =
                 client.rows(&table.sql_with(source::ROW_NAMES, &[("row_name", &row_name)]), values![rows])?;
             for (row, (_, why)) in names.iter().zip(logged) {
                 let Some(name): Option<&str> = row.try_get("name")? else { continue };
-                findings.push(table.warning(why.after(&format!("the row with {name} stays pending"))));
+                let cause = why.what().into();
+                let why = why.after(&format!("the row with {name} stays pending"));
+                findings.push(TableFinding { cause, ..table.warning(why) });
             }
             if stuck > names.len() {
                 findings.push(table.warning(problem(

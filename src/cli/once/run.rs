@@ -17,7 +17,7 @@ use crate::event::Tally;
 use crate::monitoring::Figures;
 use crate::outbox::{BacklogSample, are_many_scheduled, sample_backlog};
 use crate::relay::{Happening, Relay, Stop, Trouble};
-use crate::source::Mover;
+use crate::source::{Mover, grouped};
 
 /// The results of a run so far. The relay's thread fills them in, and the main thread prints them.
 #[derive(Default)]
@@ -117,7 +117,7 @@ fn relay(
     let began = Instant::now();
     let tick = relay.once(stop, asked.max_duration, asked.max_events);
     let (mut trouble, mut backlog) = (tick.trouble.clone(), None);
-    let of_sources = Vec::from_iter(relay.mover().into_iter().flat_map(Mover::findings).cloned());
+    let of_sources = grouped(relay.mover().into_iter().flat_map(Mover::findings));
     let silent = std::mem::take(&mut lock(run).silent);
     *lock(run) = RunSummary {
         silent,

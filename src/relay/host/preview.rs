@@ -174,11 +174,8 @@ pub(crate) fn preview_each(
         let pending: Option<u64> = sources.iter().map(|it| it.pending).sum();
         seen.due = outbox.backlog().ok().zip(pending).map(|(backlog, pending)| backlog.due + pending);
     }
-    let idle = config
-        .sources
-        .iter()
-        .zip(&sources)
-        .filter(|(_, it)| it.pending == Some(0) && !it.findings.iter().any(Finding::is_error));
+    let idle =
+        config.sources.iter().zip(&sources).filter(|(_, it)| it.pending == Some(0) && it.error().is_none());
     Ok(DryRun {
         preview: seen,
         findings: source::grouped(sources.iter().flat_map(|it| &it.findings)),

@@ -110,8 +110,12 @@ impl Reporter {
     /// what was checked, as in [`Happening::Findings`].
     pub(super) fn found(&mut self, about: &'static str, findings: Vec<Finding>) {
         self.emit(Happening::Findings { about, findings: &findings });
+        self.log_new(about, findings);
+    }
+
+    /// Remembers these findings, and logs those that are new.
+    pub(super) fn log_new(&mut self, about: &'static str, mut findings: Vec<Finding>) {
         // Many warnings about single rows must not push an error out of the log.
-        let mut findings = crate::source::grouped(&findings);
         findings.sort_by_key(|it| !it.is_error());
         findings.truncate(FINDINGS_LOGGED_MAX);
         let known = self.findings.entry(about).or_default();

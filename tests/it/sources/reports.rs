@@ -104,36 +104,35 @@ fn status_does_not_warn_about_the_done_expression_if_a_trigger_may_mark_the_row_
 }
 
 #[test]
-fn each_tenant_gets_its_own_statement_but_only_three_outages_with_one_remedy_are_listed() {
+fn check_reports_a_problem_of_many_tenants_once_with_one_remedy_for_all() {
     let mut app =
         App::new(&[("table", "t_*.app"), ("pending", "not sent and body not like {schema} || '%'")]);
     let schemas = ["t_1", "t_10", "t_2", r#""t_O'Neil-%s""#, "t_indexed"];
     app.tenants(&schemas);
     app.sql("create index on t_indexed.app (id) where not sent");
-    let problems = app.problems();
-    assert_eq!(problems.len(), 4, "{problems:?}");
-    problems.iter().for_each(|(_, remedy)| app.sql(remedy));
+    let (text, remedy) = app.problem();
+    says(&text, &["source t_1.app: no index", "the first of 4 tables"]);
+    remedy.split("; ").for_each(|statement| app.sql(statement));
     assert_eq!(app.problems(), []);
 
     schemas.iter().for_each(|it| app.sql(&format!("alter table {it}.app rename key to old")));
     let outages = app.status()["outages"].take();
-    assert_eq!(outages.as_array().unwrap().len(), 3, "{outages}");
+    assert_eq!(outages.as_array().unwrap().len(), 1, "{outages}");
     let mut relay = app.start(&["--metrics-addr", "127.0.0.1:0", "--interval", "50ms"]);
     let addr = address(&mut relay);
-    wait_until("the page groups the outages, and the metric counts tables", DEADLINE, || {
-        let is_grouped = get(addr, "/").body.contains("and 2 more");
-        (is_grouped && get(addr, "/metrics").body.contains("\noutboxd_source_outages 5\n")).then_some(())
+    wait_until("the page shows the outages, and the metric counts tables", DEADLINE, || {
+        let is_shown = get(addr, "/").body.contains("t_1.app");
+        (is_shown && get(addr, "/metrics").body.contains("\noutboxd_source_outages 5\n")).then_some(())
     });
 }
 
 #[test]
-fn only_twenty_stuck_rows_of_many_tenants_are_listed() {
+fn stuck_rows_of_many_tenants_are_one_warning() {
     let mut app = App::new(&[("table", "t_*.app"), ("payload", "key")]);
     app.tenants(&["t_1", "t_2", "t_3", "t_4"]);
-    app.sql("insert into t_1.app (id) select generate_series(101, 119)");
     let warnings = app.status()["warnings"].take();
-    assert_eq!(warnings.as_array().unwrap().len(), 20, "{warnings}");
-    says(&warnings.to_string(), &["t_1.app", "id = '0'", "payload is null", "and 3 more"]);
+    assert_eq!(warnings.as_array().unwrap().len(), 1, "{warnings}");
+    says(&warnings.to_string(), &["t_1.app", "id = '0'", "payload is null", "the first of 4 tables"]);
 }
 
 #[test]

@@ -30,13 +30,13 @@ fn a_running_relay_finds_a_new_tenant_table_even_while_another_tenants_table_is_
 }
 
 #[test]
-fn a_faulty_source_expression_is_logged_only_for_the_first_tenants() {
+fn a_faulty_source_expression_is_logged_once_for_all_tenants() {
     let mut app = App::new(&[("table", "t_*.app"), ("event_type", "paid")]);
     for number in 0..5 {
         tenant(&mut app, &format!("t_{number}"), 1);
     }
     let log = app.once(&[], 78).stderr;
-    says(&log, &["`event_type` fails", "single quotes", "and 2 more"]);
+    says(&log, &["`event_type` fails", "single quotes", "the first of 5 tables"]);
     assert!(!log.contains("t_4"), "{log}");
 }
 
