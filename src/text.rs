@@ -88,6 +88,7 @@ pub(crate) fn one_line(text: &str) -> String {
 pub(crate) fn json_escape(c: char) -> String {
     match c {
         '"' | '\\' | '\n' | '\r' | '\t' => c.escape_default().to_string(),
+        // Four hex digits are enough, because all hidden characters are in Unicode's Basic Multilingual Plane.
         _ => format!("\\u{:04x}", u32::from(c)),
     }
 }

@@ -126,8 +126,9 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
     });
     document::finished();
     warn(audit, &audited);
-    if audited.checked() + audited.other == 0 {
-        no_match::hints_for_published(&audit.filter).iter().for_each(print::error);
+    if audited.checked() + audited.other == 0 && audit.filter.ordering_key.is_some() && audit.after.is_none()
+    {
+        print::error(format_args!("warning: no event matches; {}", no_match::EXACT_KEY));
     }
     Ok(audited)
 }

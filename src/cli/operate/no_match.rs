@@ -2,6 +2,8 @@
 
 use crate::outbox::{Filter, Status};
 
+pub(super) const EXACT_KEY: &str = "--key takes the exact key, without wildcards";
+
 /// Other tools read these characters as a pattern or a list.
 const PATTERN_SIGNS: [char; 4] = ['#', '%', '?', ','];
 
@@ -13,7 +15,7 @@ pub(super) fn hints(filter: &Filter) -> Vec<&'static str> {
         hints.push("--type takes one event type or pattern, and * is the only wildcard");
     }
     if filter.ordering_key.as_deref().is_some_and(is_pattern) {
-        hints.push("--key takes the exact key, without wildcards");
+        hints.push(EXACT_KEY);
     }
     if filter.error.as_deref().is_some_and(is_pattern) {
         hints.push("--error takes text to find in the last error, without wildcards");
@@ -23,9 +25,4 @@ pub(super) fn hints(filter: &Filter) -> Vec<&'static str> {
         hints.push("--since and --until go by the time of publication; for other events, use --newer-than or --older-than");
     }
     hints
-}
-
-/// Works like [`hints`], for a command that works only on PUBLISHED events.
-pub(super) fn hints_for_published(filter: &Filter) -> Vec<&'static str> {
-    hints(&Filter { statuses: vec![Status::Published], ..filter.clone() })
 }

@@ -108,8 +108,8 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
         summary(&replay, &replayed, not_found).iter().for_each(|line| print::line(print::one_line(line)));
     }
     let Replayed { sent, expired, refused, .. } = replayed;
-    if sent + expired + refused == 0 {
-        no_match::hints_for_published(&replay.filter).iter().for_each(print::error);
+    if sent + expired + refused == 0 && replay.filter.ordering_key.is_some() && stopped.is_none() {
+        print::error(no_match::EXACT_KEY);
     }
     warn_of_drops(&replay.queue, &replayed);
     stopped.iter().for_each(|it| print::error(&it.1));

@@ -113,6 +113,9 @@ fn duplicate_advice(key: &str, before: &str) -> String {
         "event_type" | "table" => {
             "; each route needs its own [[route]], and each source its own [[source]]".into()
         }
+        // `exchange` and `routing_key` are both settings and keys of a route. Written below a route, the setting
+        // becomes a duplicate key of that route.
+        _ if Setting::named(key).is_some() => format!(" in this route; {MOVE_ABOVE_ROUTES}"),
         _ => String::new(),
     }
 }

@@ -224,9 +224,10 @@ fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]
             Obstacle::Generated => ("it is a generated column".into(), alter("drop expression")),
             Obstacle::NotNull => ("it is declared NOT NULL".into(), alter("drop not null")),
             Obstacle::NoDefault if name == "id" => ("it has no default".into(), ids::ONE_SEQUENCE.into()),
-            Obstacle::NoDefault => {
-                ("it is required and has no default".into(), "give the column a default".into())
-            }
+            Obstacle::NoDefault => (
+                "it is required and has no default".into(),
+                "give the column a default that suits every event".into(),
+            ),
             Obstacle::Length => (format!("its type {declared} is too short"), alter("type text")),
             Obstacle::Enum => (
                 format!("enum {declared} has no such label"),

@@ -11,8 +11,8 @@ use crate::error::finding::Finding;
 use crate::outbox::sql::{self, filled, quoted_table, values};
 
 /// The remedy for unfinished rows that share an id.
-pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence; in one transaction, give new ids to \
-    the newer row and then to the later events of its ordering key; then retry the DEAD events";
+pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence; in one transaction, give new ids \
+    (set id = default) to the newer row and then to the later events of its ordering key; then retry the DEAD events";
 
 /// The remedy for an `id` without a default. It is no command, because the catalog does not show where an ORM gets its ids.
 pub(super) const ONE_SEQUENCE: &str =

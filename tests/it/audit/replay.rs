@@ -193,7 +193,7 @@ fn audit_and_replay_explain_common_command_line_mistakes() {
     for command in [AUDIT, REPLAY] {
         let line = format!("{command} --key none --type 'order.#' --type 'order.*'");
         assert!(!shop.says(0, &line, &["#\" matches no event", "not a wildcard"]).contains("*\" matches"));
-        shop.says(0, &format!("{command} --key 'none*'"), &["--key takes the exact key"]);
+        shop.says(0, &format!("{command} --key none"), &["--key takes the exact key"]);
         shop.says(64, &format!("{command} --since 1h --until 2h"), &["later than --until"]);
     }
     shop.says(74, &format!("{AUDIT} --key none --metrics-file /dev/null/a"), &["/dev/null/a"]);
