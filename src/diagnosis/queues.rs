@@ -1,6 +1,7 @@
 //! Judges the queues that the setting `alert_queues` names. Only `alerts` and `check` look at them, and the running relay
 //! never does.
 
+use super::Alert;
 use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::publisher::{self, QueueState, Session};
@@ -12,14 +13,14 @@ const ITEM: &str = "queue";
 const NO_CONSUMER: &str = "no_consumer";
 const QUEUE_LENGTH: &str = "queue_length";
 
-/// Returns at most one alert for each queue, together with the queue's name.
-pub(super) fn alerts(session: &mut Session, settings: &Settings) -> Vec<(String, Finding)> {
+/// Returns at most one alert for each queue.
+pub(super) fn alerts(session: &mut Session, settings: &Settings) -> Vec<Alert> {
     let alert = |(queue, state): (&String, QueueState)| {
         let finding = match counts(queue, state, settings) {
             Ok((ready, consumers)) => backlog(queue, ready, consumers, settings)?,
             Err(unknown) => unknown,
         };
-        Some((queue.clone(), finding.fatal_if(true)))
+        Some(Alert { finding: finding.fatal_if(true), queue: Some(queue.clone()) })
     };
     look(session, settings).filter_map(alert).collect()
 }

@@ -28,19 +28,12 @@ pub(crate) struct Verdict {
     pub(crate) failures: Vec<Error>,
 }
 
-/// The alerts that a look has found so far.
-#[derive(Default)]
-struct Look {
-    findings: Vec<Finding>,
-    of_queues: Vec<(String, Finding)>,
-}
-
 impl Verdict {
     pub(crate) fn of(settings: &Settings, wait_max: Duration) -> Self {
-        let (mut look, table) = (Look::default(), &settings.database.table);
-        let database = look.at_database(settings, alerts::late_after(wait_max, settings.interval));
-        let broker = look.at_broker(settings);
-        let Look { mut findings, of_queues } = look;
+        let (mut findings, mut of_queues, table) = (Vec::new(), Vec::new(), &settings.database.table);
+        let database =
+            look_at_database(settings, alerts::late_after(wait_max, settings.interval), &mut findings);
+        let broker = look_at_broker(settings, &mut findings, &mut of_queues);
         let mut failures = Vec::new();
         for (server, error) in [("broker", broker.err()), ("database", database.err())] {
             let Some(error) = error else { continue };
@@ -52,50 +45,52 @@ impl Verdict {
             alerts::blame_the_outage(&mut findings, table);
         }
         let mut alerts = Vec::from_iter(findings.into_iter().map(|finding| Alert { finding, queue: None }));
-        alerts.extend(of_queues.into_iter().map(|(queue, finding)| Alert { finding, queue: Some(queue) }));
+        alerts.extend(of_queues);
         alerts.retain(|alert| !settings.ignores_alert(alert.finding.item));
         Self { alerts, failures }
     }
 }
 
-impl Look {
-    fn at_database(&mut self, settings: &Settings, late_after: Duration) -> Result<()> {
-        let (mut outbox, table) = (Outbox::with(settings), &settings.database.table);
-        if outbox.server()?.read_only {
-            let text = "the database is a standby, so no event can be marked as published";
-            let finding = Finding::warning("database", text, "connect to the primary");
-            self.findings.push(alerts::pointing_to_check("database", finding, table));
-        } else if let Some(scope) = outbox.read_only_scope()? {
-            self.findings.push(alerts::pointing_to_check("read_only", alerts::read_only(&scope), table));
-        }
-        let facts = AlertFacts::read_with_cheap_history(&mut outbox)?;
-        // If row security hides all rows, the table only looks empty.
-        facts.hidden.iter().find_map(Finding::to_error).map_or(Ok(()), Err)?;
-        self.findings.extend(alerts::of_hidden_rows(&facts, table));
-        self.findings.extend(alerts::of_events(&facts, late_after, settings));
-        for survey in sources::survey(&mut outbox, Counting::Late(late_after))? {
-            self.findings.extend(alerts::of_source(&grouped(&survey.findings), table));
-            self.findings.extend(alerts::of_late_rows(&survey, late_after, table));
-        }
-        Ok(())
+fn look_at_database(settings: &Settings, late_after: Duration, findings: &mut Vec<Finding>) -> Result<()> {
+    let (mut outbox, table) = (Outbox::with(settings), &settings.database.table);
+    if outbox.server()?.read_only {
+        let text = "the database is a standby, so no event can be marked as published";
+        let finding = Finding::warning("database", text, "connect to the primary");
+        findings.push(alerts::pointing_to_check("database", finding, table));
+    } else if let Some(scope) = outbox.read_only_scope()? {
+        findings.push(alerts::pointing_to_check("read_only", alerts::read_only(&scope), table));
     }
+    let facts = AlertFacts::read_with_cheap_history(&mut outbox)?;
+    // If row security hides all rows, the table only looks empty.
+    facts.hidden.iter().find_map(Finding::to_error).map_or(Ok(()), Err)?;
+    findings.extend(alerts::of_hidden_rows(&facts, table));
+    findings.extend(alerts::of_events(&facts, late_after, settings));
+    for survey in sources::survey(&mut outbox, Counting::Late(late_after))? {
+        findings.extend(alerts::of_source(&grouped(&survey.findings), table));
+        findings.extend(alerts::of_late_rows(&survey, late_after, table));
+    }
+    Ok(())
+}
 
-    fn at_broker(&mut self, settings: &Settings) -> Result<()> {
-        let mut session = Session::with(settings)?;
-        self.of_queues = queues::alerts(&mut session, settings);
-        let mut answer = session.probe();
-        for _ in 1..PROBES_MAX {
-            if answer.is_err() && matches!(session.state(), State::Open) {
-                answer = session.probe();
-            }
+fn look_at_broker(
+    settings: &Settings,
+    findings: &mut Vec<Finding>,
+    of_queues: &mut Vec<Alert>,
+) -> Result<()> {
+    let mut session = Session::with(settings)?;
+    *of_queues = queues::alerts(&mut session, settings);
+    let mut answer = session.probe();
+    for _ in 1..PROBES_MAX {
+        if answer.is_err() && matches!(session.state(), State::Open) {
+            answer = session.probe();
         }
-        let state = ServerState::from(session.state());
-        session.close(CLOSE_MAX);
-        if let ServerState::Blocked(_) = state {
-            let finding = state.finding(Server::Broker, &settings.database.table);
-            self.findings.splice(0..0, finding.map(|finding| Finding { item: "broker", ..finding }));
-            return Ok(());
-        }
-        answer.map(drop)
     }
+    let state = ServerState::from(session.state());
+    session.close(CLOSE_MAX);
+    if let ServerState::Blocked(_) = state {
+        let finding = state.finding(Server::Broker, &settings.database.table);
+        findings.splice(0..0, finding.map(|finding| Finding { item: "broker", ..finding }));
+        return Ok(());
+    }
+    answer.map(drop)
 }

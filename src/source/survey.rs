@@ -76,7 +76,8 @@ pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source], counting: Counting
             Err(Fault::Table(error)) if error.kind() == DENIED => {}
             planned => planned?,
         }
-        survey.predict_done(pooled, &table, &rows)
+        survey.findings.extend(done::flaw(pooled, &table, &rows)?.map(|why| table.warning(why)));
+        Ok(())
     })
 }
 
@@ -174,7 +175,8 @@ pub(crate) fn check(outbox: &mut Outbox, sources: &[Source], counting: Counting)
         if let Some(row) = rows.first().filter(|_| !table.facts.may_have_triggers).cloned() {
             table.transact(pooled, Access::Write, |client, table| try_done(client, table, row))?;
         }
-        survey.predict_done(pooled, &table, &rows)
+        survey.findings.extend(done::flaw(pooled, &table, &rows)?.map(|why| table.warning(why)));
+        Ok(())
     })
 }
 
@@ -223,16 +225,6 @@ impl Survey {
         self.oldest = self.pending.and(self.oldest.max(other.oldest));
         self.late = self.late.zip(other.late).map(|(own, other)| own + other);
         self.findings.append(&mut other.findings);
-    }
-
-    fn predict_done(
-        &mut self,
-        pooled: &mut PooledSession,
-        table: &SourceTable,
-        rows: &[PendingRow],
-    ) -> Tried<()> {
-        self.findings.extend(done::flaw(pooled, table, rows)?.map(|why| table.warning(why)));
-        Ok(())
     }
 
     /// Fills in the survey of one table. Returns the table's description, and the first rows that would be moved.
