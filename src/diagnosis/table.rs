@@ -52,7 +52,7 @@ pub(super) fn look(
     let known = |it: &Finding| it.is_error() && ["writable", "grants", "replica_identity"].contains(&it.item);
     let probed = if findings.iter().any(known) { Ok(()) } else { inspector.probe() };
     let onlookers = or_unchecked("settle", settle(inspector, settings.deletes_confirmed()));
-    findings.extend(probed.as_ref().err().map(|it| failed("settle", it)));
+    findings.extend(probed.as_ref().err().map(|it| Finding::of("settle", it)));
     findings.extend(onlookers.into_iter().filter(|it| probed.is_ok() || it.state != State::Ok));
     if !may_look {
         return None;

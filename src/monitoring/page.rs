@@ -60,8 +60,7 @@ impl Deployment {
 pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
     let illness = health::illness(numbers, deployment.silence_max, Instant::now());
     let now = SystemTime::now();
-    let stuck =
-        |why| Finding::warning("relay", format!("the relay is stuck: {why}"), "restart it; nothing is lost");
+    let stuck = |why| Finding::warning("relay", format!("the relay is stuck: {why}"), "restart it");
     let mut findings = Vec::from_iter(illness.map(|why| stuck(why).fatal_if(true)));
     findings.extend(health::findings(numbers, &deployment.table));
     if findings.is_empty() {

@@ -79,7 +79,7 @@ fn numbers() -> Numbers {
 }
 
 #[test]
-fn the_page_of_a_healthy_relay_says_all_is_well() {
+fn the_page_of_a_healthy_relay_says_that_the_relay_is_running() {
     let page = html(&deployment(), &numbers());
     for text in [
         "The relay is running",

@@ -123,7 +123,8 @@ impl OldSnapshot {
                 "{END_ON_STANDBY}; if the slot is no longer needed, drop it with: select pg_drop_replication_slot('{name}')"
             ),
             // The other participants may have committed already, so only the manager knows how the transaction must end.
-            _ => "have its transaction manager commit it or roll it back".into(),
+            _ => "have its transaction manager commit it or roll it back; without a manager, use COMMIT PREPARED or \
+                  ROLLBACK PREPARED, as its other participants did".into(),
         }
     }
 }

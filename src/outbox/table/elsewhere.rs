@@ -40,8 +40,8 @@ fn advice(client: &mut Client, begin: &str, table: &TableName) -> Option<String>
     let found = TableName { schema: first.try_get("schema").ok(), name: table.name.clone() };
     let more = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
     Some(format!(
-        "there is an outbox {found}{more} outside the search path; if your application writes there, name it in the \
-         setting table, or with{}",
+        "there is an outbox {found}{more} outside the search path, or in a schema that the role may not use; if your \
+         application writes there, name it in the setting table, or with{}",
         shell::at(&found)
     ))
 }

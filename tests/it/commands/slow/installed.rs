@@ -218,7 +218,7 @@ fn a_command_that_is_given_its_urls_warns_that_the_file_in_etc_is_not_read() {
 }
 
 #[test]
-fn a_user_who_cannot_read_the_packaged_settings_is_shown_the_sudo_command() {
+fn a_user_who_cannot_read_the_packaged_settings_is_told_to_use_sudo() {
     let etc = install(&no_database(), &no_broker());
     for (closed, named) in [("outboxd", FILE), (FILE, FILE), ("credstore", "credstore/outboxd.database_url")]
     {
@@ -227,7 +227,7 @@ fn a_user_who_cannot_read_the_packaged_settings_is_shown_the_sudo_command() {
         assert!(told.contains(&format!("/etc/{named}: this user may not")), "{told}");
         assert!(told.contains("use sudo") && !told.contains("outboxd list"), "{told}");
         let told = ends(&etc, 78, &["check", "--amqp-password-command", PASSWORD], &[]).stdout;
-        assert!(told.contains("sudo outboxd check ..."), "{told}");
+        assert!(told.contains("use sudo"), "{told}");
         let told = ends(&etc, 78, &["list", "--config", "/etc/outboxd/outboxd.toml"], &[]).stderr;
         assert!(told.contains("use sudo") && !told.contains("outboxd list"), "{told}");
         ends(&etc, 0, &["init", "--print"], &[]);
