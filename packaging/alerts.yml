@@ -45,7 +45,7 @@ groups:
           severity: page
         annotations:
           summary: "Events are refused; the oldest is {{ $value | humanizeDuration }} old"
-          description: "They are tried again after each back-off. For the cause, see: outboxd status"
+          description: "They are tried again after each back-off. See: outboxd status"
 
       - alert: OutboxdNoSuccess
         expr: >-

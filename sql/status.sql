@@ -49,8 +49,7 @@ nullif(
 case
     when not isfinite(created_at) then null
     when status = 'FAILED' and (fail_count > 0 or last_retried_at is not null) then created_at
-    when status = 'WAITING' and last_error is not null and available_at > coalesce(last_retried_at, statement_timestamp())
-        then created_at
+    when status = 'WAITING' and last_error is not null and available_at > last_retried_at then created_at
 end
 
 -- part: backlog_columns

@@ -48,7 +48,7 @@ pub struct Backlog {
     /// How long the oldest due event has been due, or `None` if no event is due. The time for which the event's key was
     /// blocked does not count.
     pub oldest_due: Option<Duration>,
-    /// The age of the oldest event that has failed and will be tried again, or `None` if there is no such event.
+    /// The age of the oldest event that has failed or backed off, and will be tried again.
     pub oldest_refused: Option<Duration>,
 }
 
