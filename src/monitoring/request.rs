@@ -45,36 +45,26 @@ pub(super) enum HttpHead {
 pub(super) fn read(bytes: &[u8], is_local: bool) -> HttpHead {
     let mut headers = [EMPTY_HEADER; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut headers);
-    let too_large = || {
-        HttpHead::Wrong(Reply::plain(
-            431,
-            "the request's headers are over 16 KiB, or there are too many of them",
-        ))
-    };
+    let wrong = |status, text: &str| HttpHead::Wrong(Reply::plain(status, text));
+    let too_large = || wrong(431, "the request's headers are over 16 KiB, or there are too many of them");
     match request.parse(bytes) {
         Ok(Status::Partial) if bytes.len() >= HEAD_MAX => too_large(),
         Ok(Status::Partial) => HttpHead::Partial,
         Ok(Status::Complete(_)) => {
             let mut hosts = request.headers.iter().filter(|it| it.name.eq_ignore_ascii_case("host"));
             if is_local && !hosts.all(|it| is_loopback(it.value)) {
-                return HttpHead::Wrong(Reply::plain(
-                    421,
-                    "the Host header must be localhost or a loopback address",
-                ));
+                return wrong(421, "the Host header must be localhost or a loopback address");
             }
             let path = path(request.path.unwrap_or_default()).to_owned();
             match request.method {
                 Some("GET") => HttpHead::Get { path, head_only: false },
                 Some("HEAD") => HttpHead::Get { path, head_only: true },
-                _ => HttpHead::Wrong(Reply::plain(
-                    405,
-                    "only GET and HEAD are allowed; this server is read-only",
-                )),
+                _ => wrong(405, "only GET and HEAD are allowed; this server is read-only"),
             }
         }
         Err(Error::TooManyHeaders) => too_large(),
-        Err(Error::Version) => HttpHead::Wrong(Reply::plain(505, "only HTTP/1.1 and HTTP/1.0 are supported")),
-        Err(_) => HttpHead::Wrong(Reply::plain(400, "the request is not valid HTTP")),
+        Err(Error::Version) => wrong(505, "only HTTP/1.1 and HTTP/1.0 are supported"),
+        Err(_) => wrong(400, "the request is not valid HTTP"),
     }
 }
 
