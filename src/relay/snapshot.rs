@@ -1,6 +1,6 @@
 //! Names an old snapshot in the log when it slows the relay's searches.
 
-use crate::outbox::{Outbox, SnapshotHolder};
+use crate::outbox::Outbox;
 
 use super::Stop;
 use super::engine::Engine;
@@ -26,13 +26,13 @@ impl SnapshotLog {
         let look = move |outbox: &mut Outbox| outbox.snapshot_holders(age_min, TRANSACTIONS_MIN);
         // An error is ignored, because the relay works without this query, and `outboxd check` reports the error.
         let Some(Ok(holders)) = engine.table.interruptible(look, || stop.requested()) else { return };
-        let is_gone = |named: &mut String| !holders.iter().map(SnapshotHolder::owner).any(|it| it == *named);
+        let is_gone = |named: &mut String| !holders.iter().any(|it| it.snapshot.owner() == *named);
         if let Some(owner) = self.named.take_if(is_gone) {
             log::info!("{owner} no longer keeps vacuum from removing dead rows");
         }
         if let Some(oldest) = holders.first().filter(|_| was_search_slow && self.named.is_none()) {
             oldest.finding().log();
-            self.named = Some(oldest.owner());
+            self.named = Some(oldest.snapshot.owner());
         }
     }
 }

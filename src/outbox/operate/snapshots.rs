@@ -47,11 +47,6 @@ impl SnapshotHolder {
         holders.into_iter().filter(|it| it.is_own).map(|it| it.snapshot).collect()
     }
 
-    /// Describes the holder of the snapshot, such as `session 4711 (psql)`.
-    pub(crate) fn owner(&self) -> String {
-        self.snapshot.owner()
-    }
-
     pub(crate) fn finding(&self) -> Finding {
         let Self { snapshot, is_certain, .. } = self;
         if *is_certain {
@@ -105,7 +100,7 @@ const END_ON_STANDBY: &str =
 
 impl OldSnapshot {
     /// Describes the holder of the snapshot, such as `session 4711 (psql)`.
-    fn owner(&self) -> String {
+    pub(crate) fn owner(&self) -> String {
         let application = self.application.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
         format!("{} {}{application}", self.kind, self.name)
     }
