@@ -80,7 +80,8 @@ pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> R
 
 pub(super) fn outage_of(table: &TableName, error: Error) -> TableFinding {
     // The server's message may name the schema.
-    let cause = error.what().replace(table.schema.as_deref().unwrap_or_default(), "");
+    let schema = table.schema.as_deref().unwrap_or_default();
+    let cause = error.what().replace(&format!("{schema}."), "").replace(&format!("schema {schema}"), "");
     let finding = Finding::of("source", &error.after(&format!("source {table}")));
     TableFinding { finding, table: table.clone(), cause }
 }
