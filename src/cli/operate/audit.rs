@@ -128,7 +128,7 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
     warn(audit, &audited);
     if audited.checked() + audited.other == 0 && audit.filter.ordering_key.is_some() && audit.after.is_none()
     {
-        print::error(format_args!("warning: no event matches; {}", no_match::EXACT_KEY));
+        print::error(format_args!("warning: no event matches all flags; {}", no_match::EXACT_KEY));
     }
     Ok(audited)
 }
