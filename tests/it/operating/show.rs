@@ -55,10 +55,7 @@ fn show_reports_a_locked_event_as_being_sent() {
     assert_eq!(state(&world, follower, "due now"), "due");
     let relay = sending(&world, head);
     assert_eq!(state(&world, head, "locked by another session"), "sending");
-    assert_eq!(
-        state(&world, follower, &format!("(row {head}, WAITING); that event is being sent")),
-        "held_back"
-    );
+    assert_eq!(state(&world, follower, &format!("(row {head}, WAITING); that event is locked")), "held_back");
     drop(relay);
 }
 

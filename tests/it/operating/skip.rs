@@ -174,7 +174,7 @@ fn skip_keeps_a_key_blocked_while_a_selected_event_of_that_key_is_locked() {
         let mut relay = sending(&world, locked);
         let text = says(&world, &["skip", "--all"]);
         assert!(
-            text.contains("left 1 event: being sent") && text.contains("left 3 events: still needed"),
+            text.contains("left 1 event: locked") && text.contains("left 3 events: still needed"),
             "{text}"
         );
         assert_eq!(heads.map(|id| world.row(id).status), ["DEAD", "FAILED", "WAITING"]);
