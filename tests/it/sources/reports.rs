@@ -127,6 +127,18 @@ fn check_reports_a_problem_of_many_tenants_once_with_one_remedy_for_all() {
 }
 
 #[test]
+fn a_tenant_with_another_fault_is_not_merged_with_the_others() {
+    let mut app = App::new(&[("table", "t_*.app")]);
+    let schemas = ["t_1", "t_2", "t_3", "t_4", "t_5"];
+    app.tenants(&schemas);
+    schemas[..4].iter().for_each(|it| app.sql(&format!("alter table {it}.app rename key to old")));
+    app.sql("alter table t_5.app rename body to old");
+    let outages = app.status()["outages"].take();
+    says(&outages[0].to_string(), &["t_1.app", "key", "the first of 4 tables"]);
+    says(&outages[1].to_string(), &["t_5.app", "body"]);
+}
+
+#[test]
 fn stuck_rows_of_many_tenants_are_one_warning() {
     let mut app = App::new(&[("table", "t_*.app"), ("payload", "key")]);
     app.tenants(&["t_1", "t_2", "t_3", "t_4"]);
