@@ -9,9 +9,3 @@ pub(super) type Environment = [(OsString, OsString)];
 pub(super) fn variable<'a>(environment: &'a Environment, name: &str) -> Option<&'a OsStr> {
     environment.iter().find(|it| it.0 == name && !it.1.is_empty()).map(|it| it.1.as_os_str())
 }
-
-/// Returns whether a variable exists, even if it is empty. A script that has left one empty by mistake meant some other
-/// outbox than that of the package.
-pub(super) fn is_present(environment: &Environment, name: &str) -> bool {
-    environment.iter().any(|(other, _)| other == name)
-}

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use clap::Command;
 
-use super::environment::{Environment, is_present, variable};
+use super::environment::{Environment, variable};
 use crate::config::url::{PATH_EXPECTED, is_file_content, may_be_secret};
 use crate::config::{Given, Origin, Problem, SETTINGS, Secret, Setting};
 
@@ -46,7 +46,7 @@ pub(super) fn has_url(environment: &Environment, given: &[Given]) -> bool {
     let folder = variable(environment, CREDENTIALS_VARIABLE).map(Path::new);
     SETTINGS.iter().filter(|it| it.is_url()).any(|it| {
         let is_credential = folder.is_some_and(|folder| folder.join(it.name).exists());
-        is_credential || is_given(it, given) || is_present(environment, &it.file_variable())
+        is_credential || is_given(it, given) || variable(environment, &it.file_variable()).is_some()
     })
 }
 

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Command};
 
-use super::environment::{Environment, is_present, variable};
+use super::environment::{Environment, variable};
 use super::ignored_file;
 use super::installed::{self, ETC, Service};
 use super::invocation::{self, Process};
@@ -95,10 +95,7 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
     if let Some((given_as, path)) = file {
         gathered.service = Service::of_file(etc, path).filter(|_| names_no_server);
         gathered.add_named_file(given_as, path, environment);
-    } else if names_no_server
-        && !is_present(environment, FILE_VARIABLE)
-        && gathered.may_read(&Service::Main.file(etc))
-    {
+    } else if names_no_server && gathered.may_read(&Service::Main.file(etc)) {
         gathered.service = Some(Service::Main);
         gathered.add_file("the service's file", &Service::Main.file(etc), &Service::Main.file(etc));
     }
@@ -540,13 +537,6 @@ mod tests {
                 );
             }
         }
-    }
-
-    #[test]
-    fn an_empty_variable_for_a_file_does_not_lead_to_the_packaged_outbox() {
-        let etc = Etc::with_production_in("credstore/outboxd.database_url");
-        assert_eq!(etc.url_when_pasted("OUTBOXD_CONFIG= outboxd list"), None);
-        assert_eq!(etc.url_when_pasted("DATABASE_URL_FILE= outboxd list"), None);
     }
 
     #[test]
