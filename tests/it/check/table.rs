@@ -163,7 +163,7 @@ mod slow {
         told.ends(78).is(
             "table",
             "error",
-            &["a table of that name: shop", "--table shop.event_outbox", "grant usage"],
+            &["a schema that the role may not use", "--table shop.event_outbox"],
         );
         let grants = "grant usage on schema shop to app; grant select, update on shop.event_outbox to app";
         world.sql(grants);

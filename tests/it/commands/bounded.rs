@@ -142,7 +142,7 @@ mod slow {
 
     /// Both servers are healthy.
     #[test]
-    fn once_gives_up_on_a_slow_trigger_after_grace_and_names_it_as_a_possible_cause() {
+    fn once_gives_up_on_a_slow_trigger_after_grace() {
         let mut world = World::new();
         let queue = world.queue();
         world.insert(&queue, "{}");
@@ -152,8 +152,8 @@ mod slow {
         world.sql(sql);
         let ended = start(&world, &["--max-duration", "4s", "--grace", "1s"]).wait(DEADLINE);
         assert_eq!(ended.code, Some(69), "{ended:?}");
-        let expected = "outboxd: the run did not stop within its grace period of 1s after --max-duration: a server does not answer, or a trigger \
-            or lock on the table delays the status updates. Events that were in flight will be sent again\n";
+        let expected = "outboxd: the run did not stop within its grace period of 1s after --max-duration. \
+            Events that were in flight will be sent again\n";
         assert!(ended.stderr.ends_with(expected), "{ended:?}");
     }
 }
