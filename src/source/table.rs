@@ -81,7 +81,8 @@ pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> R
 pub(super) fn outage_of(table: &TableName, error: Error) -> TableFinding {
     // The server's message may name the schema.
     let schema = table.schema.as_deref().unwrap_or_default();
-    let cause = error.what().replace(&format!("{schema}."), "").replace(&format!("schema {schema}"), "");
+    let unquoted = error.what().replace('"', "");
+    let cause = unquoted.replace(&format!("{schema}."), "").replace(&format!("schema {schema}"), "");
     let finding = Finding::of("source", &error.after(&format!("source {table}")));
     TableFinding { finding, table: table.clone(), cause }
 }
