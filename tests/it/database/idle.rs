@@ -212,7 +212,8 @@ mod slow {
             );
             let path = temp_path();
             day.begin_count();
-            let _relay = day.world.start(&["--metrics-file", path.to_str().unwrap()]);
+            // With a `min_age`, the relay also reads the backlog after its first poll, to log what it waits for.
+            let _relay = day.world.start(&["--min-age", "0s", "--metrics-file", path.to_str().unwrap()]);
             wait_until("the metrics are written", DEADLINE, || {
                 fs::read_to_string(&path).ok().filter(|text| text.contains("\noutboxd_blocked_keys"))
             });
