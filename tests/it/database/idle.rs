@@ -201,7 +201,7 @@ mod slow {
 
     #[test]
     fn the_metrics_read_the_backlog_only_if_an_event_is_unfinished_or_dead() {
-        let of_backlog = ["with outboxd_oldest as materialized", "refused as materialized", "as strays"];
+        let of_backlog = ["outboxd_judged as", "refused as materialized", "as strays"];
         for (status, is_read) in [("SKIPPED", false), ("WAITING", true), ("DEAD", true)] {
             let mut day = Day::new();
             day.world.insert_with(
