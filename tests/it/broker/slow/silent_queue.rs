@@ -96,6 +96,7 @@ fn others_go_on(mut scene: Scene, flags: &[&str], labels: &str, write: impl Fn(&
     assert_eq!(scene.proxy.accepted(), 2, "{relay}");
     assert_eq!(scene.count("fail_count > 0 or available_at > now()"), 0);
     assert!(scene.count("last_error is not null") < marked + 100, "paused rows are not written");
+    relay.wait_for_line("confirms nothing", DEADLINE);
     assert_eq!(relay.output().1.matches("confirms nothing").count(), 1, "{relay}");
 
     rabbit().resume_queue(&scene.silent);
