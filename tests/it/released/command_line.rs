@@ -201,6 +201,9 @@ mod slow {
         shown.tell("check --json", &["check", "--json"]);
         shown.tell("list", &["list", "--json", "--limit", "1"]);
         shown.tell("show", &["show", event, "--json", "--payload"]);
+        shown.world.configure("[[route]]\nevent_type = '*'\nexchange = ''\nheaders = { source = 'shop' }");
+        let config = shown.world.config_path().to_owned();
+        shown.tell("show with a route", &["show", event, "--json", "--payload", "--config", &config]);
         shown.tell("show nothing", &["show", "99999999"]);
         shown.tell("retry --dry-run", &["retry", "--status", "dead", "--dry-run", "--json"]);
         shown.tell("retry", &["retry", "--id", event, "--json", "--rate", "5"]);
