@@ -68,7 +68,7 @@ impl BusyKeys {
 /// Returns the hashes of the busy keys among the `newest` unfinished events, and how many of those events have such a key.
 fn find(pooled: &mut PooledSession, newest: usize) -> Tried<(Vec<i64>, usize)> {
     let statement = pooled.statements.of(source::BUSY_KEYS);
-    transaction::run(pooled, Access::Scan, move |client| {
+    transaction::run(pooled, Access::Scan, move |client, _| {
         client.batch_execute(session::BY_INDEX)?;
         let row = client.row(&statement, values![newest = bigint(newest), busy_min = bigint(BUSY_MIN)])?;
         let events = usize::try_from(row.try_get::<_, i64>("events")?).unwrap_or_default();

@@ -8,10 +8,11 @@ use postgres::Client;
 
 use super::fault::{Fault, Tried, problem};
 use super::table::{SourceTable, tables};
-use super::transaction::Access;
+use super::transaction::{self, Access};
 use crate::config::{Source, TableName};
+use crate::outbox::connect::failure::outdated;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{from_row, source, values};
+use crate::outbox::sql::{Prepared, Values, from_row, source, values};
 
 /// The catalog query `describe` returns a piece of SQL in each of these columns. Each piece replaces the placeholder of
 /// the same name in the statements of `sql/source.sql`.
@@ -52,20 +53,20 @@ pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Tried
     if !table.found.exists {
         return Err(unusable("the table does not exist"));
     }
-    table.transact(pooled, Access::Scan, move |client, table| {
+    let mut table = table.clone();
+    transaction::run(pooled, Access::Scan, move |client, prepared| {
         let values =
             values![pending = table.expression("pending"), has_ids = table.source.get("event_id").is_some()];
-        let row = table.look_up(client, source::DESCRIBE, values.or(&table.names()))?.pop();
+        let row = look_up(client, prepared, source::DESCRIBE, values.or(&table.names()))?.pop();
         let row = row.ok_or_else(|| {
             unusable("a source cannot be a view, a foreign table or the relay's own outbox")
         })?;
         if table.source.deletes() {
-            refuse_cascade(client, table)?;
+            refuse_cascade(client, prepared, &table)?;
         }
         let facts = from_row!(row => TableFacts {
             allows_one_statement, may_have_triggers, is_partitioned, may_update, outbox_takes_bytes
         });
-        let mut table = table.clone();
         for name in PLACEHOLDERS {
             table.fill_in(name, row.try_get(name)?);
         }
@@ -75,9 +76,23 @@ pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Tried
     })
 }
 
+/// Runs a query on the catalog that each turn repeats, and that is therefore prepared.
+fn look_up(
+    client: &mut Client,
+    prepared: &mut Prepared,
+    query: &str,
+    values: Values<'_>,
+) -> Tried<Vec<postgres::Row>> {
+    let rows = prepared.rows(client, query, values);
+    rows.map_err(|error| match outdated("describing a source", &error, prepared) {
+        Some(outdated) => Fault::Session(outdated),
+        None => error.into(),
+    })
+}
+
 /// Fails if deleting a row of this table can delete rows of any source, which would then never be sent.
-fn refuse_cascade(client: &mut Client, table: &SourceTable) -> Tried<()> {
-    let reached = table.look_up(client, source::CASCADE, table.names())?;
+fn refuse_cascade(client: &mut Client, prepared: &mut Prepared, table: &SourceTable) -> Tried<()> {
+    let reached = look_up(client, prepared, source::CASCADE, table.names())?;
     if reached.is_empty() {
         return Ok(());
     }

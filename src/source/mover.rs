@@ -36,7 +36,8 @@ type TableId = (usize, String);
 pub(crate) struct Mover {
     tables: BTreeMap<TableId, TableMemory>,
     /// The tables that wait for their turn. The queue is filled again only when it is empty, so no table is left out.
-    queue: VecDeque<(TableId, SourceTable)>,
+    /// It holds only names, because it may outlast a session, and a migration of a table or the outbox.
+    queue: VecDeque<TableId>,
     /// The moment before the tables of the present queue were looked up.
     queued_at: Option<Instant>,
     busy_keys: BusyKeys,
@@ -76,12 +77,14 @@ impl Mover {
             })?;
             if self.queue.is_empty() {
                 self.queued_at = Some(looked_up_at);
-                self.fill_queue(&mut pooled, tables)?;
+                self.fill_queue(&mut pooled, &tables)?;
             }
             // If a few ordering keys have used up the drain's room, these turns move the rows of all other keys.
             let busy_keys = self.busy_keys.leave_out(&mut pooled, flow)?;
             let moved_before = moved.rows;
-            while let Some((id, table)) = self.queue.pop_front() {
+            while let Some(id) = self.queue.pop_front() {
+                // The table's schema may have been dropped while the table waited for its turn.
+                let Some(table) = tables.get(&id) else { continue };
                 let mut limits = self.limits_of_next_turn(rows_max - moved.rows);
                 let memory = self.tables.entry(id).or_default();
                 if memory.state.has_more() {
@@ -90,7 +93,7 @@ impl Mover {
                     }
                     limits.without_keys = &busy_keys;
                 }
-                memory.take_turn(&mut pooled, &table, limits, &mut moved, flow)?;
+                memory.take_turn(&mut pooled, table, limits, &mut moved, flow)?;
                 if !goes_on(&moved) {
                     break;
                 }
@@ -126,8 +129,8 @@ impl Mover {
         &self,
         pooled: &mut PooledSession,
         config: &Arc<Settings>,
-    ) -> Result<Vec<(TableId, SourceTable)>> {
-        let mut all = Vec::new();
+    ) -> Result<BTreeMap<TableId, SourceTable>> {
+        let mut all = BTreeMap::new();
         for (number, source) in config.sources.iter().enumerate() {
             let tables = SourceTable::all(pooled, config, source, |name| {
                 self.tables.contains_key(&(number, name.to_string()))
@@ -138,11 +141,15 @@ impl Mover {
     }
 
     /// Queues the tables that need a turn, and forgets the tables that are gone.
-    fn fill_queue(&mut self, pooled: &mut PooledSession, tables: Vec<(TableId, SourceTable)>) -> Result<()> {
+    fn fill_queue(
+        &mut self,
+        pooled: &mut PooledSession,
+        tables: &BTreeMap<TableId, SourceTable>,
+    ) -> Result<()> {
         let (mut before, mut caught_up) = (std::mem::take(&mut self.tables), Vec::new());
         let is_any_among_held = before.values().any(|it| it.has_many_held && it.state.has_more());
         for (id, table) in tables {
-            let memory = self.tables.entry(id.clone()).or_insert(before.remove(&id).unwrap_or_default());
+            let memory = self.tables.entry(id.clone()).or_insert(before.remove(id).unwrap_or_default());
             let is_caught_up = matches!(memory.state, TableState::CaughtUp);
             // Tables that need several turns to get past their held rows start over together. Otherwise one of them
             // would always have more rows, and the relay would never rest.
@@ -152,22 +159,22 @@ impl Mover {
             if is_caught_up && memory.warnings.is_empty() && table.found.exists {
                 caught_up.push((id, table));
             } else if !memory.state.is_paused() {
-                self.queue.push_back((id, table));
+                self.queue.push_back(id.clone());
             }
         }
         // Most tables have no pending rows. One query checks many tables at once, which saves giving each a turn.
-        let idle = are_idle(pooled, &caught_up.iter().map(|(_, table)| table).collect::<Vec<_>>())?;
-        for ((id, table), is_idle) in caught_up.into_iter().zip(idle) {
+        let idle = are_idle(pooled, &caught_up.iter().map(|(_, table)| *table).collect::<Vec<_>>())?;
+        for ((id, _), is_idle) in caught_up.into_iter().zip(idle) {
             if is_idle {
-                self.tables.entry(id).or_default().moved_all_before = self.queued_at;
+                self.tables.entry(id.clone()).or_default().moved_all_before = self.queued_at;
             } else {
-                self.queue.push_back((id, table));
+                self.queue.push_back(id.clone());
             }
         }
         // Tables with a backlog come last, because they may have to wait for the drain. Among them, the table whose
         // last turn is longest ago goes first.
         let place = |id: &TableId| self.tables.get(id).map(|it| (it.state.has_more(), it.last_turn));
-        self.queue.make_contiguous().sort_by_key(|(id, _)| place(id));
+        self.queue.make_contiguous().sort_by_key(place);
         Ok(())
     }
 

@@ -6,7 +6,7 @@ use postgres::Client;
 use postgres::fallible_iterator::FallibleIterator;
 
 use super::TableFinding;
-use super::fault::{Fault, Tried};
+use super::fault::Tried;
 use super::transaction::{self, Access};
 use crate::config::{Settings, Source, TableName};
 use crate::error::finding::{Finding, State};
@@ -44,10 +44,10 @@ pub(crate) struct FoundTable {
 
 /// Returns the tables that match a name, which may have `*` in its schema.
 pub(crate) fn tables(client: &mut Client, name: &TableName) -> Queried<Vec<FoundTable>> {
-    tables_with(client, &Prepared::default(), name)
+    tables_with(client, &mut Prepared::default(), name)
 }
 
-fn tables_with(client: &mut Client, prepared: &Prepared, name: &TableName) -> Queried<Vec<FoundTable>> {
+fn tables_with(client: &mut Client, prepared: &mut Prepared, name: &TableName) -> Queried<Vec<FoundTable>> {
     let found = |row: &postgres::Row| {
         Ok(FoundTable {
             name: TableName { schema: row.try_get("schema")?, name: name.name.clone() },
@@ -99,10 +99,9 @@ impl SourceTable {
     ) -> Result<Vec<Self>> {
         let Some(name) = source.table() else { return Ok(Vec::new()) };
         let (wanted, source) = (name.clone(), Arc::new(source.clone()));
-        let prepared = Arc::clone(&pooled.statements.prepared);
-        let mut all = pooled.session.call(LOOKING, move |client| {
-            tables_with(client, &prepared, &wanted).map_err(|error| {
-                outdated(LOOKING, &error, &prepared).unwrap_or_else(|| failure(LOOKING, &error))
+        let mut all = pooled.session.call_with_prepared(LOOKING, move |client, prepared| {
+            tables_with(client, prepared, &wanted).map_err(|error| {
+                outdated(LOOKING, &error, prepared).unwrap_or_else(|| failure(LOOKING, &error))
             })
         })?;
         all.retain(|it| it.exists || had(&it.name));
@@ -164,20 +163,6 @@ impl SourceTable {
         self.statements.with(text, &further.iter().copied().chain(own).collect::<Vec<_>>())
     }
 
-    /// Runs a query on the catalog that each turn repeats, and that is therefore prepared.
-    pub(super) fn look_up(
-        &self,
-        client: &mut Client,
-        query: &str,
-        values: Values<'_>,
-    ) -> Tried<Vec<postgres::Row>> {
-        let prepared = &self.statements.prepared;
-        let fault = |error| {
-            outdated("describing a source", &error, prepared).map_or_else(|| error.into(), Fault::Session)
-        };
-        prepared.rows(client, query, values).map_err(fault)
-    }
-
     /// Returns the statement that applies `done` to given rows.
     pub(super) fn done(&self) -> String {
         self.sql(if self.source.deletes() { source::DELETE } else { source::UPDATE })
@@ -201,6 +186,6 @@ impl SourceTable {
         work: impl FnOnce(&mut Client, &Self) -> Tried<T> + Send + 'static,
     ) -> Tried<T> {
         let table = self.clone();
-        transaction::run(pooled, access, move |client| work(client, &table))
+        transaction::run(pooled, access, move |client, _| work(client, &table))
     }
 }

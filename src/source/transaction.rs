@@ -2,14 +2,13 @@
 //! session stays usable for the next table.
 
 use std::iter::once;
-use std::sync::Arc;
 
 use postgres::{Client, SimpleQueryRow};
 
 use super::fault::{Fault, Tried};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Step, session, source};
+use crate::outbox::sql::{Prepared, Step, session, source};
 
 const WHAT: &str = "reading a source";
 
@@ -28,12 +27,12 @@ pub(super) enum Access {
 pub(super) fn run<T: Send + 'static>(
     pooled: &mut PooledSession,
     access: Access,
-    work: impl FnOnce(&mut Client) -> Tried<T> + Send + 'static,
+    work: impl FnOnce(&mut Client, &mut Prepared) -> Tried<T> + Send + 'static,
 ) -> Tried<T> {
     let begin = begin(pooled, access);
-    roll_back_on_fault(pooled, move |client| {
+    roll_back_on_fault(pooled, move |client, prepared| {
         client.batch_execute(&begin).map_err(|error| Fault::Session(failure(WHAT, &error)))?;
-        let done = work(client)?;
+        let done = work(client, prepared)?;
         client.batch_execute(commit(access))?;
         Ok(done)
     })
@@ -46,8 +45,7 @@ pub(super) fn run_at_once(
     steps: Vec<Step>,
 ) -> Tried<Vec<SimpleQueryRow>> {
     let (first, last) = (Step::Text(begin(pooled, access)), Step::Text(commit(access).into()));
-    let prepared = Arc::clone(&pooled.statements.prepared);
-    roll_back_on_fault(pooled, move |client| {
+    roll_back_on_fault(pooled, move |client, prepared| {
         Ok(prepared.run_together(client, once(first).chain(steps).chain(once(last)))?)
     })
 }
@@ -74,14 +72,15 @@ fn commit(access: Access) -> &'static str {
 
 fn roll_back_on_fault<T: Send + 'static>(
     pooled: &mut PooledSession,
-    work: impl FnOnce(&mut Client) -> Tried<T> + Send + 'static,
+    work: impl FnOnce(&mut Client, &mut Prepared) -> Tried<T> + Send + 'static,
 ) -> Tried<T> {
-    let tried = pooled.session.call(WHAT, move |client| match work(client) {
-        Err(Fault::Session(error)) => Err(error),
-        Err(fault) => {
-            client.batch_execute("rollback").map(|()| Err(fault)).map_err(|error| failure(WHAT, &error))
-        }
-        done => Ok(done),
-    });
+    let tried =
+        pooled.session.call_with_prepared(WHAT, move |client, prepared| match work(client, prepared) {
+            Err(Fault::Session(error)) => Err(error),
+            Err(fault) => {
+                client.batch_execute("rollback").map(|()| Err(fault)).map_err(|error| failure(WHAT, &error))
+            }
+            done => Ok(done),
+        });
     tried.map_err(Fault::Session)?
 }

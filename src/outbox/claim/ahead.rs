@@ -58,8 +58,8 @@ fn begin(pooled: &mut PooledSession) {
     let (offer, ahead) = bounded(0);
     let statements = Arc::clone(&pooled.statements);
     pooled.ahead = Some(ahead);
-    pooled.session.start("opening a claim", move |client| {
-        if !queries::begin(client, &statements, true)
+    pooled.session.start("opening a claim", move |client, prepared| {
+        if !queries::begin(client, prepared, &statements, true)
             .is_ok_and(|are_many| offer.send_timeout(are_many, WAIT_MAX).is_ok())
         {
             let _ = client.batch_execute("rollback");

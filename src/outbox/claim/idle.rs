@@ -7,7 +7,7 @@ use postgres::error::Severity;
 use crate::config::Database;
 use crate::error::Result;
 use crate::outbox::connect::failure::{failure, outdated};
-use crate::outbox::sql::{self, Fit, Statements, Step};
+use crate::outbox::sql::{self, Fit, Prepared, Statements, Step};
 
 use super::WHAT;
 
@@ -37,14 +37,19 @@ impl IdlePolls {
     ///
     /// # Errors
     /// Fails if the session is unusable.
-    pub(super) fn is_idle(&mut self, client: &mut Client, sql: &Statements) -> Result<bool> {
-        match sql.prepared.run_together(client, self.steps(sql)) {
+    pub(super) fn is_idle(
+        &mut self,
+        client: &mut Client,
+        prepared: &mut Prepared,
+        sql: &Statements,
+    ) -> Result<bool> {
+        match prepared.run_together(client, self.steps(sql)) {
             Ok(rows) => {
                 self.may_update = true;
                 // The rows of EXPLAIN have no such column.
                 Ok(rows.iter().all(|row| row.try_get("found").is_err()))
             }
-            Err(error) => match outdated(WHAT, &error, &sql.prepared) {
+            Err(error) => match outdated(WHAT, &error, prepared) {
                 Some(outdated) => Err(outdated),
                 None if leaves_session_open(&error) => Ok(false),
                 None => Err(failure(WHAT, &error)),

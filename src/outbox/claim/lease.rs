@@ -93,7 +93,7 @@ impl Claim {
         if self.touching.is_none() && until >= self.touched + KEEP_ALIVE_INTERVAL {
             let what = "keeping the claimed events locked";
             let is_old = self.claimed.elapsed() >= YIELD_TO_MIGRATION_AFTER;
-            self.touching = Some(self.pooled.session.start(what, move |client| {
+            self.touching = Some(self.pooled.session.start(what, move |client, _| {
                 let mut ask = |sql| client.value(sql, values![]).map_err(|error| failure(what, &error));
                 let blocks = ask(sql::claim::TOUCH)? && is_old && ask(sql::claim::BLOCKS_MIGRATION)?;
                 Ok((if blocks { Lease::BlocksMigration } else { Lease::Held }, Instant::now()))

@@ -48,8 +48,8 @@ impl Outbox {
             let (statements, begun) = (Arc::clone(&pooled.statements), pooled.begun.take());
             let (round_trip, idle_polls) = (pooled.session.round_trip, pooled.idle_polls);
             let (config, request, search) = (config.clone(), request.clone(), search.clone());
-            pooled.session.call(WHAT, move |client| {
-                let mut queries = PostgresQueries::new(client, &statements, &config, &request);
+            pooled.session.call_with_prepared(WHAT, move |client, prepared| {
+                let mut queries = PostgresQueries::new(client, prepared, &statements, &config, &request);
                 (queries.begun, queries.round_trip) = (begun, round_trip);
                 (queries.few_scheduled_until, queries.idle_polls) = (few_scheduled_until, idle_polls);
                 let taken = take(&mut queries, search.clone());

@@ -19,7 +19,7 @@ use crate::error::{Error, Kind, Result, Server};
 use super::failure::{failure, standby_missing};
 use super::login;
 use super::target::{Commits, LoginFacts, is_usable_as_fallback, skip_reason};
-use crate::outbox::sql::{self, limits_begin};
+use crate::outbox::sql::{self, Prepared, limits_begin};
 
 /// The longest time that a caller waits for one call. The server cancels a statement after 15 s at most, so a call that
 /// takes longer is a COMMIT, or the server is not responding at all.
@@ -29,7 +29,7 @@ const CALL_MAX: Duration = Duration::from_secs(20);
 const PENDING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A closure that runs on a session's thread.
-type Call = Box<dyn FnOnce(&mut Client) + Send>;
+type Call = Box<dyn FnOnce(&mut Client, &mut Prepared) + Send>;
 
 /// Opens database sessions. An attempt to connect cannot be cancelled, so one that times out is kept, and the next call
 /// waits for that same attempt again. Clones share these attempts.
@@ -233,7 +233,10 @@ fn spawn(
                 let facts = LoginFacts::run(&mut client).map_err(|error| failure(&what, &error));
                 drop(running_login);
                 let _ = report_opened.send(facts);
-                queued_calls.into_iter().for_each(|call| call(&mut client));
+                let mut prepared = Prepared::default();
+                for call in queued_calls {
+                    call(&mut client, &mut prepared);
+                }
             }
             Err(error) => {
                 let _ = report_opened.send(Err(error));
@@ -309,10 +312,24 @@ impl DatabaseSession {
         what: &str,
         work: impl FnOnce(&mut Client) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let answer = self.start(what, work).answer.recv_timeout(limit);
-        answer.unwrap_or_else(|why| {
+        let call = self.start(what, |client, _| work(client));
+        self.wait_for(&call, limit)
+    }
+
+    /// Runs `work` like [`DatabaseSession::call`], and lends it the session's prepared statements.
+    pub(crate) fn call_with_prepared<T: Send + 'static>(
+        &mut self,
+        what: &str,
+        work: impl FnOnce(&mut Client, &mut Prepared) -> Result<T> + Send + 'static,
+    ) -> Result<T> {
+        let call = self.start(what, work);
+        self.wait_for(&call, CALL_MAX)
+    }
+
+    fn wait_for<T>(&mut self, call: &PendingCall<T>, limit: Duration) -> Result<T> {
+        call.answer.recv_timeout(limit).unwrap_or_else(|why| {
             self.calls = None;
-            Err(unanswered(what, limit, why))
+            Err(unanswered(&call.what, limit, why))
         })
     }
 
@@ -321,13 +338,16 @@ impl DatabaseSession {
     pub(crate) fn start<T: Send + 'static>(
         &mut self,
         what: &str,
-        work: impl FnOnce(&mut Client) -> Result<T> + Send + 'static,
+        work: impl FnOnce(&mut Client, &mut Prepared) -> Result<T> + Send + 'static,
     ) -> PendingCall<T> {
         let (reply, answer) = bounded(1);
         // Both send errors can be ignored. If the call cannot be queued, `reply` is dropped and the caller sees a
         // closed channel. If the reply cannot be sent, the caller has already stopped waiting.
         match &self.calls {
-            Some(calls) => drop(calls.try_send(Box::new(move |client| drop(reply.send(work(client)))))),
+            Some(calls) => {
+                let call: Call = Box::new(move |client, prepared| drop(reply.send(work(client, prepared))));
+                drop(calls.try_send(call));
+            }
             None => drop(reply.send(Err(unavailable(format!(
                 "{what} failed: the database session was abandoned after an earlier timeout"
             ))))),

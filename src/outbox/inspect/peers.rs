@@ -20,13 +20,17 @@ impl PooledSession {
         }
         let (table, facts) = (quoted_table(&database.table), facts.to_vec());
         let name = self.session.application_name.clone();
-        // An error is ignored, because a role that may not run this statement can still relay events.
-        let look = move |client: &mut Client| Ok(show(client, &table, &facts, Some(&name)).ok());
-        let (peers, is_direct) = self.session.call("looking for other relays", look)?.unzip();
-        if is_direct == Some(true) {
-            self.statements.prepared.allow();
-        }
-        self.peers = peers;
+        self.peers =
+            self.session.call_with_prepared("looking for other relays", move |client, prepared| {
+                // An error is ignored, because a role that may not run this statement can still relay events.
+                let Ok((peers, is_direct)) = show(client, &table, &facts, Some(&name)) else {
+                    return Ok(None);
+                };
+                if is_direct {
+                    prepared.allow();
+                }
+                Ok(Some(peers))
+            })?;
         Ok(())
     }
 }

@@ -202,7 +202,7 @@ impl Settle<'_> {
                 }
                 let (began, limit) = (Instant::now(), limit(part.len(), has_timed_out));
                 // Nothing is prepared here, so that no row is blamed for a prepared statement that fails.
-                match self.attempt(limit, |settle| settle.write(part, &Prepared::default()))? {
+                match self.attempt(limit, |settle| settle.write(part, &mut Prepared::default()))? {
                     Ok(written) => tally += written,
                     Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
                     Err(error) => suspects.push((part, last_error.insert(rejection(&error)).clone())),

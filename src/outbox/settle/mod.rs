@@ -78,12 +78,12 @@ pub(super) fn begin(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settli
     let Claim { mut pooled, claimed, rows, .. } = claim;
     let statements = Arc::clone(&pooled.statements);
     let attempts = Attempts::of(&settlements, statements.fit.last_retried_at_rounding);
-    let result = pooled.session.start(WHAT, move |client| {
+    let result = pooled.session.start(WHAT, move |client, prepared| {
         let mut settle = Settle { client, statements: &statements, began: Instant::now() };
         // A trigger or a constraint may reject one row, which fails the bulk write. The fallback then writes the other
         // rows.
         let settled = settle
-            .write_in_bulk(&settlements)
+            .write_in_bulk(&settlements, prepared)
             .or_else(|why| settle.write_per_row(settlements, claimed, rows, why))
             // Roll back at once. The relay may not read the result for a while, and the rows must not stay locked until
             // then.
@@ -102,8 +102,12 @@ struct Settle<'a> {
 
 impl Settle<'_> {
     /// Writes all settlements and commits. Fails as a whole if the table rejects one row with an error.
-    fn write_in_bulk(&mut self, settlements: &[(i64, Settlement)]) -> Result<Settled, Error> {
-        let tally = self.write(settlements, &self.statements.prepared).map_err(settle_error)?;
+    fn write_in_bulk(
+        &mut self,
+        settlements: &[(i64, Settlement)],
+        prepared: &mut Prepared,
+    ) -> Result<Settled, Error> {
+        let tally = self.write(settlements, prepared).map_err(settle_error)?;
         let settled = self.account_for_unwritten(settlements, tally, Vec::new())?;
         self.commit().map(|()| settled)
     }
@@ -114,7 +118,7 @@ impl Settle<'_> {
     fn write(
         &mut self,
         settlements: &[(i64, Settlement)],
-        prepared: &Prepared,
+        prepared: &mut Prepared,
     ) -> Result<Tally, postgres::Error> {
         let mut tally = Tally::default();
         // A row is marked as PUBLISHED, or deleted, only if its settlement has a `Receipt`. A `Receipt` is created only

@@ -17,7 +17,6 @@
 mod named;
 mod prepared;
 
-use std::sync::Arc;
 use std::time::Duration;
 
 use crate::config::Settings;
@@ -117,7 +116,6 @@ pub(crate) struct Statements {
     pub(super) deletes: bool,
     /// True if the server has the setting `transaction_timeout`, which a claim must disable.
     pub(super) has_transaction_timeout: bool,
-    pub(crate) prepared: Arc<Prepared>,
     values: Vec<(&'static str, String)>,
 }
 
@@ -136,7 +134,7 @@ impl Statements {
             ("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string()),
             ("time_zone", time_zone(database)),
         ];
-        Self { fit, deletes: false, has_transaction_timeout: false, prepared: Arc::default(), values }
+        Self { fit, deletes: false, has_transaction_timeout: false, values }
     }
 
     pub(super) fn deleting(self, deletes: bool) -> Self {

@@ -8,7 +8,6 @@
 use std::collections::HashMap;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use postgres::error::SqlState;
 use postgres::fallible_iterator::FallibleIterator;
@@ -32,8 +31,13 @@ static HAS_MET_POOLER: AtomicBool = AtomicBool::new(false);
 
 /// The statements that one session has run, by a hash of their text, because each of a thousand tenants may have long
 /// statements of its own. No value is part of a text. The map is `None` until [`Prepared::allow`] is called.
+///
+/// The session's thread owns this value, and lends it to one call at a time. So no caller can keep a prepared
+/// statement, and run it on another session.
 #[derive(Debug, Default)]
-pub(crate) struct Prepared(Mutex<Option<HashMap<u64, Use>>>);
+pub(crate) struct Prepared {
+    uses: Option<HashMap<u64, Use>>,
+}
 
 #[derive(Debug, Default)]
 struct Use {
@@ -58,15 +62,15 @@ pub(crate) enum Step {
 
 impl Prepared {
     /// Allows preparing, once the session is known to reach the server directly.
-    pub(crate) fn allow(&self) {
+    pub(crate) fn allow(&mut self) {
         if !HAS_MET_POOLER.load(Ordering::Relaxed) {
-            self.uses().get_or_insert_default();
+            self.uses.get_or_insert_default();
         }
     }
 
     /// Runs a statement with numbered parameters. `is_of_each_poll` is true for a statement that each poll repeats.
     pub(crate) fn query<'a>(
-        &self,
+        &mut self,
         client: &'a mut Client,
         text: &str,
         parameters: Vec<(&(dyn ToSql + Sync), Type)>,
@@ -81,7 +85,7 @@ impl Prepared {
 
     /// Runs a statement with named parameters, and collects its rows.
     pub(crate) fn rows(
-        &self,
+        &mut self,
         client: &mut Client,
         statement: &str,
         values: Values<'_>,
@@ -91,14 +95,13 @@ impl Prepared {
     }
 
     fn statement(
-        &self,
+        &mut self,
         client: &mut Client,
         text: &str,
         parameters: &[(&(dyn ToSql + Sync), Type)],
         runs_before: u32,
     ) -> Result<Option<Statement>, postgres::Error> {
-        let mut uses = self.uses();
-        let Some(uses) = uses.as_mut() else { return Ok(None) };
+        let Some(uses) = self.uses.as_mut() else { return Ok(None) };
         let known = uses.entry(hash(text)).or_default();
         known.runs = known.runs.saturating_add(1);
         if known.runs > runs_before && known.statement.is_none() {
@@ -110,7 +113,7 @@ impl Prepared {
 
     /// Runs all `steps` in one round trip, and returns the rows of all of them.
     pub(crate) fn run_together(
-        &self,
+        &mut self,
         client: &mut Client,
         steps: impl IntoIterator<Item = Step>,
     ) -> Result<Vec<SimpleQueryRow>, postgres::Error> {
@@ -140,7 +143,7 @@ impl Prepared {
         }
         let messages = client.simple_query(&statements.join(";\n"))?;
         // After an error it is unknown whether PREPARE has run, so a name counts only now.
-        if let Some(uses) = self.uses().as_mut() {
+        if let Some(uses) = self.uses.as_mut() {
             new_names.into_iter().for_each(|(hash, name)| uses.entry(hash).or_default().name = Some(name));
         }
         let row = |message| match message {
@@ -151,9 +154,10 @@ impl Prepared {
     }
 
     /// Counts a run of a [`Step`]. Returns the step's name if it is prepared, and whether to prepare it now.
-    fn count_run(&self, text: &str, runs_before: u32) -> (Option<String>, bool) {
-        let mut uses = self.uses();
-        let Some(uses) = uses.as_mut().filter(|_| !has_moving_constant(text)) else { return (None, false) };
+    fn count_run(&mut self, text: &str, runs_before: u32) -> (Option<String>, bool) {
+        let Some(uses) = self.uses.as_mut().filter(|_| !has_moving_constant(text)) else {
+            return (None, false);
+        };
         let known = uses.entry(hash(text)).or_default();
         known.runs = known.runs.saturating_add(1);
         // A try that fails may leave a prepared statement behind, so tries are as far apart as the first one is late.
@@ -165,7 +169,7 @@ impl Prepared {
     /// the type of a column that it returns, or a pooler was not recognised. The work then succeeds on a new session.
     pub(crate) fn is_outdated(&self, error: &postgres::Error) -> bool {
         let may_have_prepared =
-            self.uses().iter().flatten().any(|(_, known)| known.runs > POLLS_BEFORE_PREPARING);
+            self.uses.iter().flatten().any(|(_, known)| known.runs > POLLS_BEFORE_PREPARING);
         let Some(code) = error.code().filter(|_| may_have_prepared) else { return false };
         let of_pooler = [
             SqlState::INVALID_SQL_STATEMENT_NAME,
@@ -174,10 +178,6 @@ impl Prepared {
         ];
         HAS_MET_POOLER.fetch_or(of_pooler.contains(code), Ordering::Relaxed);
         of_pooler.contains(code) || *code == SqlState::FEATURE_NOT_SUPPORTED
-    }
-
-    fn uses(&self) -> MutexGuard<'_, Option<HashMap<u64, Use>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -10,6 +10,7 @@ mod migrating;
 mod prepared;
 mod reminders;
 mod reports;
+mod rounds;
 mod stuck;
 mod tables;
 

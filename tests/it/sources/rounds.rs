@@ -1,0 +1,34 @@
+//! One round over the tenants' tables may take longer than a session or a run lasts.
+
+use super::{App, DEADLINE, RUN, TABLE};
+
+/// Returns a source with the schemas `t_0`, `t_1` and so on. Each table has `rows` pending rows, whose payload is the
+/// name of their schema.
+fn with_tenants(tenants: usize, rows: usize) -> App {
+    let mut app = App::new(&[("table", "t_*.app"), ("payload", "{schema}")]);
+    for number in 0..tenants {
+        app.sql(&format!(
+            "create schema t_{number}; create table t_{number}.app {TABLE};
+             insert into t_{number}.app (body) select '' from generate_series(1, {rows})"
+        ));
+    }
+    app
+}
+
+#[test]
+fn queued_tenants_are_moved_on_a_new_session_without_the_statements_of_the_lost_one() {
+    let mut app = with_tenants(40, 1);
+    // The session has prepared the statements of a turn before its thirtieth turn.
+    app.sql(
+        "create sequence moves;
+         create function end_session() returns trigger language plpgsql as $$ begin
+             if nextval('moves') = 30 then perform pg_terminate_backend(pg_backend_pid()); end if;
+             return new;
+         end $$;
+         create trigger end_session before insert on event_outbox for each row execute function end_session()",
+    );
+    let mut relay = app.start(&RUN);
+    app.await_published(40, &relay);
+    relay.wait_for_line("usable again", DEADLINE);
+    assert!(!relay.output().1.contains("SQLSTATE 26000"), "{relay}");
+}
