@@ -6,6 +6,8 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ulid::Ulid;
+
 use super::TableFinding;
 use super::batch_size::BatchSize;
 use super::busy_keys::BusyKeys;
@@ -170,6 +172,12 @@ impl Mover {
             } else {
                 self.queue.push_back(id.clone());
             }
+        }
+        // A new process does not know which tables the last one has served. So it begins at a random table, or runs of
+        // `once` that end early would never reach the last ones.
+        if !self.queue.is_empty() {
+            let first = Ulid::generate().random() as usize % self.queue.len();
+            self.queue.rotate_left(first);
         }
         // Tables with a backlog come last, because they may have to wait for the drain. Among them, the table whose
         // last turn is longest ago goes first.

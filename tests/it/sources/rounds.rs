@@ -1,5 +1,7 @@
 //! One round over the tenants' tables may take longer than a session or a run lasts.
 
+use std::collections::HashSet;
+
 use super::{App, DEADLINE, RUN, TABLE};
 
 /// Returns a source with the schemas `t_0`, `t_1` and so on. Each table has `rows` pending rows, whose payload is the
@@ -31,4 +33,20 @@ fn queued_tenants_are_moved_on_a_new_session_without_the_statements_of_the_lost_
     app.await_published(40, &relay);
     relay.wait_for_line("usable again", DEADLINE);
     assert!(!relay.output().1.contains("SQLSTATE 26000"), "{relay}");
+}
+
+#[test]
+fn runs_of_once_that_end_early_do_not_all_serve_the_same_tenant() {
+    // The chance that this many runs begin at the same one of two tables is below one in a hundred billion.
+    const RUNS_MAX: usize = 40;
+    let app = with_tenants(2, RUNS_MAX + 1);
+    let mut served = HashSet::new();
+    for _ in 0..RUNS_MAX {
+        app.once(&["--max-events", "1"], 75);
+        served.extend(app.bodies());
+        if served.len() == 2 {
+            return;
+        }
+    }
+    panic!("only {served:?} was served");
 }
