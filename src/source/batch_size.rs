@@ -37,10 +37,12 @@ pub(super) fn batch_time(listing: Duration) -> Duration {
 }
 
 impl BatchSize {
-    /// Shortens the next list after one of `rows` rows has timed out. Returns false if that list was short already.
+    /// Shortens the next list after one of `rows` rows has timed out. Returns false if that list was short already. The
+    /// limit is then forgotten, because the server may have chosen a worse plan for so few rows.
     pub(super) fn shorten_list(&mut self, rows: usize) -> bool {
-        self.listed_max = FIRST_ROWS;
-        self.listed_max < rows
+        let was_long = rows > FIRST_ROWS;
+        self.listed_max = if was_long { FIRST_ROWS } else { usize::MAX };
+        was_long
     }
 
     /// Doubles the next list after one that has worked, because a timeout may have had another cause than the length.
@@ -80,6 +82,16 @@ mod tests {
                 size.rows
             });
             assert_eq!(sizes, expected, "{name}");
+        }
+    }
+
+    #[test]
+    fn lists_that_keep_timing_out_are_short_and_long_in_turn() {
+        let mut size = BatchSize::default();
+        for expected in [5000, FIRST_ROWS, 5000, FIRST_ROWS] {
+            let asked = size.listed_max.min(5000);
+            assert_eq!(asked, expected);
+            assert_eq!(size.shorten_list(asked), asked == 5000);
         }
     }
 }

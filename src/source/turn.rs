@@ -81,12 +81,16 @@ impl Turn<'_> {
         let (began, goal) = (Instant::now(), self.moved.rows + limits.rows);
         let asked = (limits.rows + self.held.expected() + 1).min(LISTED_MAX).min(self.batch_size.listed_max);
         let listed = self.list(asked, limits.without_keys);
-        // A list that fails so late has probably run into the statement timeout. A dry run has no next turn, and a list
-        // without the busy keys spends its time on their rows, however short it is.
-        let has_timed_out = matches!(listed, Err(Fault::Table(_))) && began.elapsed() > TURN_MAX;
+        // A list that fails so late has probably timed out. A dry run has no next turn, and a list without the busy keys
+        // spends its time on their rows, however short it is.
+        let has_timed_out =
+            matches!(listed, Err(Fault::Table(_) | Fault::Session(_))) && began.elapsed() > TURN_MAX;
         let is_ordinary = self.dry_run.is_none() && limits.without_keys.is_empty();
-        if has_timed_out && is_ordinary && self.batch_size.shorten_list(asked) {
-            return Ok(TurnEnd::Limit);
+        if has_timed_out && is_ordinary {
+            let is_shorter = self.batch_size.shorten_list(asked);
+            if is_shorter && matches!(listed, Err(Fault::Table(_))) {
+                return Ok(TurnEnd::Limit);
+            }
         }
         let listed = listed?;
         self.batch_size.lengthen_list();
@@ -183,6 +187,11 @@ impl Turn<'_> {
                 }
                 // The batch has probably run into the statement timeout.
                 Err(Fault::Table(_)) if size > 1 && began.elapsed() > time_max => self.batch_size.rows = 1,
+                // The batch's statements may together have taken longer than the relay waits for a session.
+                Err(fault @ Fault::Session(_)) if began.elapsed() > time_max => {
+                    self.batch_size.rows = 1;
+                    return Err(fault);
+                }
                 Err(Fault::Table(_) | Fault::SomeRow(_)) if is_one_statement => {}
                 Err(Fault::Rows(rows)) => errors.by_version.extend(rows),
                 // The server does not say which row is wrong, so the expressions are tried on each.

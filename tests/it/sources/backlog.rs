@@ -149,4 +149,20 @@ mod slow {
         app.once(&[], 0);
         assert_eq!(app.published(), 51);
     }
+
+    /// A pooler's `query_timeout` ends a session in this way.
+    #[test]
+    fn a_slow_batch_that_loses_its_session_is_followed_by_smaller_ones() {
+        let mut app = App::new(&[]);
+        app.sql(
+            "create function slow() returns trigger language plpgsql as $$ begin
+                 perform pg_sleep(3), pg_terminate_backend(pg_backend_pid()) from marked having count(*) > 50;
+                 return null;
+             end $$;
+             create trigger slow after update on app referencing new table as marked execute function slow();
+             insert into app (body) select '' from generate_series(1, 51)",
+        );
+        let relay = app.start(&RUN);
+        app.await_published(51, &relay);
+    }
 }
