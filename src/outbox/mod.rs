@@ -88,6 +88,7 @@ pub(crate) use store::{ClaimResult, Store};
 pub use postgres;
 
 use crate::config::url::database::DatabaseAddress;
+use claim::timeouts::TimeoutLimit;
 use pool::{Pool, PooledSession};
 use settle::early::Attempts;
 pub(crate) use table::row_security;
@@ -99,6 +100,7 @@ pub struct Outbox {
     pub(crate) pool: Pool,
     /// The number of rows that are likely to fit into `batch_bytes`, estimated from the last claims.
     rows_fitting: usize,
+    timeout_limit: TimeoutLimit,
     /// Until this time, claims assume that few events are scheduled, and do not ask the server.
     few_scheduled_until: Instant,
     /// The attempts that the current drain must not repeat, although the table may show them as due.
@@ -128,6 +130,7 @@ impl Outbox {
             config: Arc::new(settings.clone()),
             pool: Pool::default(),
             rows_fitting: usize::MAX,
+            timeout_limit: TimeoutLimit::NONE,
             few_scheduled_until: Instant::now(),
             early_attempts: Vec::new(),
         }

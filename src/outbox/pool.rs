@@ -193,11 +193,11 @@ impl Outbox {
     /// be safe to repeat.
     pub(crate) fn take_session<T>(
         &mut self,
-        work: impl Fn(&mut PooledSession) -> Result<T>,
+        mut work: impl FnMut(&mut PooledSession) -> Result<T>,
     ) -> Result<(PooledSession, T)> {
         self.pool.await_preopened()?;
         if let Some(mut pooled) = self.pool.idle.pop() {
-            match self.run_on(&mut pooled, &work) {
+            match self.run_on(&mut pooled, &mut work) {
                 Ok(done) => return Ok((pooled, done)),
                 Err(error) if !error.is_transient() => return Err(error),
                 // The other idle sessions are about as old, so they are probably closed too.
@@ -206,13 +206,13 @@ impl Outbox {
         }
         let mut pooled = PooledSession::open(&self.database, Some(&self.config), &mut self.pool.opening)?;
         pooled._member = Arc::downgrade(&self.pool.members);
-        self.run_on(&mut pooled, &work).map(|done| (pooled, done))
+        self.run_on(&mut pooled, work).map(|done| (pooled, done))
     }
 
     fn run_on<T>(
         &mut self,
         pooled: &mut PooledSession,
-        work: impl Fn(&mut PooledSession) -> Result<T>,
+        work: impl FnMut(&mut PooledSession) -> Result<T>,
     ) -> Result<T> {
         // The session may have opened a transaction in advance for a claim that did not come. Dropping this receiver
         // makes the session roll that transaction back before `work` runs.
@@ -283,7 +283,7 @@ impl Pool {
 
 impl PooledSession {
     /// Runs `work`, and repeats it after a rollback if it met a row that had just moved to another partition.
-    fn run<T>(&mut self, work: impl Fn(&mut Self) -> Result<T>) -> Result<T> {
+    fn run<T>(&mut self, mut work: impl FnMut(&mut Self) -> Result<T>) -> Result<T> {
         let what = "rolling back";
         let rollback = move |client: &mut postgres::Client| {
             client.batch_execute("rollback").map_err(|error| failure(what, &error))

@@ -62,6 +62,11 @@ impl ClaimSize {
         self.rows.min(rows_open_max.saturating_sub(rows_open))
     }
 
+    /// Returns to the smallest size after a claim could not commit, because its size may have been the cause.
+    pub(super) fn shrink(&mut self) {
+        self.rows = self.rows_min;
+    }
+
     /// Adjusts the claim size after a claim has committed. The size grows if the claim reached its limit and spent over
     /// a tenth of its time on the database. The size shrinks if publishing or settling took too long.
     ///
@@ -160,5 +165,13 @@ mod tests {
     #[test]
     fn claims_stay_small_until_the_first_outcome_has_been_written_to_the_table() {
         assert_eq!([0, 60, 64].map(|rows_open| up_to(2000).next(rows_open)), [64, 4, 0]);
+    }
+
+    #[test]
+    fn claims_shrink_after_a_failed_commit_and_then_grow_again() {
+        let mut size = up_to(2000);
+        sizes(&mut size, FAR_DATABASE);
+        size.shrink();
+        assert_eq!(sizes(&mut size, FAR_DATABASE), [512, 2000, 2000, 2000]);
     }
 }

@@ -455,6 +455,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
             Ok(committed) => committed,
             Err(error) => {
                 self.pending.confirms.keep_all_of(rows);
+                self.claim_size.shrink();
                 return self.fail(error);
             }
         };

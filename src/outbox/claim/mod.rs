@@ -13,10 +13,12 @@ pub(super) mod lease;
 pub(super) mod order;
 pub(super) mod queries;
 pub(super) mod steps;
+pub(super) mod timeouts;
 mod unreadable;
 
 use std::collections::HashMap;
 use std::sync::Arc;
+use std::time::Instant;
 
 use crate::error::Result;
 use crate::event::Identity;
@@ -40,15 +42,20 @@ impl Outbox {
         let unfinished = identities(self, request.excluded.identities.keys().copied().collect())?;
         let stale = request.excluded.drop_stale(&unfinished);
         let config = self.config.clone();
-        let search = Search::new(&request, &self.config, self.rows_fitting);
+        let rows_fitting = self.rows_fitting;
+        let mut timeout_limit = self.timeout_limit;
         ahead::prepare(&mut self.pool, &request.scope);
         let few_scheduled_until = self.few_scheduled_until;
-        let (mut pooled, (mut batch, few_scheduled_until, idle_polls)) = self.take_session(|pooled| {
+        let claimed = self.take_session(|pooled| {
             pooled.session.ensure_commits_finish()?;
             let (statements, begun) = (Arc::clone(&pooled.statements), pooled.begun.take());
             let (round_trip, idle_polls) = (pooled.session.round_trip, pooled.idle_polls);
-            let (config, request, search) = (config.clone(), request.clone(), search.clone());
-            pooled.session.call_with_prepared(WHAT, move |client, prepared| {
+            let rows_max = rows_fitting.min(timeout_limit.rows_max).min(request.rows_max);
+            let mut search = Search::new(&request, &config, rows_fitting);
+            search.rows_max = rows_max;
+            let (config, request) = (config.clone(), request.clone());
+            let began = Instant::now();
+            let result = pooled.session.call_with_prepared(WHAT, move |client, prepared| {
                 let mut queries = PostgresQueries::new(client, prepared, &statements, &config, &request);
                 (queries.begun, queries.round_trip) = (begun, round_trip);
                 (queries.few_scheduled_until, queries.idle_polls) = (few_scheduled_until, idle_polls);
@@ -56,8 +63,17 @@ impl Outbox {
                 let (until, idle_polls) = (queries.few_scheduled_until, queries.idle_polls);
                 let batch = taken.or_else(|error| unreadable::retry_claim(queries, search, error))?;
                 Ok((batch, until, idle_polls))
-            })
-        })?;
+            });
+            // The limit changes here, because the pool may repeat this closure on a new session.
+            if let Err(error) = &result {
+                let took = began.elapsed().saturating_sub(round_trip);
+                timeout_limit = timeout_limit.after_failure(rows_max, error, took);
+            }
+            result
+        });
+        self.timeout_limit = timeout_limit;
+        let (mut pooled, (mut batch, few_scheduled_until, idle_polls)) = claimed?;
+        self.timeout_limit = timeout_limit.after_success(batch.events.len());
         pooled.idle_polls = idle_polls;
         self.few_scheduled_until = few_scheduled_until;
         self.rows_fitting = batch.rows_fitting;

@@ -8,3 +8,4 @@ mod plans;
 mod silence;
 mod snapshot;
 mod standby;
+mod timeouts;

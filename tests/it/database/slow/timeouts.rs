@@ -1,0 +1,23 @@
+//! After a timeout, the relay's next try is smaller than the one that failed.
+
+use crate::database::{RUN, behind_a_proxy};
+use crate::harness::Direction;
+
+#[test]
+fn a_claim_that_is_too_large_for_a_thin_link_is_followed_by_a_smaller_one() {
+    let (mut world, database) = behind_a_proxy();
+    let queue = world.queue();
+    world.insert_many(&queue, 100);
+    let relay = world.start(&RUN);
+    world.wait_for_published_by(&relay, 100);
+    // A claim of all these events would take 27 s, and keeps its rows locked until they have crossed the link.
+    database.bandwidth(Direction::ToClient, 75_000);
+    world.sql(&format!(
+        "insert into event_outbox (event_id, event_type, payload, created_at)
+         select n, '{queue}', repeat('1', 4000), now() - interval '1 hour' from generate_series(1, 500) as n"
+    ));
+    world.wait_for_more_published_than(100);
+    database.heal();
+    world.wait_for_published_by(&relay, 600);
+    assert_eq!(world.arrivals(&queue).len(), 600, "{relay}");
+}
