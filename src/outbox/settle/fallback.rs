@@ -37,6 +37,9 @@ const AFTER_TIMEOUT_PER_ROW: Duration = Duration::from_millis(5);
 /// row.
 const EMPTY_UPDATE_MAX: Duration = Duration::from_secs(5);
 
+/// Some rows of a settle, each with its outcome.
+type Part<'a> = &'a [(i64, Settlement)];
+
 /// Says how the attempt to write all rows at once went, which decides how bisecting starts.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum BulkWrite {
@@ -201,22 +204,64 @@ impl Settle<'_> {
                     continue;
                 }
                 let (began, limit) = (Instant::now(), limit(part.len(), has_timed_out));
-                // Nothing is prepared here, so that no row is blamed for a prepared statement that fails.
-                match self.attempt(limit, |settle| settle.write(part, &mut Prepared::default()))? {
+                match self.write_part(part, limit)? {
                     Ok(written) => tally += written,
-                    Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
-                    Err(error) => suspects.push((part, last_error.insert(rejection(&error)).clone())),
+                    Err(error) => suspects.push((part, last_error.insert(error).clone())),
                 }
                 has_timed_out |= began.elapsed() >= limit;
             }
             match suspects.pop() {
-                Some((part, _)) if part.len() > 1 && self.has_time() => parts = halves(part),
+                Some((mut part, _)) if part.len() > 1 && self.has_time() => {
+                    // With a slow trigger, halving all rows would use up the time before any part is small enough.
+                    if has_timed_out && part.len() == rows.len() {
+                        part = self.write_growing_parts(part, &mut tally, &mut suspects)?;
+                    }
+                    parts = halves(part);
+                }
                 Some((part, error)) => refused.extend(unsettled(part, &error, part.len() == 1)),
                 None => break,
             }
         }
         self.execute(sql::settle::LIMITS)?;
         Ok((tally, refused))
+    }
+
+    /// Writes the first row, and then ever larger parts, until a part times out or the settle's time is over. Adds each
+    /// part that fails to `suspects`, and returns the rows that were not tried.
+    fn write_growing_parts<'a>(
+        &mut self,
+        mut rows: Part<'a>,
+        tally: &mut Tally,
+        suspects: &mut Vec<(Part<'a>, Error)>,
+    ) -> Result<Part<'a>> {
+        let mut size = 1;
+        while !rows.is_empty() && self.has_time() {
+            let (part, rest) = rows.split_at(size.min(rows.len()));
+            rows = rest;
+            let began = Instant::now();
+            match self.write_part(part, AFTER_TIMEOUT_MAX)? {
+                Ok(written) => *tally += written,
+                Err(error) => suspects.push((part, error)),
+            }
+            if began.elapsed() >= AFTER_TIMEOUT_MAX {
+                break;
+            }
+            if began.elapsed() < AFTER_TIMEOUT_BASE {
+                size *= 2;
+            }
+        }
+        Ok(rows)
+    }
+
+    /// Writes one part within `limit`. The inner error says why the table has rejected the part. The outer error means
+    /// that no row is to blame.
+    fn write_part(&mut self, part: Part<'_>, limit: Duration) -> Result<Result<Tally>> {
+        // Nothing is prepared here, so that no row is blamed for a prepared statement that fails.
+        match self.attempt(limit, |settle| settle.write(part, &mut Prepared::default()))? {
+            Ok(written) => Ok(Ok(written)),
+            Err(error) if affects_every_row(&error) => Err(settle_error(error)),
+            Err(error) => Ok(Err(rejection(&error))),
+        }
     }
 
     pub(super) fn has_time(&self) -> bool {

@@ -2,6 +2,7 @@
 
 use crate::database::{RUN, behind_a_proxy};
 use crate::harness::Direction;
+use crate::world::World;
 
 #[test]
 fn a_claim_that_is_too_large_for_a_thin_link_is_followed_by_a_smaller_one() {
@@ -20,4 +21,19 @@ fn a_claim_that_is_too_large_for_a_thin_link_is_followed_by_a_smaller_one() {
     database.heal();
     world.wait_for_published_by(&relay, 600);
     assert_eq!(world.arrivals(&queue).len(), 600, "{relay}");
+}
+
+#[test]
+fn confirms_that_a_slow_trigger_has_left_pending_are_written_in_small_parts() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.sql(
+        "create function slow() returns trigger language plpgsql as 'begin perform pg_sleep(0.02); return new; end';
+         create trigger slow before update on event_outbox for each row execute function slow()",
+    );
+    // The first claim has 64 events. Marking the other 500 takes 10 s, which is longer than a settle may take.
+    world.insert_many(&queue, 564);
+    let relay = world.start(&RUN);
+    world.wait_for_published_by(&relay, 564);
+    assert_eq!(world.arrivals(&queue).len(), 564, "{relay}");
 }
