@@ -28,6 +28,9 @@ const CALL_MAX: Duration = Duration::from_secs(20);
 /// While a caller waits for one attempt to connect, it checks at this interval whether another attempt has finished.
 const PENDING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
+/// One silence would need years to leave this many unanswered logins.
+const MANY_LOGINS: usize = 40;
+
 /// A closure that runs on a session's thread.
 type Call = Box<dyn FnOnce(&mut Client, &mut Prepared) + Send>;
 
@@ -58,11 +61,15 @@ impl Connecting {
     }
 }
 
-/// Returns the time after which a new attempt is overdue. The time grows by half with each earlier login that still
-/// blocks a thread. So a day of silence leaves about 20 threads, and 40 threads would take years.
-fn patience(blocked_logins: usize) -> Duration {
+/// Returns the time after which a new attempt is overdue. The time grows by half with each `unanswered` attempt since
+/// the server's last answer. So a day of silence leaves about 20 threads.
+///
+/// `blocked_logins` also includes the logins that hang from earlier silences. Those count only once they are many, so
+/// that they do not delay the next recovery, and still cannot pile up.
+fn patience(unanswered: usize, blocked_logins: usize) -> Duration {
+    let steps = unanswered.max(blocked_logins.saturating_sub(MANY_LOGINS));
     // The cap only keeps the time from overflowing.
-    (0..blocked_logins.min(40)).fold(CALL_MAX, |time, _| time + time / 2)
+    (0..steps.min(MANY_LOGINS)).fold(CALL_MAX, |time, _| time + time / 2)
 }
 
 impl SessionOpener {
@@ -143,7 +150,11 @@ impl SessionOpener {
     ) -> Result<Option<(Sender<Call>, LoginFacts)>> {
         let mut attempt = match self.take_pending(server) {
             Some(attempt) => attempt,
-            None => spawn(address, server, limit, what, &self.logins)?,
+            None => {
+                let unanswered =
+                    self.lock_pending().iter().filter(|attempt| attempt.server == *server).count();
+                spawn(address, server, limit, what, &self.logins, unanswered)?
+            }
         };
         let started = Instant::now();
         loop {
@@ -220,8 +231,9 @@ fn spawn(
     limit: Duration,
     what: &str,
     logins: &Arc<()>,
+    unanswered: usize,
 ) -> Result<Connecting> {
-    let overdue_at = Instant::now() + patience(Arc::weak_count(logins));
+    let overdue_at = Instant::now() + patience(unanswered, Arc::weak_count(logins));
     let running_login = Arc::downgrade(logins);
     let (report_opened, opened) = bounded(1);
     let (calls, queued_calls) = bounded::<Call>(2);
@@ -453,6 +465,8 @@ pub(crate) fn within_limits<T>(
 mod tests {
     use super::*;
 
+    const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
     #[test]
     fn a_caller_gets_the_result_of_whichever_pending_attempt_finishes() {
         let address = DatabaseAddress::parse("postgres://u@h/d", &[]).unwrap();
@@ -485,13 +499,32 @@ mod tests {
             }
             let mut pending = opener.lock_pending();
             assert_eq!(pending.len(), earlier + 1);
-            assert!(pending[earlier].overdue_at >= began + patience(earlier));
+            assert!(pending[earlier].overdue_at >= began + patience(earlier, earlier));
             pending[earlier].overdue_at = began;
         }
     }
 
     #[test]
     fn a_day_of_silence_blocks_at_most_twenty_threads() {
-        assert!((0..20).map(patience).sum::<Duration>() > Duration::from_secs(24 * 60 * 60));
+        let time: Duration = (0..20).map(|logins| patience(logins, logins)).sum();
+        assert!(time > DAY);
+    }
+
+    #[test]
+    fn a_day_of_short_silences_blocks_at_most_sixty_threads() {
+        let time: Duration = (0..60).map(|logins| patience(0, logins)).sum();
+        assert!(time > DAY);
+    }
+
+    #[test]
+    fn logins_that_hang_from_an_earlier_silence_do_not_delay_a_fresh_attempt() {
+        let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("postgres://u@{}/d", silent.local_addr().unwrap());
+        let address = DatabaseAddress::parse(&url, &[]).unwrap();
+        let mut opener = SessionOpener::default();
+        let _hanging = [(); 20].map(|()| Arc::downgrade(&opener.logins));
+        let result = opener.attempt(&address, &address.servers[0], PENDING_CHECK_INTERVAL, "connecting");
+        assert!(result.unwrap().is_none());
+        assert!(opener.lock_pending()[0].overdue_at <= Instant::now() + CALL_MAX);
     }
 }
