@@ -204,8 +204,10 @@ impl Outbox {
                 Err(_) => self.pool.idle.clear(),
             }
         }
+        // The session counts before its login ends, because another thread may pre-open sessions meanwhile.
+        let member = Arc::downgrade(&self.pool.members);
         let mut pooled = PooledSession::open(&self.database, Some(&self.config), &mut self.pool.opening)?;
-        pooled._member = Arc::downgrade(&self.pool.members);
+        pooled._member = member;
         self.run_on(&mut pooled, work).map(|done| (pooled, done))
     }
 
@@ -325,5 +327,20 @@ impl PooledSession {
             begun: None,
             _member: Weak::new(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_movers_session_counts_towards_the_limit_while_it_logs_in() {
+        let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+        let url = format!("postgres://u@{}/d", server.local_addr().unwrap());
+        let mut outbox = Outbox::with(&Settings::builder(&url, "amqp://h").build().unwrap());
+        let _login = outbox.split_off().start(|mover| mover.with_session(|_| Ok(())));
+        let _unanswered = server.accept().unwrap();
+        assert_eq!(Arc::weak_count(&outbox.pool.members), 1);
     }
 }
