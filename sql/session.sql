@@ -51,6 +51,12 @@ select
         and current_setting('synchronous_commit') not in ('local', 'off') as is_synchronous,
     current_setting('transaction_timeout', true) is not null as has_transaction_timeout
 
+-- name: renew
+-- Drops the session's cached plans, such as those of triggers, and the advisory locks of `status::peers`. DISCARD ALL
+-- would also deallocate the statements that the client prepares for itself.
+discard plans;
+select pg_advisory_unlock_all()
+
 -- name: has_search_path
 -- Returns one row if the session has the search path that its URL asks for, or an equivalent one.
 -- $path text: one schema, or a list

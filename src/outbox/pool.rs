@@ -13,7 +13,7 @@ use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 
 use super::claim::idle::IdlePolls;
-use super::connect::failure::{failure, met_moved_row};
+use super::connect::failure::{failure, lacks_free_connection, met_moved_row};
 use super::connect::session::{DatabaseSession, SessionOpener};
 use super::inspect::Peer;
 use super::sql::Statements;
@@ -43,6 +43,9 @@ const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 pub(crate) struct Pool {
     /// The sessions that are not in use. The last one is taken first.
     pub(crate) idle: Vec<PooledSession>,
+    /// The last idle session, once it is older than [`SESSION_LIFE`]. It stays open until the next login has ended,
+    /// because a server without free connections would give its place to another client.
+    expired: Option<PooledSession>,
     opening: SessionOpener,
     /// Receives the sessions that background threads are pre-opening.
     preopening: Option<Receiver<Result<PooledSession>>>,
@@ -66,6 +69,8 @@ pub(crate) struct PooledSession {
     /// The table's columns, as they were when the session was opened.
     pub(super) shape: Arc<Shape>,
     opened: Instant,
+    /// True if the session is known to reach the server without a pooler.
+    pub(super) is_direct: bool,
     pub(super) has_met_peers: bool,
     /// The other relays on the same table, as found by this session. The list stays here until the pool takes it.
     pub(super) peers: Option<Vec<Peer>>,
@@ -145,6 +150,7 @@ impl Outbox {
         self.pool.has_session();
         let pool = Pool {
             idle: Vec::from_iter(self.pool.idle.pop()),
+            expired: self.pool.expired.take(),
             opening: self.pool.opening.clone(),
             members: Arc::clone(&self.pool.members),
             facts: self.pool.facts.clone(),
@@ -195,7 +201,11 @@ impl Outbox {
         &mut self,
         mut work: impl FnMut(&mut PooledSession) -> Result<T>,
     ) -> Result<(PooledSession, T)> {
-        self.pool.await_preopened()?;
+        match self.pool.await_preopened() {
+            Err(error) if self.pool.expired.is_none() => return Err(error),
+            // The login below decides what becomes of the expired session.
+            Ok(()) | Err(_) => {}
+        }
         if let Some(mut pooled) = self.pool.idle.pop() {
             match self.run_on(&mut pooled, &mut work) {
                 Ok(done) => return Ok((pooled, done)),
@@ -206,9 +216,26 @@ impl Outbox {
         }
         // The session counts before its login ends, because another thread may pre-open sessions meanwhile.
         let member = Arc::downgrade(&self.pool.members);
-        let mut pooled = PooledSession::open(&self.database, Some(&self.config), &mut self.pool.opening)?;
+        let mut pooled = self.open_or_renew()?;
         pooled._member = member;
         self.run_on(&mut pooled, work).map(|done| (pooled, done))
+    }
+
+    /// Opens a session, and then closes the expired one. If the server has no free connection, the expired session is
+    /// renewed instead.
+    fn open_or_renew(&mut self) -> Result<PooledSession> {
+        if Arc::weak_count(&self.pool.members) > SESSIONS_MAX {
+            self.pool.expired = None;
+        }
+        let opened = self.pool.opening.open(&self.database);
+        let session = match (opened, self.pool.expired.take()) {
+            (Err(error), Some(expired)) if lacks_free_connection(&error) => {
+                // A session that cannot be renewed is closed, which may free a connection.
+                expired.session.renew().or_else(|_| self.pool.opening.open(&self.database))?
+            }
+            (opened, _) => opened?,
+        };
+        PooledSession::new(session, &self.database, Some(&self.config))
     }
 
     fn run_on<T>(
@@ -249,7 +276,7 @@ impl Outbox {
 }
 
 impl Pool {
-    /// Collects the sessions that have been pre-opened, closes the expired ones, and returns true if an idle session
+    /// Collects the sessions that have been pre-opened, retires the expired ones, and returns true if an idle session
     /// remains.
     pub(super) fn has_session(&mut self) -> bool {
         while let Some(received) = self.preopening.as_ref().map(Receiver::try_recv) {
@@ -259,7 +286,16 @@ impl Pool {
                 Err(TryRecvError::Empty) => break,
             }
         }
-        self.idle.retain(|pooled| pooled.opened.elapsed() < SESSION_LIFE);
+        while let Some(place) = self.idle.iter().position(|pooled| pooled.opened.elapsed() >= SESSION_LIFE) {
+            let expired = self.idle.remove(place);
+            // A pooler may let the next login wait until this session has ended.
+            if expired.is_direct {
+                self.expired = Some(expired);
+            }
+        }
+        if !self.idle.is_empty() {
+            self.expired = None;
+        }
         !self.idle.is_empty()
     }
 
@@ -306,7 +342,10 @@ impl PooledSession {
         claim: Option<&Settings>,
         opening: &mut SessionOpener,
     ) -> Result<Self> {
-        let mut session = opening.open(database)?;
+        Self::new(opening.open(database)?, database, claim)
+    }
+
+    fn new(mut session: DatabaseSession, database: &Database, claim: Option<&Settings>) -> Result<Self> {
         let table = database.table.clone();
         let begin = session.begin();
         let shape = session
@@ -321,6 +360,7 @@ impl PooledSession {
             statements: Arc::new(statements),
             shape: Arc::new(shape),
             opened: Instant::now(),
+            is_direct: false,
             has_met_peers: false,
             peers: None,
             ahead: None,

@@ -224,6 +224,11 @@ pub(crate) fn met_moved_row(error: &Error) -> bool {
     error.sqlstate() == Some(SqlState::T_R_SERIALIZATION_FAILURE.code())
 }
 
+/// Returns true if a login failed because the server, the database or the role has reached its connection limit.
+pub(crate) fn lacks_free_connection(error: &Error) -> bool {
+    error.sqlstate() == Some(SqlState::TOO_MANY_CONNECTIONS.code())
+}
+
 /// Returns the outermost line of the error's context, if it names a function. The other lines may quote a payload.
 pub(crate) fn function_frame(error: &DbError) -> Option<&str> {
     error.where_()?.lines().next_back().filter(|line| line.starts_with("PL/pgSQL function "))

@@ -16,9 +16,9 @@ use crate::config::Database;
 use crate::config::url::database::{DatabaseAddress, DatabaseServer};
 use crate::error::{Error, Kind, Result, Server};
 
-use super::failure::{failure, standby_missing};
+use super::failure::{failure, lacks_free_connection, standby_missing};
 use super::login;
-use super::target::{Commits, LoginFacts, is_usable_as_fallback, skip_reason};
+use super::target::{Access, Commits, LoginFacts, is_usable_as_fallback, skip_reason};
 use crate::outbox::sql::{self, Prepared, limits_begin};
 
 /// The longest time that a caller waits for one call. The server cancels a statement after 15 s at most, so a call that
@@ -221,7 +221,13 @@ fn combined(failures: &[Error], what: &str) -> Error {
     }
     let decisive = failures.iter().find(|it| it.is_transient()).or(failures.first());
     let reasons: Vec<_> = failures.iter().map(Error::to_string).collect();
-    Error::new(decisive.map_or(Kind::Internal, Error::kind), format!("{what} failed: {}", reasons.join("; ")))
+    let kind = decisive.map_or(Kind::Internal, Error::kind);
+    let error = Error::new(kind, format!("{what} failed: {}", reasons.join("; ")));
+    // The pool has to recognise a full primary, also if the URL lists its standbys.
+    match failures.iter().find(|failure| lacks_free_connection(failure)).and_then(Error::sqlstate) {
+        Some(code) => error.with_sqlstate(code),
+        None => error,
+    }
 }
 
 /// Starts a session's thread. The thread closes the client and ends when the sender of its calls is dropped.
@@ -264,6 +270,7 @@ pub(crate) struct DatabaseSession {
     /// The channel that sends calls to the session's thread. It becomes `None` after a call has timed out.
     calls: Option<Sender<Call>>,
     begin: Arc<str>,
+    access: Access,
     /// The `application_name` that the session was opened with.
     pub(crate) application_name: String,
     /// The round-trip time to the server, measured by the session's first query.
@@ -284,11 +291,33 @@ impl DatabaseSession {
         Self {
             calls: Some(calls),
             begin: begin.into(),
+            access: facts.access,
             application_name,
             round_trip: facts.round_trip,
             commits: facts.commits,
             has_transaction_timeout: facts.has_transaction_timeout,
         }
+    }
+
+    /// Makes this session as much like a new one as is possible without a login. It forgets its statements, plans and
+    /// advisory locks, and reads the facts about its server again.
+    ///
+    /// # Errors
+    /// The session is lost, or its server has begun or ceased to accept writes. A login has to choose a server then.
+    pub(crate) fn renew(mut self) -> Result<Self> {
+        let what = "renewing a database session";
+        let facts = self.call_with_prepared(what, move |client, prepared| {
+            let failed = |error| failure(what, &error);
+            prepared.deallocate(client).map_err(failed)?;
+            client.batch_execute(sql::session::RENEW).map_err(failed)?;
+            LoginFacts::run(client).map_err(failed)
+        })?;
+        if facts.access != self.access {
+            return Err(unavailable(format!(
+                "{what} failed: the server has begun or ceased to accept writes"
+            )));
+        }
+        Ok(Self { round_trip: facts.round_trip, commits: facts.commits, ..self })
     }
 
     /// Fails if earlier commits were hanging when this session was opened. Work that is retried must call this before

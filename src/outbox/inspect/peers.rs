@@ -20,7 +20,7 @@ impl PooledSession {
         }
         let (table, facts) = (quoted_table(&database.table), facts.to_vec());
         let name = self.session.application_name.clone();
-        self.peers =
+        let found =
             self.session.call_with_prepared("looking for other relays", move |client, prepared| {
                 // An error is ignored, because a role that may not run this statement can still relay events.
                 let Ok((peers, is_direct)) = show(client, &table, &facts, Some(&name)) else {
@@ -29,8 +29,12 @@ impl PooledSession {
                 if is_direct {
                     prepared.allow();
                 }
-                Ok(Some(peers))
+                Ok(Some((peers, is_direct)))
             })?;
+        if let Some((peers, is_direct)) = found {
+            self.peers = Some(peers);
+            self.is_direct = is_direct;
+        }
         Ok(())
     }
 }

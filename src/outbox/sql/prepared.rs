@@ -68,6 +68,15 @@ impl Prepared {
         }
     }
 
+    /// Removes all statements from the session, which then prepares nothing until [`Prepared::allow`] is called again.
+    pub(crate) fn deallocate(&mut self, client: &mut Client) -> Result<(), postgres::Error> {
+        // The client closes a statement of the protocol when that statement is dropped.
+        let uses = self.uses.take().unwrap_or_default();
+        let names = uses.into_values().filter_map(|known| known.name);
+        let statements: Vec<_> = names.map(|name| format!("deallocate {name}")).collect();
+        client.batch_execute(&statements.join(";\n"))
+    }
+
     /// Runs a statement with numbered parameters. `is_of_each_poll` is true for a statement that each poll repeats.
     pub(crate) fn query<'a>(
         &mut self,

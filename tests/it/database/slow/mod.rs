@@ -1,5 +1,6 @@
 //! These tests wait for real timeouts, or for long drains.
 
+mod connection_limit;
 mod drains;
 mod frozen;
 mod idle;

@@ -1,0 +1,54 @@
+//! A session reaches the end of its 30 seconds, and no second connection is free.
+
+use std::time::SystemTime;
+
+use crate::database::{RUN, amqp_url, goes_on, lines};
+use crate::harness::{Pooler, Postgres, PostgresOptions, free_port, wait_until};
+use crate::world::{DEADLINE, World, init};
+
+#[test]
+fn a_relay_that_gets_no_new_session_keeps_its_old_one_without_its_statements() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let role = world.create_role("select, update");
+    // The errors of several hosts are combined, and must still show that one of them is full.
+    world.database.url = role.url.replace('@', &format!("@127.0.0.1:{},", free_port()));
+    // Each settle records when its session prepared the oldest of its statements.
+    world.sql(
+        "create table oldest (prepare_time timestamptz);
+         create function record_oldest() returns trigger language plpgsql security definer as
+             'begin insert into oldest select min(prepare_time) from pg_prepared_statements; return null; end';
+         create trigger record_oldest after update on event_outbox for each row execute function record_oldest()",
+    );
+    let relay = world.start(&RUN);
+    goes_on(&mut world, &queue, &relay);
+    world.sql(&format!("alter role {} connection limit 0", role.name));
+
+    let are_prepared_again =
+        "select from oldest having max(prepare_time) - min(prepare_time) > interval '15 seconds'";
+    wait_until("the session has prepared its statements again", DEADLINE, || {
+        goes_on(&mut world, &queue, &relay);
+        world.client.query(are_prepared_again, &[]).unwrap().pop()
+    });
+    assert_eq!(lines(&relay, "outage"), 0, "{relay}");
+
+    world.sql(&format!("alter role {} connection limit -1", role.name));
+    let freed = SystemTime::now();
+    let are_all_new = "select from pg_stat_activity where usename = $1 having min(backend_start) > $2";
+    wait_until("the kept session is replaced", DEADLINE, || {
+        world.client.query(are_all_new, &[&role.name, &freed]).unwrap().pop()
+    });
+}
+
+#[test]
+fn a_relay_behind_a_session_pooler_with_one_connection_closes_its_session_before_the_next_login() {
+    let server = Postgres::start(&PostgresOptions::default());
+    let pooler = Pooler::to(server.port(), &["pool_mode = session", "default_pool_size = 1"]);
+    let mut world = World::on(server.database_from("outbox", init), amqp_url());
+    let queue = world.queue();
+    world.database.url = pooler.url(&world.database.name);
+    let relay = world.start(&RUN);
+    wait_until("the first session has ended", DEADLINE, || pooler.log().find("client close request"));
+    goes_on(&mut world, &queue, &relay);
+    assert_eq!(lines(&relay, "outage"), 0, "{relay}");
+}
