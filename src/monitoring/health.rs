@@ -40,7 +40,9 @@ pub(super) fn unreadiness(numbers: &Numbers, table: &TableName) -> Option<String
         .flat_map(|about| numbers.errors(about))
         .map(Finding::to_string);
     let reason = outages(numbers, table).into_iter().map(|it| it.text).chain(errors).next();
-    reason.or_else(|| numbers.last_tick.is_none().then(|| "the first poll has not ended".into()))
+    // With a backlog the first poll may take a minute, but its first published event shows that it works.
+    let is_starting = numbers.last_tick.is_none() && numbers.settled.published == 0;
+    reason.or_else(|| is_starting.then(|| "the first poll has not ended".into()))
 }
 
 /// Returns a finding for each unusable server. A failed poll gets its own finding only if no unusable server explains
@@ -133,6 +135,16 @@ mod tests {
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the database is not usable: no database"));
         numbers.broker.state = ServerState::Blocked("low on memory".into());
         assert_eq!(unreadiness(&numbers).as_deref(), Some("the broker blocks publishers (low on memory)"));
+    }
+
+    #[test]
+    fn a_relay_is_ready_during_its_first_poll_once_it_has_published_an_event() {
+        let mut numbers = Numbers::new();
+        let table = TableName::parse("t").unwrap();
+        numbers.settled.failed = 1;
+        assert!(unreadiness(&numbers, &table).is_some());
+        numbers.settled.published = 1;
+        assert_eq!(unreadiness(&numbers, &table), None);
     }
 
     #[test]
