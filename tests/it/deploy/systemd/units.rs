@@ -50,6 +50,15 @@ pub fn verify(units: &Path, binary: &Path) {
     }
 }
 
+/// Systemd counts a death by SIGHUP as a clean exit.
+#[test]
+fn the_service_restarts_after_any_exit_except_for_a_wrong_command_line_or_configuration() {
+    let unit = fs::read_to_string("packaging/outboxd.service").unwrap();
+    for expected in ["Restart=always", "RestartPreventExitStatus=64 78"] {
+        assert!(unit.lines().any(|line| line == expected), "the unit lacks {expected}");
+    }
+}
+
 #[test]
 fn a_template_unit_differs_from_its_plain_unit_only_in_its_files_and_user() {
     let read = |name: &str| {
