@@ -3,4 +3,5 @@
 mod backlog;
 pub mod inflow;
 mod lifecycle;
+mod slow;
 mod wakeup;
