@@ -45,7 +45,6 @@ pub(crate) fn table_end(outbox: &mut Outbox) -> Result<TableEnd> {
 }
 
 /// Returns the unpublished events before `end`, except scheduled ones and those that were DEAD before `dead_since`.
-/// Fails if row security hides the events, because the table then only looks empty.
 pub(crate) fn before(outbox: &mut Outbox, end: TableEnd, dead_since: Instant) -> Result<Vec<Unpublished>> {
     let passed = end.at.elapsed();
     // Ages and attempts are judged from the moment of `end`, because otherwise further events would keep becoming due.
@@ -71,13 +70,15 @@ pub(crate) fn before(outbox: &mut Outbox, end: TableEnd, dead_since: Instant) ->
         };
         groups.push(Unpublished { cause, events: row.count("events")?, example });
     }
-    if groups.is_empty() {
-        if let Some(error) = hidden(outbox)?.and_then(|finding| finding.to_error()) {
-            // The finding rests on a sample of the table, which can miss the rows of a small tenant.
-            if id_range(outbox)?.is_none() {
-                return Err(error);
-            }
-        }
-    }
     Ok(groups)
+}
+
+/// Fails if row security hides all rows from the role, because the table may then only look empty.
+pub(crate) fn ensure_visible(outbox: &mut Outbox) -> Result<()> {
+    let Some(error) = hidden(outbox)?.and_then(|finding| finding.to_error()) else { return Ok(()) };
+    // The finding rests on a sample of the table, which can miss the rows of a small tenant.
+    if id_range(outbox)?.is_none() {
+        return Err(error);
+    }
+    Ok(())
 }

@@ -13,7 +13,8 @@ use crate::event::Tally;
 use super::flush::flush;
 use super::progress::{Shared, Status};
 use super::thread::Thread;
-use crate::relay::Relay;
+use crate::policy::Settlement;
+use crate::relay::{Happening, Relay};
 
 /// Dropping a handle waits at most this long for the relay's thread, or for `grace` if that is shorter.
 const DROP_MAX: Duration = Duration::from_secs(2);
@@ -84,6 +85,12 @@ impl Relay {
 }
 
 fn work(mut relay: Relay, shared: &Shared) {
+    let has_published = Arc::clone(&shared.has_published);
+    relay.add_observer(move |happening| {
+        if let Happening::Decided { settlement: Settlement::Published(_), .. } = happening {
+            has_published.store(true, Ordering::SeqCst);
+        }
+    });
     relay.run_reporting(&shared.stop, |relay, tick| shared.record(relay, tick));
     relay.close();
 }
@@ -108,8 +115,8 @@ impl RelayHandle {
     /// been skipped. The call ignores later events, scheduled ones and those behind them, and events that were DEAD
     /// before this relay started. An event that waits behind a DEAD one always counts as left.
     ///
-    /// The call fails if row security hides all events from the relay's role. If a policy hides only some, `Ok` covers
-    /// the visible ones, and the relay logs a warning.
+    /// Under row security, `Ok` covers only the events that the relay's role sees. Until this relay has published an
+    /// event, the call fails if that role sees no row of a table that has been written to, even if it has no events.
     ///
     /// With a source, the call first waits until the relay has caught up with that table, so stop any writers that are
     /// faster than the relay. `Ok` does not cover a source's rows that are locked or cannot be moved, nor the later rows of

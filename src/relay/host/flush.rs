@@ -3,6 +3,8 @@
 //! A flush sends nothing itself. It nudges the relay and reads the table, on a session of its own. The relay's ticks
 //! would not give the answer: one may go on for as long as the writers do, and another relay may have taken an event.
 
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -66,9 +68,15 @@ impl Flush<'_> {
             return Some(Err(Error::new(Kind::Unpublished, "the sources may still have pending rows")));
         }
         let (end, started, until) = (self.end, self.relay.started, self.until);
+        let has_published = Arc::clone(&self.relay.has_published);
         let read = move |outbox: &mut Outbox| {
             let end = end.map_or_else(|| unpublished::table_end(outbox), Ok)?;
-            Ok((end, unpublished::before(outbox, end, started)?))
+            let left = unpublished::before(outbox, end, started)?;
+            // A published event shows that the role sees its events, even if none of them is left in the table.
+            if left.is_empty() && !has_published.load(Ordering::SeqCst) {
+                unpublished::ensure_visible(outbox)?;
+            }
+            Ok((end, left))
         };
         let result = self.outbox.interruptible(read, || Instant::now() >= until)?;
         Some(result.map(|(end, left)| {

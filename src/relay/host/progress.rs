@@ -1,6 +1,7 @@
 //! The state that a background relay's thread shares with its handle. The thread updates it after each tick.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime};
 
 use crate::config::Settings;
@@ -30,6 +31,8 @@ pub(super) struct Shared {
     pub(super) settings: Settings,
     pub(super) stop: Stop,
     pub(super) started: Instant,
+    /// True once the broker has confirmed an event. Unlike `progress`, this is set before the event's row changes.
+    pub(super) has_published: Arc<AtomicBool>,
     progress: Mutex<Progress>,
 }
 
@@ -47,7 +50,13 @@ pub(super) struct Progress {
 
 impl Shared {
     pub(super) fn new(settings: Settings) -> Self {
-        Self { settings, stop: Stop::new(), started: Instant::now(), progress: Mutex::default() }
+        Self {
+            settings,
+            stop: Stop::new(),
+            started: Instant::now(),
+            has_published: Arc::default(),
+            progress: Mutex::default(),
+        }
     }
 
     pub(super) fn progress(&self) -> MutexGuard<'_, Progress> {

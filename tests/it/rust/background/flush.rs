@@ -197,6 +197,18 @@ fn a_flush_fails_only_while_row_security_hides_the_events() {
 }
 
 #[test]
+fn a_flush_succeeds_if_the_relay_has_published_and_deleted_all_that_its_policy_shows() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let role = world.create_role("select, update, delete");
+    world.sql("alter table event_outbox enable row level security; create policy own on event_outbox using (id > 0)");
+    let relay = start(builder(&world).set("database_url", &role.url).set("retention", "0s"));
+    world.insert(&queue, "{}");
+    relay.flush(DEADLINE).unwrap();
+    assert_eq!(world.arrivals(&queue).len(), 1);
+}
+
+#[test]
 fn a_flush_fails_while_an_event_has_a_null_id() {
     let mut world = World::new();
     let queue = world.queue();
