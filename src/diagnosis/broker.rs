@@ -200,7 +200,8 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
         let Some(presence) = session.find_queue(&queue)? else {
             let text = format!("it is not known whether queue {queue:?} works: it has not answered in time");
             let remedy = "look at the queue's state with rabbitmqctl list_queues";
-            findings.push((None, Finding::warning("route", text, remedy)));
+            let finding = Finding::error("route", Kind::Unavailable(Server::Broker), text);
+            findings.push((None, finding.with_remedy(remedy)));
             continue;
         };
         for route in routes.iter_mut().filter(|it| it.queue() == Some(&queue)) {

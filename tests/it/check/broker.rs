@@ -92,15 +92,17 @@ mod slow {
     }
 
     #[test]
-    fn a_silent_queue_gets_a_warning_and_does_not_hide_a_missing_one() {
+    fn a_silent_queue_fails_the_check_and_does_not_hide_a_missing_one() {
         let mut world = World::with_broker(&rabbit().url());
         let silent = world.queue();
         world.insert(&silent, "{}");
         Told::of(&world, &[]).ends(0).lacks("route");
-        world.insert(&format!("{silent}-typo"), "{}");
         rabbit().suspend_queue(&silent);
+        let alone = Told::of(&world, &[]);
+        world.insert(&format!("{silent}-typo"), "{}");
         let seen = Told::of(&world, &[]);
         rabbit().resume_queue(&silent);
+        alone.ends(69).is("route", "error", &["has not answered"]);
         seen.ends(78).is("alarms", "ok", &[]);
         let found = seen.about("route");
         assert!(found[0].1.contains("has not answered"), "{found:?}");
