@@ -250,10 +250,11 @@ end
 
 -- part: skip_note
 -- Marks a row that holds back the later events of its ordering key, because it is DEAD or not due.
+-- $began float8: when the command began, so that both passes of a skip judge a row alike
 case
     when ordering_key is not null
         and status in ({holding})
-        and (status = 'DEAD' or available_at > statement_timestamp())
+        and (status = 'DEAD' or available_at > to_timestamp($began))
     then 'blocking'
 end
 

@@ -11,6 +11,9 @@ use crate::cli::print;
 use crate::error::Error;
 use crate::outbox::{self, Changes, Outbox, SKIPPABLE};
 
+const RELAYS_GO_ON: &str =
+    "Relays go on sending while skip runs. Stop them first if no selected event may be sent.";
+
 pub(super) fn command() -> Command {
     let command = filter::command("skip", &["on_dead"])
         .about("Mark WAITING, FAILED or DEAD events SKIPPED, so they are not sent; retry undoes it");
@@ -26,10 +29,11 @@ pub(super) fn command() -> Command {
             valued("reason", "reason", "TEXT")
                 .help("why the events are skipped; stored in their last_error column"),
         );
-    change::flags(command).after_help(examples(
+    let examples = examples(
         "outboxd skip --key order-7 --head --reason 'cancelled by hand'",
         "outboxd skip --status dead --cause unroutable --dry-run",
-    ))
+    );
+    change::flags(command).after_help(format!("{RELAYS_GO_ON}\n\n{examples}"))
 }
 
 pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Error> {

@@ -91,8 +91,8 @@ impl Outbox {
     /// Marks WAITING, FAILED or DEAD events as SKIPPED. A SKIPPED event is not sent unless it is retried, and does not
     /// block its ordering key. The time of the skip is stored in `available_at`.
     ///
-    /// The highest ids are skipped first, so that no relay sends a selected event because its key was unblocked. An
-    /// event that is already SKIPPED is not changed again.
+    /// The oldest events are skipped first. Those that block an ordering key come last, so that no relay sends a
+    /// selected event because its key was unblocked. An event that is already SKIPPED is not changed again.
     ///
     /// After each batch, `go_on` is called with the changes so far. If it returns false, the work stops.
     ///

@@ -75,6 +75,7 @@ impl Edit<'_> {
         let examples = &mut self.report.changes.examples;
         let mut ids = Vec::from_iter(matches.iter().filter(|it| !it.is_left()).map(|it| it.id));
         ids.retain(|id| examples.get(EXAMPLES - 1).is_none_or(|last| *id < last.id));
+        ids.retain(|id| examples.iter().all(|event| event.id != *id));
         ids.sort_unstable();
         ids.truncate(EXAMPLES);
         examples.extend(listed(self.outbox, &ids)?);

@@ -1,6 +1,8 @@
-//! Marks events as SKIPPED, the highest ids first. Skipping the event that blocks an ordering key lets a relay send the
-//! key's later events, so the selected ones among those must be skipped before it. If the process dies, the events that
-//! remain are blocked as they were.
+//! Marks events as SKIPPED, in two passes.
+//!
+//! The first pass takes the events that block no ordering key, the oldest first, because a relay sends those next. The
+//! second takes the blocking events, the newest first, because skipping one lets a relay send its key's later events.
+//! If the process dies, the events that remain are blocked as they were.
 
 use std::collections::HashMap;
 
@@ -33,57 +35,77 @@ pub(crate) fn skip(
         cause: scope.cause,
         last: Some(scope.last),
         limit: skip.limit,
+        note: (!skip.dry_run).then_some("{skip_note}"),
         own: values![reason, skipped = SKIPPED],
         ..Selection::default()
     };
-    let mut oldest = FilterCursor::open(outbox, selection.clone(), scope.began)?;
+    let oldest = FilterCursor::open(outbox, selection.clone(), scope.began)?;
     let mut edit = Edit { outbox, action: Action::Skip, selection, dry_run: skip.dry_run, go_on, report };
     edit.check(&values![], None)?;
     if skip.dry_run {
         edit.walk(oldest, |edit, matches| edit.change(&ids_with(None, matches), |_| values![]))?;
-    } else if skip.limit.is_some() {
-        skip_oldest(&mut edit, &mut oldest, scope.began)?;
-    } else {
-        skip_range(&mut edit, (i64::MIN, scope.last), scope.began)?;
+        return Ok(edit.report);
+    }
+
+    let mut unskipped = Unskipped::default();
+    let mut blocking = Blocking::default();
+    edit.walk(oldest, |edit, matches| {
+        blocking.add(&ids_with(Some(Note::Blocking), matches));
+        unskipped.skip_rows(edit, &ids_with(None, matches))
+    })?;
+    let selected = edit.report.changes.matched + blocking.count - edit.report.rejected;
+    let is_interrupted = edit.is_stopped() && Some(selected) != skip.limit;
+    if !is_interrupted {
+        blocking.skip(&mut edit, &mut unskipped, scope.began)?;
     }
     Ok(edit.report)
 }
 
-/// Skips as many of the oldest matches as the cursor's limit allows.
-fn skip_oldest(edit: &mut Edit<'_>, oldest: &mut FilterCursor, began: f64) -> Result<()> {
-    let limit = oldest.left;
-    let Some((lowest, highest)) = range_of_matches(edit.outbox, oldest)? else { return Ok(()) };
-    skip_range(edit, (lowest, highest), began)?;
-    let is_interrupted = edit.is_stopped() && edit.report.changes.matched < limit;
-    if oldest.left == 0 && !is_interrupted {
-        edit.report.changes.stopped_at = Some(highest);
-    }
-    Ok(())
+/// The selected events that block a key, which the first pass leaves to the second.
+#[derive(Default)]
+struct Blocking {
+    count: u64,
+    lowest_id: Option<i64>,
+    highest_id: i64,
 }
 
-/// Runs the search until it is done, and returns the ids of its first and its last match.
-fn range_of_matches(outbox: &mut Outbox, cursor: &mut FilterCursor) -> Result<Option<(i64, i64)>> {
-    let (mut first, mut last) = (None, None);
-    while let Some(ids) = cursor.next(outbox)? {
-        first = first.or(ids.first().copied());
-        last = ids.last().copied().or(last);
+impl Blocking {
+    fn add(&mut self, ascending_ids: &[i64]) {
+        for &id in ascending_ids {
+            self.count += 1;
+            self.lowest_id.get_or_insert(id);
+            self.highest_id = id;
+        }
     }
-    Ok(first.zip(last))
-}
 
-/// Skips the matches from the row `highest` down to the row `lowest`. The limit applies here too, because further rows
-/// of that range may have begun to match.
-fn skip_range(edit: &mut Edit<'_>, (lowest, highest): (i64, i64), began: f64) -> Result<()> {
-    let selection = Selection {
-        newest: true,
-        after: highest.checked_add(1),
-        last: Some(lowest),
-        note: Some("{skip_note}"),
-        ..edit.selection.clone()
-    };
-    let cursor = FilterCursor::open(edit.outbox, selection, began)?;
-    let mut unskipped = Unskipped::default();
-    edit.walk(cursor, |edit, matches| unskipped.skip_page(edit, matches))
+    /// Runs the second pass.
+    fn skip(self, edit: &mut Edit<'_>, unskipped: &mut Unskipped, began: f64) -> Result<()> {
+        if self.count == 0 {
+            return Ok(());
+        }
+        let selection = Selection {
+            newest: true,
+            after: self.highest_id.checked_add(1),
+            last: self.lowest_id,
+            applies: Some("{skip_note} is not null"),
+            // A limit applies here too, because further rows of the range may have begun to match.
+            limit: edit.selection.limit.and(Some(self.count)),
+            ..edit.selection.clone()
+        };
+        let cursor = FilterCursor::open(edit.outbox, selection, began)?;
+        let end_of_limit = edit.report.changes.stopped_at.take();
+        let selected = edit.report.changes.matched + self.count;
+        edit.walk(cursor, |edit, matches| unskipped.skip_blocking(edit, matches))?;
+
+        let is_interrupted = edit.is_stopped() && edit.report.changes.matched < selected;
+        if !is_interrupted {
+            let changes = &mut edit.report.changes;
+            // An event that has become due and was sent since the first pass counts as left.
+            changes.matched = changes.matched.max(selected);
+            changes.stopped_at = end_of_limit;
+        }
+        Ok(())
+    }
 }
 
 /// For each ordering key, the highest id of a selected event that could not be skipped, because another session had
@@ -92,12 +114,8 @@ fn skip_range(edit: &mut Edit<'_>, (lowest, highest): (i64, i64), began: f64) ->
 struct Unskipped(HashMap<String, i64>);
 
 impl Unskipped {
-    /// Skips the matches that block no key, and then those whose key need not stay blocked.
-    fn skip_page(&mut self, edit: &mut Edit<'_>, matches: &[Match]) -> Result<()> {
-        self.skip_rows(edit, &ids_with(None, matches))?;
-        if edit.is_stopped() {
-            return Ok(());
-        }
+    /// Skips the blocking events whose key need not stay blocked.
+    fn skip_blocking(&mut self, edit: &mut Edit<'_>, matches: &[Match]) -> Result<()> {
         let mut blocking = ids_with(Some(Note::Blocking), matches);
         if !self.0.is_empty() {
             for event in listed(edit.outbox, &blocking)?.iter().filter(|event| self.waits_for(event)) {

@@ -69,7 +69,7 @@ fn a_command_leaves_an_event_that_has_changed_since_the_command_found_it() {
         let mut world = World::new();
         write(&mut world, kind);
         write(&mut world, kind);
-        let (damaged, other) = if matches!(command, Command::Skip) { (2, 1) } else { (1, 2) };
+        let (damaged, other) = (1, 2);
         world.sql(&format!(
             "create function refuse() returns trigger language plpgsql as $$ begin raise data_corrupted; end $$;
              create trigger refuse before update or delete on event_outbox for each row when (old.id = {damaged})
@@ -133,7 +133,7 @@ fn an_interrupted_skip_has_unblocked_none_of_its_events() {
         let mut outbox = open(&world.database.url);
         let skip = Skip { filter: Filter::default(), head_only: false, reason: None, limit, dry_run: false };
         let changes = outbox.skip(&skip, |_| false).unwrap();
-        assert_eq!((changes.changed, changes.stopped_at), (1_000, Some(limit.unwrap_or(2_500) as i64 - 999)));
+        assert_eq!((changes.changed, changes.stopped_at), (950, Some(1_000)));
         world.outboxd(&["once"]);
         assert_eq!((world.published(), world.count("DEAD")), (0, 50));
     }
@@ -188,4 +188,27 @@ fn a_skip_keeps_to_its_limit_while_further_events_begin_to_match() {
     let fail_others = "update event_outbox set status = 'DEAD' where status = 'WAITING'";
     open(&world.database.url).skip(&skip, |_| world.client.batch_execute(fail_others).is_ok()).unwrap();
     assert_eq!(world.count("SKIPPED"), 1_500);
+}
+
+#[test]
+fn a_skip_begins_with_the_events_that_a_relay_would_send_next() {
+    let mut world = World::new();
+    world.insert_many("t", 1_500);
+    let skip =
+        Skip { filter: Filter::default(), head_only: false, reason: None, limit: None, dry_run: false };
+    open(&world.database.url).skip(&skip, |_| false).unwrap();
+    assert_eq!([world.row(1).status, world.row(1_500).status], ["SKIPPED", "WAITING"]);
+}
+
+#[test]
+fn a_skip_counts_a_blocking_event_that_is_sent_before_its_turn() {
+    let mut world = World::new();
+    world.insert_many("t", 1_500);
+    world.sql("update event_outbox set ordering_key = id, available_at = now() + interval '1 hour'");
+    let skip =
+        Skip { filter: Filter::default(), head_only: false, reason: None, limit: None, dry_run: false };
+    let send = "update event_outbox set status = 'PUBLISHED' where id = 1";
+    let changes =
+        open(&world.database.url).skip(&skip, |_| world.client.batch_execute(send).is_ok()).unwrap();
+    assert_eq!((changes.changed, changes.being_sent(), changes.stopped_at), (1_499, 1, None));
 }
