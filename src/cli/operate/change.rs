@@ -57,7 +57,7 @@ pub(super) fn perform<'a>(
         "purge" => &["select", "update", "delete"],
         _ => &["select", "update"],
     })?;
-    let scope = ChangeScope { cause: filter::cause(asked), ..ChangeScope::begin(outbox)? };
+    let scope = ChangeScope { cause: filter::cause(asked), ..ChangeScope::begin(outbox, &filter)? };
     let names = filter::resolve(outbox, &mut filter)?;
     let rows =
         filter.events.iter().filter_map(|it| if let Reference::Row(id) = it { Some(*id) } else { None });

@@ -84,7 +84,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn retry(&mut self, retry: &Retry, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let scope = ChangeScope::begin(self)?;
+        let scope = ChangeScope::begin(self, &retry.filter)?;
         Ok(super::retry(self, retry, scope, &mut go_on)?.changes)
     }
 
@@ -99,7 +99,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn skip(&mut self, skip: &Skip, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let scope = ChangeScope::begin(self)?;
+        let scope = ChangeScope::begin(self, &skip.filter)?;
         Ok(super::skip(self, skip, scope, &mut go_on)?.changes)
     }
 
@@ -116,7 +116,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn purge(&mut self, purge: &Purge, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let scope = ChangeScope::begin(self)?;
+        let scope = ChangeScope::begin(self, &purge.filter)?;
         let report = super::purge(self, purge, scope, &mut go_on)?;
         report.why_kept.inspect(|why| log::warn!("{why}"));
         Ok(report.changes)

@@ -134,8 +134,12 @@ pub(crate) struct ChangeScope {
 
 impl ChangeScope {
     /// Returns the scope of a command that begins now, and so leaves the events that are written while it runs.
-    pub(crate) fn begin(outbox: &mut Outbox) -> Result<Self> {
+    pub(crate) fn begin(outbox: &mut Outbox, filter: &Filter) -> Result<Self> {
         let began = outbox.now()?;
+        // Named events need no bound, and under row security the search for one may read all other tenants' rows.
+        if !filter.events.is_empty() {
+            return Ok(Self { cause: None, began, last: i64::MAX });
+        }
         let last = id_range(outbox)?.map_or(i64::MIN, |ids| *ids.end());
         Ok(Self { cause: None, began, last })
     }

@@ -3,7 +3,7 @@
 use super::query::read_fact;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::row_security::{hidden_from, lacks_policy};
+use crate::outbox::row_security::{hidden_from, lacks_policy, passes};
 use crate::outbox::sql::{self, quoted_table, values};
 
 const WHAT: &str = "reading the table's policies";
@@ -17,14 +17,19 @@ impl Outbox {
         if !read_fact(self, WHAT, sql::row_security::IS_ACTIVE, parameters)?.get::<bool>("is_active")? {
             return Ok(());
         }
-        let (hidden, is_certain) = self.ask(WHAT, move |client| {
-            Ok((hidden_from(client, &table, commands)?, lacks_policy(client, &table, commands)?))
+        let (denial, sees_all) = self.ask(WHAT, move |client| {
+            if lacks_policy(client, &table, commands)? {
+                return Ok((hidden_from(client, &table, commands)?, false));
+            }
+            // Unlike `hidden_from`, this reads no sample of the other tenants' rows.
+            Ok((None, passes(client, &table, commands)?))
         })?;
-        let Some(finding) = hidden else { return Ok(()) };
-        if let Some(error) = finding.to_error().filter(|_| is_certain) {
+        if let Some(error) = denial.and_then(|finding| finding.to_error()) {
             return Err(error);
         }
-        log::warn!("row security may hide rows of table {} from this command", self.table());
+        if !sees_all {
+            log::warn!("row security may hide rows of table {} from this command", self.table());
+        }
         Ok(())
     }
 }

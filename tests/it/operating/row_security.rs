@@ -36,3 +36,21 @@ fn commands_fail_without_a_policy_and_warn_if_a_policy_may_hide_rows() {
         }
     }
 }
+
+#[test]
+fn a_tenant_skips_a_named_event_without_reading_the_rows_of_other_tenants() {
+    let mut world = World::new();
+    world.sql("alter table event_outbox enable row level security, set (autovacuum_enabled = off)");
+    world.insert_many("other", 5_000);
+    let id = world.insert("own", "{}");
+    let role = world.create_role("select, update");
+    world.sql("create policy own on event_outbox using (event_type = 'own')");
+    world.database.url = role.url;
+
+    let output = world.outboxd(&["skip", &id.to_string()]);
+    assert_eq!(output.stdout, "skipped 1 event\n", "{output:?}");
+    world.wait_for_statistics();
+    let sql = "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'event_outbox'";
+    let rows_read: i64 = world.client.query_one(sql, &[]).unwrap().get(0);
+    assert!((1..100).contains(&rows_read), "{rows_read} rows");
+}
