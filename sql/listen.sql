@@ -28,7 +28,3 @@ unlisten *
 -- $table text: the table's quoted name
 -- $message text
 select pg_notify('outboxd_' || to_regclass($table)::oid, $message)
-
--- name: by_writer
--- Wakes the relay. The relay never runs this statement, but suggests it for the writers of a source.
-select pg_notify('outboxd_' || {table_name}::regclass::oid, '')

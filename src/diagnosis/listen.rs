@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::Listener;
-use crate::outbox::sql::{filled, listen, quoted_table};
 use crate::shell;
-use crate::text::{self, literal};
+use crate::text;
 
 use crate::error::finding::Finding;
 
@@ -39,11 +38,10 @@ pub(super) fn look(Settings { database, listen_url, sources, .. }: &Settings) ->
     listener.close();
     let mut findings = vec![trigger, heard];
     if !sources.is_empty() {
-        let table = literal(&quoted_table(&database.table));
-        findings.push(Finding::warning(
+        findings.push(Finding::ok(
             "notify",
-            "the outbox's trigger does not cover a source, whose rows wait for the next poll unless their writer notifies",
-            format!("have the writer run in its transaction: {}", filled(listen::BY_WRITER, &[("table_name", &table)])),
+            "the outbox's trigger does not cover a source, whose rows wait for the next poll unless their writer \
+             notifies; see \"Lower latency\" in docs/performance.md",
         ));
     }
     findings

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 use super::{App, DEADLINE, TABLE, says};
-use crate::harness::wait_until;
+use crate::harness::{manual, wait_until};
 use crate::monitoring::{address, get};
 use crate::world::run_in_shell;
 
@@ -230,12 +230,28 @@ fn min_age_hides_no_pending_row_from_the_dry_run_or_from_check() {
     );
 }
 
+fn notify_statement() -> &'static str {
+    manual::block(manual::section(include_str!("../../../docs/performance.md"), "Lower latency"), "sql")
+}
+
+#[test]
+fn the_manuals_notification_does_not_fail_without_the_outbox_or_its_schema() {
+    let mut app = App::new(&[]);
+    let role = app.create_role("select");
+    for change in
+        ["revoke all on schema public from public", "drop table event_outbox", "drop schema public cascade"]
+    {
+        app.sql(&format!("{change}; set local role {}; {}", role.name, notify_statement()));
+    }
+}
+
 #[test]
 fn check_tells_the_writer_of_a_source_how_to_wake_a_listening_relay() {
-    let (mut app, advice) = (App::new(&[]), "have the writer run in its transaction: ");
+    let (mut app, advice) = (App::new(&[]), "docs/performance.md");
     assert!(!app.outboxd(&["check", "--listen"]).stdout.contains(advice));
     let said = app.outboxd(&["check", "--listen", "--config", app.config_path()]).stdout;
-    let notify = said.lines().find_map(|line| line.split_once(advice)).unwrap_or_else(|| panic!("{said}")).1;
+    assert!(said.lines().any(|line| line.starts_with("ok") && line.contains(advice)), "{said}");
+    let notify = notify_statement();
     let relay = app.start(&["--listen", "--interval", "1h"]);
     // The relay polls at its start, and again once it listens. So the later rows need the notification.
     for count in 1..=4 {
