@@ -265,6 +265,23 @@ mod slow {
     use super::*;
 
     #[test]
+    fn check_names_the_vacuum_only_if_a_poll_reads_an_index() {
+        let mut app = App::new(&[("pending", "extra = '1'"), ("done", "extra = '2'")]);
+        assert!(!app.problems()[0].0.contains("vacuum"));
+        app.sql(
+            "alter table app set (autovacuum_enabled = off); create index on app (extra, id);
+             insert into app (body) select '' from generate_series(1, 60000)",
+        );
+        app.sql("update app set extra = '2'");
+        app.sql("analyze app");
+        says(&app.problems()[0].0, &["vacuum the table"]);
+        wait_until("a vacuum ends the warning", DEADLINE, || {
+            app.sql("vacuum app");
+            app.problems().is_empty().then_some(())
+        });
+    }
+
+    #[test]
     fn check_stops_warning_once_the_suggested_source_index_is_created() {
         let mut app = App::new(&[]);
         app.sql(
