@@ -14,11 +14,13 @@ coalesce(
 
 -- part: published
 -- Yields the time at which a row was published, or null if it was not. Another program may set only the status. The last
--- attempt or the creation then stands in for published_at, unless the row became due later.
+-- attempt or the creation then stands in for published_at, unless the row was created or became due later. Some
+-- programs write the year 1 for an attempt that never happened.
 coalesce(
     published_at::timestamptz,
     case when status::text = 'PUBLISHED' then greatest(
         coalesce(last_retried_at::timestamptz, created_at::timestamptz),
+        case when created_at <= statement_timestamp() then created_at::timestamptz end,
         case when available_at <= statement_timestamp() then available_at::timestamptz end
     ) end
 )

@@ -173,6 +173,13 @@ fn rows_that_a_foreign_key_or_a_trigger_protects_stop_neither_purge_nor_retentio
     assert_eq!((relay.wait(DEADLINE).stderr.matches("receipt_event").count(), world.published()), (1, 4));
 }
 
+#[test]
+fn purge_keeps_a_fresh_event_whose_last_attempt_is_dated_in_the_year_1() {
+    let mut world = World::new();
+    world.insert_with("t", "{}", "status, last_retried_at", "'PUBLISHED', '0001-01-01'");
+    assert_eq!(purges(&world, &["purge", "--older-than", "1d"]), "purged 0 events\n");
+}
+
 /// These tests need a large table.
 mod slow {
     use super::*;

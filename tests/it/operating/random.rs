@@ -110,7 +110,7 @@ impl Row {
             |times: &[Option<i32>]| times.iter().flatten().copied().filter(|it| *it > 0).min().unwrap();
         match self.status {
             "PUBLISHED" => {
-                self.published.unwrap_or(latest(&[self.attempted.or(Some(self.created)), self.available]))
+                self.published.unwrap_or(latest(&[Some(self.created), self.attempted, self.available]))
             }
             _ => latest(&[Some(self.created), self.attempted, self.available, self.deadline]),
         }
