@@ -205,13 +205,15 @@ order by nspname
 -- With a due time, the planner knows that many rows are unsent and that many due times have passed, but not that no row
 -- is both. Within EXISTS, it would expect a scan of the table to end soon. A materialized query is planned for all its
 -- rows, and is still read only up to the first.
--- The second query is parsed but never run, so that a renamed column is noticed even while no row is pending.
+-- The second query is parsed but never run, so that a renamed column is noticed even while no row is pending. Its
+-- values form one column, because ORDER BY would take a name such as id for that of an output column.
 with outboxd_pending as materialized (
     select from {source} where ({pending})
 ), outboxd_parsed as (
-    select
+    select row(
         ({event_id}), ({event_type}), ({payload}), ({ordering_key}), ({headers}), ({exchange}), ({routing_key}),
         ({created_at}), ({available_at}), ({expired_at})
+    ) as outboxd_values
     from {source}
     order by {order_by}
 )

@@ -260,6 +260,13 @@ fn check_tells_the_writer_of_a_source_how_to_wake_a_listening_relay() {
     }
 }
 
+#[test]
+fn check_accepts_one_column_as_event_id_ordering_key_and_order() {
+    let mut app = App::new(&[("event_id", "id::text"), ("ordering_key", "id")]);
+    app.sql("create index on app (id) where not sent");
+    assert_eq!(app.problems(), []);
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
