@@ -16,6 +16,7 @@ use crate::cli::print;
 use crate::cli::progress::{self, Progress, WorkTotal};
 use crate::config::TableName;
 use crate::error::Result;
+use crate::outbox::operate::PURGE_GRANT;
 use crate::outbox::{
     ChangeReport, ChangeScope, Changes, Filter, GoOn, Listed, Outbox, Reference, Status, listed,
 };
@@ -37,6 +38,8 @@ pub(super) struct Performed<'a> {
     names: Resolved,
     /// If no event matched, these sentences say how the flags match.
     hints: Vec<&'static str>,
+    /// True if the user has selected events by flags such as `--type`, and none matched.
+    pub(super) is_filtered_out: bool,
 }
 
 /// Adds `--dry-run` and `--json`, which `retry`, `skip` and `purge` all have.
@@ -57,7 +60,8 @@ pub(super) fn perform<'a>(
         "purge" => &["select", "update", "delete"],
         _ => &["select", "update"],
     })?;
-    let scope = ChangeScope { cause: filter::cause(asked), ..ChangeScope::begin(outbox, &filter)? };
+    let grant = (command == "purge").then_some(PURGE_GRANT);
+    let scope = ChangeScope { cause: filter::cause(asked), ..ChangeScope::begin(outbox, &filter, grant)? };
     let names = filter::resolve(outbox, &mut filter)?;
     let rows =
         filter.events.iter().filter_map(|it| if let Reference::Row(id) = it { Some(*id) } else { None });
@@ -85,8 +89,22 @@ pub(super) fn perform<'a>(
     // still have been changed, so no event is reported as left.
     let is_known = changes.matched <= changes.overdue + changes.examples.len() as u64;
     left.retain(|event| is_known && changes.examples.iter().all(|it| it.id != event.id));
-    let hints = if changes.matched + result.scheduled == 0 { no_match::hints(&filter) } else { Vec::new() };
-    Ok(Performed { command, done, asked, table: outbox.table().clone(), scope, result, left, names, hints })
+    let has_no_match = changes.matched + result.scheduled == 0;
+    let has_flags = !filter.is_empty() || scope.cause.is_some();
+    let is_filtered_out = has_no_match && has_flags && filter.events.is_empty();
+    let hints = if has_no_match { no_match::hints(&filter) } else { Vec::new() };
+    Ok(Performed {
+        command,
+        done,
+        asked,
+        table: outbox.table().clone(),
+        scope,
+        result,
+        left,
+        names,
+        hints,
+        is_filtered_out,
+    })
 }
 
 /// Starts the progress line. Its total comes from `count`, a dry run that is stopped after [`COUNT_MAX`].
@@ -176,6 +194,10 @@ impl Performed<'_> {
         }
         sentences.iter().for_each(print::line);
         self.hints.iter().for_each(print::line);
+        if self.is_filtered_out {
+            let status = shell::outboxd("status", &self.table);
+            print::line(format_args!("to see which events the outbox has, run: {status}"));
+        }
         if dry_run && !changes.examples.is_empty() {
             print::line("");
             report::table(&changes.examples);

@@ -1,6 +1,6 @@
 //! Explains the flags that are easily misread, for a command that has found no event. This file does no I/O.
 
-use crate::outbox::{Filter, Status};
+use crate::outbox::{Filter, Status, When};
 
 pub(super) const EXACT_KEY: &str = "--key takes the exact key, without wildcards";
 
@@ -23,6 +23,18 @@ pub(super) fn hints(filter: &Filter) -> Vec<&'static str> {
     let has_period = filter.published_since.or(filter.published_until).is_some();
     if has_period && !filter.statuses.contains(&Status::Published) {
         hints.push("--since and --until go by the time of publication; for other events, use --newer-than or --older-than");
+    }
+    hints
+}
+
+/// Returns how the flags of a replay match.
+pub(super) fn hints_for_replay(filter: &Filter) -> Vec<&'static str> {
+    let mut hints = Vec::new();
+    if filter.ordering_key.is_some() {
+        hints.push(EXACT_KEY);
+    }
+    if [filter.published_since, filter.published_until].iter().any(|time| matches!(time, Some(When::At(_)))) {
+        hints.push("--since and --until take times in UTC");
     }
     hints
 }

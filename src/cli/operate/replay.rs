@@ -108,8 +108,10 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
         summary(&replay, &replayed, not_found).iter().for_each(|line| print::line(print::one_line(line)));
     }
     let Replayed { sent, expired, refused, .. } = replayed;
-    if sent + expired + refused == 0 && replay.filter.ordering_key.is_some() && stopped.is_none() {
-        print::error(no_match::EXACT_KEY);
+    if sent + expired + refused == 0 && stopped.is_none() {
+        for hint in no_match::hints_for_replay(&replay.filter) {
+            print::error(hint);
+        }
     }
     warn_of_drops(&replay.queue, &replayed);
     stopped.iter().for_each(|it| print::error(&it.1));

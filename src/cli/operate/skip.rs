@@ -61,6 +61,7 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
     let mut head = None;
     if let (true, Some(key)) = (head_only, filter.ordering_key) {
         skipped.left.clear();
+        skipped.is_filtered_out = false;
         head = about_head(outbox, key, &skipped.result.changes);
     }
     let why_left = |status| (!SKIPPABLE.contains(&status)).then_some("finished events cannot be skipped");

@@ -152,6 +152,8 @@ fn a_problem_names_the_origin_the_value_and_the_accepted_values() {
             "-1",
             "--max-failures \"-1\": expected a whole number from 1 to 1000".into(),
         ),
+        (Origin::Flag, "max-age", "5m", "max-age: unknown; did you mean --max-age?".into()),
+        (Origin::Flag, "--maxage", "5m", "--maxage: unknown; did you mean --max-age?".into()),
         (Origin::Flag, "--max-delay", "5m", "--max-delay: unknown".into()),
         (Origin::Flag, "--batch-row", "5", "--batch-row: unknown; did you mean --batch-rows?".into()),
         (Origin::Flag, "batch_rows", "5", "batch_rows: unknown; did you mean --batch-rows?".into()),

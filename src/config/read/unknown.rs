@@ -63,6 +63,8 @@ pub(super) fn setting(given: &Given) -> String {
         )
     } else if is_among(&name, "log log_level") {
         Some("set the log level with -v or RUST_LOG".into())
+    } else if is_among(&name, "max_age maxage") {
+        did_you_mean("max_age")
     } else {
         // Names such as `max_delay` resemble `max_age`, but that setting would make events expire.
         let similar = || most_similar(&name, SETTINGS.iter().map(|it| it.name)).filter(|it| *it != "max_age");

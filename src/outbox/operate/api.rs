@@ -8,7 +8,7 @@ use super::change::{ChangeScope, Changes, Purge, Retry, Skip};
 use super::list::{self, List, Listing};
 use super::query::read_fact;
 use super::show::{self, Show, Shown};
-use super::{BlockedKeys, OldSnapshot, SnapshotHolder, blocked, named};
+use super::{BlockedKeys, OldSnapshot, PURGE_GRANT, SnapshotHolder, blocked, named};
 use crate::error::Result;
 use crate::event::Reason;
 use crate::outbox::Outbox;
@@ -84,7 +84,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn retry(&mut self, retry: &Retry, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let scope = ChangeScope::begin(self, &retry.filter)?;
+        let scope = ChangeScope::begin(self, &retry.filter, None)?;
         Ok(super::retry(self, retry, scope, &mut go_on)?.changes)
     }
 
@@ -99,7 +99,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn skip(&mut self, skip: &Skip, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let scope = ChangeScope::begin(self, &skip.filter)?;
+        let scope = ChangeScope::begin(self, &skip.filter, None)?;
         Ok(super::skip(self, skip, scope, &mut go_on)?.changes)
     }
 
@@ -116,7 +116,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn purge(&mut self, purge: &Purge, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
-        let scope = ChangeScope::begin(self, &purge.filter)?;
+        let scope = ChangeScope::begin(self, &purge.filter, Some(PURGE_GRANT))?;
         let report = super::purge(self, purge, scope, &mut go_on)?;
         report.why_kept.inspect(|why| log::warn!("{why}"));
         Ok(report.changes)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::filter::{Filter, Status};
 use super::list::Listed;
 use super::published::id_range;
+use super::query::if_denied;
 use crate::error::{Error, Result};
 use crate::event::Reason;
 use crate::outbox::Outbox;
@@ -134,13 +135,15 @@ pub(crate) struct ChangeScope {
 
 impl ChangeScope {
     /// Returns the scope of a command that begins now, and so leaves the events that are written while it runs.
-    pub(crate) fn begin(outbox: &mut Outbox, filter: &Filter) -> Result<Self> {
+    /// `grant` is the remedy for a missing privilege, if the command needs other privileges than a relay has.
+    pub(crate) fn begin(outbox: &mut Outbox, filter: &Filter, grant: Option<&str>) -> Result<Self> {
         let began = outbox.now()?;
         // Named events need no bound, and under row security the search for one may read all other tenants' rows.
         if !filter.events.is_empty() {
             return Ok(Self { cause: None, began, last: i64::MAX });
         }
-        let last = id_range(outbox)?.map_or(i64::MIN, |ids| *ids.end());
+        let ids = id_range(outbox).map_err(|error| if_denied(error, grant))?;
+        let last = ids.map_or(i64::MIN, |ids| *ids.end());
         Ok(Self { cause: None, began, last })
     }
 }

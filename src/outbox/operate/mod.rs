@@ -42,7 +42,7 @@ pub(crate) use {
     change::{ChangeReport, ChangeScope, RETRY_STATUSES},
     edit::GoOn,
     list::listed,
-    purge::purge,
+    purge::{PURGE_GRANT, purge},
     retry::retry,
     skip::skip,
 };

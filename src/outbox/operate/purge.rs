@@ -8,7 +8,7 @@ use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{seconds, values};
 
-const GRANT: &str =
+pub(crate) const PURGE_GRANT: &str =
     "to purge, the role needs these privileges: grant select, delete, update (last_error) on the table";
 
 pub(crate) fn purge(
@@ -34,7 +34,7 @@ pub(crate) fn purge(
     };
     let cursor = FilterCursor::open(outbox, selection.clone(), scope.began)?;
     let mut edit = Edit { outbox, action: Action::Purge, selection, dry_run: purge.dry_run, go_on, report };
-    edit.check(&values![], Some(GRANT))?;
+    edit.check(&values![], Some(PURGE_GRANT))?;
     edit.walk(cursor, |edit, matches| edit.change(&ids_with(None, matches), |_| values![]))?;
     Ok(edit.report)
 }

@@ -211,7 +211,7 @@ pub(in crate::publisher) fn opening_failed(
         }
         #[cfg(feature = "tls")]
         TlsHandshake { source } => failed(unavailable, &format!("the TLS handshake: {source}")).with_remedy(
-            TLS_PORT,
+            format!("{TLS_PORT}; a port without TLS, such as 5672, needs amqp:// in {url}"),
         ),
         // With TLS 1.3 the broker rejects a client certificate only after the handshake, so the alert arrives as a
         // read error.

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{
-    DEAD, EXPIRED, FAILED, PUBLISHED, SKIPPED, WAITING, contents, ends, json, listed, says, write,
-    write_keyed,
+    DEAD, EXPIRED, FAILED, NONE_RETRIED, PUBLISHED, SKIPPED, WAITING, contents, ends, json, listed, says,
+    write, write_keyed,
 };
 use crate::world::World;
 
@@ -78,7 +78,7 @@ fn a_command_that_finds_no_event_explains_a_flag_that_is_easily_misread() {
         assert!(said.contains(hint), "{line}: {output:?}");
     }
     assert_eq!(contents(&mut world), before);
-    assert_eq!(says(&world, &["retry", "--type", "other.*", "--key", "other"]), "retried 0 events\n");
+    assert_eq!(says(&world, &["retry", "--type", "other.*", "--key", "other"]), NONE_RETRIED);
 }
 
 #[test]
@@ -243,6 +243,17 @@ fn missing_or_invalid_filters_exit_with_64_and_change_nothing() {
         assert_eq!(refused.stdout, "", "{arguments:?}");
     }
     assert_eq!(contents(&mut world), before);
+}
+
+#[test]
+fn only_an_empty_replay_says_that_its_times_are_in_utc() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_with("t", "{}", "status, published_at", "'PUBLISHED', '2020-01-01 10:00Z'");
+    for (since, has_hint) in [("2020-01-01T09:00:00Z", false), ("2020-01-01T11:00:00Z", true)] {
+        let output = world.outboxd(&["replay", "--to", &queue, "--since", since, "--dry-run"]);
+        assert_eq!(output.stderr.contains("in UTC"), has_hint, "{output:?}");
+    }
 }
 
 /// These tests need a large table.

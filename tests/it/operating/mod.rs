@@ -31,6 +31,9 @@ use serde_json::Value;
 use crate::harness::Output;
 use crate::world::World;
 
+/// The output of a retry whose flags match no event.
+const NONE_RETRIED: &str = "retried 0 events\nto see which events the outbox has, run: outboxd status\n";
+
 /// Runs a command, and asserts that it exits with `code` and writes to standard error only if it fails.
 fn ends(world: &World, code: i32, arguments: &[&str]) -> Output {
     let output = world.outboxd(arguments);

@@ -180,6 +180,14 @@ fn purge_keeps_a_fresh_event_whose_last_attempt_is_dated_in_the_year_1() {
     assert_eq!(purges(&world, &["purge", "--older-than", "1d"]), "purged 0 events\n");
 }
 
+#[test]
+fn a_purge_that_may_not_read_the_table_names_the_grants_of_a_purge() {
+    let mut world = World::new();
+    world.database.url = world.create_role("delete").url;
+    let output = world.outboxd(&["purge", "--older-than", "1d"]);
+    assert!(output.code == Some(77) && output.stderr.contains("grant select, delete"), "{output:?}");
+}
+
 /// These tests need a large table.
 mod slow {
     use super::*;

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{
-    DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, SKIPPED, WAITING, contents, ends, holds, json, says,
-    sending, write,
+    DEAD, EXPIRED, FAILED, NONE_RETRIED, PUBLISHED, SCHEDULED, SKIPPED, WAITING, contents, ends, holds, json,
+    says, sending, write,
 };
 use crate::world::World;
 
@@ -38,7 +38,7 @@ fn retry_with_the_all_flag_makes_only_dead_events_and_events_in_back_off_due() {
     // `--status failed` also resets FAILED events that are already due.
     assert_eq!(says(&world, &["retry", "--status", "failed"]), "retried 1 event\n");
     assert!(holds(&mut world, due, FRESH));
-    assert_eq!(says(&world, &["retry", "--status", "failed"]), "retried 0 events\n");
+    assert_eq!(says(&world, &["retry", "--status", "failed"]), NONE_RETRIED);
 }
 
 #[test]
@@ -47,8 +47,9 @@ fn retry_undoes_a_skip_only_by_id_or_with_status_skipped() {
     let queue = world.queue();
     let [named, other] = [(); 2].map(|()| world.insert_with(&queue, "{}", DEAD.0, DEAD.1));
     says(&world, &["skip", "--all", "--reason", "a mistake"]);
-    for filter in [&["--all"][..], &["--type", &queue], &["--error", "a mistake"]] {
-        assert_eq!(says(&world, &[&["retry"], filter].concat()), "retried 0 events\n");
+    assert_eq!(says(&world, &["retry", "--all"]), "retried 0 events\n");
+    for [flag, value] in [["--type", &queue], ["--error", "a mistake"]] {
+        assert_eq!(says(&world, &["retry", flag, value]), NONE_RETRIED);
     }
     assert!(says(&world, &["retry", &named.to_string()]).starts_with("retried 1 event\n"));
     assert_eq!(world.row(named).last_error.unwrap(), "re-sent by hand; was SKIPPED: a mistake");
@@ -181,7 +182,7 @@ fn a_just_retried_event_is_sent_regardless_of_max_age_and_min_age() {
     let status = json(&world, &["status"]);
     assert!(status["oldest_due_age_seconds"].as_f64().unwrap() < 60.0, "due since the retry: {status}");
     assert_eq!(json(&world, &["show", &id.to_string()])["due"]["state"], "due");
-    assert_eq!(says(&world, &["retry", "--status", "failed"]), "retried 0 events\n");
+    assert_eq!(says(&world, &["retry", "--status", "failed"]), NONE_RETRIED);
     world.once(&["--max-age", "1m", "--min-age", "30s"], 0);
     assert_eq!(world.row(id).status, "PUBLISHED");
 }

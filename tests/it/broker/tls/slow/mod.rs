@@ -15,7 +15,7 @@ fn a_url_scheme_that_does_not_match_the_port_exits_with_69_in_time() {
         (
             url("amqps", "localhost", listeners().rabbit.port(), &ca),
             69,
-            &[opening, "the TLS handshake", "that this port uses TLS"],
+            &[opening, "the TLS handshake", "that this port uses TLS", "needs amqp:// in AMQP_URL"],
         ),
         (url("amqps", "localhost", garbage.port(), &ca), 69, &[opening, "that this port uses TLS"]),
         (url("amqps", "localhost", gone.port(), &ca), 69, &[opening, "that this port uses TLS"]),
