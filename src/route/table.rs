@@ -1,6 +1,8 @@
 //! Defines the routes as the relay uses them. Unlike the public types in `mod.rs`, these types can gain fields. This
 //! file does no I/O.
 
+use std::fmt;
+
 use serde_json::{Map, Value};
 
 use crate::route::{CONTENT_TYPE, Pattern, Template, Unroutable};
@@ -15,7 +17,7 @@ pub(crate) struct RouteTable {
 }
 
 /// One `[[route]]`; `ROUTE_KEYS` describes the fields.
-#[derive(Debug, Clone)]
+#[derive(Clone)]
 pub(crate) struct RouteEntry {
     pub(crate) event_type: Pattern,
     pub(crate) exchange: String,
@@ -27,6 +29,20 @@ pub(crate) struct RouteEntry {
     pub(crate) body: Option<String>,
     /// If this is set and an event's exchange is missing, the relay declares the exchange with this type.
     pub(crate) declare: Option<ExchangeType>,
+}
+
+/// The headers and the body are left out, because they may hold a secret, such as a consumer's token.
+impl fmt::Debug for RouteEntry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("RouteEntry")
+            .field("event_type", &self.event_type)
+            .field("exchange", &self.exchange)
+            .field("routing_key", &self.routing_key)
+            .field("content_type", &self.content_type)
+            .field("unroutable", &self.unroutable)
+            .field("declare", &self.declare)
+            .finish_non_exhaustive()
+    }
 }
 
 /// The exchange types that every broker has without a plugin.

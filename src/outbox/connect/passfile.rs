@@ -53,6 +53,10 @@ pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<Stri
     // Decode lossily, so that a comment in another encoding does not make the other lines unusable.
     match find(&String::from_utf8_lossy(&bytes), key) {
         Some(password) => Ok(Some(password)),
+        // With `user%3Apassword` in the URL, the user's name includes the password, and so may the database's name.
+        None if key.user.contains(':') => {
+            Err(format!("no line of the password file {} matches", path.display()))
+        }
         None => Err(format!(
             "no line of the password file {} matches host {}, port {}, database {} and user {}",
             path.display(),

@@ -201,3 +201,29 @@ fn a_password_behind_an_encoded_colon_is_not_printed_as_the_user() {
     let said = outboxd_on(&url, &["list"]).stderr;
     assert!(said.contains("not as %3A") && !said.contains("hunter2"), "{said}");
 }
+
+#[test]
+fn a_password_behind_an_encoded_colon_is_not_printed_in_the_hint_about_the_password_file() {
+    let world = World::new();
+    let url = format!("postgres://app%3Ahunter2@{}", world.database.url.split_once('@').unwrap().1);
+    let file = tempfile::NamedTempFile::new().unwrap();
+    let environment = [("DATABASE_URL", url.as_str()), ("PGPASSFILE", file.path().to_str().unwrap())];
+    let said = Proc::run(OUTBOXD, &["list"], &environment, DEADLINE).stderr;
+    assert!(said.contains("no line of the password file") && !said.contains("hunter2"), "{said}");
+}
+
+#[test]
+fn replay_does_not_print_a_url_that_is_given_as_an_id() {
+    let world = World::new();
+    let said = world.outboxd(&["replay", "--to", &world.queue(), "--id", "amqp://app:hunter2@mq"]).stderr;
+    assert!(said.contains("no PUBLISHED event") && !said.contains("hunter2"), "{said}");
+}
+
+#[test]
+fn the_debug_output_of_a_relay_has_no_header_of_a_route() {
+    let route = "[[route]]\nevent_type = '*'\nexchange = 'orders'\nheaders = { token = 'hunter2' }";
+    let settings =
+        outboxd::Settings::builder("postgres://h/d", "amqp://h").toml(route).unwrap().build().unwrap();
+    let shown = format!("{:?}", Relay::with(settings));
+    assert!(shown.contains("orders") && !shown.contains("hunter2"), "{shown}");
+}

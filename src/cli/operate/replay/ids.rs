@@ -9,6 +9,7 @@ use super::input::{self, InputEvent, refusal};
 use super::lines::SEPARATORS;
 use crate::cli::print;
 use crate::cli::secrets::why;
+use crate::config::settings::given::holds_password;
 use crate::error::Error;
 use crate::outbox::{Outbox, Reference, Status, listed};
 use crate::replay::Rows;
@@ -63,18 +64,20 @@ impl FoundRows {
         published.retain(|it| it.status == Status::Published.name());
         let published: HashMap<_, _> = published.into_iter().map(|it| (it.id, it.event_id)).collect();
         for (InputEvent { name, row }, mut rows) in entries.into_iter().zip(rows) {
+            // A URL that was given in place of an id must not be printed with its password.
+            let shown = if holds_password(&name) { "(hidden)" } else { &name };
             // An event id may be any text. So a line with spaces or separators is rejected as a title or a row of
             // columns only if the outbox has no such event.
             let has_words = name.contains(char::is_whitespace) || name.contains(SEPARATORS);
             if self.is_from_file && rows.is_empty() && has_words {
-                return Err(refusal(format!("\"{name:.40}\" is not an id: {FORMS}")));
+                return Err(refusal(format!("\"{shown:.40}\" is not an id: {FORMS}")));
             }
             // The event id must match too, because in another outbox, or after a restore, the same row id may belong to
             // a different event.
             rows.retain(|it| published.get(it).is_some_and(|id| row.is_none() || *id == name));
             self.not_found += u64::from(rows.is_empty());
             if rows.is_empty() && self.not_found <= NOT_FOUND_SHOWN {
-                print::error(format_args!("there is no PUBLISHED event {name:?} in {}", outbox.table()));
+                print::error(format_args!("there is no PUBLISHED event {shown:?} in {}", outbox.table()));
             }
             self.rows.extend(rows);
         }
