@@ -6,7 +6,6 @@
 //! only from marks whose meaning is certain, and only if the rows give no sign that the poller tests another column
 //! too.
 
-use std::cmp::Reverse;
 use std::collections::BTreeSet;
 
 use super::column::{Coverage, FUTURE, MARKS, SourceColumn, TIMES, WORDS, ZERO, joined};
@@ -42,6 +41,9 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     if marks.is_empty() {
         return without_marks(roles);
     }
+    if disagree(marks) {
+        return left_to_the_poller(marks);
+    }
     let (unset, set) = (all_unset(marks), joined(marks, SourceColumn::set, ", "));
     let mut doubts = Vec::from_iter(doubt_of_marks(marks));
     doubts.extend(roles.rest.iter().filter_map(|it| doubt_of_column(it, roles, &unset)));
@@ -49,10 +51,7 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     // An empty table may be new, or its poller may delete each row that it has sent.
     let has_pending_rows = marks.iter().any(|it| !it.seen.pending.is_empty());
     let has_marked_rows = marks.iter().any(|it| !it.seen.done.is_empty());
-    let done = if disagree(marks) {
-        let why = "some rows have only one of these columns set, so the other may not be the poller's";
-        Line::open("done", why.into(), setting_each(marks)).offering([set])
-    } else if has_marked_rows || (has_pending_rows && doubts.is_empty()) {
+    let done = if has_marked_rows || (has_pending_rows && doubts.is_empty()) {
         Line::filled("done", set)
     } else {
         let why = "no row is marked as sent, so the poller may be deleting rows instead of marking them";
@@ -64,6 +63,17 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     }
     let pending = Line { key: "pending", sql: None, remarks, candidates: Vec::new() };
     [with_doubts(pending, doubts).offering([unset]), done]
+}
+
+/// Leaves `pending` and `done` without candidates, for a table whose `columns` disagree. Two such tables can have the
+/// same rows and different pollers, so any candidate would be wrong for one of them.
+fn left_to_the_poller(columns: &[&SourceColumn]) -> [Line; 2] {
+    let names = joined(columns, |column| column.name.clone(), " and ");
+    let why = format!("the columns {names} disagree on whether some rows were sent");
+    [
+        Line::open("pending", format!("{why}; copy the WHERE condition of your poller's query"), []),
+        Line::open("done", format!("{why}; copy the SET clause of your poller's UPDATE"), []),
+    ]
 }
 
 fn with_doubts(mut pending: Line, doubts: Vec<Doubt>) -> Line {
@@ -78,9 +88,11 @@ fn remark_on_filters(roles: &Roles<'_>) -> Option<String> {
         .map(|names| format!("if the poller also filters on {names}, add that condition to `pending`"))
 }
 
-/// Returns whether the proposed `done`, or any candidate for it, keeps the row instead of deleting it.
+/// Returns whether the proposed `done`, or any candidate for it, keeps the row instead of deleting it. Without a
+/// candidate, the table has marks, and so keeps its rows.
 pub(super) fn may_keep_rows(done: &Line) -> bool {
-    done.sql.iter().chain(&done.candidates).any(|it| *it != delete())
+    let has_no_candidate = done.sql.is_none() && done.candidates.is_empty();
+    has_no_candidate || done.sql.iter().chain(&done.candidates).any(|it| *it != delete())
 }
 
 fn all_unset(marks: &[&SourceColumn]) -> String {
@@ -124,31 +136,11 @@ fn is_set_by_default(mark: &SourceColumn) -> bool {
     mark.starts_set && mark.all_values().iter().all(|it| is_set(mark, *it))
 }
 
-/// Returns a candidate for `done` for each mark. The mark that most rows have comes first, because a later step, such as a
-/// receipt, is recorded only in rows that were sent.
-fn setting_each(marks: &[&SourceColumn]) -> Vec<String> {
-    let mut marks = marks.to_vec();
-    marks.sort_by_key(|mark| {
-        let marked_rows = mark.seen.pending.iter().filter(|it| is_set(mark, it.as_deref())).count();
-        (is_set_by_default(mark), Reverse(marked_rows))
-    });
-    marks.into_iter().map(SourceColumn::set).collect()
-}
-
-/// Returns the candidates for `done` that set a status. The first leaves out each mark that some row with that status lacks,
-/// because that mark may not be the poller's.
-fn setting_status(status: &SourceColumn, value: Option<&str>, marks: &[&SourceColumn]) -> Vec<String> {
-    let Some(assignment) = status.equals(value) else { return Vec::new() };
-    let (mut certain, mut all) = (assignment.clone(), assignment);
-    for mark in marks {
-        let also = format!(", {}", mark.set());
-        let rows = status.seen.pending.iter().zip(&mark.seen.pending);
-        if rows.filter(|(it, _)| it.as_deref() == value).all(|(_, it)| is_set(mark, it.as_deref())) {
-            certain += &also;
-        }
-        all += &also;
-    }
-    vec![certain, all]
+/// Returns the candidate for `done` that sets a status and all marks.
+fn setting_status(status: &SourceColumn, value: Option<&str>, marks: &[&SourceColumn]) -> Option<String> {
+    let mut assignments = vec![status.equals(value)?];
+    assignments.extend(marks.iter().map(|mark| mark.set()));
+    Some(assignments.join(", "))
 }
 
 fn remarks_on_prefilled(marks: &[&SourceColumn]) -> Vec<String> {
@@ -185,27 +177,36 @@ pub(super) fn is_mark_in_use(roles: &Roles<'_>) -> bool {
     })
 }
 
-/// Returns whether a row has one mark set, and the other unset.
+/// Returns for each row of `Seen::pending` whether the mark is set in it.
+fn set_in_rows(mark: &SourceColumn) -> Vec<bool> {
+    mark.seen.pending.iter().map(|value| is_set(mark, value.as_deref())).collect()
+}
+
+/// Returns whether a row has one mark set, and another unset. A column that its default sets is no mark of the poller.
 fn disagree(marks: &[&SourceColumn]) -> bool {
-    marks.iter().any(|it| is_ever_set(it, &it.pending_values()))
+    let unset_at_first = marks.iter().filter(|mark| !is_set_by_default(mark));
+    let distinct: BTreeSet<_> = unset_at_first.map(|mark| set_in_rows(mark)).collect();
+    distinct.len() > 1
+}
+
+/// Returns whether a row has the status of a sent row, and lacks a mark.
+fn disagrees_with_a_mark(status: &SourceColumn, marks: &[&SourceColumn]) -> bool {
+    for done in status::candidates(status).done {
+        for mark in marks {
+            let rows = status.seen.pending.iter().zip(set_in_rows(mark));
+            let are_marked: Vec<bool> =
+                rows.filter(|(value, _)| value.as_deref() == done).map(|(_, is_marked)| is_marked).collect();
+            // A status such as 2 may be that of the pending rows, unless some of its rows are marked.
+            let means_sent = status::means_sent(done) || are_marked.contains(&true);
+            if means_sent && are_marked.contains(&false) {
+                return true;
+            }
+        }
+    }
+    false
 }
 
 fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
-    if disagree(marks) {
-        let mut why = format!(
-            "the columns {} disagree on whether some rows were sent",
-            joined(marks, |it| it.name.clone(), " and ")
-        );
-        if let Some(unused) = marks.iter().find(|it| !is_ever_set(it, &it.all_values())) {
-            why = format!(
-                "{why}; {} selects every row that was read, so it may send old rows again",
-                unset(unused)
-            );
-        }
-        // The first candidate sends no old row again, whichever mark is the poller's.
-        let candidates = [all_unset(marks)].into_iter().chain(marks.iter().copied().map(unset)).collect();
-        return Some(Doubt { why, candidates });
-    }
     if let (Some(flag), Some(time)) =
         (marks.iter().find(|it| it.is("bool")), marks.iter().find(|it| may_be_prefilled(it)))
     {
@@ -354,6 +355,9 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     // Only a flag with a name such as `sent` gets a candidate. For another flag, either true or false could mean sent.
     let marks = Vec::from_iter(states.iter().copied().filter(|it| it.is(MARKS) && it.is_named(DONE)));
     let statuses = Vec::from_iter(states.iter().copied().filter(|it| !it.is(MARKS)));
+    if disagree(&marks) || statuses.iter().any(|status| disagrees_with_a_mark(status, &marks)) {
+        return left_to_the_poller(&[statuses, marks].concat());
+    }
 
     let mut pending = Line::open("pending", why.clone(), []);
     let mut done = Line::open("done", why, []);
@@ -373,10 +377,11 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         }
         pending = pending.remarking(remark_on_only_value(column)).remarking(status::remark_on_values(column));
         has_status_for_done |= !values.done.is_empty();
-        done = done.offering(values.done.into_iter().flat_map(|it| setting_status(column, it, &marks)));
+        done = done.offering(values.done.into_iter().filter_map(|it| setting_status(column, it, &marks)));
     }
     if !has_status_for_done {
-        done = done.offering(setting_each(&marks));
+        let unset_at_first = marks.iter().filter(|mark| !is_set_by_default(mark));
+        done = done.offering(unset_at_first.map(|mark| mark.set()));
     }
     let pending = if states.is_empty() {
         offering_all_rows(pending, roles, &given_up)

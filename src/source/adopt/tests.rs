@@ -213,16 +213,10 @@ fn adopt_suggests_pending_and_done_expressions_from_the_values_in_status_columns
         ("sent_at timestamptz = zero / past", &*format!("# (sent_at is null or {zero})"), "sent_at = now()"),
         ("sent_at timestamptz required = zero past", &format!("# {zero}"), "# sent_at = now()"),
         (
-            "sent bool required = false, sent_at timestamp = past",
-            "# not sent and sent_at is null",
-            "# sent_at = now()",
-        ),
-        (
             "status text = FAILED SENT PENDING, sent_at timestamp",
             "# status = 'PENDING'",
             "# status = 'SENT', sent_at = now()",
         ),
-        ("published bool = false, sent bool = true", "# sent is not true", "# sent = true"),
         ("written_at timestamp = past null", "# written_at is null", "# delete"),
         ("published number = 1 0", "# published = 0", "# published = 1"),
         ("published_at text = 2026-03-01 null", "# published_at is null", "# delete"),
@@ -426,38 +420,28 @@ fn a_mark_counts_as_used_only_if_the_rows_show_it() {
 }
 
 #[test]
-fn adopt_says_if_the_candidate_for_one_of_two_marks_selects_every_row() {
-    for (flags, has_remark) in [("false", true), ("false / true", false)] {
-        let table = format!("sent bool required = {flags}, sent_at timestamp = past");
-        let remarks = find(&table, "pending", &Coverage::AllPendingRows).unwrap().remarks.concat();
-        assert_eq!(remarks.contains("not sent selects every row"), has_remark, "{remarks}");
+fn marks_that_disagree_are_named_and_get_no_candidate() {
+    for (table, names) in [
+        ("sent bool required = false false / true, sent_at timestamp = past null / past", "sent and sent_at"),
+        ("sent bool required = false / true, sent_at timestamp = past / past", "sent and sent_at"),
+        ("sent_at timestamp = past past, delivered_at timestamp = past null", "sent_at and delivered_at"),
+        ("published bool = false, sent bool = true, due_at timestamp = past", "published and sent"),
+        ("status text = SENT SENT NEW, delivered_at timestamp = past null null", "status and delivered_at"),
+        ("state number = 2 2 0, delivered_at timestamp = past null null", "state and delivered_at"),
+    ] {
+        for (key, clause) in [("pending", "WHERE"), ("done", "SET")] {
+            let line = find(table, key, &Coverage::AllPendingRows).unwrap();
+            assert!(line.sql.is_none() && line.candidates.is_empty(), "{key} of {table}");
+            let remarks = line.remarks.concat();
+            assert!(remarks.contains(names) && remarks.contains(clause), "{table}: {remarks}");
+        }
     }
 }
 
 #[test]
-fn the_first_candidates_neither_resend_a_row_without_a_receipt_nor_make_up_a_receipt() {
-    for (table, pending) in [
-        (
-            "sent_at timestamp = past past, delivered_at timestamp = past null",
-            "# sent_at is null and delivered_at is null",
-        ),
-        (
-            "delivered_at timestamp = past null null, sent_at timestamp = past past null",
-            "# delivered_at is null and sent_at is null",
-        ),
-        (
-            "delivered bool required = false / true, sent_at timestamp = past / past",
-            "# not delivered and sent_at is null",
-        ),
-    ] {
-        assert_eq!(
-            [offer(table, "pending"), offer(table, "done")],
-            [pending, "# sent_at = now()"],
-            "{table}"
-        );
-    }
-    let table = "status text = SENT SENT NEW, sent_at timestamp = past past null, delivered_at timestamp = past null null";
-    assert_eq!(offer(table, "done"), "# status = 'SENT', sent_at = now()");
+fn marks_that_agree_are_set_together() {
+    let backlog = "state number = 2 0 0, sent_at timestamp = past null null";
+    assert_eq!(offer(backlog, "done"), "# state = 2, sent_at = now()");
     let agreeing = "sent bool = false / true, sent_at timestamp = null / past";
     assert_eq!(line(agreeing, "done"), "sent = true, sent_at = now()");
 }
