@@ -40,7 +40,16 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
                 "put {} first in order_by only if that column is a sequence number within each ordering key",
                 version.name
             );
-            Line::open(KEY, why, without_version).offering([with_version(version)])
+            match roles.created {
+                // The doubtful version decides only between rows that the time and a numeric id leave equal.
+                Some(created) => {
+                    let mut columns = vec![created];
+                    columns.extend(roles.serial.or(roles.number));
+                    columns.push(version);
+                    Line::filled(KEY, list(&columns)).remarking([why])
+                }
+                None => Line::open(KEY, why, without_version).offering([with_version(version)]),
+            }
         }
         Some((_, Counting::No)) | None => match doubtful_id(roles) {
             Some(SourceColumn { name, .. }) => {

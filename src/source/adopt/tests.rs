@@ -290,14 +290,15 @@ fn adopt_orders_by_a_version_column_first_if_that_column_numbers_each_keys_event
     for (columns, expected) in [
         ("aggregate_id text, aggregate_version number", "aggregate_version, created_at"),
         ("aggregate_id text = a a, aggregate_version number = 1 1", "aggregate_version, created_at"),
-        ("aggregate_id text = a a b, version number = 1 2 1", "# created_at"),
+        ("aggregate_id text = a a b, version number = 1 2 1", "created_at, version"),
         ("aggregate_id text = a a b, event_version number = 1 1 1", "created_at"),
-        ("aggregate_id text = a a a, event_version number = 1 1 2", "# created_at"),
-        ("aggregate_id text = a b, version number = 1 1", "# created_at"),
-        ("aggregate_id text = a a, aggregate_version number = 1 null", "# created_at"),
-        ("aggregate_version number = 1 2", "# created_at"),
+        ("aggregate_id text = a a a, event_version number = 1 1 2", "created_at, event_version"),
+        ("aggregate_id text = a b, version number = 1 1", "created_at, version"),
+        ("aggregate_id text = a a, aggregate_version number = 1 null", "created_at, aggregate_version"),
+        ("aggregate_version number = 1 2", "created_at, aggregate_version"),
+        ("id number, version number = 1 2", "created_at, id, version"),
         ("sequence number = 1 2", "sequence, created_at"),
-        ("sequence number = 0 1 0", "# created_at"),
+        ("sequence number = 0 1 0", "created_at, sequence"),
         ("id number serial, aggregate_id text, aggregate_version number", "id"),
         ("id number serial cached, aggregate_id text, aggregate_version number", "aggregate_version, id"),
     ] {
@@ -449,10 +450,7 @@ fn marks_that_agree_are_set_together() {
 #[test]
 fn adopt_only_offers_an_order_by_a_format_version_or_by_ids_that_may_come_in_blocks() {
     for (table, expected) in [
-        (
-            "created_at timestamp, aggregate_id text = a a, event_version number = 2 1",
-            &["created_at", "event_version, created_at"][..],
-        ),
+        ("id number, aggregate_id text = a a, event_version number = 2 1", &["id", "event_version, id"][..]),
         ("created_at timestamp, id number serial blocks", &["created_at, id", "id"]),
         ("id number", &["id"]),
     ] {
