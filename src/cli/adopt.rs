@@ -22,6 +22,11 @@ const DRY_RUN: &str = "once --dry-run --payload";
 const ONE_WORKER: &str = r#"# One worker keeps most events in order, but only ordering_key guarantees it: see "Keep the order" in docs/migrating.md.
 workers = 1"#;
 
+/// Every source gets these remarks, because the table does not show which order its consumers rely on.
+const ORDER: &str = "\
+# Events of different ordering keys overtake each other, even on healthy servers.
+# Rows with equal times in order_by may swap, such as those of one transaction: add a sequence number if there is one.";
+
 /// The commented-out `retention` setting that the proposal offers. Its text says where the line belongs, because TOML
 /// assigns every key that follows a table header to that table.
 const RETENTION: &str = r#"# If your table keeps its sent rows, the setting below speeds up the relay by keeping no copies in the outbox.
@@ -69,6 +74,7 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
         }
         print_line(line);
     }
+    print::line(ORDER);
     print::line(ROUTE);
 }
 

@@ -186,6 +186,14 @@ fn a_file_without_an_ordering_key_has_one_worker_and_offers_a_key() {
     }
 }
 
+#[test]
+fn the_file_names_both_limits_of_the_order_with_or_without_a_key() {
+    for key in ["", ", aggregate_id text"] {
+        let (world, _) = application(&format!("create table app (created_at timestamptz, sent bool{key})"));
+        says(&adopt(&world, "app").stdout, &["keys overtake each other", "equal times in order_by may swap"]);
+    }
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
