@@ -107,22 +107,28 @@ from (table outboxd_oldest union all table outboxd_newest) as both_ends
 -- Counts the events that were published or have expired recently, and the expired ones among them. Recent are the events
 -- of the last hour. So that a quiet outbox can be judged too, its last ten events count for a day.
 -- `has_ended` is true if the last expiry was over an hour ago, and an event has been published since.
+-- `refused` counts the events that have expired within the last hour, after a failed attempt.
 -- The relay writes the time of an expiry into available_at.
 -- Index: primary key. Locks: none.
 -- $rows_max int8: how many of the newest rows to read
+-- $doubts text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
 select
     count(*) as recent,
     count(*) filter (where has_expired) as expired,
+    count(*) filter (where was_refused and finished_at > statement_timestamp() - interval '1 hour') as refused,
     (
         max(finished_at) filter (where has_expired) < statement_timestamp() - interval '1 hour'
         and max(finished_at) filter (where has_expired) < max(finished_at) filter (where not has_expired)
     ) is true as has_ended
 from (
-    select has_expired, finished_at, row_number() over (order by id desc) as place
+    select has_expired, was_refused, finished_at, row_number() over (order by id desc) as place
     from (
         select
             id,
             status::text = 'EXPIRED' as has_expired,
+            case when status::text = 'EXPIRED' then
+                fail_count > 0 or (last_retried_at is not null and (last_error::text collate "C") ^@ any($doubts))
+            end as was_refused,
             case status::text
                 when 'EXPIRED' then coalesce(available_at, created_at)
                 when 'PUBLISHED' then {published}

@@ -44,13 +44,14 @@ pub(crate) fn usually_late_after(settings: &Settings) -> Duration {
 pub(crate) fn of_events(facts: &AlertFacts, late_after: Duration, settings: &Settings) -> Vec<Finding> {
     let table = &settings.database.table;
     let late = |wait: Option<Wait>| wait.filter(|wait| wait.time > late_after);
+    // With a retention of 0s, the table has no published events with which to compare the expired ones.
+    let mostly_expired = if settings.deletes_confirmed() { None } else { expired(facts, table) };
     let alerts = [
         late(facts.due).map(|wait| due(wait, table)),
         late(facts.refused).map(|wait| refused(wait, table)),
         dead(facts, table),
         late(facts.held_back).map(|wait| held_back(wait, table)),
-        // With a retention of 0s, the table has no published events with which to compare the expired ones.
-        expired(facts, table).filter(|_| !settings.deletes_confirmed()),
+        expired_after_refusal(facts, table).or(mostly_expired),
         without_status(facts, table),
         future(facts, table),
     ];
@@ -163,6 +164,19 @@ fn held_back(wait: Wait, table: &TableName) -> Finding {
         text::age(wait.time)
     );
     alert("held_back", text, format!("for the command that releases the key, see: {}", show(wait.row, table)))
+}
+
+/// An event with a short deadline expires before it is late or DEAD, so no other alert shows that its queue is gone.
+fn expired_after_refusal(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
+    let count = facts.expired_after_refusal;
+    let text =
+        format!("{count} events have expired within the last hour, after a failed attempt to send them");
+    let remedy = format!(
+        "the relay's log says why the attempts failed; this alert ends within an hour of the last such expiry; if \
+         events expire on purpose, add expired to the setting alert_ignore; see: {}",
+        shell::outboxd("list --status expired --newest", table)
+    );
+    (count >= EXPIRED_MIN).then(|| alert("expired", text, remedy))
 }
 
 fn expired(facts: &AlertFacts, table: &TableName) -> Option<Finding> {

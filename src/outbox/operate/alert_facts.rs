@@ -29,11 +29,13 @@ pub(crate) struct AlertFacts {
     pub(crate) refused: Option<Wait>,
     /// The newest unfinished events that are dated over a minute ahead.
     pub(crate) future: Strays,
-    /// The newest rows that have no known status. Only [`AlertFacts::read_with_history`] sets this and the next three.
+    /// The newest rows that have no known status. Only [`AlertFacts::read_with_history`] sets this and the next four.
     pub(crate) without_status: Strays,
     /// The number of events that were published or have expired recently, and the number of expired ones among them.
     pub(crate) recent: u64,
     pub(crate) expired: u64,
+    /// The number of events that have expired within the last hour, after a failed attempt.
+    pub(crate) expired_after_refusal: u64,
     /// This is true if the last expiry was over an hour ago, and an event has been published since.
     pub(crate) has_expiry_ended: bool,
     /// The finding that row security hides rows from the role, or may hide some.
@@ -75,9 +77,10 @@ impl AlertFacts {
         let mut facts = Self::read(outbox)?;
         // Without an index on id, a search for the newest rows would read the whole table.
         if fit(outbox)?.has_id_index {
-            let parameters = values![rows_max = HISTORY_ROWS];
+            let parameters = values![rows_max = HISTORY_ROWS, doubts = DOUBTS.to_vec()];
             let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
             (facts.recent, facts.expired) = (row.count("recent")?, row.count("expired")?);
+            facts.expired_after_refusal = row.count("refused")?;
             facts.has_expiry_ended = row.get("has_ended")?;
             facts.without_status = outbox.without_status(HISTORY_ROWS)?;
         }

@@ -234,3 +234,23 @@ fn an_unconfirmed_event_counts_as_refused_during_and_after_its_back_off() {
         assert_eq!(backlog.oldest_refused.is_some(), is_refused, "{due_in}");
     }
 }
+
+#[test]
+fn a_minority_of_expired_events_raises_an_alert_only_if_they_were_refused() {
+    // The broker returns an event for a missing queue, and nacks one for a full queue.
+    for refusal in ["1, '312 NO_ROUTE'", "0, 'nacked by the broker'"] {
+        let mut world = World::new();
+        write(&mut world, 5, "expired_at", "now()");
+        write(&mut world, 50, "status, published_at", "'PUBLISHED', now()");
+        world.once(&[], 0);
+        assert_quiet(&world, &[]);
+
+        let columns = "status, expired_at, last_retried_at, fail_count, last_error";
+        write(&mut world, 5, columns, &format!("'FAILED', now(), now() - interval '1 minute', {refusal}"));
+        world.once(&[], 0);
+        assert!(assert_alerts(&world, &[], 75, &["expired"]).starts_with("5 events have expired"));
+        assert_alerts(&world, &["--retention", "0s"], 75, &["expired"]);
+        let_pass(&mut world, "61 minutes");
+        assert_quiet(&world, &[]);
+    }
+}
