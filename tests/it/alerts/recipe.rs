@@ -62,8 +62,8 @@ fn the_cron_line_calls_the_uptime_service_only_while_all_is_well_and_otherwise_l
         panic!("two blocks")
     };
     let ((url, calls), (log, log_path)) = (uptime_service(), system_log());
-    let job = job_of(crontab, &url, &log_path);
     let mut world = World::new();
+    let job = job_of(crontab, &url, &log_path).replace("/etc/outboxd/outboxd.toml", world.config_path());
     // Cron mails what a job prints.
     let mail = |world: &World, line: &str| {
         let output = run_in_shell(line, &[&world.env()[..], &[("no_proxy", "127.0.0.1")]].concat());

@@ -237,3 +237,26 @@ fn a_user_who_cannot_read_the_packaged_settings_is_told_to_use_sudo() {
     std::fs::remove_file(etc.path(FILE)).unwrap();
     assert!(ends(&etc, 78, &["list"], &[]).stderr.contains("database_url: missing"));
 }
+
+#[test]
+fn the_manuals_upgrade_alarm_and_incident_guide_use_the_services_file_although_variables_hold_the_urls() {
+    let mut world = World::new();
+    let etc = install(&no_database(), &no_broker());
+    let upgrade = manual::section(DEPLOY, "Upgrade").split('`').nth(1).unwrap();
+    program_ends(&etc, 0, &["sh", "-c", upgrade], &world.env());
+    world.sql(
+        "insert into packaged (event_id, event_type, payload, status) values ('1', 'order.paid', '', 'DEAD')",
+    );
+
+    let ((url, _calls), (_log, log_path)) = (uptime_service(), system_log());
+    for page in [include_str!("../../../../README.md"), include_str!("../../../../docs/monitoring.md")] {
+        let crontab = page.lines().find(|line| line.starts_with("* * *")).unwrap();
+        let output = program_ends(&etc, 0, &["sh", "-c", &job_of(crontab, &url, &log_path)], &world.env());
+        assert!(output.stderr.contains("1 dead event"), "{output:?}");
+    }
+
+    let (_, guide) = include_str!("../../../../docs/incident.md").split_once("`OUTBOXD_CONFIG`").unwrap();
+    let file = guide.split('`').nth(1).unwrap();
+    let environment = [("DATABASE_URL", world.database.url.as_str()), ("OUTBOXD_CONFIG", file)];
+    assert!(ends(&etc, 0, &["list"], &environment).stdout.contains("order.paid"));
+}
