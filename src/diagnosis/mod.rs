@@ -73,7 +73,6 @@ pub(crate) fn check(subject: &Subject) -> Report {
     let routing = subject.has_routing.then_some(&settings.routing);
     let mut findings = routing.map(route::mistakes).unwrap_or_default();
     findings.extend(routing.map(routing::unreachable).unwrap_or_default());
-    findings.extend(routing.map(routing::dropping).unwrap_or_default());
     findings.extend(broker::short_claim(settings).filter(|_| *has_database && *has_broker));
     findings.extend(events::short_retention(settings));
     findings.extend(alerts::switched_off(settings));
@@ -95,10 +94,12 @@ pub(crate) fn check(subject: &Subject) -> Report {
     if let Some(kinds) = &mut kinds {
         findings.extend(table::or_failure("source", sources::look(settings, kinds)));
     }
-    let mut routes = match subject.has_routing {
-        true => routing::destinations(settings, kinds.as_deref().unwrap_or_default()),
-        false => Vec::new(),
-    };
+    let mut routes = Vec::new();
+    if subject.has_routing {
+        let kinds = kinds.as_deref().unwrap_or_default();
+        findings.extend(routing::dropping(settings, kinds));
+        routes = routing::destinations(settings, kinds);
+    }
     if *has_broker {
         findings.extend(broker::look(subject, &mut routes, kinds.is_some()));
     }

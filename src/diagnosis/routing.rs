@@ -221,8 +221,19 @@ impl Routed {
 
 /// Warns about routes that accept unroutable events on the default exchange. That exchange has no subscribers that
 /// could bind later: an event is unroutable there only if its queue is missing, and the event is then dropped.
-pub(super) fn dropping(routing: &RouteTable) -> Vec<Finding> {
-    let drops = |route: &RouteEntry| route.unroutable == Unroutable::Accept && route.exchange.is_empty();
+///
+/// A route gets no warning if its events may name their own exchange, because those may need `accept`.
+pub(super) fn dropping(Settings { routing, sources, .. }: &Settings, kinds: &[EventKind]) -> Vec<Finding> {
+    if sources.iter().any(|source| source.get("exchange").is_some()) {
+        return Vec::new();
+    }
+    let names_exchange = |kind: &&EventKind| kind.exchange.as_ref().is_some_and(|name| !name.is_empty());
+    let drops = |route: &RouteEntry| {
+        // The default exchange cannot be declared, so `declare` is meant for the events' own exchanges.
+        let has_other_exchanges = route.declare.is_some()
+            || kinds.iter().filter(names_exchange).any(|kind| route.event_type.matches(&kind.event_type));
+        route.unroutable == Unroutable::Accept && route.exchange.is_empty() && !has_other_exchanges
+    };
     let warning = |(route, number)| {
         let text = format!(
             "{}, has unroutable = \"accept\" and no exchange: an event whose queue is missing is dropped, and \
@@ -232,7 +243,8 @@ pub(super) fn dropping(routing: &RouteTable) -> Vec<Finding> {
         Finding::warning(
             "routes",
             text,
-            "remove the setting unroutable from the route, or give the route an exchange",
+            "unless the events name their own exchange, remove the setting unroutable from the route, or give the \
+             route an exchange",
         )
     };
     routing.routes.iter().zip(1..).filter(|(route, _)| drops(route)).map(warning).collect()

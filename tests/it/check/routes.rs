@@ -160,3 +160,20 @@ fn a_route_without_a_destination_is_no_error_while_the_rows_of_a_source_name_the
     world.sql("insert into app values ('nameless', null)");
     Told::of(&world, &[]).ends(78).is("route", "error", &["nameless"]);
 }
+
+#[test]
+fn accept_without_an_exchange_gets_no_warning_where_rows_may_name_the_exchange() {
+    let mut world = World::new();
+    let route = "[[route]]\nevent_type = '*'\nexchange = ''\nunroutable = 'accept'";
+    let source = "[[source]]\ntable = 'app'\npending = 'true'\ndone = 'delete'\nevent_type = 'kind'\n\
+        payload = 'body'\nexchange = 'kind'";
+    world.sql("create table app (kind text, body text)");
+    for further in ["declare = 'fanout'", source] {
+        world.configure(&format!("{route}\n{further}"));
+        Told::of(&world, &[]).ends(0).lacks("routes");
+    }
+    world.configure(route);
+    Told::of(&world, &[]).is("routes", "warning", &["is dropped"]);
+    world.insert_with("t", "{}", "exchange", "'amq.topic'");
+    Told::of(&world, &[]).ends(0).lacks("routes");
+}
