@@ -2,7 +2,7 @@
 //! tenants.
 
 use super::alerts;
-use crate::config::Settings;
+use crate::config::{Settings, Source};
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
 use crate::event::Event;
@@ -54,5 +54,24 @@ pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Ve
         let late = alerts::of_late_rows(&survey, late_after, &settings.database.table);
         findings.extend(late.map(|alert| Finding { item: "source", state: State::Warning, ..alert }));
     }
+    if settings.max_age.is_some() {
+        findings.extend(settings.sources.iter().filter_map(uncounted_wait));
+    }
     Ok(findings)
+}
+
+/// Returns a warning if the age of a source's events begins only at their move. The remedy proposes no value, because a
+/// wrong one would expire reminders as soon as they are due.
+fn uncounted_wait(source: &Source) -> Option<Finding> {
+    if source.get("created_at").is_some() {
+        return None;
+    }
+    let table = source.table()?;
+    Some(Finding::warning(
+        "source",
+        format!(
+            "source {table} has no created_at, so max_age does not count the time that its rows wait there"
+        ),
+        "if old rows must expire, set created_at in the [[source]] to the time from which a row may be sent",
+    ))
 }
