@@ -14,6 +14,9 @@ use crate::outbox::{self, Changes, Outbox, SKIPPABLE};
 const RELAYS_GO_ON: &str =
     "Relays go on sending while skip runs. Stop them first if no selected event may be sent.";
 
+const LEAVES_SOURCES: &str =
+    "skip leaves the rows that are still pending in a source, and a relay will send those";
+
 pub(super) fn command() -> Command {
     let command = filter::command("skip", &["on_dead"])
         .about("Mark WAITING, FAILED or DEAD events SKIPPED, so they are not sent; retry undoes it");
@@ -65,7 +68,12 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
         head = about_head(outbox, key, &skipped.result.changes);
     }
     let why_left = |status| (!SKIPPABLE.contains(&status)).then_some("finished events cannot be skipped");
-    Ok(skipped.report(why_left, head.as_slice(), Value::Null))
+    let exit = skipped.report(why_left, head.as_slice(), Value::Null);
+    let is_by_filter = filter.events.is_empty() && !head_only;
+    if is_by_filter && !outbox.config.sources.is_empty() {
+        print::error(LEAVES_SOURCES);
+    }
+    Ok(exit)
 }
 
 /// Returns a sentence that says which event `--head` skipped, or why it skipped none.

@@ -278,6 +278,18 @@ fn check_warns_that_max_age_does_not_count_the_wait_in_a_source_without_created_
     assert_eq!(app.problems(), []);
 }
 
+#[test]
+fn a_skip_by_filter_says_that_it_leaves_the_rows_of_a_source() {
+    let mut app = App::new(&[]);
+    app.insert("bad", "{}");
+    assert_eq!(app.outboxd(&["skip", "1", "--config", app.config_path()]).stderr, "");
+    assert_eq!(app.outboxd(&["skip", "--type", "bad"]).stderr, "");
+    says(
+        &app.outboxd(&["skip", "--type", "bad", "--config", app.config_path()]).stderr,
+        &["pending in a source"],
+    );
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;
