@@ -213,7 +213,10 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
                 continue;
             }
             FunctionState::Missing => ("is missing, so an application that calls it cannot write events", ""),
-            FunctionState::Outdated => ("is out of date, or depends on its caller's search_path", ""),
+            FunctionState::Outdated => (
+                "differs from the one that init creates, or depends on its caller's search_path",
+                "to replace it, which undoes any edit of yours, ",
+            ),
             FunctionState::OfNamesake => {
                 let what = format!("function {name} does not append to this table");
                 return Ok(Some(Finding::warning("append", what, CHOOSE_OTHER_NAME)));

@@ -160,6 +160,17 @@ fn upgrade(client: &mut Client, statements: &[String]) -> Queried<bool> {
     }
 }
 
+/// The changes that `init` has to make to the table's functions.
+#[derive(Default)]
+struct FunctionChanges {
+    /// The statements that must succeed.
+    required: Vec<String>,
+    /// The optional statements, which add the functions that plain appends do not need.
+    upgrades: Vec<String>,
+    /// The names of the existing functions that `required` replaces.
+    replaced: Vec<String>,
+}
+
 /// One run of `init`.
 struct Init<'a> {
     client: &'a mut Client,
@@ -181,11 +192,16 @@ impl Init<'_> {
         if indexes.contains(&"keys") && shape.column("ordering_key").is_some() {
             self.refuse_long_keys()?;
         }
-        let (functions, upgrades) = self.function_changes(&shape, &home)?;
-        let changes = [self.table_changes(&shape, &home)?, functions].concat();
+        let FunctionChanges { required, upgrades, replaced } = self.function_changes(&shape, &home)?;
+        let changes = [self.table_changes(&shape, &home)?, required].concat();
 
         // PostgreSQL runs the statements of one `batch_execute` in a single transaction.
         self.patiently(|client| client.batch_execute(&changes.join("\n")))?;
+        for name in replaced {
+            log::warn!(
+                "init has replaced function {name}; if you had edited that function, repeat your edit"
+            );
+        }
         let is_upgraded = self.patiently(|client| upgrade(client, &upgrades))?;
         if !shape.exists() {
             return Ok(Initialised::Created);
@@ -279,17 +295,19 @@ impl Init<'_> {
         Ok(changes)
     }
 
-    /// Returns two lists of statements that create functions. The first is required. The second is optional, and adds
-    /// the functions that plain appends do not need.
-    fn function_changes(&mut self, shape: &Shape, home: &Home) -> Result<(Vec<String>, Vec<String>)> {
+    fn function_changes(&mut self, shape: &Shape, home: &Home) -> Result<FunctionChanges> {
         let (table, payload) = (&home.table, shape.payload());
-        let (mut changes, mut upgrades) = (Vec::new(), Vec::new());
+        let mut changes = FunctionChanges::default();
         for function in Function::all(payload).chain(self.notifies.then_some(Function::Notify)) {
             let (name, create) = (function.name(table), function.create(table, payload));
             match self.patiently(|client| function.state(client, table, payload))? {
                 FunctionState::Current => {}
-                FunctionState::Earlier => upgrades.push(create),
-                FunctionState::Missing | FunctionState::Outdated => changes.push(create),
+                FunctionState::Earlier => changes.upgrades.push(create),
+                FunctionState::Missing => changes.required.push(create),
+                FunctionState::Outdated => {
+                    changes.required.push(create);
+                    changes.replaced.push(name);
+                }
                 FunctionState::OfNamesake => {
                     let what = format!("function {name} exists and does not append to table {}", self.table);
                     return Err(
@@ -302,7 +320,7 @@ impl Init<'_> {
                 }
             }
         }
-        Ok((changes, upgrades))
+        Ok(changes)
     }
 
     fn command(&self, flag: &str) -> String {

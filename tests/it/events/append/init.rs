@@ -209,8 +209,21 @@ fn init_updates_the_append_functions_after_their_schema_was_renamed() {
     let mut world = World::new();
     world.sql("alter schema public rename to app");
     let made = world.outboxd(&["init", "--table", "app.event_outbox"]);
-    assert_eq!((made.code, made.stderr.as_str()), (Some(0), ""));
+    assert_eq!(made.code, Some(0), "{made:?}");
+    assert!(made.stderr.lines().all(|line| line.contains("has replaced function")), "{made:?}");
     world.sql("select app.outbox_lock_keys('{k}'), app.outbox_append_ordered('t', '{}', 'k')");
+}
+
+#[test]
+fn check_says_that_an_edited_function_differs_and_init_names_it() {
+    let mut world = World::new();
+    let edited = definition(&mut world.client).replace("kind := event_type;", "kind := lower(event_type);");
+    world.sql(&edited);
+    let said = world.outboxd(&["check"]).stdout;
+    assert!(said.contains("differs from") && said.contains("undoes any edit"), "{said}");
+    let said = world.outboxd(&["init"]).stderr;
+    assert!(said.contains("has replaced") && said.contains("outbox_append"), "{said}");
+    assert_eq!(world.outboxd(&["init"]).stderr, "");
 }
 
 /// This test takes several seconds.
