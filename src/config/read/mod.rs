@@ -7,6 +7,7 @@ mod builder;
 mod credentials;
 mod file;
 mod in_effect;
+pub(crate) mod months;
 mod unknown;
 
 use std::collections::HashMap;
@@ -70,9 +71,19 @@ impl Input {
         effective(&self.given, name).is_some()
     }
 
+    /// Returns the warnings about values that are valid, but probably not meant.
+    pub(crate) fn warnings(&self) -> Vec<Finding> {
+        let mut warnings = self.unexpanded_variables();
+        // The only other setting that may be as long as a month is `retention`, for which months are usual.
+        if let Some(given) = effective(&self.given, "max_age") {
+            warnings.extend(months::warning(&given.origin.place(&given.name), &given.value));
+        }
+        warnings
+    }
+
     /// Returns a warning for each setting that seems to name an environment variable. Secrets are left out, because a
     /// password may hold any text and a password command runs in a shell. Routes have their own warnings.
-    pub(crate) fn unexpanded_variables(&self) -> Vec<Finding> {
+    fn unexpanded_variables(&self) -> Vec<Finding> {
         let warning = |setting: &Setting| {
             let given = effective(&self.given, setting.name).filter(|it| holds_variable(&it.value))?;
             let text = format!("{} is {}", given.origin.place(&given.name), display_value(&given.value));

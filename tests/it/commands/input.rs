@@ -227,3 +227,23 @@ fn the_debug_output_of_a_relay_has_no_header_of_a_route() {
     let shown = format!("{:?}", Relay::with(settings));
     assert!(shown.contains("orders") && !shown.contains("hunter2"), "{shown}");
 }
+
+#[test]
+fn a_capital_m_gets_a_warning_except_where_months_are_usual() {
+    let world = World::new();
+    for (line, warnings) in [
+        ("alerts --max-wait 5M", 1),
+        ("skip --newer-than 5M", 1),
+        ("once --max-age 5M", 1),
+        ("check --max-age 5M", 1),
+        ("alerts --max-wait 5m", 0),
+        ("list --since 5months --key 5M", 0),
+        ("check --retention 5M", 0),
+        ("purge --older-than 5M", 0),
+    ] {
+        let output = world.outboxd(&line.split(' ').collect::<Vec<_>>());
+        assert_eq!(output.code, Some(0), "{line}: {output:?}");
+        let said = output.stdout + &output.stderr;
+        assert_eq!(said.matches("M means months").count(), warnings, "{line}: {said}");
+    }
+}
