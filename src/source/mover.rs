@@ -3,10 +3,9 @@
 
 use std::cell::Cell;
 use std::collections::{BTreeMap, VecDeque};
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
-
-use ulid::Ulid;
 
 use super::TableFinding;
 use super::batch_size::BatchSize;
@@ -173,12 +172,11 @@ impl Mover {
                 self.queue.push_back(id.clone());
             }
         }
-        // A new process does not know which tables the last one has served. So it begins at a random table, or runs of
-        // `once` that end early would never reach the last ones.
-        if !self.queue.is_empty() {
-            let first = Ulid::generate().random() as usize % self.queue.len();
-            self.queue.rotate_left(first);
-        }
+        // A new process does not know which tables the last one has served. So it takes them in a random order, or runs
+        // of `once` that end early would never reach the last ones.
+        let random = RandomState::new();
+        let random_place = |id: &TableId| (random.hash_one(tables.get(id).map(order_group)), id.0);
+        self.queue.make_contiguous().sort_by_cached_key(random_place);
         // Tables with a backlog come last, because they may have to wait for the drain. Among them, the table whose
         // last turn is longest ago goes first.
         let place = |id: &TableId| self.tables.get(id).map(|it| (it.state.has_more(), it.last_turn));
@@ -194,6 +192,19 @@ impl Mover {
             rows: (rows_left / (self.queue.len() + 1)).max(TURN_ROWS_MIN).min(rows_left),
             without_keys: &[],
         }
+    }
+}
+
+/// Returns a name that is equal for tables which may share an ordering key, as a parent's and a child's do. Those tables
+/// begin in the order of their sources. Each tenant is taken to have its own keys.
+fn order_group(table: &SourceTable) -> Option<String> {
+    let pattern = table.source.table().and_then(|name| name.schema);
+    if table.source.get("ordering_key").is_none() {
+        Some(table.found.name.to_string())
+    } else if pattern.is_some_and(|schema| schema.contains('*')) {
+        table.found.name.schema.clone()
+    } else {
+        None
     }
 }
 

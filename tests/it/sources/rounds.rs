@@ -50,3 +50,17 @@ fn runs_of_once_that_end_early_do_not_all_serve_the_same_tenant() {
     }
     panic!("only {served:?} was served");
 }
+
+#[test]
+fn once_takes_sources_that_may_share_an_ordering_key_in_the_order_of_the_file() {
+    let mut app = App::new(&[]);
+    let names = ["f", "e", "d", "c", "b", "a"];
+    for name in names {
+        app.sql(&format!(
+            "create table {name} {TABLE}; insert into {name} (key, body) values ('k', '{name}')"
+        ));
+    }
+    app.configure(&names.map(|name| app.source(&[("table", name)])).concat());
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), names);
+}
