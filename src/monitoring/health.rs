@@ -41,7 +41,10 @@ pub(super) fn unreadiness(numbers: &Numbers, table: &TableName) -> Option<String
         .map(Finding::to_string);
     let reason = outages(numbers, table).into_iter().map(|it| it.text).chain(errors).next();
     // With a backlog the first poll may take a minute, but its first published event shows that it works.
-    let is_starting = numbers.last_tick.is_none() && numbers.settled.published == 0;
+    // A broken source is reported only after the first move, during which the other sources' events are published.
+    let knows_sources = !numbers.has_sources || numbers.findings.contains_key("sources");
+    let is_working = numbers.settled.published > 0 && knows_sources;
+    let is_starting = numbers.last_tick.is_none() && !is_working;
     reason.or_else(|| is_starting.then(|| "the first poll has not ended".into()))
 }
 
@@ -144,6 +147,10 @@ mod tests {
         numbers.settled.failed = 1;
         assert!(unreadiness(&numbers, &table).is_some());
         numbers.settled.published = 1;
+        assert_eq!(unreadiness(&numbers, &table), None);
+        numbers.has_sources = true;
+        assert!(unreadiness(&numbers, &table).is_some(), "another source may be broken");
+        numbers.findings.insert("sources", Vec::new());
         assert_eq!(unreadiness(&numbers, &table), None);
     }
 

@@ -78,7 +78,8 @@ impl Monitor {
     /// Fails if the operating system cannot start a thread.
     pub fn start(relay: &mut Relay) -> Result<Self> {
         let settings = relay.settings();
-        let numbers = Numbers { interval: settings.interval, ..Numbers::new() };
+        let has_sources = !settings.sources.is_empty();
+        let numbers = Numbers { interval: settings.interval, has_sources, ..Numbers::new() };
         let numbers = SharedNumbers(Arc::new(Mutex::new(numbers)));
         let threads = Arc::new(Threads { gathering: Stop::new(), servers: Mutex::default() });
         gather::start(&numbers, settings, threads.gathering.clone()).map_err(no_thread)?;

@@ -63,6 +63,7 @@ pub(super) struct Numbers {
     pub(super) wakeups: u64,
     pub(super) last_success: Option<SystemTime>,
     pub(super) last_tick: Option<SystemTime>,
+    pub(super) has_sources: bool,
     /// The error of the last tick, if that tick failed.
     pub(super) trouble: Option<String>,
     /// The number of confirmed events whose update to PUBLISHED the table rejects.
@@ -114,6 +115,7 @@ impl Numbers {
             wakeups: 0,
             last_success: None,
             last_tick: None,
+            has_sources: false,
             trouble: None,
             unmarked: 0,
             not_marked: None,
