@@ -29,8 +29,8 @@ use confirms::{PendingConfirms, PendingReason};
 /// then seems to reject every write, and the next process would send all those events again.
 const PENDING_MAX: usize = 1000;
 
-/// After trying in vain to write confirms that the table rejected before, the relay pauses for this multiple of the
-/// time that the attempt took. Slow retries thus use only a small share of the relay's time.
+/// After trying to write confirms that the table rejected before, the relay pauses for this multiple of the time that
+/// the attempt took. Slow retries thus use only a small share of the relay's time.
 const RETRY_PAUSE_FACTOR: u32 = 10;
 
 /// The outcomes that this relay has decided but could not write to the table yet.
@@ -176,7 +176,8 @@ impl PendingWrites {
             report.settled(&self.confirms.record_write(&due, &late), &late.refused, clock::since(began));
             self.last_rejection =
                 late.refused.last().map(|it| it.error.clone()).or(self.last_rejection.take());
-            if were_rejected && late.written.is_empty() {
+            // A try that has marked as many events as a new relay's first claim was worth its time.
+            if were_rejected && late.written.len() < FIRST_ROWS {
                 self.retries.ran(clock::since(began));
             }
         }
