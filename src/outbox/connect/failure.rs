@@ -224,6 +224,11 @@ pub(crate) fn met_moved_row(error: &Error) -> bool {
     error.sqlstate() == Some(SqlState::T_R_SERIALIZATION_FAILURE.code())
 }
 
+/// Returns true if the server has canceled a statement, as it does at the statement timeout.
+pub(crate) fn was_canceled(error: &Error) -> bool {
+    error.sqlstate() == Some(SqlState::QUERY_CANCELED.code())
+}
+
 /// Returns true if a login failed because the server, the database or the role has reached its connection limit.
 pub(crate) fn lacks_free_connection(error: &Error) -> bool {
     error.sqlstate() == Some(SqlState::TOO_MANY_CONNECTIONS.code())

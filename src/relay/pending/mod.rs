@@ -9,10 +9,13 @@ mod confirms;
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::{Duration, Instant};
 
+use ulid::Ulid;
+
 use crate::clock::{self, Throttle};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::{Identity, Row};
+use crate::outbox::connect::failure::was_canceled;
 use crate::outbox::{
     Batch, ExcludedRows, LateConfirm, Left, LeftEvent, Settled, Store, Unsettled, WriteProbe,
 };
@@ -189,7 +192,13 @@ impl PendingWrites {
         if were_rejected && !self.retries.is_due() {
             return Vec::new();
         }
-        self.confirms.select(were_rejected).cloned().collect()
+        let mut due: Vec<_> = self.confirms.select(were_rejected).cloned().collect();
+        // In the same order, the same hanging rows would use up the time of every try.
+        if self.last_rejection.as_ref().is_some_and(was_canceled) && !due.is_empty() {
+            let first = Ulid::generate().random() as usize % due.len();
+            due.rotate_left(first);
+        }
+        due
     }
 
     /// Returns the number of confirms that the table rejects, and the error of the last rejection.

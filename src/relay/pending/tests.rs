@@ -236,3 +236,16 @@ fn a_confirm_inherits_nothing_from_the_confirm_of_another_event_in_the_same_row(
     let Version { identity, retried } = &pending.due(false)[0].version;
     assert_eq!((*identity, retried), (2, &None));
 }
+
+#[test]
+fn tries_begin_at_different_rows_only_after_a_timeout() {
+    for (sqlstate, differ) in [("P0001", false), ("57014", true)] {
+        let mut pending = with_pending_confirms(0);
+        for row in 0..100 {
+            reject(&mut pending, Unsettled { error: error().with_sqlstate(sqlstate), ..confirm(row) })
+                .unwrap();
+        }
+        let first_rows: HashSet<_> = (0..10).map(|_| due(&pending, true)[0]).collect();
+        assert_eq!(first_rows.len() > 1, differ, "{sqlstate}");
+    }
+}
