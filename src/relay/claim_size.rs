@@ -62,9 +62,10 @@ impl ClaimSize {
         self.rows.min(rows_open_max.saturating_sub(rows_open))
     }
 
-    /// Returns to the smallest size after a claim could not commit, because its size may have been the cause.
+    /// Returns to a new relay's size after a claim could not commit, because its size may have been the cause.
     pub(super) fn shrink(&mut self) {
         self.rows = self.rows_min;
+        self.outcomes_written = 0;
     }
 
     /// Adjusts the claim size after a claim has committed. The size grows if the claim reached its limit and spent over
@@ -172,6 +173,6 @@ mod tests {
         let mut size = up_to(2000);
         sizes(&mut size, FAR_DATABASE);
         size.shrink();
-        assert_eq!(sizes(&mut size, FAR_DATABASE), [512, 2000, 2000, 2000]);
+        assert_eq!(sizes(&mut size, FAR_DATABASE), [64, 1024, 2000, 2000]);
     }
 }

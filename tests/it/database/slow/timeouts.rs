@@ -1,6 +1,6 @@
 //! After a timeout, the relay's next try is smaller than the one that failed.
 
-use crate::database::{RUN, behind_a_proxy};
+use crate::database::{RUN, behind_a_proxy, goes_on};
 use crate::harness::Direction;
 use crate::world::World;
 
@@ -36,4 +36,28 @@ fn confirms_that_a_slow_trigger_has_left_pending_are_written_in_small_parts() {
     let relay = world.start(&RUN);
     world.wait_for_published_by(&relay, 564);
     assert_eq!(world.arrivals(&queue).len(), 564, "{relay}");
+}
+
+#[test]
+fn a_claim_that_could_not_commit_is_followed_by_one_of_a_new_relays_size() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 64);
+    let relay = world.start(&RUN);
+    world.wait_for_published_by(&relay, 64);
+    world.sql(
+        "create sequence settles; create table sizes (number bigint, events bigint);
+         create function fail_once() returns trigger language plpgsql as $$ begin
+             if nextval('settles') = 1 then perform pg_terminate_backend(pg_backend_pid()); end if;
+             insert into sizes select currval('settles'), count(*) from marked;
+             return null;
+         end $$;
+         create trigger fail_once after update on event_outbox referencing new table as marked
+             execute function fail_once()",
+    );
+    goes_on(&mut world, &queue, &relay);
+    world.insert_many(&queue, 300);
+    world.wait_for_published_by(&relay, 365);
+    let first_size = "select events from sizes where events > 1 order by number limit 1";
+    assert_eq!(world.client.query_one(first_size, &[]).unwrap().get::<_, i64>(0), 64);
 }
