@@ -271,6 +271,7 @@ pub(crate) struct DatabaseSession {
     calls: Option<Sender<Call>>,
     begin: Arc<str>,
     access: Access,
+    was_renewed: bool,
     /// The `application_name` that the session was opened with.
     pub(crate) application_name: String,
     /// The round-trip time to the server, measured by the session's first query.
@@ -292,6 +293,7 @@ impl DatabaseSession {
             calls: Some(calls),
             begin: begin.into(),
             access: facts.access,
+            was_renewed: false,
             application_name,
             round_trip: facts.round_trip,
             commits: facts.commits,
@@ -317,7 +319,12 @@ impl DatabaseSession {
                 "{what} failed: the server has begun or ceased to accept writes"
             )));
         }
-        Ok(Self { round_trip: facts.round_trip, commits: facts.commits, ..self })
+        if !self.was_renewed {
+            log::info!(
+                "the database has no free connection, so the relay keeps its old session until one is free"
+            );
+        }
+        Ok(Self { was_renewed: true, round_trip: facts.round_trip, commits: facts.commits, ..self })
     }
 
     /// Fails if earlier commits were hanging when this session was opened. Work that is retried must call this before

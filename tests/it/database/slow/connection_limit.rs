@@ -30,7 +30,7 @@ fn a_relay_that_gets_no_new_session_keeps_its_old_one_without_its_statements() {
         goes_on(&mut world, &queue, &relay);
         world.client.query(are_prepared_again, &[]).unwrap().pop()
     });
-    assert_eq!(lines(&relay, "outage"), 0, "{relay}");
+    assert_eq!([lines(&relay, "outage"), lines(&relay, "keeps its old session")], [0, 1], "{relay}");
 
     world.sql(&format!("alter role {} connection limit -1", role.name));
     let freed = SystemTime::now();
@@ -50,5 +50,5 @@ fn a_relay_behind_a_session_pooler_with_one_connection_closes_its_session_before
     let relay = world.start(&RUN);
     wait_until("the first session has ended", DEADLINE, || pooler.log().find("client close request"));
     goes_on(&mut world, &queue, &relay);
-    assert_eq!(lines(&relay, "outage"), 0, "{relay}");
+    assert_eq!([lines(&relay, "outage"), lines(&relay, "keeps its old session")], [0, 0], "{relay}");
 }
