@@ -18,9 +18,12 @@ const HINTS: [(&str, &str); 4] = [
 /// The arguments of the command that shows the messages that the relay would send, without sending them.
 const DRY_RUN: &str = "once --dry-run --payload";
 
-/// A source without an ordering key gets this setting, because most pollers publish on one channel, and so keep their order.
-const ONE_WORKER: &str = r#"# One worker keeps most events in order, but only ordering_key guarantees it: see "Keep the order" in docs/migrating.md.
-workers = 1"#;
+/// A source without an ordering key gets this setting, because most pollers publish on one channel, and so keep their
+/// order.
+const ONE_WORKER: &str = "\
+# One worker keeps most events in order, but only ordering_key guarantees it: \
+    see \"Keep the order\" in docs/migrating.md.
+workers = 1";
 
 /// Every source gets these remarks, because the table does not show which order its consumers rely on.
 const ORDER: &str = "\
@@ -29,20 +32,25 @@ const ORDER: &str = "\
 
 /// The commented-out `retention` setting that the proposal offers. Its text says where the line belongs, because TOML
 /// assigns every key that follows a table header to that table.
-const RETENTION: &str = r#"# If your table keeps its sent rows, the setting below speeds up the relay by keeping no copies in the outbox.
-# But audit and replay then do not work. The setting applies to the whole outbox, so keep it above every source and route.
-# retention = "0s""#;
+const RETENTION: &str = "\
+# If your table keeps its sent rows, the setting below speeds up the relay by keeping no copies in the outbox.
+# But audit and replay then do not work. The setting applies to the whole outbox, \
+    so keep it above every source and route.
+# retention = \"0s\"";
 
 /// The commented-out route that the proposal offers. It cannot be filled in, because the table does not show where the
 /// user's existing poller sends its rows.
-const ROUTE: &str = r#"
+const ROUTE: &str = concat!(
+    r#"
 # Without a route, an event goes to the queue that is named after its type.
 # [[route]]
 # event_type = "*"
 # exchange = ""                   # your poller's exchange
 # routing_key = "{event_type}"    # your poller's routing key
 # declare = "topic"               # choose this if your poller declared the exchange; or direct, fanout, headers
-# unroutable = "accept"           # choose this if your poller did not set the mandatory flag; without this line, an unroutable event becomes DEAD"#;
+# unroutable = "accept"           # choose this if your poller did not set the mandatory flag; "#,
+    "without this line, an unroutable event becomes DEAD"
+);
 
 pub(super) fn adopt(database: &Database, table: &TableName) -> Exit {
     match propose(database, table) {
@@ -66,6 +74,7 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
     if proposal.guess.may_keep_history() {
         print::line(RETENTION);
     }
+
     print::line("\n[[source]]");
     print::line(entry("table", &table.to_string()));
     for line in &proposal.guess.lines {
@@ -103,7 +112,9 @@ fn print_line(line: &Line) {
             print::line(format_args!("# {} = \"\"    # fill this in", line.key))
         }
         None => {
-            line.candidates.iter().for_each(|sql| print::line(format_args!("# {}", entry(line.key, sql))))
+            for sql in &line.candidates {
+                print::line(format_args!("# {}", entry(line.key, sql)));
+            }
         }
     }
 }
@@ -122,7 +133,8 @@ fn entry(key: &str, text: &str) -> String {
     format!("{key} = {}", text::json_string(text))
 }
 
-fn explain(table: &TableName, Proposal { guess, counts, is_outbox, outbox, outbox_exists }: &Proposal) {
+fn explain(table: &TableName, proposal: &Proposal) {
+    let Proposal { guess, counts, is_outbox, outbox, outbox_exists } = proposal;
     match counts {
         Ok(counts) => {
             let bound = if guess.get("pending").is_some() && !guess.has_due_time { "" } else { "at most " };
@@ -130,16 +142,21 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, outbox, outbo
             let from =
                 if counts.tables > 1 { format!("{} tables", counts.tables) } else { table.to_string() };
             note(format_args!("{bound}{} {rows} would be sent from {from}", counts.pending));
-            for (state, count) in counts.by_state.iter().filter(|_| !counts.states.is_empty()) {
-                note(format_args!("{count:>8} with ({}) = ({state})", counts.states));
+            if !counts.states.is_empty() {
+                for (state, count) in &counts.by_state {
+                    note(format_args!("{count:>8} with ({}) = ({state})", counts.states));
+                }
             }
         }
         Err(error) => note(format_args!("it is not known how many rows would be sent: {}", error.what())),
     }
+
     if guess.is_empty {
         note("the table is empty, so only the names and types of its columns were examined");
     }
-    guess.lines.iter().flat_map(remarks).for_each(note);
+    for remark in guess.lines.iter().flat_map(remarks) {
+        note(remark);
+    }
     if !guess.unused.is_empty() {
         note(format_args!("columns that are not used: {}", guess.unused.join(", ")));
     }
@@ -147,9 +164,11 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, outbox, outbo
         note("events may arrive in any order, unless you set both ordering_key and order_by");
     } else if guess.may_tie {
         note(
-            "rows with the same time may arrive in any order: add a sequence number to order_by, if there is one",
+            "rows with the same time may arrive in any order: add a sequence number to order_by, \
+             if there is one",
         );
     }
+
     if *is_outbox {
         note(format_args!(
             "instead of being a source, this table can be the outbox table itself; for that, run: {}",
@@ -161,9 +180,9 @@ fn explain(table: &TableName, Proposal { guess, counts, is_outbox, outbox, outbo
     }
     if *outbox_exists {
         note(format_args!(
-            "the outbox {outbox} exists already: if another relay uses it, add this [[source]] and its routes to that relay's \
-             configuration, or begin this file with table = \"NAME\" for an outbox of its own; otherwise each relay would \
-             apply its routes to the other's events"
+            "the outbox {outbox} exists already: if another relay uses it, add this [[source]] and its \
+             routes to that relay's configuration, or begin this file with table = \"NAME\" for an outbox \
+             of its own; otherwise each relay would apply its routes to the other's events"
         ));
     }
     print_steps(outbox);
@@ -176,9 +195,12 @@ fn print_steps(outbox: &TableName) {
         "save this as outboxd.toml, and fill in the [[route]] unless your queues are named after event types",
     );
     note(format_args!(
-        "keep a migration tool such as Alembic, Prisma or Drizzle from dropping {outbox} (docs/stacks.md), and then run:"
+        "keep a migration tool such as Alembic, Prisma or Drizzle from dropping {outbox} (docs/stacks.md), \
+         and then run:"
     ));
-    ["init", "check", DRY_RUN].into_iter().for_each(command);
+    command("init");
+    command("check");
+    command(DRY_RUN);
     note("compare the message with your poller's, and see to the poller's other work, such as cleaning up");
     note("stop the poller, and once a row is pending, compare again:");
     command(DRY_RUN);

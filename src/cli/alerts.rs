@@ -46,16 +46,23 @@ pub(super) fn command() -> Command {
 /// Prints the alerts. A server that could not be looked at decides the exit code.
 pub(super) fn alerts(config: &Settings, matches: &ArgMatches, ignored_file: Option<Finding>) -> Exit {
     // Only a person gets this warning, because cron would mail it each minute.
-    if let Some(warning) = ignored_file.filter(|_| io::stderr().is_terminal()) {
-        print::error(warning);
+    if let Some(warning) = ignored_file {
+        if io::stderr().is_terminal() {
+            print::error(warning);
+        }
     }
+
     let wait_max = matches.get_one(MAX_WAIT).copied().unwrap_or(WAIT_MAX);
     let Verdict { alerts, failures } = Verdict::of(config, wait_max);
     if matches.get_flag("json") {
-        print::line(json!({ "alerts": Value::from_iter(alerts.iter().map(as_json)) }));
+        let alerts: Vec<Value> = alerts.iter().map(as_json).collect();
+        print::line(json!({ "alerts": alerts }));
     } else {
-        alerts.iter().for_each(|alert| print::line(print::one_line(&alert.finding.to_string())));
+        for alert in &alerts {
+            print::line(print::one_line(&alert.finding.to_string()));
+        }
     }
+
     match failures.first() {
         Some(error) => error.kind().into(),
         None if alerts.is_empty() => Exit::Done,

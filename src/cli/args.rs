@@ -19,7 +19,7 @@ use crate::config::{Group, SETTINGS};
 /// Fails on a usage error, and also on a request for help or the version. The error's `use_stderr()` is true only for a
 /// usage error, which exits with 64; the others exit with 0. Do not call clap's `exit()`, which exits with 2.
 pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<(String, ArgMatches), clap::Error> {
-    let line = Vec::from_iter(line);
+    let line: Vec<OsString> = line.into_iter().collect();
     let mut program = command();
     let mut matches = program.try_get_matches_from_mut(&line).map_err(|mut error| {
         tips::add(&mut error, &command(), &line);
@@ -38,7 +38,8 @@ pub(crate) fn parse(line: impl IntoIterator<Item = OsString>) -> Result<(String,
 /// empty variable in `--reason $WHY --dry-run` would otherwise turn a dry run into a real one.
 fn refuse_flag_as_value(command: &mut Command, line: &[OsString]) -> Result<(), clap::Error> {
     for (word, next) in line.iter().zip(line.iter().skip(1)) {
-        let (word, next) = (word.to_string_lossy(), next.to_string_lossy());
+        let word = word.to_string_lossy();
+        let next = next.to_string_lossy();
         let next = next.split('=').next().unwrap_or_default();
         let needs_value = flag_named(command, &word).is_some_and(Arg::is_allow_hyphen_values_set);
         if needs_value && flag_named(command, next).is_some() {
@@ -62,15 +63,22 @@ fn flag_named<'a>(command: &'a Command, word: &str) -> Option<&'a Arg> {
 pub(super) fn reason(error: &clap::Error) -> String {
     let text = error.render().to_string();
     let lines = text.trim_start_matches("error: ").lines().take_while(|line| !line.is_empty());
-    Vec::from_iter(lines.map(str::trim)).join(" ")
+    lines.map(str::trim).collect::<Vec<_>>().join(" ")
 }
 
 /// Hides every argument in the error that may be a secret. clap quotes the arguments that it does not understand, and a
 /// URL among them may contain a password.
 fn without_addresses(mut error: clap::Error) -> clap::Error {
-    let holds_address = |value: &ContextValue| matches!(value, ContextValue::String(text) if may_be_secret(text) || is_file_content(text));
-    let suspects = error.context().filter(|(_, value)| holds_address(value));
-    for (kind, word) in Vec::from_iter(suspects.map(|(kind, value)| (kind, value.to_string()))) {
+    let holds_address = |value: &ContextValue| match value {
+        ContextValue::String(text) => may_be_secret(text) || is_file_content(text),
+        _ => false,
+    };
+    let suspects: Vec<_> = error
+        .context()
+        .filter(|(_, value)| holds_address(value))
+        .map(|(kind, value)| (kind, value.to_string()))
+        .collect();
+    for (kind, word) in suspects {
         error.insert(kind, ContextValue::String("(hidden)".into()));
         // Some of clap's tips repeat the argument.
         if error.get(ContextKind::Suggested).is_some_and(|tips| tips.to_string().contains(&word)) {
@@ -83,6 +91,7 @@ fn without_addresses(mut error: clap::Error) -> clap::Error {
 /// Returns the definition of the whole command line.
 pub(crate) fn command() -> Command {
     let verbose = Arg::new("verbose").short('v').long("verbose").action(ArgAction::Count).global(true);
+    let log_settings = SETTINGS.iter().filter(|setting| setting.group == Group::Log);
     Command::new("outboxd")
         .version(env!("CARGO_PKG_VERSION"))
         .about("Relays committed events from a PostgreSQL outbox table to RabbitMQ, at least once")
@@ -98,7 +107,7 @@ pub(crate) fn command() -> Command {
                 .help("read settings from this TOML file [OUTBOXD_CONFIG]"),
         )
         .arg(verbose.help("also log polls and retries; overrides RUST_LOG"))
-        .args(SETTINGS.iter().filter(|it| it.group == Group::Log).map(|it| flag(it).global(true)))
+        .args(log_settings.map(|setting| flag(setting).global(true)))
         .subcommands([
             init(),
             adopt(),
@@ -134,9 +143,11 @@ fn init() -> Command {
 }
 
 fn adopt() -> Command {
-    let name =
-        |text: &str| TableName::parse(text).filter(|_| !may_be_secret(text)).ok_or("expected [schema.]table");
-    let source = Arg::new("source").value_name("TABLE").required(true).value_parser(name);
+    let table_name = |text: &str| match TableName::parse(text) {
+        Some(table) if !may_be_secret(text) => Ok(table),
+        _ => Err("expected [schema.]table"),
+    };
+    let source = Arg::new("source").value_name("TABLE").required(true).value_parser(table_name);
     settings(Command::new("adopt"), &["database_url", "table", "open_timeout"])
         .about("Print a configuration that relays from your own outbox table; change nothing")
         .arg(source.help("your table, as [schema.]table; the schema may contain the wildcard *"))

@@ -8,7 +8,7 @@ use super::exit::Exit;
 use super::flags::{all, examples, settings, switch};
 use super::print;
 use super::settings::{Gathered, exposed_passwords, gather};
-use crate::config::origins;
+use crate::config::{Problems, origins};
 use crate::diagnosis::{self, Report, Routed, Seen, Subject};
 use crate::error::finding::{Finding, State};
 
@@ -25,10 +25,12 @@ pub(crate) fn check(matches: &ArgMatches, environment: &Environment) -> Exit {
     let gathered = gather("check", matches, environment);
     let subject = Subject::of(&gathered.input, gathered.is_half_read);
     let mut report = diagnosis::check(&subject);
+
     let mut of_this_machine = configuration(&gathered);
     of_this_machine.extend(gathered.ignored_file.clone());
     of_this_machine.extend(exposed_passwords(matches));
     report.findings.splice(0..0, of_this_machine);
+
     if matches.get_flag("json") {
         print::line(document(&report));
     } else {
@@ -38,8 +40,8 @@ pub(crate) fn check(matches: &ArgMatches, environment: &Environment) -> Exit {
 }
 
 fn configuration(gathered: &Gathered) -> Vec<Finding> {
-    if let Err(problems) = gathered.finish(gathered.input.for_relay()) {
-        return problems.0.into_iter().map(|it| it.finding).collect();
+    if let Err(Problems(problems)) = gathered.finish(gathered.input.for_relay()) {
+        return problems.into_iter().map(|problem| problem.finding).collect();
     }
     let routes = match gathered.input.routes.len() {
         0 => String::new(),
@@ -54,16 +56,19 @@ fn configuration(gathered: &Gathered) -> Vec<Finding> {
 fn print(report: &Report) {
     for Finding { item, state, text, remedy } in &report.findings {
         let text = print::one_line(text);
-        print::line(format_args!("{:<8} {item:<17} {text}", name(*state)));
+        print::line(format_args!("{:<8} {item:<17} {text}", state_name(*state)));
         if let Some(remedy) = remedy {
             print::line(format_args!("{:26} -> {}", "", print::one_line(remedy)));
         }
     }
     if !report.routes.is_empty() {
         print::line("\nwhere each type goes");
-        report.routes.iter().for_each(|it| print::line(print::one_line(&sentence(it))));
+        for routed in &report.routes {
+            print::line(print::one_line(&sentence(routed)));
+        }
     }
-    let count = |of: &str| match report.findings.iter().filter(|it| name(it.state) == of).count() {
+
+    let count = |of: &str| match count_findings(report, of) {
         1 => format!("1 {of}"),
         count => format!("{count} {of}s"),
     };
@@ -83,7 +88,7 @@ fn sentence(routed: &Routed) -> String {
     format!("  {}{seen}: {to} ({})", routed.event_type, routed.by())
 }
 
-fn name(state: State) -> &'static str {
+fn state_name(state: State) -> &'static str {
     match state {
         State::Ok => "ok",
         State::Warning => "warning",
@@ -91,25 +96,37 @@ fn name(state: State) -> &'static str {
     }
 }
 
-fn document(report: &Report) -> Value {
-    let finding = |it: &Finding| json!({ "item": it.item, "state": name(it.state), "text": it.text, "remedy": it.remedy });
-    let routed = |it: &Routed| {
-        let to = it.to();
-        json!({
-            "event_type": it.event_type,
-            "unfinished": match it.seen { Seen::Table(count) => Some(count), Seen::Route => None },
-            "route": it.by,
-            "exchange": to.map(|(exchange, _)| exchange),
-            "routing_key": to.map(|(_, key)| key),
-            "state": name(it.state()),
-        })
+fn count_findings(report: &Report, state: &str) -> usize {
+    report.findings.iter().filter(|finding| state_name(finding.state) == state).count()
+}
+
+fn finding_json(finding: &Finding) -> Value {
+    let Finding { item, state, text, remedy } = finding;
+    json!({ "item": item, "state": state_name(*state), "text": text, "remedy": remedy })
+}
+
+fn route_json(routed: &Routed) -> Value {
+    let to = routed.to();
+    let unfinished = match routed.seen {
+        Seen::Table(count) => Some(count),
+        Seen::Route => None,
     };
-    let count = |of: &str| report.findings.iter().filter(|it| name(it.state) == of).count();
     json!({
-        "errors": count("error"),
-        "warnings": count("warning"),
-        "findings": report.findings.iter().map(finding).collect::<Vec<_>>(),
-        "routes": report.routes.iter().map(routed).collect::<Vec<_>>(),
+        "event_type": routed.event_type,
+        "unfinished": unfinished,
+        "route": routed.by,
+        "exchange": to.map(|(exchange, _)| exchange),
+        "routing_key": to.map(|(_, key)| key),
+        "state": state_name(routed.state()),
+    })
+}
+
+fn document(report: &Report) -> Value {
+    json!({
+        "errors": count_findings(report, "error"),
+        "warnings": count_findings(report, "warning"),
+        "findings": report.findings.iter().map(finding_json).collect::<Vec<_>>(),
+        "routes": report.routes.iter().map(route_json).collect::<Vec<_>>(),
     })
 }
 
@@ -117,8 +134,9 @@ fn document(report: &Report) -> Value {
 /// end by itself.
 fn worst(findings: &[Finding]) -> Exit {
     let order = [Exit::Internal, Exit::Configuration, Exit::Denied, Exit::Unavailable];
-    let codes: Vec<_> = findings.iter().filter_map(|it| Some(Exit::from(it.to_error()?.kind()))).collect();
-    order.into_iter().find(|it| codes.contains(it)).unwrap_or(Exit::Done)
+    let codes: Vec<_> =
+        findings.iter().filter_map(Finding::to_error).map(|error| Exit::from(error.kind())).collect();
+    order.into_iter().find(|code| codes.contains(code)).unwrap_or(Exit::Done)
 }
 
 #[cfg(test)]

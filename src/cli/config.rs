@@ -8,7 +8,6 @@ use super::environment::Environment;
 use super::exit::Exit;
 use super::flags::{self, all, examples, switch};
 use super::{print, settings};
-use crate::config::read::Input;
 use crate::config::{InEffect, Problems};
 
 /// Returns the definition of the `config` command and its flags.
@@ -22,26 +21,29 @@ pub(super) fn command() -> Command {
 /// Prints the settings even if some are invalid, because the user then needs to see where they come from.
 pub(super) fn show(matches: &ArgMatches, environment: &Environment, as_json: bool) -> Result<Exit, Problems> {
     let mut gathered = settings::gather("config", matches, environment);
-    gathered.ignored_file.take().inspect(|it| it.log());
+    if let Some(warning) = gathered.ignored_file.take() {
+        warning.log();
+    }
+
     gathered.read(|input| {
-        let Input { routes, sources, .. } = input;
-        let sources = sources.iter().map(InEffect::source);
-        let (settings, keys) = (InEffect::of(input), routes.iter().map(InEffect::route));
+        let settings = InEffect::of(input);
+        let routes = input.routes.iter().map(InEffect::route);
+        let sources = input.sources.iter().map(InEffect::source);
         if as_json {
             print::line(json!({
                 "settings": object(settings),
-                "routes": keys.map(object).collect::<Vec<_>>(),
+                "routes": routes.map(object).collect::<Vec<_>>(),
                 "sources": sources.map(object).collect::<Vec<_>>(),
             }));
         } else {
-            table(&settings);
-            for (keys, number) in keys.zip(1..) {
+            print_table(&settings);
+            for (keys, number) in routes.zip(1..) {
                 print::line(format_args!("\nroute {number}"));
-                table(&keys);
+                print_table(&keys);
             }
             for (keys, number) in sources.zip(1..) {
                 print::line(format_args!("\nsource {number}"));
-                table(&keys);
+                print_table(&keys);
             }
         }
         input.for_relay().map(|_| Exit::Done)
@@ -49,10 +51,10 @@ pub(super) fn show(matches: &ArgMatches, environment: &Environment, as_json: boo
 }
 
 fn object(rows: Vec<InEffect>) -> Map<String, Value> {
-    rows.into_iter().map(|it| (it.name, json!({ "value": it.value, "origin": it.origin }))).collect()
+    rows.into_iter().map(|row| (row.name, json!({ "value": row.value, "origin": row.origin }))).collect()
 }
 
-fn table(rows: &[InEffect]) {
+fn print_table(rows: &[InEffect]) {
     for row in rows {
         let origin = row.origin.as_deref().unwrap_or("default");
         let (value, origin) = match row.value.as_deref() {

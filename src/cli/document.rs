@@ -52,11 +52,12 @@ pub(super) fn expect(line: &[OsString], parsed: Result<&str, &clap::Error>) {
     if !asks_for_json {
         return;
     }
+
     let name = parsed.ok().or_else(|| {
         let program = super::command();
         words().find(|word| program.find_subcommand(word).is_some())
     });
-    let command = COMMANDS.into_iter().find(|it| Some(*it) == name);
+    let command = COMMANDS.into_iter().find(|command| Some(*command) == name);
     if command.is_some() || name.is_none() {
         *unfinished() = Some(OpenDocument { command, printed: Printed::Nothing });
     }
@@ -65,13 +66,13 @@ pub(super) fn expect(line: &[OsString], parsed: Result<&str, &clap::Error>) {
 /// Prints the document's opening brace before a long search, so that the output is not empty even if the command is
 /// killed.
 pub(super) fn open() {
-    let file = |stream: BorrowedFd<'_>| {
-        let about = File::from(stream.try_clone_to_owned().ok()?).metadata().ok()?;
-        Some((about.dev(), about.ino()))
+    let file_id = |stream: BorrowedFd<'_>| {
+        let metadata = File::from(stream.try_clone_to_owned().ok()?).metadata().ok()?;
+        Some((metadata.dev(), metadata.ino()))
     };
     // If standard output and standard error are the same file, as on a terminal or with `2>&1`, the brace is not
     // printed early, because a warning would land on the same line.
-    if file(stdout().as_fd()) == file(stderr().as_fd()) {
+    if file_id(stdout().as_fd()) == file_id(stderr().as_fd()) {
         return;
     }
     if let Some(document) = unfinished().as_mut() {

@@ -123,7 +123,7 @@ pub(super) fn command() -> Command {
 /// Appends the event and prints its id.
 pub(crate) fn enqueue(target: &EnqueueSettings, asked: &ArgMatches) -> Exit {
     let (event, warning) = match event(asked, target) {
-        Ok(it) => it,
+        Ok(built) => built,
         Err(reason) => {
             print::error(reason);
             return Exit::Usage;
@@ -131,7 +131,9 @@ pub(crate) fn enqueue(target: &EnqueueSettings, asked: &ArgMatches) -> Exit {
     };
     match outbox::enqueue(&target.database, &event) {
         Ok(id) => {
-            warning.iter().for_each(|it| log::warn!("the event is written, but {it}"));
+            if let Some(warning) = warning {
+                log::warn!("the event is written, but {warning}");
+            }
             print::line(id);
             Exit::Done
         }
@@ -142,26 +144,19 @@ pub(crate) fn enqueue(target: &EnqueueSettings, asked: &ArgMatches) -> Exit {
 /// Builds the event from the command line. Returns the event with an optional warning, or the reason why it is invalid.
 fn event(asked: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Option<String>), String> {
     let text = |id: &str| asked.get_one::<String>(id).cloned();
-    let texts =
-        [CONTENT_TYPE, CONTENT_ENCODING, CORRELATION_ID, REPLY_TO].map(|it| Some((it, text(it)?.into())));
-    let priority = asked.get_one::<u8>(PRIORITY).map(|it| (PRIORITY, Value::from(*it)));
-    let headers = text("event_headers").map(|it| serde_json::from_str::<Value>(&it)).transpose();
-    let mut headers = headers
-        .map_err(|error| format!("the event could never be sent: --headers is unreadable: {error}"))?;
-    for (name, value) in texts.into_iter().flatten().chain(priority) {
-        if let Value::Object(headers) = headers.get_or_insert_with(|| json!({})) {
-            headers.insert(name.into(), value);
-        }
-    }
+    let headers = headers(asked)?;
     let event_type = text("event_type").unwrap_or_default();
     let payload = PayloadInput::read(text("payload").unwrap_or_default(), target.payload_max)?;
-    let routed = target.routing.as_ref().map(|it| it.route(&event_type).content_type.as_str());
-    let warning = if asked.get_flag("raw") { None } else { payload.check(headers.as_ref(), routed)? };
+
+    let routed = target.routing.as_ref().map(|routing| routing.route(&event_type).content_type.as_str());
+    let mut warning = if asked.get_flag("raw") { None } else { payload.check(headers.as_ref(), routed)? };
     let is_type_json =
-        serde_json::from_str::<Value>(&event_type).is_ok_and(|it| it.is_object() || it.is_array());
-    let misplaced =
-        "the TYPE argument looks like a payload: the type comes first, as in outboxd enqueue order.paid '{}'";
-    let warning = is_type_json.then(|| misplaced.into()).or(warning);
+        serde_json::from_str::<Value>(&event_type).is_ok_and(|json| json.is_object() || json.is_array());
+    if is_type_json {
+        let misplaced = "the TYPE argument looks like a payload: the type comes first, \
+            as in outboxd enqueue order.paid '{}'";
+        warning = Some(misplaced.into());
+    }
 
     let mut event = payload.put_into(NewEvent::new(event_type));
     if let Some(headers) = headers {
@@ -187,4 +182,28 @@ fn event(asked: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Opti
     }
     event.check().map_err(|reason| format!("the event could never be sent: {reason}"))?;
     Ok((event, warning))
+}
+
+/// Returns the value of `--headers`, with a reserved header for each flag that sets a property of the message.
+fn headers(asked: &ArgMatches) -> Result<Option<Value>, String> {
+    let mut headers = asked
+        .get_one::<String>("event_headers")
+        .map(|json| serde_json::from_str::<Value>(json))
+        .transpose()
+        .map_err(|error| format!("the event could never be sent: --headers is unreadable: {error}"))?;
+
+    let mut insert = |name: &str, value: Value| {
+        if let Value::Object(headers) = headers.get_or_insert_with(|| json!({})) {
+            headers.insert(name.into(), value);
+        }
+    };
+    for name in [CONTENT_TYPE, CONTENT_ENCODING, CORRELATION_ID, REPLY_TO] {
+        if let Some(text) = asked.get_one::<String>(name) {
+            insert(name, text.as_str().into());
+        }
+    }
+    if let Some(&priority) = asked.get_one::<u8>(PRIORITY) {
+        insert(PRIORITY, priority.into());
+    }
+    Ok(headers)
 }

@@ -7,5 +7,8 @@ pub(super) type Environment = [(OsString, OsString)];
 /// Returns the value of an environment variable. An empty variable counts as unset, because unit files and containers
 /// unset a variable by making it empty.
 pub(super) fn variable<'a>(environment: &'a Environment, name: &str) -> Option<&'a OsStr> {
-    environment.iter().find(|it| it.0 == name && !it.1.is_empty()).map(|it| it.1.as_os_str())
+    environment
+        .iter()
+        .find(|(key, value)| key == name && !value.is_empty())
+        .map(|(_, value)| value.as_os_str())
 }

@@ -39,12 +39,14 @@ pub(super) fn all() -> Vec<&'static str> {
 pub(super) fn settings(command: Command, names: &[&str]) -> Command {
     // The logging flags are global, so they are not added here. A command gets the password flags of each URL that it
     // uses, and the help lists them last.
-    let is_used =
-        |it: &&Setting| it.group != Group::Log && names.contains(&it.password_for().unwrap_or(it).name);
+    let is_used = |setting: &&Setting| {
+        setting.group != Group::Log && names.contains(&setting.password_for().unwrap_or(setting).name)
+    };
     let (passwords, others): (Vec<_>, Vec<_>) =
-        SETTINGS.iter().filter(is_used).partition(|it| it.password_for().is_some());
-    let passwords =
-        passwords.into_iter().map(|it| flag(it).help_heading("Passwords that expire").next_line_help(true));
+        SETTINGS.iter().filter(is_used).partition(|setting| setting.password_for().is_some());
+    let passwords = passwords
+        .into_iter()
+        .map(|setting| flag(setting).help_heading("Passwords that expire").next_line_help(true));
     command.args(others.into_iter().map(flag)).args(passwords)
 }
 
@@ -59,11 +61,12 @@ pub(super) fn flag(setting: &Setting) -> Arg {
     // times.
     let long: &'static str = setting.name.replace('_', "-").leak();
     let argument = Arg::new(setting.name);
-    let argument = match setting.is_switch() {
-        true => argument.num_args(0..=1).default_missing_value("on"),
+    let argument = if setting.is_switch() {
+        argument.num_args(0..=1).default_missing_value("on")
+    } else {
         // A value such as `-5s` must reach our own parser, whose error names the accepted form. clap would only report
         // an unknown flag.
-        false => argument.allow_hyphen_values(true),
+        argument.allow_hyphen_values(true)
     };
     argument
         .long(long)

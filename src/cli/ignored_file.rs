@@ -12,15 +12,21 @@ use crate::relay::{Happening, Reason};
 
 const NAME: &str = "outboxd.toml";
 
-/// Returns a warning if an `outboxd.toml` seems to be meant for this command, but is not read. `read` is the path of the
-/// configuration file in use, if there is one.
+/// Returns a warning if an `outboxd.toml` seems to be meant for this command, but is not read. `read` is the path of
+/// the configuration file in use, if there is one.
 pub(super) fn find(etc: &Path, read: Option<&Path>) -> Option<Finding> {
-    in_current_folder(read).or_else(|| read.is_none().then(|| in_etc(etc))?)
+    match read {
+        Some(_) => in_current_folder(read),
+        None => in_current_folder(None).or_else(|| in_etc(etc)),
+    }
 }
 
 /// A container usually has its URLs in variables, and its file at the package's path.
 fn in_etc(etc: &Path) -> Option<Finding> {
-    let file = Some(Service::Main.file(etc)).filter(|it| it.is_file())?;
+    let file = Service::Main.file(etc);
+    if !file.is_file() {
+        return None;
+    }
     let file = file.display();
     let text = format!("{file} is not read, so its settings, routes and sources do not apply");
     let remedy =
@@ -29,11 +35,14 @@ fn in_etc(etc: &Path) -> Option<Finding> {
 }
 
 fn in_current_folder(read: Option<&Path>) -> Option<Finding> {
-    let file = Path::new(NAME).canonicalize().ok().filter(|it| it.is_file())?;
-    let is_read = read.and_then(|it| it.canonicalize().ok()).is_some_and(|it| it == file);
+    let file = Path::new(NAME).canonicalize().ok().filter(|path| path.is_file())?;
+    let is_read = read.and_then(|path| path.canonicalize().ok()).is_some_and(|path| path == file);
+    if is_read {
+        return None;
+    }
     let text =
         format!("{NAME} in the current folder is not read, so its settings, routes and sources do not apply");
-    (!is_read).then(|| Finding::warning("ignored_file", text, format!("add --config {NAME}")))
+    Some(Finding::warning("ignored_file", text, format!("add --config {NAME}")))
 }
 
 /// Returns an observer that logs `warning` once: when an event is first refused for a reason that a route or a setting
@@ -45,7 +54,10 @@ pub(super) fn warn_at_refusal(mut warning: Option<Finding>) -> impl FnMut(Happen
             reason,
             Reason::Unroutable | Reason::NoExchange | Reason::Denied | Reason::Route | Reason::TooLarge
         );
-        if let Some(warning) = warning.take_if(|_| depends_on_file) {
+        if !depends_on_file {
+            return;
+        }
+        if let Some(warning) = warning.take() {
             log::warn!("an event was refused, perhaps because {warning}");
         }
     }

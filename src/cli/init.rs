@@ -19,8 +19,13 @@ pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
         Ok(Initialised::Unchanged) => print::line(format_args!("table {table} is complete already")),
         Err(error) => return print::failure(&error),
     }
+
     match outbox::advice(database) {
-        Ok(advice) => advice.iter().for_each(|it| log::warn!("{it}")),
+        Ok(advice) => {
+            for warning in advice {
+                log::warn!("{warning}");
+            }
+        }
         // The table is ready, so a failure to read the advice does not fail the command.
         Err(error) => log::debug!("{error}"),
     }
@@ -32,8 +37,8 @@ fn warn_of_migration_tools(database: &Database) {
     let settings = Settings { database: database.clone(), ..Settings::defaults() };
     match Inspector::with(&settings).migration_tools() {
         Ok(Some(tools)) => log::warn!(
-            "{tools} manages this database, and its next migration may drop table {} with its unsent events: unless you \
-             have done so, protect the table as docs/stacks.md shows",
+            "{tools} manages this database, and its next migration may drop table {} with its unsent \
+             events: unless you have done so, protect the table as docs/stacks.md shows",
             database.table
         ),
         Ok(None) => {}

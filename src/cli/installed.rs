@@ -1,5 +1,5 @@
-//! Locates the settings of the packaged systemd units and of the manual's cron recipe. A command falls back on them if it
-//! is given no server, so that the commands suggested by the log, an alert and the status page work as printed.
+//! Locates the settings of the packaged systemd units and of the manual's cron recipe. A command falls back on them if
+//! it is given no server, so that the commands suggested by the log, an alert and the status page work as printed.
 
 use std::path::{Path, PathBuf};
 
@@ -39,8 +39,8 @@ impl Service {
         })
     }
 
-    /// Returns the service for which systemd has made `file`, as a private copy of its configuration. `credentials` is the
-    /// folder of such copies, which has the unit's name.
+    /// Returns the service for which systemd has made `file`, as a private copy of its configuration. `credentials` is
+    /// the folder of such copies, which has the unit's name.
     pub(super) fn of_copy(file: &Path, credentials: &Path) -> Option<Self> {
         if file != credentials.join("outboxd.toml") {
             return None;
@@ -72,19 +72,24 @@ impl Service {
         }
     }
 
-    /// Warns if the units' `EnvironmentFile` sets variables for which `is_lacking` is true. This command does not get those
-    /// variables, so it may use a different table or server than the service does.
+    /// Warns if the units' `EnvironmentFile` sets variables for which `is_lacking` is true. This command does not get
+    /// those variables, so it may use a different table or server than the service does.
     pub(super) fn warn_of_variables(&self, etc: &Path, is_lacking: impl Fn(&str) -> bool) {
         let path = match self {
             Self::Main => etc.join("default/outboxd"),
             Self::Instance(name) => etc.join(format!("default/outboxd-{name}")),
         };
         let text = read_text(&path, UNIT_FILE_MAX).unwrap_or_default();
-        let names = text.lines().filter_map(|line| line.split_once('=')).map(|(name, _)| name.trim());
-        let names: Vec<_> = names.filter(|name| is_lacking(name)).collect();
+        let names: Vec<_> = text
+            .lines()
+            .filter_map(|line| line.split_once('='))
+            .map(|(name, _)| name.trim())
+            .filter(|name| is_lacking(name))
+            .collect();
         if !names.is_empty() {
             log::warn!(
-                "the service also gets {} from {}, which this command does not read: export the same variables here, or move the settings to {}",
+                "the service also gets {} from {}, which this command does not read: export the same \
+                 variables here, or move the settings to {}",
                 names.join(", "),
                 path.display(),
                 self.file(etc).display()
@@ -101,7 +106,7 @@ pub(super) fn may_exist(path: &Path) -> bool {
 /// Returns the error for a service file that this user may not read. The remedy is not a command, because without this
 /// user's variables the same arguments may act on another outbox.
 pub(super) fn denied(path: &Path) -> Problem {
-    let why = "this user may not read the outboxd service's settings; name another configuration file with --config, or \
-        use sudo, and give as flags what you have set in variables, because sudo drops those";
+    let why = "this user may not read the outboxd service's settings; name another configuration file with \
+        --config, or use sudo, and give as flags what you have set in variables, because sudo drops those";
     Problem::new(path.display(), why)
 }

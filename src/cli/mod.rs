@@ -47,11 +47,12 @@ pub fn command() -> clap::Command {
 
 /// Runs the command that the process's arguments name, and returns its exit code.
 pub fn main() -> std::process::ExitCode {
-    run(&Vec::from_iter(std::env::vars_os())).code().into()
+    let environment: Vec<_> = std::env::vars_os().collect();
+    run(&environment).code().into()
 }
 
 fn run(environment: &Environment) -> Exit {
-    let line = Vec::from_iter(std::env::args_os());
+    let line: Vec<_> = std::env::args_os().collect();
     let parsed = args::parse(line.clone());
     document::expect(&line, parsed.as_ref().map(|(name, _)| name.as_str()));
     let (name, matches) = match parsed {
@@ -62,7 +63,8 @@ fn run(environment: &Environment) -> Exit {
                 return print::end(Exit::Done);
             }
             logging::start(LevelFilter::Info, 0);
-            let (text, format) = (error.render().to_string(), settings::log_format(environment));
+            let text = error.render().to_string();
+            let format = settings::log_format(environment);
             logging::use_format(format);
             match format {
                 LogFormat::Json => logging::say(text.trim_end()),
@@ -72,6 +74,7 @@ fn run(environment: &Environment) -> Exit {
             return Exit::Usage;
         }
     };
+
     // Cron sends a mail for any output, so `alerts` must log nothing while all is well.
     let level = if name == "alerts" { LevelFilter::Error } else { LevelFilter::Info };
     logging::start(level, matches.get_count("verbose"));
@@ -89,8 +92,11 @@ fn run(environment: &Environment) -> Exit {
 fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit {
     // `check` reports passwords on the command line among its findings, so it needs no warning in the log.
     if name != "check" {
-        settings::exposed_passwords(matches).iter().for_each(|it| log::warn!("{it}"));
+        for warning in settings::exposed_passwords(matches) {
+            log::warn!("{warning}");
+        }
     }
+
     let has = |switch| matches.get_flag(switch);
     let gather = || settings::gather(name, matches, environment);
     let config = || {
@@ -99,24 +105,28 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
     };
     let database = || gather().read(|input| Database::from_given(&input.given));
     let table = || gather().read(|input| TableName::from_given(&input.given));
+
     let done = match name {
         "init" if has("inbox") && has("print") => Ok(init::print_inbox()),
-        "init" if has("inbox") => database().map(|it| init::apply_inbox(&it)),
-        "init" if has("print") => table().map(|it| init::print(&it, has("notify"))),
-        "init" => database().map(|it| init::apply(&it, has("notify"))),
-        "adopt" => {
-            database().map(|it| matches.get_one("source").map_or(Exit::Usage, |of| adopt::adopt(&it, of)))
-        }
-        "enqueue" => {
-            gather().read(enqueue::EnqueueSettings::from_given).map(|it| enqueue::enqueue(&it, matches))
-        }
+        "init" if has("inbox") => database().map(|database| init::apply_inbox(&database)),
+        "init" if has("print") => table().map(|table| init::print(&table, has("notify"))),
+        "init" => database().map(|database| init::apply(&database, has("notify"))),
+        "adopt" => database().map(|database| match matches.get_one("source") {
+            Some(source) => adopt::adopt(&database, source),
+            None => Exit::Usage,
+        }),
+        "enqueue" => gather()
+            .read(enqueue::EnqueueSettings::from_given)
+            .map(|target| enqueue::enqueue(&target, matches)),
         "run" => config().map(|(config, ignored_file)| {
             relay::run(config, ignored_file, Manager::of(environment, std::process::id()))
         }),
         "once" if has("dry-run") => {
             let gathered = gather();
             gathered.read(Input::for_dry_run).map(|config| {
-                gathered.ignored_file.inspect(|it| it.log());
+                if let Some(warning) = &gathered.ignored_file {
+                    warning.log();
+                }
                 preview::preview(&config, has("payload"), has("json"))
             })
         }
@@ -126,14 +136,19 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
         "check" => Ok(check::check(matches, environment)),
         "config" => config::show(matches, environment, has("json")),
         "status" => config().map(|(config, ignored_file)| {
-            ignored_file.inspect(|it| it.log());
+            if let Some(warning) = ignored_file {
+                warning.log();
+            }
             status::status(config, has("json"), !has("no-history"))
         }),
         "alerts" => config().map(|(config, ignored_file)| alerts::alerts(&config, matches, ignored_file)),
         _ => operate::perform(name, matches, environment),
     };
+
     done.unwrap_or_else(|problems: Problems| {
-        problems.0.iter().for_each(print::error);
+        for problem in &problems.0 {
+            print::error(problem);
+        }
         document::fail(problems, Exit::Configuration);
         Exit::Configuration
     })

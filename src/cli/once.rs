@@ -71,32 +71,41 @@ pub(super) fn read(matches: &ArgMatches, ignored_file: Option<Finding>) -> Once 
 
 /// Publishes the due events, writes the metrics file if one is configured, and prints the summary.
 pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
-    let (began, file) = (Instant::now(), config.metrics_file.clone());
-    let (min_age, grace) = (config.min_age, config.grace);
+    let began = Instant::now();
+    let metrics_file = config.metrics_file.clone();
+    let Settings { min_age, grace, .. } = config;
     let run = relay(config, asked);
-    let (error, exit) = run.as_ref().map_or((None, Exit::Internal), |it| it.result(grace));
+    let (error, exit) = match &run {
+        Some(run) => run.result(grace),
+        None => (None, Exit::Internal),
+    };
+
     // The metrics file is written before the summary is printed, because printing may block on a slow reader.
-    if let Some(path) = file {
+    if let Some(path) = metrics_file {
+        let run = run.as_ref();
         let last = LastRun {
             ended: SystemTime::now(),
             took: began.elapsed(),
-            tally: run.as_ref().map(|it| it.tally).unwrap_or_default(),
-            succeeded: run
-                .as_ref()
-                .is_some_and(|it| it.ended && it.trouble.is_none() && it.unusable.is_none()),
+            tally: run.map(|run| run.tally).unwrap_or_default(),
+            succeeded: run.is_some_and(|run| run.ended && run.trouble.is_none() && run.unusable.is_none()),
             exit_code: exit.code(),
-            silent: run.as_ref().map(|it| it.silent.clone()).unwrap_or_default(),
-            figures: run.as_ref().and_then(|it| it.figures.clone()),
+            silent: run.map(|run| run.silent.clone()).unwrap_or_default(),
+            figures: run.and_then(|run| run.figures.clone()),
         };
         // A failure does not change the exit code, which describes the run.
-        monitoring::write_last_run(&path, &last).unwrap_or_else(print::error);
+        if let Err(error) = monitoring::write_last_run(&path, &last) {
+            print::error(error);
+        }
     }
+
     match run {
         Some(run) if asked.json => print::line(run.json(asked, error.as_deref(), exit)),
         Some(run) if run.tally.claimed > 0 || error.is_none() => print::line(run.text(asked, min_age)),
         _ => {}
     }
-    error.iter().for_each(print::error);
+    if let Some(error) = error {
+        print::error(error);
+    }
     exit
 }
 
@@ -105,15 +114,20 @@ fn relay(config: Settings, asked: &Once) -> Option<RunSummary> {
     let (over, grace_is_over) = crossbeam_channel::bounded(1);
     let stop = signals::listen(config.grace, Manager::default(), Some(over))?;
     let progress = start_progress(&config, asked);
-    run::run(config, asked, stop, grace_is_over, progress.as_ref().map(Progress::count))
-        .inspect_err(|error| print::error(format_args!("starting a thread failed: {error}")))
-        .ok()?
+    match run::run(config, asked, stop, grace_is_over, progress.as_ref().map(Progress::count)) {
+        Ok(summary) => summary,
+        Err(error) => {
+            print::error(format_args!("starting a thread failed: {error}"));
+            None
+        }
+    }
 }
 
 fn overdue(grace: Duration, was_signalled: bool) -> String {
     let end = if was_signalled { "the signal" } else { "--max-duration" };
     format!(
-        "the run did not stop within its grace period of {grace:?} after {end}. Events that were in flight will be sent again"
+        "the run did not stop within its grace period of {grace:?} after {end}. \
+         Events that were in flight will be sent again"
     )
 }
 
@@ -121,12 +135,13 @@ fn overdue(grace: Duration, was_signalled: bool) -> String {
 /// background, to give the line its total.
 fn start_progress(config: &Settings, asked: &Once) -> Option<Progress> {
     let progress = Progress::start("relayed")?;
-    let (count, most) = (progress.count(), asked.max_events.unwrap_or(u64::MAX));
+    let count = progress.count();
+    let max_events = asked.max_events.unwrap_or(u64::MAX);
     let mut outbox = Outbox::with(config);
     // If the thread cannot start or the count fails, the progress line shows no total.
     let _ = thread::Builder::new().name("outboxd-count".into()).spawn(move || {
         if let Ok(backlog) = outbox.backlog() {
-            count.is_of(WorkTotal::About(count.done().saturating_add(backlog.due).min(most)));
+            count.set_total(WorkTotal::About(count.done().saturating_add(backlog.due).min(max_events)));
         }
     });
     Some(progress)
@@ -159,7 +174,8 @@ impl RunSummary {
 
     /// Returns the error to print, if there is one, and the exit code.
     fn result(&self, grace: Duration) -> (Option<String>, Exit) {
-        let error = self.backlog.as_ref().and_then(|it| it.as_ref().err()).or(self.unusable.as_ref());
+        let error =
+            self.backlog.as_ref().and_then(|backlog| backlog.as_ref().err()).or(self.unusable.as_ref());
         match (&self.trouble, error) {
             (Some(trouble), _) => (Some(since(trouble)), trouble.error.kind().into()),
             (None, Some(error)) => (Some(error.to_string()), error.kind().into()),
@@ -178,30 +194,32 @@ impl RunSummary {
                 shell::command("status", None)
             ),
             _ if self.at_bound => {
-                format!("{}; stopped by {}, {left}", self.tally, asked.bound(&self.tally).0)
+                let (flag, _) = asked.bound(&self.tally);
+                format!("{}; stopped by {flag}, {left}", self.tally)
             }
             _ => self.tally.to_string(),
         }
     }
 
     fn json(&self, asked: &Once, error: Option<&str>, exit: Exit) -> Value {
-        let sample = self.backlog.as_ref().and_then(|it| it.as_ref().ok());
-        let not_due = sample.map(|BacklogSample { backlog: it, .. }| {
+        let sample = self.backlog.as_ref().and_then(|backlog| backlog.as_ref().ok());
+        let not_due = sample.map(|BacklogSample { backlog, .. }| {
             json!({
-                "young": it.young,
-                "backing_off": it.backing_off,
-                "scheduled": it.scheduled,
-                "held_back": it.held_back,
-                "being_sent": it.due,
+                "young": backlog.young,
+                "backing_off": backlog.backing_off,
+                "scheduled": backlog.scheduled,
+                "held_back": backlog.held_back,
+                "being_sent": backlog.due,
             })
         });
+        let (_, limit) = asked.bound(&self.tally);
         let summary = json!({
             "seconds": self.took.as_secs_f64(),
             "stopped": self.stopped,
-            "limit": self.at_bound.then(|| asked.bound(&self.tally).1),
+            "limit": self.at_bound.then_some(limit),
             "leaves_work": self.leaves_work(),
             "not_due": not_due,
-            "not_due_more": sample.map(|it| it.more),
+            "not_due_more": sample.map(|sample| sample.more),
             "error": error,
             "exit_code": exit.code(),
         });
@@ -212,7 +230,8 @@ impl RunSummary {
 /// Returns the summary for a run that found no due event: how many events wait for each reason, with a hint where a
 /// command helps. `backoff_note` is appended to the part about events that back off.
 pub(super) fn nothing_due(sample: &BacklogSample, min_age: Duration, backoff_note: &str) -> String {
-    let (backlog, at_least) = (&sample.backlog, at_least(sample.more));
+    let backlog = &sample.backlog;
+    let at_least = at_least(sample.more);
     let young = match min_age {
         Duration::ZERO => "dated up to a minute ahead of the database's clock".into(),
         _ => format!(
@@ -233,6 +252,7 @@ pub(super) fn nothing_due(sample: &BacklogSample, min_age: Duration, backoff_not
         ),
         (backlog.due, "locked by another session, or due only since this run".into()),
     ];
+
     let mut text = String::from("0 due");
     for (count, reason) in reasons.iter().filter(|(count, _)| *count > 0) {
         text += &format!("; {at_least}{count} {reason}");

@@ -21,29 +21,44 @@ const SHOWN_MAX: usize = 100;
 
 /// Prints what a run would do with the first due events. `with_messages` also prints each whole message.
 pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> Exit {
-    let (mut events_json, mut not_json) = (EventsJson::default(), NotJson::default());
+    let mut events_json = EventsJson::default();
+    let mut not_json = NotJson::default();
     let mut misspelt = None;
     let mut dry_run = preview_each(config, SHOWN_MAX, |event, message| {
-        misspelt = misspelt.take().or_else(|| message?.misspelt_header());
+        if misspelt.is_none() {
+            misspelt = message.and_then(Message::misspelt_header);
+        }
         not_json.count(message);
-        let message = message.filter(|_| with_messages);
+        let message = if with_messages { message } else { None };
         if as_json {
             events_json.push(&event_json(event, message));
         } else {
             print::line(print::one_line(&sentence(action(&event.plan), event)));
-            message.into_iter().for_each(print_message);
+            if let Some(message) = message {
+                print_message(message);
+            }
         }
     });
+
     let mut samples = Vec::new();
     if let Ok(dry_run) = &mut dry_run {
-        Outbox::with(config).findings().iter().flatten().for_each(Finding::log);
-        samples = if with_messages { read_samples(config, dry_run) } else { Vec::new() };
-        samples.iter().for_each(|it| not_json.count(it.message.as_ref()));
+        if let Ok(findings) = Outbox::with(config).findings() {
+            for finding in &findings {
+                finding.log();
+            }
+        }
+        if with_messages {
+            samples = read_samples(config, dry_run);
+        }
+        for sample in &samples {
+            not_json.count(sample.message.as_ref());
+        }
         dry_run.findings.extend(not_json.finding());
         dry_run.findings.extend(
-            misspelt.or_else(|| samples.iter().find_map(|it| it.message.as_ref()?.misspelt_header())),
+            misspelt.or_else(|| samples.iter().find_map(|sample| sample.message.as_ref()?.misspelt_header())),
         );
     }
+
     if as_json {
         events_json.end(&dry_run, &samples);
     }
@@ -52,11 +67,15 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> 
         Err(error) => return print::failure(&error),
     };
     if !as_json {
-        samples.iter().for_each(print_sample);
+        for sample in &samples {
+            print_sample(sample);
+        }
         print::line(print::one_line(&summary(&preview)));
     }
-    findings.iter().for_each(Finding::log);
-    findings.iter().find_map(Finding::to_error).map_or(Exit::Done, |it| it.kind().into())
+    for finding in &findings {
+        finding.log();
+    }
+    findings.iter().find_map(Finding::to_error).map_or(Exit::Done, |error| error.kind().into())
 }
 
 /// Returns a sample message from each source that has no pending row. The user has to compare a message with one from
@@ -78,7 +97,9 @@ fn print_sample(Sample { table, event, message }: &Sample) {
         format!("{table} has no pending row. Its newest row is shown as a sample, and will not be sent:");
     print::line(print::one_line(&why));
     print::line(print::one_line(&sentence("sample", event)));
-    message.iter().for_each(print_message);
+    if let Some(message) = message {
+        print_message(message);
+    }
 }
 
 /// Counts the messages whose content type is JSON but whose body is not. This happens, for example, if the
@@ -101,11 +122,13 @@ impl NotJson {
     }
 
     fn finding(&self) -> Option<Finding> {
-        let (messages, first) = (self.messages, self.first_event_id.as_ref()?);
+        let first = self.first_event_id.as_ref()?;
+        let messages = self.messages;
         Some(Finding::warning(
             "events",
             format!(
-                "in {messages} of these messages, the content type says JSON but the body is not JSON; the first is event {first}"
+                "in {messages} of these messages, the content type says JSON but the body is not JSON; \
+                 the first is event {first}"
             ),
             "check what the application writes as the payload, or set content_type in the event's [[route]]",
         ))
@@ -259,8 +282,9 @@ impl EventsJson {
     }
 
     fn end(self, dry_run: &Result<DryRun>, samples: &[Sample]) {
-        let samples =
-            for_terminals(&samples.iter().map(|it| event_json(&it.event, it.message.as_ref())).collect());
+        let samples: Value =
+            samples.iter().map(|sample| event_json(&sample.event, sample.message.as_ref())).collect();
+        let samples = for_terminals(&samples);
         let (more, due, error) = match dry_run {
             Ok(DryRun { preview: seen, findings, .. }) => {
                 let due = if seen.more { seen.due } else { Some(seen.events.len() as u64) };
@@ -268,10 +292,12 @@ impl EventsJson {
             }
             Err(error) => (None, None, Some(error.clone())),
         };
-        let exit_code = error.as_ref().map_or(Exit::Done, |it| it.kind().into()).code();
+        let exit_code = error.as_ref().map_or(Exit::Done, |error| error.kind().into()).code();
+
         let start = if self.has_events { "" } else { Self::START };
-        let (more, due, error) =
-            (json!(more), json!(due), for_terminals(&json!(error.map(|it| it.to_string()))));
+        let more = json!(more);
+        let due = json!(due);
+        let error = for_terminals(&json!(error.map(|error| error.to_string())));
         print::line(format_args!(
             r#"{start}],"samples":{samples},"more":{more},"due":{due},"error":{error},"exit_code":{exit_code}}}"#
         ));

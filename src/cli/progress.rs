@@ -49,7 +49,7 @@ pub(crate) struct Count {
 
 /// Returns whether standard error is a terminal that can redraw a line.
 pub(crate) fn is_wanted() -> bool {
-    io::stderr().is_terminal() && env::var_os("TERM").is_none_or(|it| it != "dumb")
+    io::stderr().is_terminal() && env::var_os("TERM").is_none_or(|term| term != "dumb")
 }
 
 impl Progress {
@@ -60,7 +60,9 @@ impl Progress {
             return None;
         }
         let count = Arc::new(Count::default());
-        let (shown, (end, ending), (over, ended)) = (count.clone(), sync_channel(1), sync_channel(1));
+        let shown = count.clone();
+        let (end, ending) = sync_channel(1);
+        let (over, ended) = sync_channel(1);
         let drawing = thread::Builder::new().name("outboxd-progress".into()).spawn(move || {
             let began = Instant::now();
             while ending.recv_timeout(REDRAW) == Err(RecvTimeoutError::Timeout) {
@@ -102,7 +104,7 @@ impl Count {
     }
 
     /// Sets the total number of items.
-    pub(crate) fn is_of(&self, total: WorkTotal) {
+    pub(crate) fn set_total(&self, total: WorkTotal) {
         *self.total.lock().unwrap_or_else(PoisonError::into_inner) = Some(total);
     }
 
@@ -121,7 +123,10 @@ fn line(what: &str, done: u64, total: Option<WorkTotal>, since: Duration) -> Str
     };
     let rate = if since.is_zero() { 0.0 } else { done as f64 / since.as_secs_f64() };
     let mut text = format!("{what} {done}{of}, {rate:.0}/s");
-    if let Some(total) = total.filter(|_| done > 0) {
+    if done == 0 {
+        return text;
+    }
+    if let Some(total) = total {
         let left = Duration::try_from_secs_f64(total.saturating_sub(done) as f64 / rate).unwrap_or_default();
         let seconds = Duration::from_secs(left.as_secs().saturating_add(u64::from(left.subsec_nanos() > 0)));
         text += &format!(", {} left", humantime::format_duration(seconds));
@@ -149,7 +154,9 @@ pub(crate) fn clear(out: &mut StderrLock<'_>) {
 /// redrawn below the new output.
 pub(crate) fn above(print: impl FnOnce()) {
     let mut out = io::stdout().is_terminal().then(|| io::stderr().lock());
-    out.iter_mut().for_each(clear);
+    if let Some(out) = &mut out {
+        clear(out);
+    }
     print();
 }
 
@@ -182,7 +189,7 @@ mod tests {
         let count = Count::default();
         assert_eq!(count.total(), None);
         for total in [WorkTotal::Exactly(0), WorkTotal::About(3), WorkTotal::MoreThan(u64::MAX)] {
-            count.is_of(total);
+            count.set_total(total);
             assert_eq!(count.total(), Some(total));
         }
         count.set(3);

@@ -27,10 +27,15 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
         interval:% = humantime::format_duration(config.interval);
         "started"
     );
-    crate::diagnosis::broker::short_claim(&config).inspect(|it| it.log());
+    if let Some(warning) = crate::diagnosis::broker::short_claim(&config) {
+        warning.log();
+    }
     // The warning about an ignored `outboxd.toml` is logged at the start too, not only when an event is refused. If
     // that file defines a source, the source's rows would otherwise wait unnoticed.
-    ignored_file.iter().for_each(Finding::log);
+    if let Some(warning) = &ignored_file {
+        warning.log();
+    }
+
     let mut relay = Relay::with(config.clone()).observed_by(ignored_file::warn_at_refusal(ignored_file));
     if let Err(exit) = start_monitoring(&config, &mut relay) {
         return exit;
@@ -42,6 +47,7 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
     if !config.min_age.is_zero() {
         relay = relay.observed_by(say_what_it_waits_for(config));
     }
+
     let total = relay.run(&stop);
     relay.close();
     logging::info("stopped", &total.counts().collect::<Vec<_>>());
@@ -77,7 +83,11 @@ fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
     let mut first = Some(config);
     move |happening| {
         let Happening::Ticked { tally, trouble: None, .. } = happening else { return };
-        let Some(config) = first.take().filter(|_| tally.claimed == 0) else { return };
+        let Some(config) = first.take() else { return };
+        if tally.claimed > 0 {
+            return;
+        }
+
         let say = move || {
             let min_age = config.min_age;
             let mut outbox = Outbox::with(&config);

@@ -17,8 +17,9 @@ pub(super) const CREDENTIALS_VARIABLE: &str = "CREDENTIALS_DIRECTORY";
 /// from systemd's credentials. Returns the problems that it met.
 pub(super) fn add(command: &Command, environment: &Environment, given: &mut Vec<Given>) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for setting in SETTINGS.iter().filter(|it| it.is_url() && uses(command, it)) {
-        let (name, direct) = (setting.file_variable(), setting.variable());
+    for setting in SETTINGS.iter().filter(|setting| setting.is_url() && uses(command, setting)) {
+        let name = setting.file_variable();
+        let direct = setting.variable();
         let Some(path) = variable(environment, &name).map(Path::new) else { continue };
         if variable(environment, &direct).is_some() {
             problems.push(Problem::new(&name, format!("{direct} is set, too; unset one of the two")));
@@ -29,6 +30,7 @@ pub(super) fn add(command: &Command, environment: &Environment, given: &mut Vec<
             Err(error) => problems.push(unreadable(&name, path, &error)),
         }
     }
+
     let Some(folder) = variable(environment, CREDENTIALS_VARIABLE).map(Path::new) else { return problems };
     for Setting { name, .. } in lacking(command, given) {
         match read(&folder.join(name), name, Origin::Credential) {
@@ -44,20 +46,23 @@ pub(super) fn add(command: &Command, environment: &Environment, given: &mut Vec<
 /// too.
 pub(super) fn has_url(environment: &Environment, given: &[Given]) -> bool {
     let folder = variable(environment, CREDENTIALS_VARIABLE).map(Path::new);
-    SETTINGS.iter().filter(|it| it.is_url()).any(|it| {
-        let is_credential = folder.is_some_and(|folder| folder.join(it.name).exists());
-        is_credential || is_given(it, given) || variable(environment, &it.file_variable()).is_some()
+    SETTINGS.iter().filter(|setting| setting.is_url()).any(|setting| {
+        let is_credential = folder.is_some_and(|folder| folder.join(setting.name).exists());
+        is_credential || is_given(setting, given) || variable(environment, &setting.file_variable()).is_some()
     })
 }
 
 /// Returns the URL settings that the command uses and that are not in `given`.
 pub(super) fn lacking(command: &Command, given: &[Given]) -> Vec<&'static Setting> {
-    SETTINGS.iter().filter(|it| it.is_url() && uses(command, it) && !is_given(it, given)).collect()
+    SETTINGS
+        .iter()
+        .filter(|setting| setting.is_url() && uses(command, setting) && !is_given(setting, given))
+        .collect()
 }
 
 fn is_given(setting: &Setting, given: &[Given]) -> bool {
     let names = [setting.name.to_owned(), setting.flag(), setting.variable(), setting.file_variable()];
-    given.iter().any(|it| names.contains(&it.name))
+    given.iter().any(|entry| names.contains(&entry.name))
 }
 
 /// Returns whether the command uses the setting. The file of an unused setting need not exist.
@@ -70,8 +75,13 @@ fn uses(command: &Command, setting: &Setting) -> bool {
 /// read again before each login. A pipe cannot be read again.
 pub(super) fn read(path: &Path, name: &str, origin: Origin) -> io::Result<Vec<Given>> {
     let url = Given { name: name.into(), value: Secret::from_file(path)?.expose().into(), origin };
-    let path = path.to_str().filter(|_| path.is_file()).map(|path| url.read_from(path));
-    Ok([url].into_iter().chain(path).collect())
+    match path.to_str() {
+        Some(text) if path.is_file() => {
+            let path_entry = url.read_from(text);
+            Ok(vec![url, path_entry])
+        }
+        _ => Ok(vec![url]),
+    }
 }
 
 /// Returns the message for a file that cannot be read. The I/O error never quotes the file's content.

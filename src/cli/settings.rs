@@ -41,9 +41,11 @@ fn flags(matches: &ArgMatches) -> Vec<Given> {
 
 /// Returns a warning for each flag whose value contains a password.
 pub(super) fn exposed_passwords(matches: &ArgMatches) -> Vec<Finding> {
-    let warning = |it: &Setting| {
-        let text = format!("{} holds a password, which everyone on this machine can see (ps)", it.flag());
-        let (direct, file) = (it.variable(), it.file_variable());
+    let warning = |setting: &Setting| {
+        let text =
+            format!("{} holds a password, which everyone on this machine can see (ps)", setting.flag());
+        let direct = setting.variable();
+        let file = setting.file_variable();
         Finding::warning(
             "command_line",
             text,
@@ -108,35 +110,48 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
     let mut gathered = Gathered { etc: etc.into(), ..Gathered::default() };
     gathered.input.given = flags(matches);
     gathered.add_environment(environment);
-    let names = || environment.iter().filter(|it| !it.1.is_empty()).filter_map(|it| it.0.to_str());
+
+    let names =
+        || environment.iter().filter(|(_, value)| !value.is_empty()).filter_map(|(name, _)| name.to_str());
     let variable = variable(environment, FILE_VARIABLE).map(PathBuf::from);
     let flag = matches.get_one::<PathBuf>(CONFIG);
-    let file = flag.map(|it| ("--config", it)).or(variable.as_ref().map(|it| (FILE_VARIABLE, it)));
+    let file = match flag {
+        Some(path) => Some(("--config", path)),
+        None => variable.as_ref().map(|path| (FILE_VARIABLE, path)),
+    };
     let names_no_server = gathered.problems.is_empty()
-        && !names().any(|it| is_libpq_variable(it) || is_ignored_variable(it))
+        && !names().any(|name| is_libpq_variable(name) || is_ignored_variable(name))
         && !secrets::has_url(environment, &gathered.input.given);
     if let Some((given_as, path)) = file {
-        gathered.service = Service::of_file(etc, path).filter(|_| names_no_server);
+        if names_no_server {
+            gathered.service = Service::of_file(etc, path);
+        }
         gathered.add_named_file(given_as, path, environment);
-    } else if names_no_server && gathered.may_read(&Service::Main.file(etc)) {
+    } else if names_no_server && gathered.try_service_file(&Service::Main.file(etc)) {
         gathered.service = Some(Service::Main);
         gathered.add_file("the service's file", &Service::Main.file(etc), &Service::Main.file(etc));
     }
     gathered.add_urls_of_service(command);
+
     // A user who passes `--config` knows which file is read, and needs no warning about an ignored one.
     if flag.is_none() {
         let installed = gathered.installed.first().map(PathBuf::as_path);
         gathered.ignored_file = ignored_file::find(etc, variable.as_deref().or(installed));
     }
     gathered.problems.extend(secrets::add(command, environment, &mut gathered.input.given));
+
     // The log format can be set only here, because any of the inputs above may contain it.
     logging::use_format(LogFormat::from_given(&gathered.input.given));
     gathered.log_service(environment);
     warn_of_months(command, matches);
-    for name in names().filter(|it| is_ignored_variable(it)) {
+    for name in names().filter(|name| is_ignored_variable(name)) {
         log::warn!(variable = name; "{name} is set, and outboxd ignores it");
     }
     gathered
+}
+
+fn lacks_setting(Problems(problems): &Problems) -> bool {
+    problems.iter().any(Problem::is_missing)
 }
 
 impl Gathered {
@@ -145,26 +160,32 @@ impl Gathered {
     pub(super) fn read<T>(&self, build: impl FnOnce(&Input) -> Result<T, Problems>) -> Result<T, Problems> {
         let result = self.finish(build(&self.input));
         if result.is_ok() {
-            self.input.warnings().iter().for_each(Finding::log);
-        }
-        result.inspect_err(|problems| {
-            if problems.0.iter().any(Problem::is_missing) {
-                self.ignored_file.iter().for_each(Finding::log);
+            for warning in self.input.warnings() {
+                warning.log();
             }
-        })
+        } else if result.as_ref().is_err_and(lacks_setting) {
+            if let Some(warning) = &self.ignored_file {
+                warning.log();
+            }
+        }
+        result
     }
 
     /// Adds the problems from collecting the values, such as an unreadable file, in front of the problems in `result`.
     /// If there are any, missing settings are not reported, because the unreadable file may contain them.
     pub(super) fn finish<T>(&self, result: Result<T, Problems>) -> Result<T, Problems> {
         // A command that needs no server, such as `init --print`, works without the service's files.
-        let lacks = result.as_ref().is_err_and(|it| it.0.iter().any(Problem::is_missing));
-        let denied = self.denied.as_ref().filter(|_| lacks);
+        let denied = if result.as_ref().is_err_and(lacks_setting) { self.denied.as_ref() } else { None };
         if self.problems.is_empty() && denied.is_none() {
             return result;
         }
-        let more = result.err().into_iter().flat_map(|it| it.0).filter(|problem| !problem.is_missing());
-        Err(Problems(self.problems.iter().chain(denied).cloned().chain(more).collect()))
+
+        let mut problems = self.problems.clone();
+        problems.extend(denied.cloned());
+        if let Err(Problems(more)) = result {
+            problems.extend(more.into_iter().filter(|problem| !problem.is_missing()));
+        }
+        Err(Problems(problems))
     }
 
     /// Returns the flags and variables with which a suggested command finds these values.
@@ -179,14 +200,16 @@ impl Gathered {
     fn add_urls_of_service(&mut self, command: &Command) {
         // A configuration file that could not be read may name other servers, so the stored URLs could be the wrong
         // ones.
-        let Some(service) = self.service.clone().filter(|_| !self.is_half_read) else { return };
+        if self.is_half_read {
+            return;
+        }
+        let Some(service) = self.service.clone() else { return };
         for setting in secrets::lacking(command, &self.input.given) {
             if setting.default.is_some() {
                 continue;
             }
-            if let Some(path) =
-                service.url_files(&self.etc, setting.name).iter().find(|path| self.may_read(path))
-            {
+            let files = service.url_files(&self.etc, setting.name);
+            if let Some(path) = files.iter().find(|path| self.try_service_file(path)) {
                 match secrets::read(path, setting.name, Origin::Credential) {
                     Ok(entries) => self.input.given.extend(entries),
                     Err(error) => self.problems.push(Problem::new(path.display(), why(&error))),
@@ -199,7 +222,7 @@ impl Gathered {
     fn log_service(&self, environment: &Environment) {
         let Some(service) = &self.service else { return };
         if !self.installed.is_empty() {
-            let paths = Vec::from_iter(self.installed.iter().map(|path| path.to_string_lossy()));
+            let paths: Vec<_> = self.installed.iter().map(|path| path.to_string_lossy()).collect();
             log::info!("using the settings in {}", paths.join(", "));
         } else if *service == Service::Main {
             // A cron job may name this file, with both URLs in it. Cron would mail a warning each minute.
@@ -212,7 +235,7 @@ impl Gathered {
 
     /// Returns whether a file of the packaged service exists and this user may read it. Records the file in `installed`
     /// if so, and in `denied` if permission is denied.
-    fn may_read(&mut self, path: &Path) -> bool {
+    fn try_service_file(&mut self, path: &Path) -> bool {
         match File::open(path).map_err(|error| error.kind()) {
             Err(ErrorKind::NotFound | ErrorKind::NotADirectory) => false,
             Err(ErrorKind::PermissionDenied) => {
@@ -230,24 +253,32 @@ impl Gathered {
     /// Adds the environment variables that hold a setting's value. Variables such as `DATABASE_URL_FILE` and
     /// `OUTBOXD_CONFIG` name a file instead, and are read elsewhere.
     fn add_environment(&mut self, environment: &Environment) {
-        let origin = || Origin::Environment;
         for (name, value) in environment {
             let name = name.to_string_lossy().into_owned();
-            let is_path = SETTINGS.iter().any(|it| it.is_url() && it.file_variable() == name);
+            let is_path = SETTINGS.iter().any(|setting| setting.is_url() && setting.file_variable() == name);
+            if is_path || name == FILE_VARIABLE || !is_ours(&name) {
+                continue;
+            }
             match value.to_str() {
-                _ if is_path || name == FILE_VARIABLE || !is_ours(&name) => {}
-                Some(value) => self.input.given.push(Given { name, value: value.into(), origin: origin() }),
+                Some(value) => {
+                    self.input.given.push(Given { name, value: value.into(), origin: Origin::Environment })
+                }
                 None => {
                     self.is_half_read = true;
                     self.problems.push(Problem::new(name.escape_debug(), "is not UTF-8"));
                 }
             }
         }
+
         // As in psql, `~/.pgpass` is the default password file. It need not exist.
-        let home = variable(environment, "HOME").and_then(|it| it.to_str());
+        let home = variable(environment, "HOME").and_then(|home| home.to_str());
         if let (Some(home), None) = (home, variable(environment, PASSWORD_FILE_VARIABLE)) {
             let value = Path::new(home).join(".pgpass").display().to_string();
-            self.input.given.push(Given { name: PASSWORD_FILE_VARIABLE.into(), value, origin: origin() });
+            self.input.given.push(Given {
+                name: PASSWORD_FILE_VARIABLE.into(),
+                value,
+                origin: Origin::Environment,
+            });
         }
     }
 
@@ -261,8 +292,9 @@ impl Gathered {
         }
         // A packaged unit reads a private copy of its file. Messages name the original, which is the one to edit.
         let credentials = variable(environment, secrets::CREDENTIALS_VARIABLE).map(Path::new);
-        let original =
-            credentials.and_then(|folder| Service::of_copy(path, folder)).map(|it| it.file(&self.etc));
+        let original = credentials
+            .and_then(|folder| Service::of_copy(path, folder))
+            .map(|service| service.file(&self.etc));
         self.add_file(given_as, path, original.as_deref().unwrap_or(path));
     }
 
@@ -310,8 +342,8 @@ mod tests {
     use crate::config::Settings;
     use crate::config::{Database, TableName};
 
-    /// This replaces [`super::read`], which would read the settings of a package on this machine, and change the commands
-    /// that other tests of this process suggest.
+    /// This replaces [`super::read`], which would read the settings of a package on this machine, and change the
+    /// commands that other tests of this process suggest.
     fn read<T>(
         (command, matches): &(String, ArgMatches),
         environment: &Environment,

@@ -37,23 +37,37 @@ pub(crate) fn listen(grace: Duration, manager: Manager, grace_over: Option<Sende
         let Some(signal) = signals.next() else { return };
         let first_at = Instant::now();
         let name = low_level::signal_name(signal).unwrap_or("a signal");
-        log::info!(signal = name, grace:? = grace; "stopping: finishing or handing back the events in flight");
+        log::info!(
+            signal = name,
+            grace:? = grace;
+            "stopping: finishing or handing back the events in flight"
+        );
         stop.request();
         manager.stopping();
+
         let timer = thread::Builder::new().name("outboxd-grace".into()).spawn(move || {
             thread::sleep(grace);
             match grace_over {
                 Some(over) if over.send(()).is_ok() => thread::sleep(SUMMARY_MAX),
                 _ => {
-                    log::error!(grace:? = grace; "the relay did not stop within the grace period: exiting now. Events that were in flight will be sent again");
+                    log::error!(
+                        grace:? = grace;
+                        "the relay did not stop within the grace period: exiting now. Events that were in \
+                         flight will be sent again"
+                    );
                 }
             }
             logging::flush();
             low_level::exit(i32::from(Exit::Incomplete.code()));
         });
         if let Err(error) = timer {
-            log::error!(error:%; "starting the timer for the grace period failed: send a second signal if the relay does not stop");
+            log::error!(
+                error:%;
+                "starting the timer for the grace period failed: \
+                 send a second signal if the relay does not stop"
+            );
         }
+
         if let Some(signal) = signals.find(|_| first_at.elapsed() > SAME_SIGNAL_MAX) {
             logging::flush();
             low_level::exit(128 + signal);

@@ -23,8 +23,10 @@ const STATUSES: [&str; 6] = ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED"
 
 struct Overview {
     table: TableName,
-    database: (String, Result<DatabaseView>),
-    broker: (String, Result<BrokerView>),
+    database_address: String,
+    database: Result<DatabaseView>,
+    broker_address: String,
+    broker: Result<BrokerView>,
 }
 
 struct BrokerView {
@@ -62,14 +64,7 @@ pub(crate) fn status(config: Settings, as_json: bool, counts_history: bool) -> E
     } else {
         status.print(&min_age);
     }
-    let broker = status.broker.1.as_ref();
-    let broken =
-        [status.database.1.as_ref().err(), broker.err(), broker.ok().and_then(|it| it.alarms.as_ref().err())];
-    let outage = status.database.1.iter().find_map(|it| match &it.sources {
-        Ok(sources) => sources.iter().find_map(Survey::error),
-        Err(error) => Some(error.clone()),
-    });
-    broken.into_iter().flatten().chain(&outage).next().map_or(Exit::Done, |error| error.kind().into())
+    status.first_outage().map_or(Exit::Done, |error| error.kind().into())
 }
 
 fn look(config: &Settings, counts_history: bool) -> Overview {
@@ -78,33 +73,42 @@ fn look(config: &Settings, counts_history: bool) -> Overview {
         session.close(CLOSE_MAX);
         seen
     });
-    let database =
-        look_at_database(config, broker.as_ref().is_ok_and(|it| it.alarms.is_ok()), counts_history);
+    let is_broker_usable = broker.as_ref().is_ok_and(|broker| broker.alarms.is_ok());
+    let database = look_at_database(config, is_broker_usable, counts_history);
     Overview {
         table: config.database.table.clone(),
-        database: (outbox::describe(&config.database), database),
-        broker: (publisher::describe_url(config.amqp_url.expose()), broker),
+        database_address: outbox::describe(&config.database),
+        database,
+        broker_address: publisher::describe_url(config.amqp_url.expose()),
+        broker,
     }
 }
 
 fn look_at_database(config: &Settings, is_broker_usable: bool, counts_history: bool) -> Result<DatabaseView> {
     let mut outbox = Outbox::with(config);
-    let (server, mut findings) = (outbox.server()?, outbox.findings());
+    let server = outbox.server()?;
+    let mut findings = outbox.findings();
     // Stop if a finding is an error. For example, the counts would be wrong if row-level security hid rows from this
     // role.
-    findings.iter().flatten().find_map(Finding::to_error).map_or(Ok(()), Err)?;
-    let ((counts, uncounted), sample) =
-        (count(&mut outbox, counts_history), outbox::sample_backlog(&mut outbox)?);
-    let (refusals, blocked) = (outbox::refusals(&mut outbox), outbox.blocked_keys());
+    if let Some(error) = findings.iter().flatten().find_map(Finding::to_error) {
+        return Err(error);
+    }
+
+    let (counts, uncounted) = count(&mut outbox, counts_history);
+    let sample = outbox::sample_backlog(&mut outbox)?;
+    let refusals = outbox::refusals(&mut outbox);
+    let blocked = outbox.blocked_keys();
     if let Ok(findings) = &mut findings {
         findings.extend(uncounted);
         if counts_history {
             findings.extend(events::outlived_retention(&mut outbox, config));
         }
     }
+
     let could_send = is_broker_usable && !server.read_only;
-    let unattended = events::unattended(&sample.backlog, config).filter(|_| could_send);
+    let unattended = if could_send { events::unattended(&sample.backlog, config) } else { None };
     let snapshots = outbox.snapshot_holders(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
+
     let late_after = alerts::usually_late_after(config);
     let sources = diagnosis::sources::survey(&mut outbox, Counting::PendingAndLate(late_after));
     let read_facts = if counts_history { AlertFacts::read_with_history } else { AlertFacts::read };
@@ -117,6 +121,7 @@ fn look_at_database(config: &Settings, is_broker_usable: bool, counts_history: b
         }
         all
     });
+
     let backoff_note = events::backoff_note(&mut outbox, &sample.backlog);
     Ok(DatabaseView {
         server,
@@ -136,11 +141,14 @@ fn look_at_database(config: &Settings, is_broker_usable: bool, counts_history: b
 /// Counts the events by status. If the history is not counted, or is too long to be counted in time, the counts of the
 /// WAITING, FAILED and DEAD events come from their indexes. Also returns a warning if a count has failed.
 fn count(outbox: &mut Outbox, counts_history: bool) -> (Vec<(String, Option<u64>)>, Option<Finding>) {
-    let history_error = match counts_history.then(|| outbox.counts()) {
-        Some(Ok(counts)) => return (ordered(&counts), None),
-        Some(Err(error)) => Some(error),
-        None => None,
-    };
+    let mut history_error = None;
+    if counts_history {
+        match outbox.counts() {
+            Ok(counts) => return (ordered(&counts), None),
+            Err(error) => history_error = Some(error),
+        }
+    }
+
     let (known, warning) = match outbox.unfinished() {
         Ok(Unfinished { waiting, failed, dead }) => {
             let remedy = "add --no-history";
@@ -161,8 +169,19 @@ fn count(outbox: &mut Outbox, counts_history: bool) -> (Vec<(String, Option<u64>
 
 /// Prints one section of the status, or the error that kept it from being read.
 fn print_part<T>(name: &str, part: &Result<T>, print: impl Fn(&T)) {
-    part.as_ref()
-        .map_or_else(|error| print::line(format_args!("\n{name} could not be read: {error}")), print);
+    match part {
+        Ok(part) => print(part),
+        Err(error) => print::line(format_args!("\n{name} could not be read: {error}")),
+    }
+}
+
+/// Prints a section that is a list, as [`print_part`] does.
+fn print_each<T>(name: &str, part: &Result<Vec<T>>, print: impl Fn(&T)) {
+    print_part(name, part, |items| {
+        for item in items {
+            print(item);
+        }
+    });
 }
 
 fn warn(finding: &Finding) {
@@ -181,10 +200,24 @@ impl DatabaseView {
 }
 
 impl Overview {
+    fn first_outage(&self) -> Option<Error> {
+        let database = match &self.database {
+            Ok(database) => database,
+            Err(error) => return Some(error.clone()),
+        };
+        if let Err(error) | Ok(BrokerView { alarms: Err(error), .. }) = &self.broker {
+            return Some(error.clone());
+        }
+        match &database.sources {
+            Ok(sources) => sources.iter().find_map(Survey::error),
+            Err(error) => Some(error.clone()),
+        }
+    }
+
     fn print(&self, min_age: &str) {
-        let (database, seen) = &self.database;
+        let database = &self.database_address;
         print::line(format_args!("table     {}", self.table));
-        match seen.as_ref().map(|it| &it.server) {
+        match self.database.as_ref().map(|seen| &seen.server) {
             Ok(ServerInfo { version, read_only }) => {
                 let mode = if *read_only { ", takes no writes" } else { "" };
                 print::line(format_args!("database  {database} ok, PostgreSQL {version}{mode}"));
@@ -192,7 +225,8 @@ impl Overview {
             Err(error) => print::line(format_args!("database  UNUSABLE: {error}")),
         }
         self.print_broker();
-        let Ok(seen) = seen else { return };
+
+        let Ok(seen) = &self.database else { return };
         print::line("");
         for (status, count) in &seen.counts {
             let status = print::one_line(status);
@@ -203,17 +237,22 @@ impl Overview {
                 None => print::line(format_args!("{status:<9} not counted")),
             }
         }
+
         print::line("");
         print_backlog(&seen.sample, min_age, &seen.backoff_note);
-        print_part("sources", &seen.sources, |all| all.iter().for_each(print_source));
-        print_part("dead and refused events", &seen.refusals, |it| print_refusals(it, &self.table));
+        print_each("sources", &seen.sources, print_source);
+        print_part("dead and refused events", &seen.refusals, |refusals| {
+            print_refusals(refusals, &self.table)
+        });
         print_part("blocked keys", &seen.blocked, print_blocked_keys);
-        print_part("old snapshots", &seen.snapshots, |all| all.iter().for_each(|it| warn(&it.finding())));
-        print_part("table", &seen.findings, |all| all.iter().for_each(warn));
+        print_each("old snapshots", &seen.snapshots, |holder| warn(&holder.finding()));
+        print_each("table", &seen.findings, warn);
         if !seen.alerts.iter().flatten().any(|alert| alert.item == alerts::DUE) {
-            seen.unattended.iter().for_each(warn);
+            if let Some(warning) = &seen.unattended {
+                warn(warning);
+            }
         }
-        print_part("alerts", &seen.alerts, |all| all.iter().for_each(print_alert));
+        print_each("alerts", &seen.alerts, print_alert);
     }
 
     /// Returns the hint that is printed after the count of a status, or an empty string.
@@ -229,15 +268,15 @@ impl Overview {
     }
 
     fn print_broker(&self) {
-        let (broker, seen) = &self.broker;
-        match seen {
+        let broker = &self.broker_address;
+        match &self.broker {
             Ok(BrokerView { info, node, alarms }) => {
                 let state = match alarms {
                     Ok(Alarms::None) => "reachable, takes messages".into(),
                     Ok(Alarms::NotKnown) => "reachable, alarms not known".into(),
                     Err(error) => error.to_string(),
                 };
-                let node = node.as_ref().map_or(String::new(), |it| format!(", on node {it}"));
+                let node = node.as_ref().map_or(String::new(), |node| format!(", on node {node}"));
                 print::line(format_args!(
                     "broker    {broker} {state}, {} {}{node}",
                     info.product, info.version
@@ -249,14 +288,14 @@ impl Overview {
 
     fn json(&self) -> Value {
         let failed = |error: &Error| json!({ "state": "unusable", "error": error.to_string() });
-        let database = match &self.database.1 {
-            Ok(it) => json!({
-                "state": if it.server.read_only { "read_only" } else { "ok" },
-                "version": it.server.version,
+        let database = match &self.database {
+            Ok(seen) => json!({
+                "state": if seen.server.read_only { "read_only" } else { "ok" },
+                "version": seen.server.version,
             }),
             Err(error) => failed(error),
         };
-        let broker = match &self.broker.1 {
+        let broker = match &self.broker {
             Ok(BrokerView { info, node, alarms }) => {
                 let (state, alarms) = match alarms {
                     Ok(Alarms::None) => ("reachable", "none".into()),
@@ -264,30 +303,39 @@ impl Overview {
                     Err(error) => ("blocked", error.to_string()),
                 };
                 let BrokerInfo { product, version } = info;
-                json!({ "state": state, "alarms": alarms, "product": product, "version": version, "node": node })
+                json!({
+                    "state": state,
+                    "alarms": alarms,
+                    "product": product,
+                    "version": version,
+                    "node": node,
+                })
             }
             Err(error) => failed(error),
         };
-        let seen = self.database.1.as_ref().ok();
-        let counts = seen
-            .map(|it| Map::from_iter(it.counts.iter().map(|(status, count)| (status.clone(), json!(count)))));
-        let backlog = seen.map(|it| &it.sample.backlog);
+
+        let seen = self.database.as_ref().ok();
+        let counts: Option<Map<_, _>> = seen
+            .map(|seen| seen.counts.iter().map(|(status, count)| (status.clone(), json!(count))).collect());
+        let refusals = seen.and_then(|seen| seen.refusals.as_ref().ok());
+        let backlog = seen.map(|seen| &seen.sample.backlog);
+        let oldest_due = backlog.and_then(|backlog| backlog.oldest_due);
         json!({
             "table": self.table.to_string(),
             "database": database,
             "broker": broker,
             "counts": counts,
-            "due": backlog.map(|it| it.due),
-            "younger_than_min_age": backlog.map(|it| it.young),
-            "backing_off": backlog.map(|it| it.backing_off),
-            "scheduled": backlog.map(|it| it.scheduled),
-            "held_back": backlog.map(|it| it.held_back),
-            "oldest_due_age_seconds": backlog.and_then(|it| it.oldest_due).map(|age| age.as_secs_f64()),
-            "backlog_more": seen.map(|it| it.sample.more),
-            "refusals": seen.and_then(|it| it.refusals.as_ref().ok()).map(|it| refusals_json(it, &self.table)),
-            "sources": seen.and_then(|it| list(&it.sources, source_json)),
-            "blocked_keys": seen.and_then(|it| it.blocked.as_ref().ok()).map(blocked_keys_json),
-            "old_snapshots": seen.and_then(|it| list(&it.snapshots, snapshot)),
+            "due": backlog.map(|backlog| backlog.due),
+            "younger_than_min_age": backlog.map(|backlog| backlog.young),
+            "backing_off": backlog.map(|backlog| backlog.backing_off),
+            "scheduled": backlog.map(|backlog| backlog.scheduled),
+            "held_back": backlog.map(|backlog| backlog.held_back),
+            "oldest_due_age_seconds": oldest_due.map(|age| age.as_secs_f64()),
+            "backlog_more": seen.map(|seen| seen.sample.more),
+            "refusals": refusals.map(|refusals| refusals_json(refusals, &self.table)),
+            "sources": seen.and_then(|seen| list(&seen.sources, source_json)),
+            "blocked_keys": seen.and_then(|seen| seen.blocked.as_ref().ok()).map(blocked_keys_json),
+            "old_snapshots": seen.and_then(|seen| list(&seen.snapshots, snapshot_json)),
             "warnings": seen.and_then(DatabaseView::warnings),
         })
     }
@@ -320,24 +368,24 @@ fn print_backlog(BacklogSample { backlog, more }: &BacklogSample, min_age: &str,
 /// Returns the count of each known status, even if it is zero, followed by the counts of any other statuses in the
 /// table.
 fn ordered(counts: &[StatusCount]) -> Vec<(String, Option<u64>)> {
-    let count = |status: &str| counts.iter().find(|it| it.status == status).map_or(0, |it| it.count);
-    let others = counts.iter().filter(|it| !STATUSES.contains(&it.status.as_str()));
+    let count = |status: &str| counts.iter().find(|row| row.status == status).map_or(0, |row| row.count);
+    let others = counts.iter().filter(|row| !STATUSES.contains(&row.status.as_str()));
     STATUSES
         .iter()
         .map(|status| ((*status).to_string(), Some(count(status))))
-        .chain(others.map(|it| (it.status.clone(), Some(it.count))))
+        .chain(others.map(|row| (row.status.clone(), Some(row.count))))
         .collect()
 }
 
-fn snapshot(holder: &SnapshotHolder) -> Value {
-    let it = &holder.snapshot;
+fn snapshot_json(holder: &SnapshotHolder) -> Value {
+    let snapshot = &holder.snapshot;
     json!({
-        "kind": it.kind,
-        "name": it.name,
-        "application": it.application,
-        "age_seconds": it.age.map(|age| age.as_secs_f64()),
-        "transactions": it.transactions,
-        "state": it.state,
+        "kind": snapshot.kind,
+        "name": snapshot.name,
+        "application": snapshot.application,
+        "age_seconds": snapshot.age.map(|age| age.as_secs_f64()),
+        "transactions": snapshot.transactions,
+        "state": snapshot.state,
         "certain": holder.is_certain,
     })
 }
@@ -353,16 +401,14 @@ fn print_source(Survey { name, pending, oldest, findings, .. }: &Survey) {
 }
 
 fn source_json(Survey { name, pending, oldest, late, findings }: &Survey) -> Value {
-    let findings = grouped(findings);
-    let texts =
-        |is_error| findings.iter().filter(move |it| it.is_error() == is_error).map(ToString::to_string);
+    let (outages, warnings): (Vec<_>, Vec<_>) = grouped(findings).into_iter().partition(Finding::is_error);
     json!({
         "table": name,
         "pending": pending,
         "oldest_pending_age_seconds": oldest.map(|age| age.as_secs_f64()),
         "late": late,
-        "outages": Vec::from_iter(texts(true)),
-        "warnings": Vec::from_iter(texts(false)),
+        "outages": outages.iter().map(Finding::to_string).collect::<Vec<_>>(),
+        "warnings": warnings.iter().map(Finding::to_string).collect::<Vec<_>>(),
     })
 }
 
@@ -371,7 +417,9 @@ fn print_refusals(Refusals { groups, others, more }: &Refusals, table: &TableNam
         print::line("\ndead and refused events, by type and cause");
     }
     for group in groups {
-        let (count, status, event_type) = (bounded(group.count, *more), group.status(), group.event_type());
+        let count = bounded(group.count, *more);
+        let status = group.status();
+        let event_type = group.event_type();
         print::line(print::one_line(&format!("  {count} {status} {event_type}: {}", group.reason())));
         print::line(print::one_line(&format!("    {}", shell::outboxd(&group.retry_arguments(), table))));
         if let Some(note) = group.deadline_note() {
@@ -395,7 +443,8 @@ fn refusals_json(Refusals { groups, others, more }: &Refusals, table: &TableName
             "retry": shell::outboxd(&group.retry_arguments(), table),
         })
     };
-    json!({ "groups": Vec::from_iter(groups.iter().map(group_json)), "others": others, "more": more })
+    let groups: Vec<_> = groups.iter().map(group_json).collect();
+    json!({ "groups": groups, "others": others, "more": more })
 }
 
 fn print_blocked_keys(BlockedKeys { count, more, heads }: &BlockedKeys) {
@@ -413,7 +462,8 @@ fn print_blocked_keys(BlockedKeys { count, more, heads }: &BlockedKeys) {
 }
 
 fn blocked_keys_json(keys: &BlockedKeys) -> Value {
-    json!({ "count": keys.count, "more": keys.more, "heads": Vec::from_iter(keys.heads.iter().map(blocked_key_json)) })
+    let heads: Vec<_> = keys.heads.iter().map(blocked_key_json).collect();
+    json!({ "count": keys.count, "more": keys.more, "heads": heads })
 }
 
 /// Returns a line such as `  order-7: event 12 (01J..., order.paid) DEAD for 3h, 2 waiting: NO_ROUTE (312): ...`
@@ -428,11 +478,11 @@ fn blocked_key_line(head: &BlockedKey, with_reason: bool) -> String {
 }
 
 fn blocking_reason(head: &BlockedKey) -> &str {
-    head.last_error.as_deref().unwrap_or(if head.status == "WAITING" {
-        "scheduled"
-    } else {
-        "no reason given"
-    })
+    match &head.last_error {
+        Some(error) => error,
+        None if head.status == "WAITING" => "scheduled",
+        None => "no reason given",
+    }
 }
 
 fn blocked_key_json(head: &BlockedKey) -> Value {

@@ -35,15 +35,18 @@ impl Manager {
     pub(crate) fn of(environment: &[(OsString, OsString)], pid: u32) -> Self {
         let text =
             |name: &str| environment.iter().find(|(key, _)| key == name).map(|(_, value)| value.as_os_str());
-        let number = |name: &str| text(name).and_then(OsStr::to_str).and_then(|it| it.parse::<u64>().ok());
-        let is_ours =
-            text("WATCHDOG_PID").is_none() || number("WATCHDOG_PID").is_some_and(|it| it == u64::from(pid));
-        let socket = text("NOTIFY_SOCKET").filter(|it| !it.is_empty()).and_then(|name| {
-            address(name)
-                .inspect_err(|error| log::warn!("NOTIFY_SOCKET is not a valid socket address: {error}"))
-                .ok()
-        });
-        let micros = number("WATCHDOG_USEC").filter(|it| is_ours && *it > 0);
+        let number = |name: &str| text(name)?.to_str()?.parse::<u64>().ok();
+
+        let mut socket = None;
+        if let Some(name) = text("NOTIFY_SOCKET").filter(|name| !name.is_empty()) {
+            match address(name) {
+                Ok(address) => socket = Some(address),
+                Err(error) => log::warn!("NOTIFY_SOCKET is not a valid socket address: {error}"),
+            }
+        }
+
+        let is_ours = text("WATCHDOG_PID").is_none() || number("WATCHDOG_PID") == Some(u64::from(pid));
+        let micros = if is_ours { number("WATCHDOG_USEC").filter(|micros| *micros > 0) } else { None };
         Self { socket, watchdog: micros.map(Duration::from_micros) }
     }
 
@@ -77,7 +80,7 @@ impl Manager {
 
     fn connect(&self) -> Option<UnixDatagram> {
         let address = self.socket.as_ref()?;
-        let socket = UnixDatagram::unbound().and_then(|it| it.connect_addr(address).map(|()| it));
+        let socket = UnixDatagram::unbound().and_then(|socket| socket.connect_addr(address).map(|()| socket));
         socket.inspect_err(|error| log::warn!("NOTIFY_SOCKET cannot be reached: {error}")).ok()
     }
 }
@@ -109,8 +112,7 @@ pub(crate) struct Notifier {
 impl Notifier {
     fn new(socket: UnixDatagram, every: Option<Duration>) -> Self {
         let now = Instant::now();
-        let (alive, status_at) = (now, now);
-        Self { socket, every, alive, published: 0, status: String::new(), status_at }
+        Self { socket, every, alive: now, published: 0, status: String::new(), status_at: now }
     }
 
     /// Updates the status text, and sends a watchdog keep-alive if one is due.
@@ -126,7 +128,9 @@ impl Notifier {
             }
             _ => {}
         }
-        if self.every.is_some_and(|every| self.alive.elapsed() >= every) && self.send("WATCHDOG=1") {
+
+        let is_due = self.every.is_some_and(|every| self.alive.elapsed() >= every);
+        if is_due && self.send("WATCHDOG=1") {
             self.alive = Instant::now();
         }
     }
@@ -145,7 +149,8 @@ impl Notifier {
         if status != self.status {
             let text: String = print::one_line(&status).chars().take(STATUS_MAX).collect();
             self.send(&format!("STATUS={text}"));
-            (self.status, self.status_at) = (status, Instant::now());
+            self.status = status;
+            self.status_at = Instant::now();
         }
     }
 

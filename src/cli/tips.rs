@@ -25,7 +25,7 @@ pub(super) fn add(error: &mut clap::Error, program: &Command, line: &[OsString])
 /// command.
 fn tip(command: Option<&str>, word: &str) -> Option<&'static str> {
     let is_flag = word.starts_with('-');
-    let is_toml = Path::new(word).extension().is_some_and(|it| it == "toml");
+    let is_toml = Path::new(word).extension().is_some_and(|extension| extension == "toml");
     Some(match (command, word) {
         (_, "-c") => "name the file with --config FILE",
         _ if is_toml => "name the file with --config FILE",

@@ -22,12 +22,15 @@ impl PayloadInput {
     /// larger than `bytes_max`.
     pub(super) fn read(argument: String, bytes_max: usize) -> Result<Self, String> {
         let too_large = format!(
-            "the payload is larger than payload_max, {bytes_max} bytes: raise payload_max for this command and for the relay"
+            "the payload is larger than payload_max, {bytes_max} bytes: \
+             raise payload_max for this command and for the relay"
         );
         if argument != "-" {
             return if argument.len() > bytes_max { Err(too_large) } else { Ok(Self::Argument(argument)) };
         }
-        let (mut input, mut bytes) = (stdin().take(bytes_max as u64 + 1), Vec::new());
+
+        let mut input = stdin().take(bytes_max as u64 + 1);
+        let mut bytes = Vec::new();
         input
             .read_to_end(&mut bytes)
             .map_err(|error| format!("reading the payload from standard input failed: {error}"))?;
@@ -49,14 +52,20 @@ impl PayloadInput {
         routed: Option<&str>,
     ) -> Result<Option<String>, String> {
         let header = |name: &str| headers?.get(name)?.as_str();
-        let content_type = header(CONTENT_TYPE).or(routed).filter(|it| is_json(it));
-        let (Some(content_type), None) = (content_type, header(CONTENT_ENCODING)) else { return Ok(None) };
+        let Some(content_type) = header(CONTENT_TYPE).or(routed) else { return Ok(None) };
+        if !is_json(content_type) || header(CONTENT_ENCODING).is_some() {
+            return Ok(None);
+        }
+
         let (Self::Argument(text) | Self::Piped(text)) = self else {
             return Err(format!(
-                "the payload from standard input is binary, but its content type is {content_type}: describe the payload with --content-encoding or --content-type, or skip this check with --raw"
+                "the payload from standard input is binary, but its content type is {content_type}: \
+                 describe the payload with --content-encoding or --content-type, \
+                 or skip this check with --raw"
             ));
         };
         let Err(error) = serde_json::from_str::<IgnoredAny>(text) else { return Ok(None) };
+
         let is_argument = matches!(self, Self::Argument(_));
         let fix = if is_argument && Path::new(text).is_file() {
             "to send a file, give - as the payload and add < FILE"
@@ -64,9 +73,10 @@ impl PayloadInput {
             "correct the payload"
         };
         let reason = format!(
-            "the payload is not JSON ({error}), but its content type is {content_type}: {fix}, or set the correct content type with --content-type, or skip this check with --raw"
+            "the payload is not JSON ({error}), but its content type is {content_type}: {fix}, or set the \
+             correct content type with --content-type, or skip this check with --raw"
         );
-        if header(CONTENT_TYPE).is_some() || is_argument && is_typed_at_a_prompt() {
+        if header(CONTENT_TYPE).is_some() || (is_argument && is_typed_at_a_prompt()) {
             Err(reason)
         } else {
             Ok(Some(reason))

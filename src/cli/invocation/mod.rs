@@ -1,5 +1,6 @@
-//! Messages suggest commands such as `outboxd list --status dead`. In a shell without variables, such a command must act
-//! on the outbox of the process that printed it, or fail. This file chooses the flags that the command repeats for that.
+//! Messages suggest commands such as `outboxd list --status dead`. In a shell without variables, such a command must
+//! act on the outbox of the process that printed it, or fail. This file chooses the flags that the command repeats for
+//! that.
 
 mod variables;
 
@@ -48,24 +49,23 @@ impl Process<'_> {
         Service::of_copy(&self.named_file()?, Path::new(self.variable("CREDENTIALS_DIRECTORY")?))
     }
 
-    /// Returns the path at which a suggested command finds this process's configuration file. Returns `None` if there is
-    /// no such file, or if it cannot be read again.
+    /// Returns the path at which a suggested command finds this process's configuration file. Returns `None` if there
+    /// is no such file, or if it cannot be read again.
     fn lasting_file(&self) -> Option<PathBuf> {
-        let Some(file) = self.unit().map(|it| it.file(self.etc)).or(self.named_file()) else {
+        let Some(file) = self.unit().map(|unit| unit.file(self.etc)).or(self.named_file()) else {
             return self.uses_package.then(|| Service::Main.file(self.etc));
         };
-        // A file of length 0 is left out, because it may be a pipe, which cannot be read again. But even an empty file of
-        // the package says whose URLs the command takes.
-        let is_needed = |it: &PathBuf| {
-            self.unit().is_some()
-                || it.metadata().is_ok_and(|it| it.len() > 0)
-                || Service::of_file(self.etc, it).is_some()
-        };
-        std::path::absolute(file).ok().filter(is_needed)
+        let file = std::path::absolute(file).ok()?;
+        // A file of length 0 is left out, because it may be a pipe, which cannot be read again. But even an empty file
+        // of the package says whose URLs the command takes.
+        let is_needed = self.unit().is_some()
+            || file.metadata().is_ok_and(|metadata| metadata.len() > 0)
+            || Service::of_file(self.etc, &file).is_some();
+        is_needed.then_some(file)
     }
 
-    /// Returns the value of `--config` for a suggested command, if it needs one. `names_server` is true if the command has a
-    /// URL or a `PG*` variable of its own, with which it does not look for the package's file.
+    /// Returns the value of `--config` for a suggested command, if it needs one. `names_server` is true if the command
+    /// has a URL or a `PG*` variable of its own, with which it does not look for the package's file.
     fn config_to_name(&self, names_server: bool) -> Option<PathBuf> {
         let Some(file) = self.lasting_file() else {
             // Without any file or server, the command would take the package's settings, which may be another outbox's.
@@ -75,28 +75,36 @@ impl Process<'_> {
         (names_server || !is_default).then_some(file)
     }
 
-    /// Returns the flag that repeats a setting. A URL from the environment is not repeated. A flag whose value may be secret
-    /// gets a placeholder, because without the flag the suggested command could reach another server.
+    /// Returns the flag that repeats a setting. A URL from the environment is not repeated. A flag whose value may be
+    /// secret gets a placeholder, because without the flag the suggested command could reach another server.
     fn repeat(&self, setting: &Setting) -> Option<String> {
-        let from_variable = || self.variable(&setting.variable()).filter(|_| !setting.secret);
-        let value = self.flag(setting.name).or_else(from_variable)?;
+        let value = match self.flag(setting.name) {
+            Some(value) => value,
+            None if setting.secret => return None,
+            None => self.variable(&setting.variable())?,
+        };
         let is_shown = if setting.secret { is_plain_url(value) } else { !may_be_secret(value) };
         Some(format!(" {} {}", setting.flag(), word(if is_shown { value } else { setting.placeholder })))
     }
 }
 
 pub(super) fn of(program: &Command, process: &Process<'_>) -> Invocation {
-    let table = Setting::named("table").and_then(|it| process.repeat(it)).unwrap_or_default();
+    let table = Setting::named("table").and_then(|setting| process.repeat(setting)).unwrap_or_default();
     let mut invocation = Invocation { table, flags: Default::default(), variables: Default::default() };
     for command in program.get_subcommands() {
-        let is_taken = |it: &&Setting| command.get_arguments().any(|flag| flag.get_id() == it.name);
-        let urls = Vec::from_iter(SETTINGS.iter().filter(|it| it.is_url()).filter(is_taken));
+        let is_taken = |setting: &&Setting| command.get_arguments().any(|flag| flag.get_id() == setting.name);
+        let urls: Vec<_> = SETTINGS.iter().filter(|setting| setting.is_url()).filter(is_taken).collect();
         let variables = variables::assignments(process, &urls);
-        let names_server = !variables.is_empty() || urls.iter().any(|it| process.flag(it.name).is_some());
+        let names_server = !variables.is_empty() || urls.iter().any(|url| process.flag(url.name).is_some());
+
         let file = process.config_to_name(names_server);
-        let file = file.map(|it| format!(" --config {}", word(&it.to_string_lossy())));
-        let settings = SETTINGS.iter().filter(|it| it.secret || REPEATED.contains(&it.name)).filter(is_taken);
-        let flags = file.into_iter().chain(settings.filter_map(|it| process.repeat(it)));
+        let file = file.map(|path| format!(" --config {}", word(&path.to_string_lossy())));
+        let settings = SETTINGS
+            .iter()
+            .filter(|setting| setting.secret || REPEATED.contains(&setting.name))
+            .filter(is_taken);
+        let flags = file.into_iter().chain(settings.filter_map(|setting| process.repeat(setting)));
+
         invocation.flags.insert(command.get_name().into(), flags.collect());
         invocation.variables.insert(command.get_name().into(), variables);
     }

@@ -27,8 +27,9 @@ enum Place {
 
 /// Returns the assignments for a command that takes these `urls`. Each assignment ends with a space.
 pub(super) fn assignments(process: &Process<'_>, urls: &[&Setting]) -> String {
-    let places = Vec::from_iter(urls.iter().filter_map(|url| Some((*url, place_of(process, url)?))));
+    let places: Vec<_> = urls.iter().filter_map(|url| Some((*url, place_of(process, url)?))).collect();
     let finds_other_url = places.iter().any(|(url, place)| finds_other_url(process, url, place));
+
     let mut assignments = Vec::new();
     if finds_other_url {
         assignments.extend(places.iter().filter_map(|(url, place)| of_url(process, url, place)));
@@ -64,11 +65,14 @@ fn place_of(process: &Process<'_>, url: &Setting) -> Option<Place> {
 /// package's files.
 fn finds_other_url(process: &Process<'_>, url: &Setting, place: &Place) -> bool {
     let Some(file) = process.lasting_file() else { return false };
-    let is_in_file =
-        process.given.iter().any(|it| it.name == url.name && matches!(it.origin, Origin::File { .. }));
+    let is_in_file = process
+        .given
+        .iter()
+        .any(|given| given.name == url.name && matches!(given.origin, Origin::File { .. }));
     let service = process.unit().or_else(|| Service::of_file(process.etc, &file));
-    let stored =
-        service.and_then(|it| it.url_files(process.etc, url.name).into_iter().find(|path| may_exist(path)));
+    let stored = service.and_then(|service| {
+        service.url_files(process.etc, url.name).into_iter().find(|path| may_exist(path))
+    });
     // Even the same URL may lead elsewhere without the variables that complete it.
     let has_libpq = OF_LIBPQ.iter().any(|name| process.variable(name).is_some());
     is_in_file || stored.is_some_and(|path| has_libpq || *place != Place::File(path))
@@ -77,7 +81,7 @@ fn finds_other_url(process: &Process<'_>, url: &Setting, place: &Place) -> bool 
 /// Returns whether a command without variables has the database's URL of this process, from a flag or from its file.
 fn has_lasting_database_url(process: &Process<'_>) -> bool {
     effective(process.given, "database_url")
-        .is_some_and(|it| matches!(it.origin, Origin::Flag | Origin::File { .. }))
+        .is_some_and(|given| matches!(given.origin, Origin::Flag | Origin::File { .. }))
 }
 
 fn of_url(process: &Process<'_>, url: &Setting, place: &Place) -> Option<String> {

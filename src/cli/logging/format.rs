@@ -62,6 +62,7 @@ impl Style {
         pairs.push(("level".into(), LogValue::Text(level.as_str().to_lowercase())));
         pairs.push(("msg".into(), LogValue::Text(message)));
         pairs.extend(others);
+
         let pairs: Vec<String> = pairs.iter().map(|(key, value)| self.pair(key, value)).collect();
         let body = if self.json { format!("{{{}}}", pairs.join(",")) } else { pairs.join(" ") };
         self.prefix(level) + &body
@@ -79,9 +80,10 @@ impl Style {
             }
             LogValue::Text(text) => json_string(&cut(text, TEXT_MAX)),
         };
-        match self.json {
-            true => format!("{}:{value}", json_string(key)),
-            false => format!("{}={value}", key.replace(|c| !is_plain(c), "_")),
+        if self.json {
+            format!("{}:{value}", json_string(key))
+        } else {
+            format!("{}={value}", key.replace(|c| !is_plain(c), "_"))
         }
     }
 }
@@ -216,7 +218,8 @@ mod tests {
     #[test]
     fn special_characters_in_a_value_are_quoted_and_escaped() {
         let hostile = "é \"a=b\" c:\\d\n2026 level=error\r\t\u{1b}[31m\u{7f}\u{9b}\u{2028}\u{202e}\0";
-        let expected = "\"é \\\"a=b\\\" c:\\\\d\\n2026 level=error\\r\\t\\u001b[31m\\u007f\\u009b\\u2028\\u202e\\u0000\"";
+        let expected = "\"é \\\"a=b\\\" c:\\\\d\\n2026 \
+            level=error\\r\\t\\u001b[31m\\u007f\\u009b\\u2028\\u202e\\u0000\"";
         let pairs = [("type", Value::from(hostile))];
         let text = line(TEXT, Level::Info, "x", &pairs);
         assert!(text.ends_with(&format!(" msg=x type={expected}")), "{text}");
@@ -251,8 +254,8 @@ mod tests {
         let time = DateTime::from_timestamp_millis(0).unwrap();
         assert_eq!(
             String::from_utf8(dropped(&TEXT, time, 1234)).unwrap(),
-            "time=1970-01-01T00:00:00.000Z level=warn msg=\"log lines were dropped: standard error was not read fast enough\" \
-             dropped=1234\n"
+            "time=1970-01-01T00:00:00.000Z level=warn msg=\"log lines were dropped: standard error was not \
+             read fast enough\" dropped=1234\n"
         );
     }
 }

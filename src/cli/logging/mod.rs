@@ -46,12 +46,15 @@ pub(crate) fn start(usual: LevelFilter, verbose: u8) {
         _ => builder.filter_level(LevelFilter::Trace),
     };
     let logger = builder
-        .format(move |out, record| match is_ours(record) {
-            true => writeln!(out, "{}", Style::now().line(Utc::now(), record)),
-            false => Ok(()),
+        .format(move |out, record| {
+            if !is_ours(record) {
+                return Ok(());
+            }
+            writeln!(out, "{}", Style::now().line(Utc::now(), record))
         })
         .target(Target::Pipe(Box::new(Lines)))
         .try_init();
+
     let lines: &'static Queue =
         Box::leak(Box::new(Queue::new(|count| dropped(&Style::now(), Utc::now(), count))));
     let writer = thread::Builder::new().name("outboxd-log".into()).spawn(move || {
@@ -65,10 +68,13 @@ pub(crate) fn start(usual: LevelFilter, verbose: u8) {
             lines.taken();
         }
     });
-    let writer = writer.map(|_| LINES.set(lines));
+    if writer.is_ok() {
+        let _ = LINES.set(lines);
+    }
     if logger.is_err() || writer.is_err() {
         say("starting the log failed: no thread could be started, or a logger is already set");
     }
+
     // Only the panic's source location and thread are logged, because its message may contain a secret.
     std::panic::set_hook(Box::new(|info| {
         let place = info.location().map(ToString::to_string).unwrap_or_default();
@@ -132,7 +138,8 @@ impl Style {
 fn writes_to_journal() -> bool {
     let Ok(stream) = std::env::var("JOURNAL_STREAM") else { return false };
     let file = io::stderr().as_fd().try_clone_to_owned().map(File::from);
-    file.and_then(|file| file.metadata()).is_ok_and(|file| stream == format!("{}:{}", file.dev(), file.ino()))
+    let Ok(metadata) = file.and_then(|file| file.metadata()) else { return false };
+    stream == format!("{}:{}", metadata.dev(), metadata.ino())
 }
 
 /// The writer that passes env_logger's output to the queue. Each call to `write` receives one whole line.

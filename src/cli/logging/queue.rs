@@ -44,7 +44,8 @@ impl Queue {
             return;
         }
         // The warning about dropped lines is queued first, so that it appears where the lines are missing.
-        if let count @ 1.. = std::mem::take(&mut state.dropped) {
+        let count = std::mem::take(&mut state.dropped);
+        if count > 0 {
             state.push((self.dropped)(count));
         }
         state.push(line.into());
@@ -60,7 +61,8 @@ impl Queue {
 
     /// Returns the next line to write, and blocks until there is one.
     pub(super) fn next(&self) -> Vec<u8> {
-        let waited = self.changed.wait_while(self.lock(), |it| it.lines.is_empty() && it.dropped == 0);
+        let waited =
+            self.changed.wait_while(self.lock(), |state| state.lines.is_empty() && state.dropped == 0);
         let mut state = waited.unwrap_or_else(PoisonError::into_inner);
         state.writing = true;
         let Some(line) = state.lines.pop_front() else {
@@ -73,15 +75,17 @@ impl Queue {
     /// Marks the line from [`Queue::next`] as written.
     pub(super) fn taken(&self) {
         let mut state = self.lock();
-        (state.writing, state.stalled) = (false, false);
+        state.writing = false;
+        state.stalled = false;
         drop(state);
         self.changed.notify_all();
     }
 
     /// Waits up to `limit` for all lines to be written. Returns at once if the writer is known to be stalled.
     pub(super) fn flush(&self, limit: Duration) {
-        let is_busy = |it: &Waiting| !it.lines.is_empty() || it.dropped > 0 || it.writing;
-        let waited = self.changed.wait_timeout_while(self.lock(), limit, |it| is_busy(it) && !it.stalled);
+        let is_busy = |state: &Waiting| !state.lines.is_empty() || state.dropped > 0 || state.writing;
+        let waited =
+            self.changed.wait_timeout_while(self.lock(), limit, |state| is_busy(state) && !state.stalled);
         let (mut state, _) = waited.unwrap_or_else(PoisonError::into_inner);
         state.stalled |= is_busy(&state);
     }

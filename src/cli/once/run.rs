@@ -67,21 +67,24 @@ pub(super) fn run(
     let until = asked.max_duration.and_then(|limit| began.checked_add(limit.saturating_add(config.grace)));
     let shared = Arc::default();
     let (running, thread_ended) = bounded::<()>(0);
-    let (asked, theirs) = (asked.clone(), Arc::clone(&shared));
+    let asked = asked.clone();
+    let theirs = Arc::clone(&shared);
     thread::Builder::new().name("outboxd-once".into()).spawn(move || {
         relay(config, &asked, &stop, count, &theirs);
         drop(running);
     })?;
+
     let (stopped, at_bound) = loop {
         select! {
             recv(thread_ended) -> _ => break (false, false),
             recv(until.map_or_else(never, at)) -> _ => break (false, true),
-            recv(grace_is_over) -> it => match it {
+            recv(grace_is_over) -> received => match received {
                 Ok(()) => break (true, false),
                 Err(_) => grace_is_over = never(),
             },
         }
     };
+
     let run = std::mem::take(&mut *lock(&shared));
     if run.ended {
         return Ok(Some(run));
@@ -101,7 +104,8 @@ fn relay(
     count: Option<Arc<Count>>,
     run: &Arc<Mutex<RunSummary>>,
 ) {
-    let (wants_figures, observed) = (config.metrics_file.is_some(), Arc::clone(run));
+    let wants_figures = config.metrics_file.is_some();
+    let observed = Arc::clone(run);
     let relay = Relay::with(config).observed_by(ignored_file::warn_at_refusal(asked.ignored_file.clone()));
     let mut relay = relay.observed_by(move |happening| {
         if let Happening::Settled { tally, .. } = happening {
@@ -114,9 +118,10 @@ fn relay(
             lock(&observed).silent = addresses.into();
         }
     });
+
     let began = Instant::now();
     let tick = relay.once(stop, asked.max_duration, asked.max_events);
-    let (mut trouble, mut backlog) = (tick.trouble.clone(), None);
+    let mut trouble = tick.trouble.clone();
     let of_sources = grouped(relay.mover().into_iter().flat_map(Mover::findings));
     let silent = std::mem::take(&mut lock(run).silent);
     *lock(run) = RunSummary {
@@ -128,9 +133,11 @@ fn relay(
         took: began.elapsed(),
         trouble: tick.trouble,
         unusable: of_sources.iter().find_map(Finding::to_error),
-        has_stuck_rows: of_sources.iter().any(|it| it.item == "source"),
+        has_stuck_rows: of_sources.iter().any(|finding| finding.item == "source"),
         ..RunSummary::default()
     };
+
+    let mut backlog = None;
     if trouble.is_none() && tick.more {
         match relay.outbox().has_due() {
             Ok(has_due) => lock(run).drained = !has_due && !relay.mover().is_some_and(Mover::has_more),
@@ -142,26 +149,36 @@ fn relay(
         // Counting the backlog reads every scheduled event. If there are many, the count is skipped, unless `--json` or
         // the metrics file needs the numbers.
         let is_uncounted = !asked.json && !wants_figures && are_many_scheduled(relay.outbox()) == Ok(true);
-        backlog = (!is_uncounted).then(|| sample_backlog(relay.outbox()));
+        if !is_uncounted {
+            backlog = Some(sample_backlog(relay.outbox()));
+        }
         lock(run).is_uncounted = is_uncounted;
         lock(run).backlog.clone_from(&backlog);
-        if let (Some(Ok(sample)), false) = (&backlog, asked.json) {
-            let note = events::backoff_note(relay.outbox(), &sample.backlog);
-            lock(run).backoff_note = note;
+        if !asked.json {
+            if let Some(Ok(sample)) = &backlog {
+                let note = events::backoff_note(relay.outbox(), &sample.backlog);
+                lock(run).backoff_note = note;
+            }
         }
     }
-    if trouble.as_ref().is_none_or(|it| it.error.may_be_of_table()) && !stop.requested() {
+
+    if trouble.as_ref().is_none_or(|trouble| trouble.error.may_be_of_table()) && !stop.requested() {
         match relay.outbox().findings() {
             Ok(findings) => {
                 // A finding that is an error is not logged here, because it is printed at the end as the command's
                 // error. If the run has already failed with another error, the finding is logged instead.
-                findings.iter().filter(|it| trouble.is_some() || !it.is_error()).for_each(Finding::log);
+                for finding in &findings {
+                    if trouble.is_some() || !finding.is_error() {
+                        finding.log();
+                    }
+                }
                 lock(run).unusable = findings.iter().chain(&of_sources).find_map(Finding::to_error);
             }
             Err(error) => log::debug!("{error}"),
         }
     }
-    if wants_figures && trouble.is_none_or(|it| it.error.server() == Server::Broker) {
+
+    if wants_figures && trouble.is_none_or(|trouble| trouble.error.server() == Server::Broker) {
         match Figures::gather(relay.outbox(), backlog) {
             Ok((figures, _)) => lock(run).figures = Some(figures),
             Err(error) => log::warn!("reading the backlog for metrics_file failed: {error}"),

@@ -73,17 +73,26 @@ pub(super) fn audit(asked: &ArgMatches, environment: &Environment) -> std::resul
     }
     audit.routing_keys = filter::many(asked, ROUTING_KEY);
     audit.grace = filter::one(asked, GRACE).unwrap_or(audit.grace);
-    (audit.after, audit.limit) = (filter::one(asked, "after"), filter::limit(asked));
+    audit.after = filter::one(asked, "after");
+    audit.limit = filter::limit(asked);
+
     let operator = crate::cli::settings::gather("audit", asked, environment).read(Input::for_operator);
     let result = operator.and_then(|config| {
         audit.inbox = inbox_url::read(asked, environment, &config.database)?;
         Ok(list_missing(&mut Outbox::with(&config), &audit, asked.get_flag("json")))
     });
-    let audited = result.as_ref().ok().and_then(|it| it.as_ref().ok());
-    let written = filter::one::<PathBuf>(asked, METRICS_FILE)
-        .map_or(Ok(()), |path| file::write(&path, &of_audit(&audit.consumer, audited)));
-    let done = written.map_err(print::error).map_or(Exit::Lost, |()| Exit::Done);
-    Ok(super::ended(result?.map(|it| if it.missing + it.new_keys == 0 { done } else { Exit::Incomplete })))
+
+    let mut done = Exit::Done;
+    if let Some(path) = filter::one::<PathBuf>(asked, METRICS_FILE) {
+        let audited = if let Ok(Ok(audited)) = &result { Some(audited) } else { None };
+        if let Err(error) = file::write(&path, &of_audit(&audit.consumer, audited)) {
+            print::error(error);
+            done = Exit::Lost;
+        }
+    }
+    let exit =
+        result?.map(|audited| if audited.missing + audited.new_keys == 0 { done } else { Exit::Incomplete });
+    Ok(super::ended(exit))
 }
 
 /// Runs the audit, and prints the missing events and the summary. On an error, the JSON document is left open, so that
@@ -93,23 +102,30 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
         document::open();
     }
     filter::warn_of_unknown_types(outbox, &audit.filter)?;
+
     let head = || match as_json {
         true => document::begin_events(),
         false => columns(["ID", "EVENT ID", "PUBLISHED", "TYPE", "KEY"]),
     };
-    let (progress, mut has_head, mut reached) = (Progress::start("checked"), false, None);
+    let progress = Progress::start("checked");
+    let mut has_head = false;
+    let mut reached = None;
     let result = outbox.audit(audit, |missing, so_far| {
         let mut lines = Vec::new();
         for event in missing {
             let comma = if has_head { ',' } else { ' ' };
-            lines.extend((!has_head).then(head));
+            if !has_head {
+                lines.push(head());
+            }
             lines.push(if as_json { format!("{comma}{}", event_json(event)) } else { event_text(event) });
             has_head = true;
         }
         if !lines.is_empty() {
             progress::above(|| print::line(lines.join("\n")));
         }
-        progress.iter().for_each(|it| it.count().set(so_far.checked()));
+        if let Some(progress) = &progress {
+            progress.count().set(so_far.checked());
+        }
         reached = so_far.next_after;
         true
     });
@@ -118,13 +134,17 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
         print::error(format_args!("the audit is not complete; continue with --after {after}"));
     }
     let audited = result?;
-    print::line(if as_json {
+
+    if as_json {
         let counts = counts_json(audit, &audited).to_string();
-        format!("{}],{}", if has_head { String::new() } else { head() }, counts.trim_start_matches('{'))
+        let opening = if has_head { String::new() } else { head() };
+        print::line(format_args!("{opening}],{}", counts.trim_start_matches('{')));
     } else {
-        format!("{}{}", if has_head { "\n" } else { "" }, summary(audit, &audited).join("\n"))
-    });
+        let gap = if has_head { "\n" } else { "" };
+        print::line(format_args!("{gap}{}", summary(audit, &audited).join("\n")));
+    }
     document::finished();
+
     warn(audit, &audited);
     if audited.checked() + audited.other == 0 && audit.filter.ordering_key.is_some() && audit.after.is_none()
     {
@@ -138,14 +158,34 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
 fn warn(audit: &Audit, audited: &Audited) {
     let Audited { on_their_way, not_known, other, unproven, maybe_purged, maybe_missing, .. } = *audited;
     let grace = humantime::format_duration(audit.grace);
-    let examples = Vec::from_iter(audited.other_examples.iter().cloned()).join(", ");
+    let examples = audited.other_examples.iter().cloned().collect::<Vec<_>>().join(", ");
     let left_out = [
-        (on_their_way, format!("possibly still on their way, because they were published within the last {grace} (see --grace)")),
-        (not_known, "that cannot be judged, because they were published before the inbox began, or before the consumer first handled their type (see --since)".into()),
-        (other, format!("of a type or destination that the consumer has never handled, such as {examples} (see --type and --routing-key)")),
+        (
+            on_their_way,
+            format!(
+                "possibly still on their way, because they were published within the \
+                 last {grace} (see --grace)"
+            ),
+        ),
+        (
+            not_known,
+            "that cannot be judged, because they were published before the inbox began, or before the \
+             consumer first handled their type (see --since)"
+                .into(),
+        ),
+        (
+            other,
+            format!(
+                "of a type or destination that the consumer has never handled, such as {examples} (see \
+                 --type and --routing-key)"
+            ),
+        ),
     ];
-    let parts =
-        Vec::from_iter(left_out.iter().filter(|it| it.0 > 0).map(|(count, why)| format!("{count} {why}")));
+    let parts: Vec<_> = left_out
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .map(|(count, why)| format!("{count} {why}"))
+        .collect();
     if !parts.is_empty() {
         print::error(format_args!(
             "left out {}: {}",
@@ -153,31 +193,41 @@ fn warn(audit: &Audit, audited: &Audited) {
             parts.join("; ")
         ));
     }
-    for (count, doubt) in [
+
+    let doubts = [
         (
             audited.new_keys,
-            "as not meant for this consumer, which has never handled their routing keys; they may be missing all the same, because the consumer's queue seems to be bound with a wildcard: audit again with the queue's binding key, such as --routing-key '#'",
+            "as not meant for this consumer, which has never handled their routing keys; they may be \
+             missing all the same, because the consumer's queue seems to be bound with a wildcard: audit \
+             again with the queue's binding key, such as --routing-key '#'",
         ),
         (
             unproven,
-            "as missing, although the consumer has handled no earlier event of their type and destination; check whether its queue was already bound when they were published",
+            "as missing, although the consumer has handled no earlier event of their type and destination; \
+             check whether its queue was already bound when they were published",
         ),
         (
             maybe_purged,
-            "as missing, although they are older than the inbox's oldest row; they may have been handled, if their inbox rows were deleted without a record in event_inbox_purged",
+            "as missing, although they are older than the inbox's oldest row; they may have been handled, \
+             if their inbox rows were deleted without a record in event_inbox_purged",
         ),
         (
             maybe_missing,
-            "as neither handled nor missing, because they are older than the inbox's oldest row and their inbox rows may have been deleted; if no inbox rows were deleted, these events are missing: add --since to list them",
+            "as neither handled nor missing, because they are older than the inbox's oldest row and their \
+             inbox rows may have been deleted; if no inbox rows were deleted, these events are missing: \
+             add --since to list them",
         ),
-    ] {
+    ];
+    for (count, doubt) in doubts {
         if count > 0 {
             print::error(format_args!("warning: counted {} {doubt}", events(count)));
         }
     }
+
     if !audit.routing_keys.is_empty() && audited.checked() + other == 0 {
         print::error(
-            "warning: --routing-key matches no event that the other flags select; routing keys are computed from this command's routes, which must be the relay's",
+            "warning: --routing-key matches no event that the other flags select; routing keys are computed \
+             from this command's routes, which must be the relay's",
         );
     }
 }
@@ -187,8 +237,9 @@ fn columns([id, event_id, published, event_type, key]: [&str; 5]) -> String {
 }
 
 fn event_text(event: &Missing) -> String {
-    let (published, key) = (event.published_at.map_or("-".into(), time), event.ordering_key.as_deref());
-    columns([&event.id.to_string(), &event.event_id, &published, &event.event_type, key.unwrap_or("-")])
+    let published = event.published_at.map_or("-".into(), time);
+    let key = event.ordering_key.as_deref().unwrap_or("-");
+    columns([&event.id.to_string(), &event.event_id, &published, &event.event_type, key])
 }
 
 fn event_json(event: &Missing) -> Value {
@@ -197,7 +248,9 @@ fn event_json(event: &Missing) -> Value {
 }
 
 fn counts_json(audit: &Audit, audited: &Audited) -> Value {
-    let counts = fields!(audited: handled, missing, expired, on_their_way, not_known, other, maybe_purged, maybe_missing);
+    let counts = fields!(
+        audited: handled, missing, expired, on_their_way, not_known, other, maybe_purged, maybe_missing
+    );
     let about = json!({
         "consumer": audit.consumer,
         "selection": audit.selection(),
@@ -210,7 +263,8 @@ fn counts_json(audit: &Audit, audited: &Audited) -> Value {
 fn summary(audit: &Audit, audited: &Audited) -> Vec<String> {
     let Audited { handled, missing, expired, not_known, .. } = *audited;
     let whose = if audit.filter.event_types.is_empty() { " that it has handled" } else { "" };
-    let (consumer, checked) = (&audit.consumer, events(audited.checked()));
+    let consumer = &audit.consumer;
+    let checked = events(audited.checked());
     let mut lines = vec![
         one_line(&format!("{consumer}: {missing} missing, {handled} handled, of {checked}")),
         one_line(&format!("types{whose}: {}", audited.types.join(", "))),

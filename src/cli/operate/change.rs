@@ -63,9 +63,13 @@ pub(super) fn perform<'a>(
     let grant = (command == "purge").then_some(PURGE_GRANT);
     let scope = ChangeScope { cause: filter::cause(asked), ..ChangeScope::begin(outbox, &filter, grant)? };
     let names = filter::resolve(outbox, &mut filter)?;
-    let rows =
-        filter.events.iter().filter_map(|it| if let Reference::Row(id) = it { Some(*id) } else { None });
-    let mut left = listed(outbox, &Vec::from_iter(BTreeSet::from_iter(rows)))?;
+    let rows: BTreeSet<i64> = filter
+        .events
+        .iter()
+        .filter_map(|event| if let Reference::Row(id) = event { Some(*id) } else { None })
+        .collect();
+    let mut left = listed(outbox, &Vec::from_iter(rows))?;
+
     let dry_run = asked.get_flag("dry-run");
     let mut progress = None;
     if !dry_run && progress::is_wanted() {
@@ -75,7 +79,9 @@ pub(super) fn perform<'a>(
     let mut changed = 0;
     let result = change(outbox, filter.clone(), scope, dry_run, &mut |so_far| {
         changed = so_far.changed;
-        progress.iter().for_each(|it| it.count().set(changed));
+        if let Some(progress) = &progress {
+            progress.count().set(changed);
+        }
         log::debug!("{command}: so far, changed {changed} of {} matching events", so_far.matched);
         true
     });
@@ -84,11 +90,12 @@ pub(super) fn perform<'a>(
         print::error(format_args!("{done} at least {} before the command failed", events(changed)));
     }
     let result = result?;
+
     let changes = &result.changes;
     // `examples` lists only the first few affected events. If more matched, a named event that is absent from it may
     // still have been changed, so no event is reported as left.
     let is_known = changes.matched <= changes.overdue + changes.examples.len() as u64;
-    left.retain(|event| is_known && changes.examples.iter().all(|it| it.id != event.id));
+    left.retain(|event| is_known && changes.examples.iter().all(|example| example.id != event.id));
     let has_no_match = changes.matched + result.scheduled == 0;
     let has_flags = !filter.is_empty() || scope.cause.is_some();
     let is_filtered_out = has_no_match && has_flags && filter.events.is_empty();
@@ -109,15 +116,16 @@ pub(super) fn perform<'a>(
 
 /// Starts the progress line. Its total comes from `count`, a dry run that is stopped after [`COUNT_MAX`].
 fn start_progress(done: &'static str, count: impl FnOnce(GoOn<'_>) -> Result<Changes>) -> Option<Progress> {
-    let (began, mut in_time) = (Instant::now(), true);
+    let began = Instant::now();
+    let mut in_time = true;
     let counted = count(&mut |_| {
         in_time = began.elapsed() < COUNT_MAX;
         in_time
     });
     let progress = Progress::start(done)?;
-    match counted.map(|it| it.matched.saturating_sub(it.overdue)) {
-        Ok(count) if in_time => progress.count().is_of(WorkTotal::Exactly(count)),
-        Ok(count) => progress.count().is_of(WorkTotal::MoreThan(count)),
+    match counted.map(|changes| changes.matched.saturating_sub(changes.overdue)) {
+        Ok(count) if in_time => progress.count().set_total(WorkTotal::Exactly(count)),
+        Ok(count) => progress.count().set_total(WorkTotal::MoreThan(count)),
         // The error of the dry run is ignored, because the real run will hit the same problem and report it.
         Err(_) => {}
     }
@@ -132,8 +140,8 @@ impl Performed<'_> {
     }
 
     /// Prints the result and returns the exit code. The command adds its own `sentences` to the text output, or its own
-    /// `fields` to the JSON output. `why_left` returns the reason why a named event of a status was not changed, if that
-    /// status alone decides it.
+    /// `fields` to the JSON output. `why_left` returns the reason why a named event of a status was not changed, if
+    /// that status alone decides it.
     pub(super) fn report(
         &self,
         why_left: impl Fn(Status) -> Option<&'static str>,
@@ -149,16 +157,22 @@ impl Performed<'_> {
         };
         if self.asked.get_flag("json") {
             print::line(report::merged(self.json(why_left), fields));
-            self.hints.iter().for_each(print::error);
+            for hint in &self.hints {
+                print::error(hint);
+            }
         } else {
             self.print(why_left, sentences);
         }
-        self.names.missing.iter().for_each(print::error);
+        for message in &self.names.missing {
+            print::error(message);
+        }
         if self.names.missing.is_empty() { Exit::Done } else { Exit::Missing }
     }
 
     fn json(&self, why_left: impl Fn(&Listed) -> String) -> Value {
-        let (changes, dry_run) = (&self.result.changes, self.asked.get_flag("dry-run"));
+        let changes = &self.result.changes;
+        let dry_run = self.asked.get_flag("dry-run");
+        let left = self.left.iter().map(|event| json!({ "id": event.id, "reason": why_left(event) }));
         json!({
             "command": self.command,
             "dry_run": dry_run,
@@ -169,19 +183,26 @@ impl Performed<'_> {
             "being_sent": (!dry_run).then(|| changes.being_sent()),
             "stopped_at": changes.stopped_at,
             "examples": changes.examples.iter().map(report::event).collect::<Value>(),
-            "left": self.left.iter().map(|it| json!({ "id": it.id, "reason": why_left(it) })).collect::<Value>(),
+            "left": left.collect::<Value>(),
         })
     }
 
     fn print(&self, why_left: impl Fn(&Listed) -> String, sentences: &[String]) {
-        let (changes, dry_run) = (&self.result.changes, self.asked.get_flag("dry-run"));
-        self.names.numeric_event_ids.iter().for_each(print::line);
+        let changes = &self.result.changes;
+        let dry_run = self.asked.get_flag("dry-run");
+        for sentence in &self.names.numeric_event_ids {
+            print::line(sentence);
+        }
         let would = if dry_run { "would have " } else { "" };
         print::line(format_args!("{would}{} {}", self.done, events(self.count())));
-        let locked = "locked by a relay or another session, or changed meanwhile";
-        let locked =
-            if self.command == "purge" { "locked by another session, or changed meanwhile" } else { locked };
-        let kept = "the table rejected or ignored the change; look for a foreign key, a trigger, a rule, a damaged value, or a duplicate id";
+
+        let locked = if self.command == "purge" {
+            "locked by another session, or changed meanwhile"
+        } else {
+            "locked by a relay or another session, or changed meanwhile"
+        };
+        let kept = "the table rejected or ignored the change; look for a foreign key, a trigger, a rule, a \
+            damaged value, or a duplicate id";
         let blocking = "still needed to hold back a later event of the same key, which could not be skipped";
         let being_sent = changes.being_sent().saturating_sub(self.result.blocking);
         for (count, why) in [(being_sent, locked), (changes.kept, kept), (self.result.blocking, blocking)] {
@@ -192,8 +213,13 @@ impl Performed<'_> {
         for event in &self.left {
             print::line(format_args!("left event {}: {}", event.id, print::one_line(&why_left(event))));
         }
-        sentences.iter().for_each(print::line);
-        self.hints.iter().for_each(print::line);
+
+        for sentence in sentences {
+            print::line(sentence);
+        }
+        for hint in &self.hints {
+            print::line(hint);
+        }
         if self.is_filtered_out {
             let status = shell::outboxd("status", &self.table);
             print::line(format_args!("to see which events the outbox has, run: {status}"));

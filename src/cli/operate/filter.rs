@@ -96,6 +96,7 @@ pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> crate::error:
     // The typed ids stay in the filter, for two reasons: they distinguish rows that share a row id, and a filter with
     // an empty `events` would match every event.
     filter.events.extend(rows.concat().into_iter().map(Reference::Row));
+
     let mut resolved = Resolved { missing: Vec::new(), numeric_event_ids: Vec::new() };
     for (name, rows) in names.iter().zip(rows) {
         match (rows.first(), name.parse::<i64>()) {
@@ -148,8 +149,10 @@ pub(super) fn refuse_blank_error(filter: &Filter) -> crate::error::Result<()> {
 pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> crate::error::Result<()> {
     for pattern in &filter.event_types {
         let filter = Filter { event_types: vec![pattern.clone()], ..Filter::default() };
-        if outbox.list(&List { filter, limit: 1, newest: true, after: None })?.events.is_empty() {
-            let (text, table) = (pattern.to_string(), outbox.table());
+        let listing = outbox.list(&List { filter, limit: 1, newest: true, after: None })?;
+        if listing.events.is_empty() {
+            let text = pattern.to_string();
+            let table = outbox.table();
             let hint = if text.contains('#') {
                 "; # is not a wildcard in --type: use *, which also matches dots"
             } else {
@@ -218,7 +221,10 @@ fn reason(text: &str) -> Result<Reason, String> {
 
 /// Returns an error, with `why` as its reason, if `--status` names a status that is not in `taken`.
 pub(super) fn refuse(filter: &Filter, taken: &[Status], why: &str) -> crate::error::Result<()> {
-    let names = Vec::from_iter(taken.iter().map(|status| status.name())).join(", ");
-    let refusal = |status| format!("--status {status}: {why}, expected one of {names}").to_lowercase();
-    filter.statuses.iter().try_for_each(|status| refuse_if(!taken.contains(status), &refusal(status)))
+    let names = taken.iter().map(|status| status.name()).collect::<Vec<_>>().join(", ");
+    for status in &filter.statuses {
+        let refusal = format!("--status {status}: {why}, expected one of {names}").to_lowercase();
+        refuse_if(!taken.contains(status), &refusal)?;
+    }
+    Ok(())
 }

@@ -29,14 +29,21 @@ pub(super) fn command() -> Command {
 pub(super) fn list(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Error> {
     outbox.report_hidden_rows(&["select"])?;
     let mut filter = filter::read(asked);
-    filter::resolve(outbox, &mut filter)?.missing.iter().for_each(print::error);
-    let (limit, after) = (filter::limit(asked).unwrap_or(LIMIT), filter::one(asked, "after"));
+    for message in filter::resolve(outbox, &mut filter)?.missing {
+        print::error(message);
+    }
+
+    let limit = filter::limit(asked).unwrap_or(LIMIT);
+    let after = filter::one(asked, "after");
     let cause = filter::cause(asked);
     let list = outbox::List { filter: filter.clone(), limit, newest: asked.get_flag("newest"), after };
     let listing = outbox.list_by_cause(&list, cause)?;
     if listing.events.is_empty() && after.is_none() {
-        no_match::hints(&filter).iter().for_each(print::error);
+        for hint in no_match::hints(&filter) {
+            print::error(hint);
+        }
     }
+
     if asked.get_flag("json") {
         let events: Vec<_> = listing.events.iter().map(report::event).collect();
         print::line(json!({ "events": events, "next_after": listing.next_after }));

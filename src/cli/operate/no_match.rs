@@ -11,7 +11,7 @@ const PATTERN_SIGNS: [char; 4] = ['#', '%', '?', ','];
 pub(super) fn hints(filter: &Filter) -> Vec<&'static str> {
     let is_pattern = |text: &str| text.contains('*') || text.contains(PATTERN_SIGNS);
     let mut hints = Vec::new();
-    if filter.event_types.iter().any(|it| it.to_string().contains(PATTERN_SIGNS)) {
+    if filter.event_types.iter().any(|pattern| pattern.to_string().contains(PATTERN_SIGNS)) {
         hints.push("--type takes one event type or pattern, and * is the only wildcard");
     }
     if filter.ordering_key.as_deref().is_some_and(is_pattern) {
@@ -20,9 +20,12 @@ pub(super) fn hints(filter: &Filter) -> Vec<&'static str> {
     if filter.error.as_deref().is_some_and(is_pattern) {
         hints.push("--error takes text to find in the last error, without wildcards");
     }
-    let has_period = filter.published_since.or(filter.published_until).is_some();
+    let has_period = filter.published_since.is_some() || filter.published_until.is_some();
     if has_period && !filter.statuses.contains(&Status::Published) {
-        hints.push("--since and --until go by the time of publication; for other events, use --newer-than or --older-than");
+        hints.push(
+            "--since and --until go by the time of publication; for other events, \
+             use --newer-than or --older-than",
+        );
     }
     hints
 }

@@ -34,13 +34,15 @@ pub(super) fn purge(
 ) -> Result<Exit, Error> {
     let mut filter = filter::read(asked);
     // For `purge`, `--older-than` counts from when the event was finished, not from when it was created.
-    let ageless = Error::new(
-        Kind::Invalid,
-        "purge: say how old the events must be, with --older-than TIME or the setting retention",
-    );
-    let finished_before = filter.older_than.take().or(retention).ok_or(ageless)?;
+    let Some(finished_before) = filter.older_than.take().or(retention) else {
+        return Err(Error::new(
+            Kind::Invalid,
+            "purge: say how old the events must be, with --older-than TIME or the setting retention",
+        ));
+    };
     filter::refuse_blank_error(&filter)?;
     filter::refuse(&filter, &PURGEABLE, "unfinished events are never purged")?;
+
     let takes_dead = filter.statuses.contains(&Status::Dead);
     let why_left = |status| match status {
         Status::Waiting | Status::Failed => Some("unfinished events are never purged"),
@@ -53,7 +55,10 @@ pub(super) fn purge(
         let purge = outbox::Purge { filter, finished_before, limit, after: None, dry_run };
         outbox::purge(outbox, &purge, scope, go_on)
     })?;
-    purged.result.why_kept.iter().for_each(|why| log::warn!("{why}"));
+
+    if let Some(why) = &purged.result.why_kept {
+        log::warn!("{why}");
+    }
     let cutoff = cutoff(purged.scope.began, finished_before);
     Ok(purged.report(why_left, &[cutoff], Value::Null))
 }
@@ -62,6 +67,6 @@ pub(super) fn purge(
 /// rather than minutes. `now` is in seconds since 1970.
 fn cutoff(now: f64, age: Duration) -> String {
     let moment = DateTime::from_timestamp((now - age.as_secs_f64()) as i64, 0);
-    let moment = moment.map(|it| format!(", at {}", it.to_rfc3339_opts(SecondsFormat::Secs, true)));
+    let moment = moment.map(|moment| format!(", at {}", moment.to_rfc3339_opts(SecondsFormat::Secs, true)));
     format!("the cutoff was {} ago{}", text::in_words(age), moment.unwrap_or_default())
 }

@@ -26,8 +26,8 @@ use crate::outbox::{Outbox, published};
 use crate::replay::{self, Replay, Replayed, Stopped};
 
 /// The table does not record how an event was sent, so a replay cannot tell whether the relay has routes.
-const NO_ROUTES: &str = "this replay has no routes, so it sends each payload as it is stored; if the relay's routes set \
-    body, headers or content_type, name the file that has those routes with --config";
+const NO_ROUTES: &str = "this replay has no routes, so it sends each payload as it is stored; if the \
+    relay's routes set body, headers or content_type, name the file that has those routes with --config";
 
 pub(super) fn command() -> Command {
     let own =
@@ -84,37 +84,47 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
     published::require_history(config)?;
     // Data on standard input suggests a forgotten `--ids -`. That check is skipped with `--id` or `--key`, because the
     // data then usually belongs to a shell's `while read` loop around this command.
-    if !["ids", "filter_id", "filter_key"].iter().any(|it| asked.contains_id(it)) {
+    if !["ids", "filter_id", "filter_key"].iter().any(|flag| asked.contains_id(flag)) {
         guards::refuse_input();
     }
     if !replay.dry_run {
         guards::explain_signals();
     }
-    let warnings = Vec::from_iter(config.routing.routes.is_empty().then_some(NO_ROUTES));
-    warnings.iter().for_each(|warning| print::error(format_args!("warning: {warning}")));
+    let warnings = if config.routing.routes.is_empty() { vec![NO_ROUTES] } else { Vec::new() };
+    for warning in &warnings {
+        print::error(format_args!("warning: {warning}"));
+    }
+
     let mut outbox = Outbox::with(config);
     outbox.report_hidden_rows(&["select"])?;
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
-    let (names, path) = (std::mem::take(&mut replay.filter.events), filter::one::<PathBuf>(asked, "ids"));
+    let names = std::mem::take(&mut replay.filter.events);
+    let path = filter::one::<PathBuf>(asked, "ids");
     let found = ids::find(outbox, &names, path.as_deref())?;
     replay.rows = (path.is_some() || !names.is_empty()).then_some(found.rows);
     let replayed = send(config, &replay)?;
+
     let not_found = found.not_found + replayed.gone;
-    let stopped = replayed.stopped.map(|why| explain(why, &replay.queue));
+    let (stop_reason, stop_message) = replayed.stopped.map(|why| explain(why, &replay.queue)).unzip();
     if asked.get_flag("json") {
-        let more = json!({ "not_found": not_found, "stopped": stopped.as_ref().map(|it| it.0), "warnings": warnings });
+        let more = json!({ "not_found": not_found, "stopped": stop_reason, "warnings": warnings });
         print::line(report::merged(as_json(&replay, &replayed), more));
     } else {
-        summary(&replay, &replayed, not_found).iter().for_each(|line| print::line(print::one_line(line)));
+        for line in summary(&replay, &replayed, not_found) {
+            print::line(print::one_line(&line));
+        }
     }
+
     let Replayed { sent, expired, refused, .. } = replayed;
-    if sent + expired + refused == 0 && stopped.is_none() {
+    if sent + expired + refused == 0 && stop_reason.is_none() {
         for hint in no_match::hints_for_replay(&replay.filter) {
             print::error(hint);
         }
     }
     warn_of_drops(&replay.queue, &replayed);
-    stopped.iter().for_each(|it| print::error(&it.1));
+    if let Some(message) = stop_message {
+        print::error(message);
+    }
     Ok(match (replayed.is_complete(), not_found) {
         (false, _) => Exit::Incomplete,
         (true, 0) => Exit::Done,
@@ -123,20 +133,25 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
 }
 
 fn send(config: &Settings, replay: &Replay) -> Result<Replayed, Error> {
-    let (progress, mut sent) = (Progress::start(if replay.dry_run { "counted" } else { "sent" }), None);
+    let progress = Progress::start(if replay.dry_run { "counted" } else { "sent" });
+    let mut sent = None;
     let result = replay.run_with(config, |so_far| {
-        if let (Some(progress), Some(rows), None) = (&progress, &replay.rows, sent) {
-            let left = rows.iter().filter(|row| Some(*row) > so_far.resumed_after).count();
-            progress.count().is_of(WorkTotal::About(left as u64));
-        }
-        if sent.is_none() {
+        let is_first_report = sent.is_none();
+        if is_first_report {
+            if let (Some(progress), Some(rows)) = (&progress, &replay.rows) {
+                let left = rows.iter().filter(|row| Some(*row) > so_far.resumed_after).count();
+                progress.count().set_total(WorkTotal::About(left as u64));
+            }
             say_if_resumed(so_far);
         }
         sent = Some(so_far.sent);
-        progress.iter().for_each(|it| it.count().set(so_far.sent));
+        if let Some(progress) = &progress {
+            progress.count().set(so_far.sent);
+        }
         true
     });
     drop(progress);
+
     match (&result, sent) {
         (Ok(replayed), None) => say_if_resumed(replayed),
         (Err(error), Some(sent)) if !replay.dry_run => {
@@ -157,7 +172,8 @@ fn say_if_resumed(replayed: &Replayed) {
     if let Some(age) = replayed.resumed.map(humantime::format_duration) {
         let place = replayed.resumed_after.map_or("at its start".into(), |row| format!("after row {row}"));
         print::error(format_args!(
-            "resuming an interrupted replay {place}; that replay began {age} ago, and a relative --since or --until (such as 2h) counts back from then, not from now"
+            "resuming an interrupted replay {place}; that replay began {age} ago, and a relative --since or \
+             --until (such as 2h) counts back from then, not from now"
         ));
     }
 }
@@ -165,11 +181,14 @@ fn say_if_resumed(replayed: &Replayed) {
 fn warn_of_drops(queue: &str, Replayed { dropped, maybe_dropped, .. }: &Replayed) {
     if *dropped > 0 {
         print::error(format_args!(
-            "queue {queue:?} dropped messages ({dropped}) while it had no consumer; possible causes are a length limit, a TTL, a purged or replaced queue, or a reader that uses basic.get; start the queue's consumer, then audit and replay again with --rate"
+            "queue {queue:?} dropped messages ({dropped}) while it had no consumer; possible causes are a \
+             length limit, a TTL, a purged or replaced queue, or a reader that uses basic.get; start the \
+             queue's consumer, then audit and replay again with --rate"
         ));
     } else if *maybe_dropped > 0 {
         print::error(format_args!(
-            "warning: the consumers of queue {queue:?} fell behind; if the queue has a length limit or was replaced, the broker may have dropped messages: audit again when the queue is empty"
+            "warning: the consumers of queue {queue:?} fell behind; if the queue has a length limit or was \
+             replaced, the broker may have dropped messages: audit again when the queue is empty"
         ));
     }
 }
@@ -179,31 +198,45 @@ fn explain(stopped: Stopped, queue: &str) -> (&'static str, String) {
     let (word, why) = match stopped {
         Stopped::QueueNotEmpty(count) => (
             "queue_not_empty",
-            format!("still holds messages ({count}), which a replay might duplicate: wait until it is empty, or add --allow-nonempty"),
+            format!(
+                "still holds messages ({count}), which a replay might duplicate: wait until it is empty, \
+                 or add --allow-nonempty"
+            ),
         ),
         Stopped::QueueHidden => (
             "queue_hidden",
-            "may hold messages, but the broker hides its length from this RabbitMQ user: give the user a permission on the queue, or add \
-             --allow-nonempty"
+            "may hold messages, but the broker hides its length from this RabbitMQ user: give the user a \
+             permission on the queue, or add --allow-nonempty"
                 .into(),
         ),
-        Stopped::AnotherReplay => ("another_replay", "is being filled by another replay: wait until that replay has ended".into()),
+        Stopped::AnotherReplay => {
+            ("another_replay", "is being filled by another replay: wait until that replay has ended".into())
+        }
         Stopped::QueueFull => (
             "queue_full",
-            "accepted no message within publish_timeout; it is full or not available: the same command, without --restart, resumes the replay".into(),
+            "accepted no message within publish_timeout; it is full or not available: the same command, \
+             without --restart, resumes the replay"
+                .into(),
         ),
-        Stopped::Asked => ("other", "did not get all events: the same command, without --restart, resumes the replay".into()),
+        Stopped::Asked => (
+            "other",
+            "did not get all events: the same command, without --restart, resumes the replay".into(),
+        ),
     };
     (word, format!("queue {queue:?} {why}"))
 }
 
 fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
-    let counts = fields!(replayed: sent, expired, refused, held_back, dropped, maybe_dropped, postponed, skipped, unaccounted);
+    let counts = fields!(
+        replayed: sent, expired, refused, held_back, dropped, maybe_dropped, postponed, skipped, unaccounted
+    );
+    let refusals: Vec<_> =
+        replayed.refusals.iter().map(|(id, why)| json!({ "id": id, "reason": why })).collect();
     let about = json!({
         "command": "replay",
         "queue": replay.queue,
         "dry_run": replay.dry_run,
-        "refusals": Value::from_iter(replayed.refusals.iter().map(|(id, why)| json!({ "id": id, "reason": why }))),
+        "refusals": refusals,
         "resumed": replayed.resumed.is_some(),
         "resumed_after": replayed.resumed_after,
     });
@@ -214,7 +247,7 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64) -> Vec<String> 
     let would = if replay.dry_run { "would have " } else { "" };
     let mut lines = vec![format!("{would}sent {} to queue {}", events(replayed.sent), replay.queue)];
     let Replayed { skipped, unaccounted, .. } = *replayed;
-    for (count, why) in [
+    let left = [
         (not_found, "not in the outbox, or not PUBLISHED"),
         (
             skipped - unaccounted,
@@ -228,11 +261,15 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64) -> Vec<String> 
         (replayed.expired, "past the deadline; --no-deadline sends them"),
         (
             replayed.held_back,
-            "an earlier event with the same ordering key was refused; to send them anyway, add --on-dead skip",
+            "an earlier event with the same ordering key was refused; to send them anyway, \
+             add --on-dead skip",
         ),
         (replayed.refused, "refused"),
-    ] {
-        lines.extend((count > 0).then(|| format!("left {}: {why}", events(count))));
+    ];
+    for (count, why) in left {
+        if count > 0 {
+            lines.push(format!("left {}: {why}", events(count)));
+        }
     }
     lines.extend(replayed.refusals.iter().map(|(row, why)| format!("  row {row}: {why}")));
     lines

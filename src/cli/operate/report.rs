@@ -53,7 +53,9 @@ pub(super) fn events(count: u64) -> String {
 
 /// Returns the JSON object that represents an event in the output of `--json`.
 pub(super) fn event(listed: &Listed) -> Value {
-    let stored = fields!(listed: id, event_id, event_type, ordering_key, status, fail_count, created_at, available_at, last_error);
+    let stored = fields!(
+        listed: id, event_id, event_type, ordering_key, status, fail_count, created_at, available_at, last_error
+    );
     merged(stored, json!({ "age_seconds": listed.age.map(|age| age.as_secs_f64()) }))
 }
 
@@ -79,10 +81,12 @@ pub(super) fn table(events: &[Listed]) {
         ]
     };
     let rows: Vec<[String; 8]> = std::iter::once(head).chain(events.iter().map(row)).collect();
+
     let width = |column: usize| {
         rows.iter().filter_map(|row| row.get(column)).map(|cell| cell.chars().count()).max().unwrap_or(0)
     };
     let widths: Vec<usize> = (0..8).map(width).collect();
+
     for row in &rows {
         let cells = row.iter().zip(&widths).map(|(cell, width)| format!("{cell:<width$}"));
         print::line(cells.collect::<Vec<_>>().join("  ").trim_end());

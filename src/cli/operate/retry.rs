@@ -55,12 +55,15 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     check(&filter, asked, deadline)?;
     if let Some(until) = filter.published_until {
         let now = outbox.now()?;
-        let (since, until) = (filter.published_since.map(|it| it.epoch(now)), until.epoch(now));
+        let since = filter.published_since.map(|since| since.epoch(now));
+        let until = until.epoch(now);
         refuse_if(until > now, "--until: this time is in the future; expected a time in the past")?;
         refuse_if(since > Some(until), "--until: this time is before --since, so no event can match")?;
     }
+
     let verb = ("retry", "retried");
-    let (limit, rate) = (filter::limit(asked), filter::one(asked, "rate"));
+    let limit = filter::limit(asked);
+    let rate = filter::one(asked, "rate");
     let retried =
         change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, scope, dry_run, go_on| {
             outbox::retry(outbox, &outbox::Retry { filter, deadline, rate, limit, dry_run }, scope, go_on)
@@ -69,6 +72,7 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     if *due_too_late > 0 {
         warn_of_deadlines(*due_too_late, asked.get_flag("dry-run"));
     }
+
     let mut sentences = Vec::new();
     if *scheduled > 0 {
         let count = report::events(*scheduled);
@@ -79,18 +83,23 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
         sentences.push(format!("left {count}: past the deadline; give --expires-in or --no-deadline"));
     }
     let last_due = rate.map(|rate| retried.count().saturating_sub(1) as f64 / rate);
-    if let Some(Ok(wait)) = last_due.filter(|_| retried.count() > 0).map(Duration::try_from_secs_f64) {
-        sentences.push(format!("the last retried event is due in {}", text::age(wait)));
+    if retried.count() > 0 {
+        if let Some(Ok(wait)) = last_due.map(Duration::try_from_secs_f64) {
+            sentences.push(format!("the last retried event is due in {}", text::age(wait)));
+        }
     }
     if filter.statuses.contains(&Status::Published) {
         let count = report::events(changes.matched);
         sentences.push(format!("matched {count}; purged events cannot be matched"));
     }
-    let undoes_skip = changes.examples.iter().any(|it| Status::parse(&it.status) == Some(Status::Skipped));
+    let undoes_skip =
+        changes.examples.iter().any(|event| Status::parse(&event.status) == Some(Status::Skipped));
     if undoes_skip {
-        let caveat = "a skipped event is due at once, even if it was scheduled, and may arrive after later events of its key";
+        let caveat = "a skipped event is due at once, even if it was scheduled, \
+            and may arrive after later events of its key";
         sentences.push(caveat.into());
     }
+
     let why_left = |status| match status {
         _ if filter.statuses.contains(&status) => None,
         Status::Published => Some("add --status published to send it again"),
@@ -107,9 +116,10 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
 /// Warns of events that will expire while they wait for their turn. The warning goes to standard error, so that it also
 /// appears with `--json`.
 fn warn_of_deadlines(count: u64, dry_run: bool) {
-    let (will, remedy) = match dry_run {
-        true => ("would", "give a higher --rate, --expires-in or --no-deadline"),
-        false => ("will", DUE_NOW),
+    let (will, remedy) = if dry_run {
+        ("would", "give a higher --rate, --expires-in or --no-deadline")
+    } else {
+        ("will", DUE_NOW)
     };
     let count = report::events(count);
     print::error(format_args!(
@@ -122,18 +132,23 @@ fn check(filter: &Filter, asked: &ArgMatches, deadline: Deadline) -> Result<(), 
     let is_unfiltered = filter.is_empty() && filter::cause(asked).is_none() && !asked.get_flag("all");
     refuse_if(
         is_unfiltered,
-        "retry: say which events to retry, or use --all for every DEAD event and every FAILED event that is backing off",
+        "retry: say which events to retry, or use --all for every DEAD event and every \
+         FAILED event that is backing off",
     )?;
     filter::refuse(filter, &RETRY_STATUSES, "events of this status cannot be retried")?;
+
     let has = |status| filter.statuses.contains(&status);
     let is_futile = has(Status::Expired) && deadline == Deadline::Keep;
     refuse_if(
         is_futile,
         "--status expired: these events would expire again; give --expires-in TIME or --no-deadline",
     )?;
+
     let is_bounded = filter.published_since.is_some() && matches!(filter.published_until, Some(When::At(_)));
     refuse_if(
         has(Status::Published) && !is_bounded && filter.events.is_empty(),
-        "--status published: name the events with --id, or give both --since and --until; --until must be a fixed time in the past, such as 2026-01-31T12:00:00Z, so that a second run does not send the same events again",
+        "--status published: name the events with --id, or give both --since and --until; --until must be a \
+         fixed time in the past, such as 2026-01-31T12:00:00Z, \
+         so that a second run does not send the same events again",
     )
 }

@@ -29,7 +29,7 @@ pub(super) fn command() -> Command {
     filter::command("show", &names)
         .about("Show one event, and why it is or is not due now")
         // `--listen` has an optional value. Without `=`, `show --listen 42` would read the event's id as that value.
-        .mut_arg("listen", |it| it.require_equals(true))
+        .mut_arg("listen", |arg| arg.require_equals(true))
         .arg(
             Arg::new("show_id")
                 .value_name("ID")
@@ -47,26 +47,34 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches
     let name: String = filter::one(asked, "show_id").unwrap_or_default();
     let payload = asked.get_flag("payload");
     let rows = outbox.named(std::slice::from_ref(&name))?.concat();
-    let first = rows.first().map(|id| outbox.show(&outbox::Show { event: Reference::Row(*id), payload }));
-    let Some(shown) = first.transpose()?.flatten() else {
+    let first = match rows.first() {
+        Some(&id) => outbox.show(&outbox::Show { event: Reference::Row(id), payload })?,
+        None => None,
+    };
+    let Some(shown) = first else {
         print::error(report::missing(outbox, &name));
         return Ok(Exit::Missing);
     };
+
     let unreadable = outbox.unreadable(shown.listed.id)?;
     let route = routing.route(&shown.listed.event_type);
     // If the route has `headers` or a `body`, the output describes the message, which depends on the payload. So the
     // payload is fetched even without `--payload`.
     let fits = shown.payload_length.is_some_and(|length| length <= routing.payload_max as u64);
-    let whole = outbox::Show { event: Reference::Row(shown.listed.id), payload: true };
-    let whole = if route.has_envelope() && fits && !payload { outbox.show(&whole)? } else { None };
-    let way = match unreadable.iter().find(|(column, _)| *column != "last_error") {
+    let whole = if route.has_envelope() && fits && !payload {
+        outbox.show(&outbox::Show { event: Reference::Row(shown.listed.id), payload: true })?
+    } else {
+        None
+    };
+    let message = match unreadable.iter().find(|(column, _)| *column != "last_error") {
         Some((column, _)) => Err(format!("its {column} cannot be read")),
         None => whole.as_ref().unwrap_or(&shown).message(routing),
     };
-    let message = way.as_ref().ok().filter(|_| route.has_envelope()).map(|it| {
-        let (body, base64) = text_or_base64(payload.then_some(&it.body));
-        json!({ "headers": it.headers, "body_bytes": it.body.len(), "body": body, "body_base64": base64 })
-    });
+    let envelope = match &message {
+        Ok(message) if route.has_envelope() => Some(envelope_json(message, payload)),
+        _ => None,
+    };
+
     let mut why = shown.standing.sentence(&shell::flags("retry", Some(outbox.table())));
     if let Some(id) = retryable_backoff(&shown) {
         why += &format!(
@@ -74,7 +82,8 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches
             shell::outboxd(&format!("retry --id row:{id}"), outbox.table())
         );
     }
-    let details = Details { shown, rows, unreadable, way, message, why };
+
+    let details = Details { shown, rows, unreadable, message, envelope, why };
     if asked.get_flag("json") {
         print::line(for_output(&document(details, payload).to_string(), text::json_escape));
     } else {
@@ -99,11 +108,21 @@ struct Details {
     rows: Vec<i64>,
     /// The columns whose values cannot be read, each with the reason.
     unreadable: Vec<(&'static str, &'static str)>,
-    way: Result<Message, String>,
+    message: Result<Message, String>,
     /// The message's headers and body as JSON. This is `None` unless the route sets `headers` or `body`.
-    message: Option<Value>,
+    envelope: Option<Value>,
     /// A sentence that explains why the event is or is not due.
     why: String,
+}
+
+fn envelope_json(message: &Message, with_body: bool) -> Value {
+    let (body, base64) = text_or_base64(with_body.then_some(&message.body));
+    json!({
+        "headers": message.headers,
+        "body_bytes": message.body.len(),
+        "body": body,
+        "body_base64": base64,
+    })
 }
 
 fn columns(shown: &Shown) -> Value {
@@ -111,9 +130,10 @@ fn columns(shown: &Shown) -> Value {
     report::merged(report::event(&shown.listed), further)
 }
 
-fn document(Details { shown, rows, unreadable, way, message, why }: Details, payload: bool) -> Value {
-    let way = match way {
-        Ok(way) => fields!(way: exchange, routing_key, mandatory),
+fn document(details: Details, payload: bool) -> Value {
+    let Details { shown, rows, unreadable, message, envelope, why } = details;
+    let route = match message {
+        Ok(message) => fields!(message: exchange, routing_key, mandatory),
         Err(reason) => json!({ "error": reason }),
     };
     let headers = match &shown.headers {
@@ -123,10 +143,10 @@ fn document(Details { shown, rows, unreadable, way, message, why }: Details, pay
         Headers::TooLarge(length) => json!(format!("{length} bytes")),
     };
     let further = json!({
-    "headers": headers,
+        "headers": headers,
         "payload_bytes": shown.payload_length,
-        "route": way,
-        "message": message,
+        "route": route,
+        "message": envelope,
         "due": { "state": shown.standing.name(), "why": why },
         "rows": rows,
         "unreadable": unreadable.into_iter().collect::<Value>(),
@@ -136,7 +156,8 @@ fn document(Details { shown, rows, unreadable, way, message, why }: Details, pay
     report::merged(report::merged(columns(&shown), further), payload.unwrap_or_default())
 }
 
-fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
+fn print(details: Details) {
+    let Details { shown, rows, unreadable, message, envelope, why } = details;
     let listed = &shown.listed;
     let headers = match &shown.headers {
         Headers::None => "-".into(),
@@ -150,12 +171,12 @@ fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
         }
         _ => String::new(),
     };
-    let way = match way {
-        Ok(way) => format!(
+    let route = match message {
+        Ok(to) => format!(
             "exchange {:?}, routing key {:?}{}",
-            way.exchange,
-            way.routing_key,
-            if way.mandatory { "" } else { "; the event counts as published even if no queue receives it" }
+            to.exchange,
+            to.routing_key,
+            if to.mandatory { "" } else { "; the event counts as published even if no queue receives it" }
         ),
         Err(reason) => format!("cannot be sent: {reason}"),
     };
@@ -163,18 +184,23 @@ fn print(Details { shown, rows, unreadable, way, message, why }: Details) {
         "created_at": format!("{}{age}", listed.created_at.as_deref().unwrap_or("-")),
         "headers": headers,
         "payload": shown.payload_length.map_or("null".into(), |length| format!("{length} bytes")),
-        "route": way,
-        "message": message,
+        "route": route,
+        "message": envelope,
     });
     let values = report::merged(columns(&shown), further);
-    for name in LINES.split(' ').chain(message.map(|_| "message")) {
-        let value = values.get(name).filter(|it| !it.is_null());
-        let value = value.map_or("-".into(), |it| print::one_line(it.as_str().unwrap_or(&it.to_string())));
+
+    for name in LINES.split(' ').chain(envelope.map(|_| "message")) {
+        let value = match values.get(name) {
+            None | Some(Value::Null) => "-".into(),
+            Some(Value::String(text)) => print::one_line(text),
+            Some(value) => print::one_line(&value.to_string()),
+        };
         match unreadable.iter().find(|(column, _)| *column == name) {
             Some((_, reason)) => print::line(format_args!("{name:<16} cannot be read: {reason}")),
             None => print::line(format_args!("{name:<16} {value}")),
         }
     }
+
     if rows.len() > 1 {
         print::line(format_args!(
             "\nthe rows {rows:?} share this event id; to show another of them, give row:ID"

@@ -54,18 +54,23 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
     )?;
     filter::refuse_blank_error(&filter)?;
     filter::refuse(&filter, &SKIPPABLE, "events of this status are finished and cannot be skipped")?;
+
     let verb = ("skip", "skipped");
-    let (limit, head_only) = (filter::limit(asked), asked.get_flag("head"));
+    let limit = filter::limit(asked);
+    let head_only = asked.get_flag("head");
     let mut skipped =
         change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, scope, dry_run, go_on| {
             let reason = filter::one(asked, "reason");
             outbox::skip(outbox, &outbox::Skip { filter, head_only, reason, limit, dry_run }, scope, go_on)
         })?;
+
     let mut head = None;
-    if let (true, Some(key)) = (head_only, filter.ordering_key) {
-        skipped.left.clear();
-        skipped.is_filtered_out = false;
-        head = about_head(outbox, key, &skipped.result.changes);
+    if head_only {
+        if let Some(key) = filter.ordering_key {
+            skipped.left.clear();
+            skipped.is_filtered_out = false;
+            head = about_head(outbox, key, &skipped.result.changes);
+        }
     }
     let why_left = |status| (!SKIPPABLE.contains(&status)).then_some("finished events cannot be skipped");
     let exit = skipped.report(why_left, head.as_slice(), Value::Null);
@@ -83,7 +88,8 @@ fn about_head(outbox: &mut Outbox, key: String, changes: &Changes) -> Option<Str
     }
     let shown = print::one_line(&key);
     // This query only serves the explanation, so its error is ignored and does not fail the command.
-    Some(match outbox.head(key).ok()?.map(|head| (head.listed.id, head.standing)) {
+    let head = outbox.head(key).ok()?;
+    Some(match head.map(|head| (head.listed.id, head.standing)) {
         Some((id, standing)) if standing.blocks_key() => {
             format!("key {shown} is blocked by event {id}, which was not skipped")
         }

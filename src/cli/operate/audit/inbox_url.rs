@@ -27,7 +27,11 @@ pub(super) fn read(
 ) -> Result<Option<Database>, Problems> {
     let problem = |source, why: &str| Problems(vec![Problem::new(source, why)]);
     let variable = |name| variable(environment, name);
-    let flag = filter::one::<String>(asked, VARIABLE).inspect(|url| warn_of_password(url));
+    let flag = filter::one::<String>(asked, VARIABLE);
+    if let Some(url) = &flag {
+        warn_of_password(url);
+    }
+
     let (source, url) = match (flag, variable(VARIABLE), variable(FILE_VARIABLE)) {
         (Some(url), ..) => ("--inbox-url", Ok(Secret::new(url))),
         (None, Some(_), Some(_)) => {
@@ -41,6 +45,7 @@ pub(super) fn read(
         (None, None, None) => return Ok(None),
     };
     let url = url.map_err(|why: String| problem(source, &why))?;
+
     if url.expose().lines().count() != 1 {
         return Err(problem(source, "expected one line with the database's URL"));
     }
@@ -52,7 +57,8 @@ fn warn_of_password(url: &str) {
     let like_the_outbox = Given { name: "--database-url".into(), value: url.into(), origin: Origin::Flag };
     if !exposed_flags(&[like_the_outbox]).is_empty() {
         log::warn!(
-            "--inbox-url holds a password, which everyone on this machine can see with ps: pass the URL in the environment variable {VARIABLE} or {FILE_VARIABLE}"
+            "--inbox-url holds a password, which everyone on this machine can see with ps: pass the URL in \
+             the environment variable {VARIABLE} or {FILE_VARIABLE}"
         );
     }
 }

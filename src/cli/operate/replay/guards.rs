@@ -25,20 +25,23 @@ const INPUT_WAIT: Duration = Duration::from_secs(3);
 pub(super) fn refuse_input() {
     let refuse = || {
         print::error(
-            "standard input is not read by default: add --ids - to replay only the events listed there, or add </dev/null to replay without that list",
+            "standard input is not read by default: add --ids - to replay only the events listed there, or \
+             add </dev/null to replay without that list",
         );
         low_level::exit(Exit::Usage.code().into())
     };
     let Ok(mut input) = stdin().as_fd().try_clone_to_owned().map(File::from) else { return };
-    let Ok(about) = input.metadata() else { return };
+    let Ok(metadata) = input.metadata() else { return };
+
     // A file that has been partly read is accepted, because it is the input of the calling script.
-    if about.is_file() && about.len() > 0 && input.stream_position().is_ok_and(|at| at == 0) {
+    if metadata.is_file() && metadata.len() > 0 && input.stream_position().is_ok_and(|at| at == 0) {
         refuse();
     }
-    if about.file_type().is_fifo() || about.file_type().is_socket() {
+
+    if metadata.file_type().is_fifo() || metadata.file_type().is_socket() {
         let (open, closed) = channel::<()>();
         let _ = thread::Builder::new().name("outboxd-stdin".into()).spawn(move || {
-            if stdin().lock().fill_buf().is_ok_and(|it| !it.is_empty()) {
+            if stdin().lock().fill_buf().is_ok_and(|bytes| !bytes.is_empty()) {
                 refuse();
             }
             drop(open);
@@ -56,8 +59,8 @@ fn is_in_pipeline() -> bool {
         return false;
     };
     // If our own standard input and output are one socket, another process that inherited it would look like a writer.
-    let writes = |process: PathBuf| fs::read_link(process.join("fd/1")).is_ok_and(|it| it == input);
-    !writes("/proc/self".into()) && processes.flatten().map(|it| it.path()).any(writes)
+    let writes = |process: PathBuf| fs::read_link(process.join("fd/1")).is_ok_and(|output| output == input);
+    !writes("/proc/self".into()) && processes.flatten().map(|entry| entry.path()).any(writes)
 }
 
 /// On SIGTERM or SIGINT, prints how to resume the replay. The signal still ends the process at once, which is safe

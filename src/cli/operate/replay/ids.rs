@@ -20,7 +20,8 @@ const BATCH: usize = 900;
 /// At most this many ids that are not found get their own error message.
 const NOT_FOUND_SHOWN: u64 = 10;
 
-const FORMS: &str = "give one id per line, or columns under a header with event_id; if the input comes from audit or list, add --json there";
+const FORMS: &str = "give one id per line, or columns under a header with event_id; if the input comes from \
+    audit or list, add --json there";
 
 #[derive(Default)]
 pub(super) struct FoundRows {
@@ -30,20 +31,23 @@ pub(super) struct FoundRows {
 }
 
 pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>) -> Result<FoundRows, Error> {
-    let mut batch = Vec::from_iter(names.iter().map(|it| InputEvent { name: it.to_string(), row: None }));
+    let mut batch: Vec<_> =
+        names.iter().map(|name| InputEvent { name: name.to_string(), row: None }).collect();
     let mut found = FoundRows { is_from_file: path.is_some(), ..FoundRows::default() };
     let each = &mut |entry| {
         batch.push(entry);
         if batch.len() < BATCH { Ok(()) } else { found.add(&mut outbox, std::mem::take(&mut batch)) }
     };
+
     let selection = match path {
         None => None,
         Some(path) if path == Path::new("-") => input::read(stdin().lock(), each)?,
         Some(path) => {
             // The path is hidden in the error if it looks like a misplaced URL or connection string, which may hold a
             // password.
-            let name = path.to_str().filter(|it| !it.contains(['@', '='])).unwrap_or("...");
-            let unread = |it| refusal(format!("the file {name:?}: {}; for one event, use --id", why(&it)));
+            let name = path.to_str().filter(|name| !name.contains(['@', '='])).unwrap_or("...");
+            let unread =
+                |error| refusal(format!("the file {name:?}: {}; for one event, use --id", why(&error)));
             input::read(File::open(path).map_err(unread)?, each)?
         }
     };
@@ -56,13 +60,22 @@ pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>)
 
 impl FoundRows {
     fn add(&mut self, outbox: &mut Outbox, entries: Vec<InputEvent>) -> Result<(), Error> {
-        let names = Vec::from_iter(entries.iter().filter(|it| it.row.is_none()).map(|it| it.name.clone()));
+        let names: Vec<_> =
+            entries.iter().filter(|entry| entry.row.is_none()).map(|entry| entry.name.clone()).collect();
         let mut named = outbox.named(&names)?.into_iter();
-        let rows = entries.iter().map(|it| it.row.map(|row| vec![row]).or_else(|| named.next()));
-        let rows = Vec::from_iter(rows.map(Option::unwrap_or_default));
+        let rows: Vec<Vec<i64>> = entries
+            .iter()
+            .map(|entry| match entry.row {
+                Some(row) => vec![row],
+                None => named.next().unwrap_or_default(),
+            })
+            .collect();
+
         let mut published = listed(outbox, &rows.concat())?;
-        published.retain(|it| it.status == Status::Published.name());
-        let published: HashMap<_, _> = published.into_iter().map(|it| (it.id, it.event_id)).collect();
+        published.retain(|event| event.status == Status::Published.name());
+        let published: HashMap<_, _> =
+            published.into_iter().map(|event| (event.id, event.event_id)).collect();
+
         for (InputEvent { name, row }, mut rows) in entries.into_iter().zip(rows) {
             // A URL that was given in place of an id must not be printed with its password.
             let shown = if holds_password(&name) { "(hidden)" } else { &name };
@@ -74,10 +87,12 @@ impl FoundRows {
             }
             // The event id must match too, because in another outbox, or after a restore, the same row id may belong to
             // a different event.
-            rows.retain(|it| published.get(it).is_some_and(|id| row.is_none() || *id == name));
-            self.not_found += u64::from(rows.is_empty());
-            if rows.is_empty() && self.not_found <= NOT_FOUND_SHOWN {
-                print::error(format_args!("there is no PUBLISHED event {shown:?} in {}", outbox.table()));
+            rows.retain(|id| published.get(id).is_some_and(|event_id| row.is_none() || *event_id == name));
+            if rows.is_empty() {
+                self.not_found += 1;
+                if self.not_found <= NOT_FOUND_SHOWN {
+                    print::error(format_args!("there is no PUBLISHED event {shown:?} in {}", outbox.table()));
+                }
             }
             self.rows.extend(rows);
         }

@@ -58,7 +58,8 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
     for number in 1_u64.. {
         let mut line = String::new();
         let wrong = |why: &str| refusal(format!("line {number}: {why}"));
-        if input.by_ref().take(NAME_MAX as u64).read_line(&mut line).map_err(|it| wrong(&why(&it)))? == 0 {
+        let read = input.by_ref().take(NAME_MAX as u64).read_line(&mut line);
+        if read.map_err(|error| wrong(&why(&error)))? == 0 {
             break;
         }
         if !is_name(&line) {
@@ -69,16 +70,26 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
         // A line without a line end may be truncated, and a truncated row id would name a different row.
         if !line.ends_with('\n') {
             return Err(wrong(
-                "the line does not end with a newline, so the input may be cut off: if the input is complete, add a newline",
+                "the line does not end with a newline, so the input may be cut off: \
+                 if the input is complete, add a newline",
             ));
         }
-        if let Some(found) = header.is_none().then(|| Header::parse(&line)).flatten() {
-            header = Some(found);
-        } else if !is_frame(&line) {
-            each(InputEvent { name: header.get_or_insert_default().id(&line).map_err(wrong)?, row: None })?;
+
+        if header.is_none() {
+            header = Header::parse(&line);
+            if header.is_some() {
+                continue;
+            }
+        }
+        if !is_frame(&line) {
+            let name = header.get_or_insert_default().id(&line).map_err(wrong)?;
+            each(InputEvent { name, row: None })?;
         }
     }
-    header.map(drop).ok_or_else(|| refusal("the input is empty; it may come from a command that failed"))
+    if header.is_none() {
+        return Err(refusal("the input is empty; it may come from a command that failed"));
+    }
+    Ok(())
 }
 
 fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Error> {
@@ -108,7 +119,9 @@ impl<R: Read> Read for Limited<'_, R> {
                 "the input has more than {GAP_MAX} bytes in a row without an event"
             )));
         }
-        self.input.read(buffer).inspect(|count| self.gap.set(self.gap.get() + count))
+        let count = self.input.read(buffer)?;
+        self.gap.set(self.gap.get() + count);
+        Ok(count)
     }
 }
 
@@ -137,10 +150,14 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
     }
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
-        let (mut events, mut selection) = (None, None);
+        let mut has_events = false;
+        let mut selection = None;
         while let Some(name) = fields.next_key::<String>()? {
             match name.as_str() {
-                "events" => events = Some(fields.next_value_seed(&mut *self)?),
+                "events" => {
+                    fields.next_value_seed(&mut *self)?;
+                    has_events = true;
+                }
                 "selection" => selection = fields.next_value()?,
                 "error" => {
                     if let Some(error) = fields.next_value::<Option<String>>()? {
@@ -151,21 +168,28 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
                 "next_after" => {
                     if let Some(after) = fields.next_value::<Option<i64>>()? {
                         print::error(format_args!(
-                            "warning: the input is only one page of events, and there may be more: list them with --after {after}"
+                            "warning: the input is only one page of events, and there may be more: list \
+                             them with --after {after}"
                         ));
                     }
                 }
-                _ => IgnoredAny = fields.next_value()?,
+                _ => {
+                    fields.next_value::<IgnoredAny>()?;
+                }
             }
         }
-        events.map(|()| selection).ok_or_else(|| de::Error::missing_field("events"))
+        if !has_events {
+            return Err(de::Error::missing_field("events"));
+        }
+        Ok(selection)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut events: A) -> Result<Self::Value, A::Error> {
         while let Some(event) = events.next_element::<Value>()? {
             self.gap.set(0);
-            let name = event.get("event_id").and_then(Value::as_str).filter(|it| is_name(it));
-            let (Some(name), Some(row)) = (name, event.get("id").and_then(Value::as_i64)) else {
+            let name = event.get("event_id").and_then(Value::as_str).filter(|name| is_name(name));
+            let row = event.get("id").and_then(Value::as_i64);
+            let (Some(name), Some(row)) = (name, row) else {
                 return Err(de::Error::custom("an event needs id and event_id"));
             };
             (self.each)(InputEvent { name: name.into(), row: Some(row) })

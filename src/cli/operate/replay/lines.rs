@@ -20,11 +20,11 @@ pub(super) struct Header {
 
 impl Header {
     pub(super) fn parse(line: &str) -> Option<Self> {
-        let separator = line.chars().find(|it| SEPARATORS.contains(it));
+        let separator = line.chars().find(|c| SEPARATORS.contains(c));
         let names = cells(line, separator);
         COLUMNS.into_iter().find_map(|(name, prefix)| {
             let column =
-                names.iter().position(|it| it.replace(['_', ' ', '-'], "").eq_ignore_ascii_case(name))?;
+                names.iter().position(|cell| cell.replace(['_', ' ', '-'], "").eq_ignore_ascii_case(name))?;
             Some(Self { separator, separators: names.len() - 1, column, prefix })
         })
     }
@@ -32,23 +32,25 @@ impl Header {
     /// Returns the id in a line, in the form that `--id` accepts.
     pub(super) fn id(&self, line: &str) -> Result<String, &'static str> {
         let cells = cells(line, self.separator);
-        let id = cells.get(self.column).filter(|it| cells.len() == self.separators + 1 && !it.is_empty());
-        id.map(|id| format!("{}{id}", self.prefix))
-            .ok_or("the line has no id, or its number of columns differs from the header's")
+        let fits_header = cells.len() == self.separators + 1;
+        match cells.get(self.column) {
+            Some(id) if fits_header && !id.is_empty() => Ok(format!("{}{id}", self.prefix)),
+            _ => Err("the line has no id, or its number of columns differs from the header's"),
+        }
     }
 }
 
 /// Returns whether a line holds no data: it is empty, a separator such as `----+----`, or a footer such as `(5 rows)`.
 pub(super) fn is_frame(line: &str) -> bool {
-    let footer = line.trim().strip_prefix('(').and_then(|it| it.strip_suffix(')')?.split_once(' '));
+    let footer = line.trim().strip_prefix('(').and_then(|rest| rest.strip_suffix(')')?.split_once(' '));
     footer.is_some_and(|(count, _)| count.parse::<u64>().is_ok()) || !line.contains(char::is_alphanumeric)
 }
 
 fn cells(line: &str, separator: Option<char>) -> Vec<&str> {
     let mut is_quoted = false;
-    let cells = line.split(|it| {
-        is_quoted ^= it == '"';
-        !is_quoted && Some(it) == separator
+    let cells = line.split(|c| {
+        is_quoted ^= c == '"';
+        !is_quoted && Some(c) == separator
     });
-    cells.map(|it| it.trim().trim_matches(['"', '\''])).collect()
+    cells.map(|cell| cell.trim().trim_matches(['"', '\''])).collect()
 }
