@@ -1,5 +1,5 @@
-//! Moves a batch. One transaction locks the rows, appends their events, and marks or deletes the rows. If the process dies
-//! before the commit, the rows are still pending and the outbox has none of their events.
+//! Moves a batch. One transaction locks the rows, appends their events, and marks or deletes the rows. If the process
+//! dies before the commit, the rows are still pending and the outbox has none of their events.
 //!
 //! A batch is normally moved in one statement. If something is wrong with one of its rows, the batch is moved step by
 //! step instead, which finds an outcome for each row.
@@ -82,8 +82,10 @@ impl SourceBatch {
             steps.push(Step::Text(source::DEFERRED_TRIGGERS.into()));
             steps.push(Step::Frequent(table.sql(source::ASSERT_NOT_UNDONE)));
         }
+
         let result = transaction::run_at_once(pooled, Access::Write, steps)?;
-        match result.first().and_then(|row| row.try_get("taken").ok()??.parse().ok()) {
+        let taken = result.first().and_then(|row| row.try_get("taken").ok().flatten());
+        match taken.and_then(|text| text.parse().ok()) {
             None | Some(0) => {
                 Err(Fault::SomeRow(problem("the first pending row cannot be moved to the outbox", FIX_ROW)))
             }
@@ -100,8 +102,10 @@ impl SourceBatch {
         if !client.value::<bool>(&table.sql(source::LOCK_MOVER), values![])? {
             return Err(Fault::OtherRelay);
         }
+
         let outcomes = self.examine(client, table, row_lock(table))?;
-        let (mut rows, mut sent_before) = (Vec::new(), Vec::new());
+        let mut rows = Vec::new();
+        let mut sent_before = Vec::new();
         for ((row, _), outcome) in self.rows.iter().zip(&outcomes) {
             if outcome.is_moved() {
                 rows.push(row.version.as_str());
@@ -113,6 +117,7 @@ impl SourceBatch {
         if rows.is_empty() {
             return Ok(outcomes);
         }
+
         let shared = values![rows = &rows, sent_before = &sent_before, resent = RESENT];
         let mut changed = |sql| {
             let result = client.changed(&table.sql(sql), values![].or(&shared));
@@ -125,6 +130,7 @@ impl SourceBatch {
                 "check whether a trigger on the outbox discards the insert",
             )));
         }
+
         mark(client, table, &rows)?;
         Ok(outcomes)
     }
@@ -136,11 +142,14 @@ impl SourceBatch {
         table: &SourceTable,
         lock: &str,
     ) -> Tried<Vec<RowOutcome>> {
-        let statement = table
-            .sql_with(source::EXAMINE, &[("row_lock", lock), ("batch", &self.versions(self.rows.len()))]);
+        let versions = self.versions(self.rows.len());
+        let statement = table.sql_with(source::EXAMINE, &[("row_lock", lock), ("batch", &versions)]);
         let examined = client.rows(&statement, values![])?;
         let Some(at) = examined.first().map(Examined::of) else { return Ok(Vec::new()) };
-        let (mut outcomes, mut held_keys, mut event_ids) = (Vec::new(), HashSet::new(), HashSet::new());
+
+        let mut outcomes = Vec::new();
+        let mut held_keys = HashSet::new();
+        let mut event_ids = HashSet::new();
         for ((row, beforehand), found) in self.rows.iter().zip(&examined) {
             let event_id = found.try_get::<_, Option<&str>>(at.event_id)?.unwrap_or_default();
             let outcome = match beforehand {
@@ -160,12 +169,12 @@ impl SourceBatch {
         Ok(outcomes)
     }
 
-    /// Returns the versions of the batch's first `count` rows as an SQL literal. They are no parameter, because a statement
-    /// with parameters cannot share a round trip with BEGIN and COMMIT.
+    /// Returns the versions of the batch's first `count` rows as an SQL literal. They are no parameter, because a
+    /// statement with parameters cannot share a round trip with BEGIN and COMMIT.
     fn versions(&self, count: usize) -> String {
         let rows = self.rows.iter().take(count);
-        let versions =
-            Vec::from_iter(rows.map(|(row, beforehand)| beforehand.is_none().then_some(&row.version)));
+        let versions: Vec<_> =
+            rows.map(|(row, beforehand)| beforehand.is_none().then_some(&row.version)).collect();
         literal(&json!(versions).to_string())
     }
 }
@@ -197,8 +206,8 @@ fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) -> RowOutco
     }
 }
 
-/// Returns the outcome of a row whose event id belongs to a different event. The remedy deletes that event only if it is
-/// published, because the outbox may have the only copy of an unsent one.
+/// Returns the outcome of a row whose event id belongs to a different event. The remedy deletes that event only if it
+/// is published, because the outbox may have the only copy of an unsent one.
 fn id_taken(event_id: &str, is_published: bool, outbox: &TableName) -> RowOutcome {
     let event = shell::word(&format!("event:{event_id}"));
     let of_event = if is_published {
@@ -215,7 +224,8 @@ fn id_taken(event_id: &str, is_published: bool, outbox: &TableName) -> RowOutcom
     RowOutcome::Stuck(Some(problem(
         format!("the outbox has a different event with event_id {event_id:?}"),
         format!(
-            "if the row is a new event, give it an id of its own, or leave event_id out of the [[source]]; {of_event}"
+            "if the row is a new event, give it an id of its own, or leave event_id out of the [[source]]; \
+             {of_event}"
         ),
     )))
 }
@@ -254,23 +264,22 @@ fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error
 /// again and again.
 pub(super) fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> Tried<()> {
     let changed = client.rows(&table.done(), values![rows])?;
-    let mut faults: HashMap<_, _> = rows
-        .iter()
-        .map(|it| {
-            (*it, "a trigger or a row security policy prevents the source's `done` from changing the row")
-        })
-        .collect();
+    let unchanged = "a trigger or a row security policy prevents the source's `done` from changing the row";
+    let mut faults: HashMap<_, _> = rows.iter().map(|version| (*version, unchanged)).collect();
     let mut marked = Vec::new();
     for row in &changed {
-        match (row.try_get("version")?, row.try_get("is_pending")?) {
-            (version, true) => faults.insert(version, "`done` leaves the row pending"),
-            (version, false) => faults.remove(version),
-        };
+        let version = row.try_get("version")?;
+        if row.try_get("is_pending")? {
+            faults.insert(version, "`done` leaves the row pending");
+        } else {
+            faults.remove(version);
+        }
         marked.extend(row.try_get::<_, Option<&str>>("marked")?);
     }
     if !faults.is_empty() {
         return Err(Fault::Rows(faults.into_iter().map(|(row, why)| (row.into(), not_done(why))).collect()));
     }
+
     if marked.is_empty() {
         return Ok(());
     }

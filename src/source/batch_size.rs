@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-/// A table's first batch is small, because its expressions or triggers may be slow. Each later batch may have `GROWTH` times
-/// as many rows as the one before.
+/// A table's first batch is small, because its expressions or triggers may be slow. Each later batch may have `GROWTH`
+/// times as many rows as the one before.
 pub(super) const FIRST_ROWS: usize = 128;
 const GROWTH: usize = 4;
 
@@ -12,8 +12,8 @@ const GROWTH: usize = 4;
 const BATCH_TIME: Duration = Duration::from_millis(150);
 const LIST_FACTOR: u32 = 4;
 
-/// A batch of up to `FIRST_ROWS` rows may take this long. Its time may be a fixed cost, such as a slow commit, which fewer
-/// rows would not lower.
+/// A batch of up to `FIRST_ROWS` rows may take this long. Its time may be a fixed cost, such as a slow commit, which
+/// fewer rows would not lower.
 const SMALL_BATCH_TIME: Duration = Duration::from_secs(5);
 
 pub(super) struct BatchSize {

@@ -38,17 +38,25 @@ impl Default for BusyKeys {
 }
 
 impl BusyKeys {
-    /// Returns the hashes of the keys that the next turns should leave out, and makes `flow` ignore their waiting events.
-    /// There are no such keys while the drain has room.
+    /// Returns the hashes of the keys that the next turns should leave out, and makes `flow` ignore their waiting
+    /// events. There are no such keys while the drain has room.
     pub(super) fn leave_out(&mut self, pooled: &mut PooledSession, flow: &Flow) -> Result<Vec<i64>> {
         if flow.has_room() || !self.throttle.is_due() {
             return Ok(Vec::new());
         }
+
         let began = Instant::now();
         let found = find(pooled, flow.unsettled().min(COUNTED_MAX));
         self.throttle.ran(began.elapsed());
+
         // A fault such as a locked outbox is ignored here, because the next turn meets and reports it.
-        let (hashes, events) = found.or_else(|fault| fault.outage().map(|_| (Vec::new(), 0)))?;
+        let (hashes, events) = match found {
+            Ok(found) => found,
+            Err(fault) => {
+                fault.outage()?;
+                (Vec::new(), 0)
+            }
+        };
         flow.ignore(events);
         self.left_out_since = (!hashes.is_empty()).then_some(began);
         Ok(hashes)
@@ -65,7 +73,8 @@ impl BusyKeys {
     }
 }
 
-/// Returns the hashes of the busy keys among the `newest` unfinished events, and how many of those events have such a key.
+/// Returns the hashes of the busy keys among the `newest` unfinished events, and how many of those events have such a
+/// key.
 fn find(pooled: &mut PooledSession, newest: usize) -> Tried<(Vec<i64>, usize)> {
     let statement = pooled.statements.of(source::BUSY_KEYS);
     transaction::run(pooled, Access::Scan, move |client, _| {

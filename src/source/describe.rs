@@ -53,17 +53,19 @@ pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Tried
     if !table.found.exists {
         return Err(unusable("the table does not exist"));
     }
+
     let mut table = table.clone();
     transaction::run(pooled, Access::Scan, move |client, prepared| {
         let values =
             values![pending = table.expression("pending"), has_ids = table.source.get("event_id").is_some()];
         let row = look_up(client, prepared, source::DESCRIBE, values.or(&table.names()))?.pop();
-        let row = row.ok_or_else(|| {
-            unusable("a source cannot be a view, a foreign table or the relay's own outbox")
-        })?;
+        let Some(row) = row else {
+            return Err(unusable("a source cannot be a view, a foreign table or the relay's own outbox"));
+        };
         if table.source.deletes() {
             refuse_cascade(client, prepared, &table)?;
         }
+
         let facts = from_row!(row => TableFacts {
             allows_one_statement, may_have_triggers, is_partitioned, may_update, outbox_takes_bytes
         });
@@ -96,6 +98,7 @@ fn refuse_cascade(client: &mut Client, prepared: &mut Prepared, table: &SourceTa
     if reached.is_empty() {
         return Ok(());
     }
+
     let mut sources = Vec::new();
     for name in table.config.sources.iter().filter_map(Source::table) {
         sources.extend(tables(client, &name)?.into_iter().map(|found| found.name));
@@ -106,7 +109,8 @@ fn refuse_cascade(client: &mut Client, prepared: &mut Prepared, table: &SourceTa
             let key: &str = row.try_get("foreign_key")?;
             return Err(Fault::Table(problem(
                 format!("foreign key {key} would delete pending rows of {name} before they are sent"),
-                "make `done` mark rows instead of deleting them, or change the foreign key to ON DELETE SET NULL",
+                "make `done` mark rows instead of deleting them, or change the foreign key to \
+                 ON DELETE SET NULL",
             )));
         }
     }

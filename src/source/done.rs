@@ -22,12 +22,15 @@ pub(super) fn flaw(
     table: &SourceTable,
     rows: &[PendingRow],
 ) -> Tried<Option<Error>> {
-    let Some(assignments) = assignments(&table.expression("done")).filter(|_| !rows.is_empty()) else {
+    if rows.is_empty() {
         return Ok(None);
-    };
-    let rows = Vec::from_iter(rows.iter().map(|row| row.version.clone()));
-    match table.transact(pooled, Access::Read, move |client, table| predict(client, table, assignments, rows))
-    {
+    }
+    let Some(assignments) = assignments(&table.expression("done")) else { return Ok(None) };
+
+    let versions = rows.iter().map(|row| row.version.clone()).collect();
+    let predicted = table
+        .transact(pooled, Access::Read, move |client, table| predict(client, table, assignments, versions));
+    match predicted {
         Err(Fault::SomeRow(error)) => {
             Ok(Some(error.after("`done` fails on a pending row").with_remedy(FIX_DONE)))
         }
@@ -50,6 +53,7 @@ fn predict(
     if described.try_get("depends_on_trigger")? {
         return Ok(None);
     }
+
     let mut parts = Vec::new();
     for name in ["own_name", "assigned_columns", "with_assigned", "with_generated", "violated"] {
         parts.push((name, described.try_get::<_, Option<&str>>(name)?.unwrap_or("null")));
@@ -59,19 +63,25 @@ fn predict(
     // Roll back, because `done` may call a function that runs NOTIFY, and even a read-only transaction would deliver
     // that notification at its commit. Rolling back to a savepoint does not count as a rollback in the statistics.
     client.batch_execute("rollback to savepoint prediction")?;
+
     if let Some(constraint) = after.try_get::<_, Option<&str>>("violated")? {
         return Ok(Some(problem(format!("`done` violates {constraint}"), FIX_DONE)));
     }
-    let remedy = "change `done` so that it makes `pending` false; until then, these rows are not sent";
-    Ok(after.try_get::<_, bool>("stays_pending")?.then(|| problem("`done` leaves rows pending", remedy)))
+    if after.try_get("stays_pending")? {
+        let remedy = "change `done` so that it makes `pending` false; until then, these rows are not sent";
+        return Ok(Some(problem("`done` leaves rows pending", remedy)));
+    }
+    Ok(None)
 }
 
 /// Returns each column that `done` assigns, with the SQL of its new value. Returns `None` for `delete`, for an
 /// assignment to a part of a column, and for a subquery that yields several columns.
 fn assignments(done: &str) -> Option<Vec<(String, String)>> {
-    let (done, mut all) = (tokens(done), Vec::new());
+    let done = tokens(done);
+    let mut all = Vec::new();
     for assignment in split(&done, ",") {
-        let (targets, rest) = assignment.split_at(assignment.iter().position(|it| it.is("="))?);
+        let equals_at = assignment.iter().position(|token| token.is("="))?;
+        let (targets, rest) = assignment.split_at(equals_at);
         let value = rest.get(1..)?;
         let (targets, values) = match targets {
             [_] => (vec![targets], vec![value]),
@@ -90,5 +100,6 @@ fn row_fields<'a>(row: &'a [Token<'a>]) -> Option<Vec<&'a [Token<'a>]>> {
         [first, rest @ ..] if first.is("row") => unwrapped(rest),
         _ => unwrapped(row),
     };
-    (!fields.first()?.is_any(&["select", "with", "values", "table"])).then(|| split(fields, ","))
+    let is_subquery = fields.first()?.is_any(&["select", "with", "values", "table"]);
+    if is_subquery { None } else { Some(split(fields, ",")) }
 }

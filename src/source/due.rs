@@ -8,8 +8,8 @@ use super::tokens::{Token, joined, split, tokens, unwrapped};
 const CLOCKS: [&str; 5] =
     ["now()", "current_timestamp", "localtimestamp", "transaction_timestamp()", "statement_timestamp()"];
 
-/// Returns the SQL of the due time, such as `send_at`. Of several, one that may not be null is preferred, because the others
-/// are usually for a lease or a retry.
+/// Returns the SQL of the due time, such as `send_at`. Of several, one that may not be null is preferred, because the
+/// others are usually for a lease or a retry.
 pub(super) fn due_time(pending: &str) -> Option<String> {
     let pending = tokens(pending);
     let mut conditions = required_conditions(&pending);
@@ -20,7 +20,8 @@ pub(super) fn due_time(pending: &str) -> Option<String> {
 /// Returns the `send_at` of `send_at <= now()`, or of `send_at is null or send_at <= now()`.
 fn due_time_in<'a>(condition: &'a [Token<'a>]) -> Option<&'a [Token<'a>]> {
     let alternatives = split(condition, "or").into_iter().map(unwrapped);
-    let (null_tests, others): (Vec<_>, Vec<_>) = alternatives.partition(|it| tested_for_null(it).is_some());
+    let (null_tests, others): (Vec<_>, Vec<_>) =
+        alternatives.partition(|test| tested_for_null(test).is_some());
     let [comparison] = others.as_slice() else { return None };
     let time = compared_with_clock(comparison)?;
     let is_of_time =
@@ -30,7 +31,8 @@ fn due_time_in<'a>(condition: &'a [Token<'a>]) -> Option<&'a [Token<'a>]> {
 
 /// Splits `pending` at each AND, also within parentheses, into the conditions that every pending row meets.
 fn required_conditions<'a>(pending: &'a [Token<'a>]) -> Vec<&'a [Token<'a>]> {
-    let (mut unsplit, mut conditions) = (vec![pending], Vec::new());
+    let mut unsplit = vec![pending];
+    let mut conditions = Vec::new();
     while let Some(condition) = unsplit.pop().map(unwrapped) {
         // The conditions of a subquery are about other rows.
         if has(condition, "select") {
@@ -64,10 +66,11 @@ fn compared_with_clock<'a>(condition: &'a [Token<'a>]) -> Option<&'a [Token<'a>]
         (_, &[clock, time]) => (without_equals(time), clock),
         _ => return None,
     };
-    let clock = String::from_iter(without_zone(unwrapped(clock)).iter().map(|it| it.text)).to_lowercase();
+    let clock: String = without_zone(unwrapped(clock)).iter().map(|token| token.text).collect();
+    let is_clock = CLOCKS.contains(&clock.to_lowercase().as_str());
     // These words bind less tightly than the comparison, so they would not be a part of the time.
     let is_one_value = !["select", "or", "and", "not", "is"].iter().any(|word| has(time, word));
-    (is_one_value && CLOCKS.contains(&clock.as_str())).then_some(time)
+    (is_one_value && is_clock).then_some(time)
 }
 
 fn without_equals<'a>(operand: &'a [Token<'a>]) -> &'a [Token<'a>] {

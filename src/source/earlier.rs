@@ -1,8 +1,8 @@
-//! Rewrites a source's condition `pending`, so that it says whether a row was pending at an earlier time. This file does
-//! no I/O.
+//! Rewrites a source's condition `pending`, so that it says whether a row was pending at an earlier time. This file
+//! does no I/O.
 //!
-//! A condition such as `send_at <= now()` makes a row pending long after it was written. The row's age then does not say
-//! how long it has waited for a relay. A clock that a function of the application reads is not found.
+//! A condition such as `send_at <= now()` makes a row pending long after it was written. The row's age then does not
+//! say how long it has waited for a relay. A clock that a function of the application reads is not found.
 
 use std::time::Duration;
 
@@ -19,10 +19,16 @@ const KEY_WORDS: [&str; 4] = ["current_timestamp", "localtimestamp", "current_ti
 pub(super) fn earlier(condition: &str, time: Duration) -> String {
     let interval = format!("make_interval(secs => {})", seconds(time));
     let all = tokens(condition);
-    let (mut sql, mut copied, mut place) = (String::new(), 0, 0);
+
+    let mut sql = String::new();
+    let mut copied = 0;
+    let mut place = 0;
     while let Some(rest @ [first, ..]) = all.get(place..) {
         let (length, replacement) = match clock_length(rest) {
-            Some(length) => (length, format!("({} - {interval})", joined(rest.split_at(length).0))),
+            Some(length) => {
+                let (clock, _) = rest.split_at(length);
+                (length, format!("({} - {interval})", joined(clock)))
+            }
             None if first.is("current_date") => (1, format!("cast(now() - {interval} as date)")),
             None => {
                 place += 1;

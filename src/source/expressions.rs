@@ -1,5 +1,5 @@
-//! Finds out which key of a `[[source]]` has failing SQL, either for the whole table or on single rows. A batch evaluates
-//! the SQL of all keys in one statement, so the batch's error does not name the key.
+//! Finds out which key of a `[[source]]` has failing SQL, either for the whole table or on single rows. A batch
+//! evaluates the SQL of all keys in one statement, so the batch's error does not name the key.
 
 use postgres::Client;
 use postgres::error::SqlState;
@@ -78,6 +78,7 @@ fn first_rejected(client: &mut Client, table: &SourceTable) -> Tried<Option<Erro
             Form::Payload => value_plan(table, &sql, "text"),
             Form::Value(cast) => value_plan(table, &sql, cast),
         };
+
         let Err(error) = client.rows(&statement, values![]) else { continue };
         // The server rejects every update of such a table, whatever `done` says.
         if Cause::of(&error) == Cause::ReplicaIdentity {
@@ -120,8 +121,8 @@ pub(super) fn stuck_rows(
         Among::Unlistable => None,
     };
     let keys = keys_set(table).filter(|(key, _)| rows.is_some() || USED_FOR_LISTING.contains(key));
-    let expressions =
-        Vec::from_iter(keys.filter_map(|(key, form)| Some((key, on_one_row(table, key, form)?))));
+    let expressions: Vec<_> =
+        keys.filter_map(|(key, form)| Some((key, on_one_row(table, key, form)?))).collect();
     let input = json!({
         "source": quoted_table(&table.found.name),
         "pending": table.expression("pending"),
@@ -130,6 +131,7 @@ pub(super) fn stuck_rows(
         "rows": rows,
         "rows_max": HELD_MAX,
     });
+
     table.transact(pooled, Access::Read, move |client, table| {
         client.row(source::STUCK_ROWS_INPUT, values![input = input.to_string()])?;
         client.batch_execute(&table.sql(source::STUCK_ROWS))?;

@@ -80,8 +80,8 @@ impl From<postgres::Error> for Fault {
 const SEE_CONTEXT: &str =
     "the database's log has the whole error, with any trigger or function that raised it";
 
-pub(super) const FIX_SQL: &str = "correct the SQL in the [[source]] to fit the table's columns; in SQL, a text needs \
-    single quotes, and a name that has capitals or is a reserved word needs double quotes";
+pub(super) const FIX_SQL: &str = "correct the SQL in the [[source]] to fit the table's columns; in SQL, \
+    a text needs single quotes, and a name that has capitals or is a reserved word needs double quotes";
 
 pub(super) const FIX_ROW: &str =
     "fix the row or the [[source]], or mark the row as done so that it is never sent";

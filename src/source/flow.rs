@@ -73,7 +73,8 @@ impl<'a> Flow<'a> {
 
     /// Adds the newly moved rows to the count of unsettled events. `rows` is the total since this `Flow` was created.
     pub(super) fn report(&self, rows: usize) {
-        self.unsettled.0.fetch_add(rows.saturating_sub(self.reported.replace(rows)), Relaxed);
+        let reported_before = self.reported.replace(rows);
+        self.unsettled.0.fetch_add(rows.saturating_sub(reported_before), Relaxed);
     }
 
     pub(super) fn unsettled(&self) -> usize {
@@ -88,7 +89,9 @@ impl<'a> Flow<'a> {
     /// drain may then have room again, so an earlier timeout of `wait_for_room` is forgotten.
     pub(super) fn ignore(&self, events: usize) {
         self.of_busy_keys.set(events);
-        self.has_timed_out.set(self.has_timed_out.get() && events == 0);
+        if events > 0 {
+            self.has_timed_out.set(false);
+        }
     }
 
     /// Waits until the drain has room for another batch, and returns false if the wait times out or is halted.

@@ -14,7 +14,8 @@ use crate::outbox::table::Queried;
 
 const WHAT: &str = "looking at the privileges on a source";
 
-/// Returns an error with the GRANT statements that the role needs to move rows from `table` into `outbox`, if it lacks any.
+/// Returns an error with the GRANT statements that the role needs to move rows from `table` into `outbox`, if it lacks
+/// any.
 pub(super) fn missing(
     client: &mut Client,
     source: &Source,
@@ -29,22 +30,26 @@ pub(super) fn missing(
         has_ids = source.get("event_id").is_some(),
     ];
     let grants: Option<String> = client.value(&with_parts(survey::GRANTS), values)?;
-    Ok(grants
-        .map(|grants| problem("the role lacks privileges", grants).of_kind(Kind::Denied(Server::Database))))
+    let Some(grants) = grants else { return Ok(None) };
+    Ok(Some(problem("the role lacks privileges", grants).of_kind(Kind::Denied(Server::Database))))
 }
 
-/// Returns the findings of [`missing`] for all sources. Unlike a survey, this works for a role that may not read the outbox.
+/// Returns the findings of [`missing`] for all sources. Unlike a survey, this works for a role that may not read the
+/// outbox.
 pub(crate) fn missing_grants(settings: &Settings, outbox: &TableName) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for source in &settings.sources {
         let Some(name) = source.table() else { continue };
         let mut session = SessionOpener::default().open(&settings.database)?;
         let found = session.within_limits(WHAT, move |client| tables(client, &name))?;
-        for table in found.into_iter().filter(|it| it.exists) {
-            let (source, outbox) = (source.clone(), outbox.clone());
-            findings.extend(session.within_limits(WHAT, move |client| {
-                Ok(missing(client, &source, &table.name, &outbox)?.map(|error| outage_of(&table.name, error)))
-            })?);
+        for table in found.into_iter().filter(|table| table.exists) {
+            let source = source.clone();
+            let outbox = outbox.clone();
+            let finding = session.within_limits(WHAT, move |client| {
+                let error = missing(client, &source, &table.name, &outbox)?;
+                Ok(error.map(|error| outage_of(&table.name, error)))
+            })?;
+            findings.extend(finding);
         }
     }
     Ok(grouped(&findings))

@@ -18,10 +18,11 @@ pub(crate) struct TableFinding {
     pub(super) cause: String,
 }
 
-/// Keeps only the first finding of a problem that many tenants have, with the number of their tables and the remedies for
-/// all of them. The findings of one table must be adjacent.
+/// Keeps only the first finding of a problem that many tenants have, with the number of their tables and the remedies
+/// for all of them. The findings of one table must be adjacent.
 pub(crate) fn grouped<'a>(findings: impl IntoIterator<Item = &'a TableFinding>) -> Vec<Finding> {
-    let (mut groups, mut places) = (Vec::<Vec<&TableFinding>>::new(), HashMap::new());
+    let mut groups: Vec<Vec<&TableFinding>> = Vec::new();
+    let mut places = HashMap::new();
     for found in findings {
         let problem = (found.finding.is_error(), &found.table.name, &found.cause);
         let place = *places.entry(problem).or_insert(groups.len());
@@ -35,11 +36,14 @@ pub(crate) fn grouped<'a>(findings: impl IntoIterator<Item = &'a TableFinding>) 
 
 fn merged(group: &[&TableFinding]) -> Vec<Finding> {
     let tables = group.chunk_by(|a, b| a.table == b.table).count();
-    let Some(TableFinding { finding: first, .. }) = group.first().filter(|_| tables > SEPARATE_MAX) else {
-        return group.iter().map(|it| it.finding.clone()).collect();
+    let first = match group.first() {
+        Some(first) if tables > SEPARATE_MAX => &first.finding,
+        _ => return group.iter().map(|member| member.finding.clone()).collect(),
     };
+
     let text = format!("{} (the first of {tables} tables with this problem)", first.text);
-    let mut remedies = Vec::from_iter(group.iter().filter_map(|it| it.finding.remedy.as_deref()));
+    let mut remedies: Vec<_> = group.iter().filter_map(|member| member.finding.remedy.as_deref()).collect();
     remedies.dedup();
-    vec![Finding { text, remedy: (!remedies.is_empty()).then(|| remedies.join("; ")), ..*first }]
+    let remedy = if remedies.is_empty() { None } else { Some(remedies.join("; ")) };
+    vec![Finding { text, remedy, ..*first }]
 }

@@ -35,7 +35,8 @@ pub(super) struct Held {
     pub(super) rows: Vec<String>,
     /// The hashes of the held rows' ordering keys. Every later row with one of these keys is held too.
     pub(super) keys: HashSet<i64>,
-    /// The stuck rows on which `pending`, `order_by` or `ordering_key` fails. They would fail the query that lists rows.
+    /// The stuck rows on which `pending`, `order_by` or `ordering_key` fails. They would fail the query that lists
+    /// rows.
     pub(super) unlistable: Vec<String>,
     /// The stuck rows that the log names, each with its error.
     pub(super) logged: Vec<(String, Error)>,
@@ -58,9 +59,10 @@ pub(super) struct Held {
 impl Held {
     pub(super) fn hold(&mut self, row: &PendingRow) {
         self.count += 1;
-        match row.key {
-            Some(key) => drop(self.keys.insert(key)),
-            None => self.rows.push(row.version.clone()),
+        if let Some(key) = row.key {
+            self.keys.insert(key);
+        } else {
+            self.rows.push(row.version.clone());
         }
     }
 
@@ -75,7 +77,8 @@ impl Held {
     pub(super) fn hold_stuck(&mut self, row: &PendingRow, why: Option<Error>) {
         self.hold(row);
         let waited = self.not_retried.get(&row.version).map_or(0, |waited| waited + 1);
-        if self.stuck.insert(row.version.clone(), waited).is_none() && self.logged.len() < LOGGED_MAX {
+        let is_new = self.stuck.insert(row.version.clone(), waited).is_none();
+        if is_new && self.logged.len() < LOGGED_MAX {
             self.logged.extend(why.map(|why| (row.version.clone(), why)));
         }
     }
@@ -110,8 +113,9 @@ impl Held {
         if logged.is_empty() {
             return is_brief || !stuck.is_empty();
         }
+
         stuck.retain(|row, _| logged.iter().all(|(version, _)| version != row));
-        let mut waiting = Vec::from_iter(stuck);
+        let mut waiting: Vec<_> = stuck.into_iter().collect();
         waiting.sort_by_key(|(_, waited)| Reverse(*waited));
         let retried = waiting.len().div_ceil(RETRY_SHARE).clamp(LOGGED_MAX, RETRIED_MAX);
         self.not_retried = waiting.into_iter().skip(retried).collect();

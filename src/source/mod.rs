@@ -5,10 +5,10 @@
 //! | word | meaning |
 //! |---|---|
 //! | *pending* row | The operator's condition `pending` is true for the row. |
-//! | *turn* | The time that one table gets. A turn lists the table's first pending rows once, and moves them in batches. |
+//! | *turn* | The time that one table gets. A turn lists its first pending rows once, and moves them in batches. |
 //! | *batch* | The rows that one transaction moves. |
-//! | *held* row | A pending row that stays for now. It is locked, has just changed, is stuck, or follows a held row of its ordering key. |
-//! | *stuck* row | A held row that has an error, such as a null payload. It stays until someone fixes it, and the log names it. |
+//! | *held* row | A pending row left for now: locked, just changed, stuck, or behind a held row of its ordering key. |
+//! | *stuck* row | A held row with an error, such as a null payload. It stays until it is fixed; the log names it. |
 //! | *backlog* | A table has a backlog if its turn has ended before its last pending row. |
 //! | *room* | The drain has room while few moved events wait to be published. A backlog is moved only then. |
 //!
@@ -16,8 +16,8 @@
 //! rising ids. A trigger that copies each row would slow the application's transactions, and fail them once a column is
 //! renamed. A table that is created again would also lose that trigger, and nothing would report the loss.
 //!
-//! A source needs no primary key, so rows are identified by their *version*: a text made of `ctid` and `xmin`, which changes
-//! with every update.
+//! A source needs no primary key, so rows are identified by their *version*: a text made of `ctid` and `xmin`, which
+//! changes with every update.
 //!
 //! For example, a table has five pending rows. The application has locked row 2, and row 4 has no payload:
 //!
@@ -28,13 +28,14 @@
 //! 1. At a poll, `mover.rs` sees that the table has pending rows, and gives it a turn.
 //! 2. `turn.rs` lists the five rows in the order of `order_by`, without locking them.
 //! 3. `batch.rs` tries them in one statement. That statement computes an event from row 1 with the operator's
-//!    expressions (each key of the `[[source]]` fills the outbox's column of the same name), appends it, and applies `done` to the row. It stops before the locked row 2, and commits.
+//!    expressions (each key of the `[[source]]` fills the outbox's column of the same name), appends it, and applies
+//!    `done` to the row. It stops before the locked row 2, and commits.
 //! 4. The next batch begins with row 2, so one statement moves nothing. The batch is then run step by step, which finds
 //!    an outcome for each row: 2 is held because it is locked, 3 is held behind it, 4 is stuck, and 5 is moved.
 //! 5. The drain claims the events of the rows 1 and 5. `route` chooses their exchange and routing key, and
 //!    `message` builds the messages, as for any event.
-//! 6. The turn has come to the last pending row, so the table *starts over*: it forgets its held rows. The next poll tries
-//!    2, 3 and 4 again.
+//! 6. The turn has come to the last pending row, so the table *starts over*: it forgets its held rows. The next poll
+//!    tries 2, 3 and 4 again.
 //!
 //! Those three files are the main path, and `sql/source.sql` has their statements. The other files serve them:
 //!

@@ -53,7 +53,8 @@ struct TableMemory {
     last_turn: Option<Instant>,
     /// Every row that was pending at this moment has been moved, unless a locked or stuck row holds it.
     moved_all_before: Option<Instant>,
-    /// This is true if held rows have used up a whole turn. It stays true once the table has caught up, until its next turn.
+    /// This is true if held rows have used up a whole turn. It stays true once the table has caught up, until its next
+    /// turn.
     has_many_held: bool,
     /// The warnings about stuck rows, and about row security.
     warnings: Vec<TableFinding>,
@@ -67,7 +68,8 @@ impl Mover {
     /// Fails if the database or the outbox is unusable. A problem with a source is among the [`Mover::findings`].
     pub(crate) fn move_rows(&mut self, outbox: &mut Outbox, rows_max: usize, flow: &Flow) -> Result<Moved> {
         let config = outbox.config.clone();
-        let (mut moved, began) = (Moved::default(), Instant::now());
+        let mut moved = Moved::default();
+        let began = Instant::now();
         let goes_on =
             |moved: &Moved| moved.rows < rows_max && began.elapsed() < MOVING_MAX && !flow.is_halted();
         loop {
@@ -80,6 +82,7 @@ impl Mover {
                 self.queued_at = Some(looked_up_at);
                 self.fill_queue(&mut pooled, &tables)?;
             }
+
             // If a few ordering keys have used up the drain's room, these turns move the rows of all other keys.
             let busy_keys = self.busy_keys.leave_out(&mut pooled, flow)?;
             let moved_before = moved.rows;
@@ -101,6 +104,7 @@ impl Mover {
             }
             self.busy_keys.take_back(flow, moved.rows - moved_before);
             outbox.pool.idle.push(pooled);
+
             // If busy keys were left out, moving nothing proves nothing: those keys may still have rows to move.
             let found_nothing = moved.rows == moved_before && busy_keys.is_empty();
             if found_nothing || !self.has_more() || !goes_on(&moved) {
@@ -111,19 +115,21 @@ impl Mover {
 
     /// Returns whether there may be more rows that could be moved now. The result is also true before the first turn.
     pub(crate) fn has_more(&self) -> bool {
-        self.tables.is_empty() || !self.queue.is_empty() || self.tables.values().any(|it| it.state.has_more())
+        self.tables.is_empty()
+            || !self.queue.is_empty()
+            || self.tables.values().any(|memory| memory.state.has_more())
     }
 
     /// Returns the last moment up to which the rows of all tables are known to be moved, except locked and stuck ones.
     pub(crate) fn moved_all_before(&self) -> Option<Instant> {
         // A table that was created after `queued_at` is not known yet.
-        self.tables.values().map(|it| it.moved_all_before).fold(self.queued_at, Option::min)
+        self.tables.values().map(|memory| memory.moved_all_before).fold(self.queued_at, Option::min)
     }
 
     /// Returns the present outages, and then the warnings.
     pub(crate) fn findings(&self) -> impl Iterator<Item = &TableFinding> {
-        let outages = self.tables.values().filter_map(|it| it.state.finding());
-        outages.chain(self.tables.values().flat_map(|it| &it.warnings))
+        let outages = self.tables.values().filter_map(|memory| memory.state.finding());
+        outages.chain(self.tables.values().flat_map(|memory| &memory.warnings))
     }
 
     fn find_tables(
@@ -136,7 +142,7 @@ impl Mover {
             let tables = SourceTable::all(pooled, config, source, |name| {
                 self.tables.contains_key(&(number, name.to_string()))
             })?;
-            all.extend(tables.into_iter().map(|it| ((number, it.found.name.to_string()), it)));
+            all.extend(tables.into_iter().map(|table| ((number, table.found.name.to_string()), table)));
         }
         Ok(all)
     }
@@ -147,8 +153,9 @@ impl Mover {
         pooled: &mut PooledSession,
         tables: &BTreeMap<TableId, SourceTable>,
     ) -> Result<()> {
-        let (mut before, mut caught_up) = (std::mem::take(&mut self.tables), Vec::new());
-        let is_any_among_held = before.values().any(|it| it.has_many_held && it.state.has_more());
+        let mut before = std::mem::take(&mut self.tables);
+        let mut caught_up = Vec::new();
+        let is_any_among_held = before.values().any(|memory| memory.has_many_held && memory.state.has_more());
         for (id, table) in tables {
             let memory = self.tables.entry(id.clone()).or_insert(before.remove(id).unwrap_or_default());
             let is_caught_up = matches!(memory.state, TableState::CaughtUp);
@@ -163,8 +170,10 @@ impl Mover {
                 self.queue.push_back(id.clone());
             }
         }
+
         // Most tables have no pending rows. One query checks many tables at once, which saves giving each a turn.
-        let idle = are_idle(pooled, &caught_up.iter().map(|(_, table)| *table).collect::<Vec<_>>())?;
+        let caught_up_tables: Vec<_> = caught_up.iter().map(|(_, table)| *table).collect();
+        let idle = are_idle(pooled, &caught_up_tables)?;
         for ((id, _), is_idle) in caught_up.into_iter().zip(idle) {
             if is_idle {
                 self.tables.entry(id.clone()).or_default().moved_all_before = self.queued_at;
@@ -172,14 +181,19 @@ impl Mover {
                 self.queue.push_back(id.clone());
             }
         }
+
         // A new process does not know which tables the last one has served. So it takes them in a random order, or runs
         // of `once` that end early would never reach the last ones.
         let random = RandomState::new();
-        let random_place = |id: &TableId| (random.hash_one(tables.get(id).map(order_group)), id.0);
+        let random_place = |id: &TableId| {
+            let (source_number, _) = id;
+            (random.hash_one(tables.get(id).map(order_group)), *source_number)
+        };
         self.queue.make_contiguous().sort_by_cached_key(random_place);
         // Tables with a backlog come last, because they may have to wait for the drain. Among them, the table whose
         // last turn is longest ago goes first.
-        let place = |id: &TableId| self.tables.get(id).map(|it| (it.state.has_more(), it.last_turn));
+        let place =
+            |id: &TableId| self.tables.get(id).map(|memory| (memory.state.has_more(), memory.last_turn));
         self.queue.make_contiguous().sort_by_key(place);
         Ok(())
     }
@@ -195,8 +209,8 @@ impl Mover {
     }
 }
 
-/// Returns a name that is equal for tables which may share an ordering key, as a parent's and a child's do. Those tables
-/// begin in the order of their sources. Each tenant is taken to have its own keys.
+/// Returns a name that is equal for tables which may share an ordering key, as a parent's and a child's do. Those
+/// tables begin in the order of their sources. Each tenant is taken to have its own keys.
 fn order_group(table: &SourceTable) -> Option<String> {
     let pattern = table.source.table().and_then(|name| name.schema);
     if table.source.get("ordering_key").is_none() {
@@ -219,7 +233,8 @@ impl TableMemory {
         flow: &Flow,
     ) -> Result<()> {
         self.last_turn = Some(Instant::now());
-        let (statement_began, moved_before) = (Cell::new(Instant::now()), moved.rows);
+        let statement_began = Cell::new(Instant::now());
+        let moved_before = moved.rows;
         let between_batches = |rows| {
             flow.report(rows);
             let has_room = flow.wait_for_room();
@@ -228,6 +243,7 @@ impl TableMemory {
         };
         let result = self.try_turn(pooled, table, limits, moved, &between_batches);
         flow.report(moved.rows);
+
         self.state = match result {
             Ok(state) => state,
             // A turn that leaves out busy keys may time out while it reads past their rows, which is no outage. If the
@@ -255,10 +271,18 @@ impl TableMemory {
         moved: &mut Moved,
         between_batches: &dyn Fn(usize) -> bool,
     ) -> Tried<TableState> {
-        let (table, moved_before) = (&describe(pooled, table)?, moved.rows);
-        let (held, batch_size) = (&mut self.held, &mut self.batch_size);
-        let mut turn = Turn { pooled, table, held, batch_size, moved, dry_run: None };
+        let table = &describe(pooled, table)?;
+        let moved_before = moved.rows;
+        let mut turn = Turn {
+            pooled,
+            table,
+            held: &mut self.held,
+            batch_size: &mut self.batch_size,
+            moved,
+            dry_run: None,
+        };
         let end = turn.run(limits, between_batches)?;
+
         // If the backlog never ends, no turn reaches the last row. So the table also starts over, and retries its held
         // rows, once more rows were moved than held.
         let starts_over = end == TurnEnd::LastRow || turn.held.are_outnumbered();
@@ -269,6 +293,7 @@ impl TableMemory {
             TurnEnd::Limit => moved.rows == moved_before && self.held.expected() > 0,
             TurnEnd::LastRow => self.has_many_held && self.state.has_more() && limits.without_keys.is_empty(),
         };
+
         let waits_for_event = self.held.waits_for_event;
         let may_move_held_rows = starts_over && self.held.start_over();
         // This turn did not list the rows with the ordering keys in `without_keys`, so those may still be pending.
@@ -284,7 +309,9 @@ impl TableMemory {
         if let Fault::Locked(error) = fault {
             return Ok(self.state.after_lock_timeout(table.outage(error), began));
         }
-        let outage = fault.outage()?.map(|error| TableState::outage(table.outage(error), began));
-        Ok(outage.unwrap_or(TableState::CaughtUp))
+        match fault.outage()? {
+            Some(error) => Ok(TableState::outage(table.outage(error), began)),
+            None => Ok(TableState::CaughtUp),
+        }
     }
 }

@@ -20,7 +20,8 @@ pub(super) enum TableState {
     CaughtUp,
     /// More rows can be moved as soon as the drain has room for them.
     Backlog,
-    /// The table or the outbox is locked, as during a migration. Most locks are brief, so the table is tried again at once.
+    /// The table or the outbox is locked, as during a migration. Most locks are brief, so the table is tried again at
+    /// once.
     Locked { since: Instant },
     /// No row can be moved. Each poll after `paused_until` tries again.
     Outage { finding: TableFinding, paused_until: Instant },

@@ -45,8 +45,8 @@ pub(crate) struct Survey {
     /// The age of the oldest pending row. This is `None` if no row is pending, if the table has no column for a row's
     /// age, or if `pending` is `None`.
     pub(crate) oldest: Option<Duration>,
-    /// The number of rows that have been pending for too long, at most [`LATE_MAX`] for each table. This is `None` if an
-    /// examined table has no column for their age, or if its rows could not be read.
+    /// The number of rows that have been pending for too long, at most [`LATE_MAX`] for each table. This is `None` if
+    /// an examined table has no column for their age, or if its rows could not be read.
     pub(crate) late: Option<u64>,
     /// The findings of all the source's tables. An outage is reported as an error, and a stuck row as a warning.
     pub(crate) findings: Vec<TableFinding>,
@@ -94,7 +94,9 @@ pub(crate) fn preview(
         let (table, rows) = survey.fill(pooled, table, Counting::Pending)?;
         // The rows are read one at a time, because payloads may be large.
         for row in rows.into_iter().take(left) {
-            as_event(pooled, &table, row.version, false)?.into_iter().for_each(&mut each);
+            if let Some(event) = as_event(pooled, &table, row.version, false)? {
+                each(event);
+            }
             left -= 1;
         }
         Ok(())
@@ -109,12 +111,15 @@ pub(crate) fn sample(
     source: &Source,
     findings: &mut Vec<Finding>,
 ) -> Result<Option<(TableName, Row)>> {
-    let (mut found, mut has_tried) = (None, false);
+    let mut found = None;
+    let mut has_tried = false;
     let surveys = each_table(outbox, std::slice::from_ref(source), true, |pooled, table, _| {
         // Without an index, finding the newest row reads the whole table. So only one tenant's table is tried.
-        if std::mem::replace(&mut has_tried, true) {
+        if has_tried {
             return Ok(());
         }
+        has_tried = true;
+
         let table = describe(pooled, table)?;
         let sql = table.sql_with(survey::LAST_ROW, &[("reversed", &reversed(&table.expression("order_by")))]);
         let last =
@@ -126,6 +131,7 @@ pub(crate) fn sample(
         }
         Ok(())
     })?;
+
     let as_warning = |TableFinding { finding, .. }| {
         Finding::warning(
             "source",
@@ -133,17 +139,17 @@ pub(crate) fn sample(
             SAMPLE_REMEDY,
         )
     };
-    findings.extend(surveys.into_iter().flat_map(|it| it.findings).map(as_warning));
+    findings.extend(surveys.into_iter().flat_map(|survey| survey.findings).map(as_warning));
     Ok(found)
 }
 
 fn reversed(order_by: &str) -> String {
     let order_by = tokens(order_by);
     let items = sort_items(&order_by).into_iter().map(|(expression, direction)| {
-        let is_descending = direction.first().is_some_and(|it| it.is("desc"));
+        let is_descending = direction.first().is_some_and(|word| word.is("desc"));
         format!("{} {}", joined(expression), if is_descending { "asc" } else { "desc" })
     });
-    Vec::from_iter(items).join(", ")
+    items.collect::<Vec<_>>().join(", ")
 }
 
 /// Returns the event that a source's row would become, with the columns that the drain's claim would fetch. Returns
@@ -172,8 +178,10 @@ pub(crate) fn check(outbox: &mut Outbox, sources: &[Source], counting: Counting)
         survey.findings.extend(advice(pooled, &table, &rows)?);
         table.transact(pooled, Access::Read, plan_done)?;
         // `done` is tried only on a table without triggers, because a rollback does not undo all that a trigger may do.
-        if let Some(row) = rows.first().filter(|_| !table.facts.may_have_triggers).cloned() {
-            table.transact(pooled, Access::Write, |client, table| try_done(client, table, row))?;
+        if !table.facts.may_have_triggers {
+            if let Some(row) = rows.first().cloned() {
+                table.transact(pooled, Access::Write, |client, table| try_done(client, table, row))?;
+            }
         }
         survey.findings.extend(done::flaw(pooled, &table, &rows)?.map(|why| table.warning(why)));
         Ok(())
@@ -186,21 +194,22 @@ fn each_table(
     also_idle: bool,
     mut look: impl FnMut(&mut PooledSession, &SourceTable, &mut Survey) -> Tried<()>,
 ) -> Result<Vec<Survey>> {
-    let (config, mut surveys) = (outbox.config.clone(), Vec::new());
+    let config = outbox.config.clone();
+    let mut surveys = Vec::new();
     for source in sources {
         let (mut pooled, tables) =
             outbox.take_session(|pooled| SourceTable::all(pooled, &config, source, |_| false))?;
         let name = source.get("table").unwrap_or_default().into();
         let mut survey = Survey { name, pending: Some(0), late: Some(0), ..Survey::default() };
-        let idle = are_idle(&mut pooled, &Vec::from_iter(&tables))?;
+        let idle = are_idle(&mut pooled, &tables.iter().collect::<Vec<_>>())?;
         for (number, (table, is_idle)) in tables.iter().zip(idle).enumerate() {
             // Tables without pending rows are skipped. The first table is always examined, because that reveals a
             // mistake in `done` even if no row is pending.
             if is_idle && !also_idle && number > 0 {
                 continue;
             }
-            let none = is_idle.then_some(0);
-            let mut of_table = Survey { pending: none, late: none, ..Survey::default() };
+            let known_count = is_idle.then_some(0);
+            let mut of_table = Survey { pending: known_count, late: known_count, ..Survey::default() };
             if let Err(fault) = look(&mut pooled, table, &mut of_table) {
                 let fault = expressions::with_key(&mut pooled, table, fault);
                 of_table.findings.extend(fault.outage()?.map(|error| table.outage(error)));
@@ -216,7 +225,7 @@ fn each_table(
 impl Survey {
     /// Returns the first outage of the source's tables.
     pub(crate) fn error(&self) -> Option<Error> {
-        self.findings.iter().find_map(|it| it.finding.to_error())
+        self.findings.iter().find_map(|found| found.finding.to_error())
     }
 
     /// Adds the counts of `other` to this survey, and moves its findings here.
@@ -234,33 +243,47 @@ impl Survey {
         table: &SourceTable,
         counting: Counting,
     ) -> Tried<(DescribedTable, Vec<PendingRow>)> {
-        let (table, mut held, mut rows) = (describe(pooled, table)?, Held::default(), Vec::new());
-        let (batch_size, moved) = (&mut BatchSize::default(), &mut Moved::default());
-        let mut turn =
-            Turn { pooled, table: &table, held: &mut held, batch_size, moved, dry_run: Some(&mut rows) };
+        let table = describe(pooled, table)?;
+        let mut held = Held::default();
+        let mut rows = Vec::new();
+        let mut turn = Turn {
+            pooled,
+            table: &table,
+            held: &mut held,
+            batch_size: &mut BatchSize::default(),
+            moved: &mut Moved::default(),
+            dry_run: Some(&mut rows),
+        };
         let limits = TurnLimits { rows: TRIED_ROWS, without_keys: &[] };
         let findings = turn.run(limits, &|_| true).and_then(|_| turn.warnings());
-        // An error among these findings can only mean that row security hides rows, in which case a count would be wrong.
-        let is_hidden = findings
-            .as_ref()
-            .map_or(table.found.has_row_security, |all| all.iter().any(|it| it.finding.is_error()));
+
+        // An error among these findings can only mean that row security hides rows, in which case a count would be
+        // wrong.
+        let is_hidden = match &findings {
+            Ok(findings) => findings.iter().any(|found| found.finding.is_error()),
+            Err(_) => table.found.has_row_security,
+        };
         // The pending rows are counted even if an expression has failed, because that is when they pile up.
         if let Counting::Pending | Counting::PendingAndLate(_) = counting {
             let counted = count_pending(pooled, &table, held.unlistable.clone())?;
             let oldest = counted.try_get::<_, Option<f64>>("oldest")?;
-            self.pending = (!is_hidden).then_some(counted.try_get::<_, i64>("pending")?.unsigned_abs());
-            self.oldest = oldest.map(|it| Duration::try_from_secs_f64(it).unwrap_or_default());
+            let pending = counted.try_get::<_, i64>("pending")?;
+            self.pending = if is_hidden { None } else { Some(pending.unsigned_abs()) };
+            self.oldest = oldest.map(|age| Duration::try_from_secs_f64(age).unwrap_or_default());
         }
         self.findings.extend(findings?);
-        if let (Counting::Late(after) | Counting::PendingAndLate(after), false) = (counting, is_hidden) {
+        if is_hidden {
+            return Ok((table, rows));
+        }
+
+        if let Counting::Late(after) | Counting::PendingAndLate(after) = counting {
             // A failure is only a warning, because it does not keep the relay from moving rows.
             match count_late(pooled, &table, held.unlistable, after) {
                 Ok(late) => self.late = late,
                 Err(fault) => {
-                    let error = fault.outage().map_err(Fault::Session)?;
-                    self.findings.extend(
-                        error.map(|it| table.warning(it.after("its late rows could not be counted"))),
-                    );
+                    if let Some(error) = fault.outage().map_err(Fault::Session)? {
+                        self.findings.push(table.warning(error.after("its late rows could not be counted")));
+                    }
                 }
             }
         }
@@ -307,8 +330,8 @@ fn written_at(client: &mut Client, table: &SourceTable) -> Tried<String> {
     Ok(client.value(survey::WRITTEN_AT, names)?)
 }
 
-/// Runs `count` with the SQL of the source's setting `created_at`. If that fails on a row, `count` is repeated with null,
-/// which leaves the table's own columns for a row's age.
+/// Runs `count` with the SQL of the source's setting `created_at`. If that fails on a row, `count` is repeated with
+/// null, which leaves the table's own columns for a row's age.
 fn with_created_at<T: Send + 'static>(
     pooled: &mut PooledSession,
     table: &SourceTable,
@@ -322,25 +345,30 @@ fn with_created_at<T: Send + 'static>(
 }
 
 fn privileges(client: &mut Client, table: &SourceTable) -> Tried<()> {
-    let missing = grants::missing(client, &table.source, &table.found.name, &table.config.database.table)?;
-    missing.map_or(Ok(()), |error| Err(Fault::Table(error)))
+    match grants::missing(client, &table.source, &table.found.name, &table.config.database.table)? {
+        Some(error) => Err(Fault::Table(error)),
+        None => Ok(()),
+    }
 }
 
 /// Makes the server plan a table's expressions, without scanning the table. Returns the table's description.
 fn plan_events(pooled: &mut PooledSession, table: &SourceTable) -> Tried<DescribedTable> {
-    let (table, batch) = (describe(pooled, table)?, SourceBatch { rows: Vec::new(), rows_max: 0 });
+    let table = describe(pooled, table)?;
+    let batch = SourceBatch { rows: Vec::new(), rows_max: 0 };
     table.transact(pooled, Access::Read, move |client, table| batch.examine(client, table, ""))?;
     Ok(table)
 }
 
 fn plan_done(client: &mut Client, table: &SourceTable) -> Tried<()> {
     let sql = table.sql_with(inspect::EXPLAIN, &[("statement", &table.done())]);
-    Ok(client.rows(&sql, values![rows = Vec::<String>::new()]).map(drop)?)
+    client.rows(&sql, values![rows = Vec::<String>::new()])?;
+    Ok(())
 }
 
 fn try_done(client: &mut Client, table: &SourceTable, row: PendingRow) -> Tried<()> {
     let batch = SourceBatch { rows: vec![(row.clone(), None)], rows_max: 1 };
-    if batch.examine(client, table, "for update skip locked")?.first().is_some_and(|it| it.is_moved()) {
+    let outcomes = batch.examine(client, table, "for update skip locked")?;
+    if outcomes.first().is_some_and(|outcome| outcome.is_moved()) {
         mark(client, table, &[&row.version])?;
     }
     Ok(client.batch_execute("rollback and chain")?)
@@ -351,13 +379,13 @@ fn advice(
     table: &DescribedTable,
     rows: &[PendingRow],
 ) -> Tried<Vec<TableFinding>> {
-    let rows = Vec::from_iter(rows.iter().map(|row| row.version.clone()));
+    let rows: Vec<_> = rows.iter().map(|row| row.version.clone()).collect();
     let advice = [
         index::missing(pooled, table)?,
         table.transact(pooled, Access::Read, zone::unnamed)?,
         table.transact(pooled, Access::Read, |client, table| large_objects(client, table, rows))?,
     ];
-    Ok(advice.into_iter().flatten().map(|it| table.warning(it)).collect())
+    Ok(advice.into_iter().flatten().map(|why| table.warning(why)).collect())
 }
 
 /// Returns a warning if the payloads are the numbers of large objects. Hibernate stores a `@Lob` as a large object, and

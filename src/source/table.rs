@@ -64,7 +64,7 @@ fn tables_with(client: &mut Client, prepared: &mut Prepared, name: &TableName) -
 pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
     for tables in tables.chunks(ASKED_MAX) {
-        let mut questions = Vec::from_iter(tables.iter().map(|it| it.sql(source::HAS_PENDING)));
+        let mut questions: Vec<_> = tables.iter().map(|table| table.sql(source::HAS_PENDING)).collect();
         // The commit releases the locks of the last table.
         for question in questions.iter_mut().rev().skip(1) {
             *question = filled(source::RELEASING_LOCKS, &[("statement", question)]);
@@ -72,10 +72,14 @@ pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> R
         let questions = questions.into_iter().map(Step::Text).collect();
         match transaction::run_at_once(pooled, Access::Scan, questions) {
             Ok(answers) => idle.extend(answers.iter().map(|row| matches!(row.try_get(0), Ok(Some("f"))))),
-            Err(fault) => fault.outage().map(|_| idle.extend(tables.iter().map(|_| false)))?,
+            Err(fault) => {
+                fault.outage()?;
+                idle.extend(tables.iter().map(|_| false));
+            }
         }
     }
-    Ok(idle.into_iter().zip(tables).map(|(is_idle, it)| is_idle && !it.found.has_row_security).collect())
+    let answers = tables.iter().zip(idle);
+    Ok(answers.map(|(table, is_idle)| is_idle && !table.found.has_row_security).collect())
 }
 
 pub(super) fn outage_of(table: &TableName, error: Error) -> TableFinding {
@@ -98,13 +102,15 @@ impl SourceTable {
         had: impl Fn(&TableName) -> bool,
     ) -> Result<Vec<Self>> {
         let Some(name) = source.table() else { return Ok(Vec::new()) };
-        let (wanted, source) = (name.clone(), Arc::new(source.clone()));
+        let wanted = name.clone();
+        let source = Arc::new(source.clone());
         let mut all = pooled.session.call_with_prepared(LOOKING, move |client, prepared| {
             tables_with(client, prepared, &wanted).map_err(|error| {
                 outdated(LOOKING, &error, prepared).unwrap_or_else(|| failure(LOOKING, &error))
             })
         })?;
-        all.retain(|it| it.exists || had(&it.name));
+
+        all.retain(|found| found.exists || had(&found.name));
         if all.is_empty() {
             all.push(FoundTable { name, exists: false, has_row_security: false });
         }
@@ -117,8 +123,13 @@ impl SourceTable {
         config: &Arc<Settings>,
         statements: &Arc<Statements>,
     ) -> Self {
-        let (source, config, statements) = (source.clone(), config.clone(), statements.clone());
-        let mut table = Self { source, found, config, statements, placeholders: Vec::new() };
+        let mut table = Self {
+            source: source.clone(),
+            found,
+            config: config.clone(),
+            statements: statements.clone(),
+            placeholders: Vec::new(),
+        };
         for key in Source::keys().filter(|key| *key != "table") {
             table.fill_in(key, table.expression(key));
         }
@@ -147,7 +158,8 @@ impl SourceTable {
 
     /// Returns the names of this table and of the outbox, as parameters for queries on the catalog.
     pub(super) fn names(&self) -> Values<'_> {
-        let (source, outbox) = (quoted_table(&self.found.name), quoted_table(&self.config.database.table));
+        let source = quoted_table(&self.found.name);
+        let outbox = quoted_table(&self.config.database.table);
         values![].or(&values![source, outbox])
     }
 

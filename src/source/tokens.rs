@@ -33,15 +33,19 @@ impl Token<'_> {
 
 /// Returns the tokens, without comments. A quote that is never closed takes the rest of the text.
 pub(super) fn tokens(sql: &str) -> Vec<Token<'_>> {
-    let (mut all, mut rest, mut is_spaced) = (Vec::new(), sql, false);
+    let mut all = Vec::new();
+    let mut rest = sql;
+    let mut is_spaced = false;
     while !rest.is_empty() {
         if let Some(after) = after_space(rest) {
-            (rest, is_spaced) = (after, true);
+            rest = after;
+            is_spaced = true;
             continue;
         }
         let after = after_token(rest).unwrap_or_default();
         all.push(Token { text: rest.strip_suffix(after).unwrap_or(rest), is_spaced });
-        (rest, is_spaced) = (after, false);
+        rest = after;
+        is_spaced = false;
     }
     all
 }
@@ -60,7 +64,8 @@ pub(super) fn joined(tokens: &[Token<'_>]) -> String {
 
 /// Splits at each `separator` that is outside of parentheses, brackets and CASE, and is not the AND of a BETWEEN.
 pub(super) fn split<'a>(tokens: &'a [Token<'a>], separator: &str) -> Vec<&'a [Token<'a>]> {
-    let (mut depth, mut is_in_between) = (0, false);
+    let mut depth = 0;
+    let mut is_in_between = false;
     let separates = |token: &Token<'_>| {
         depth += nesting(token);
         if depth > 0 {
@@ -78,10 +83,11 @@ pub(super) fn split<'a>(tokens: &'a [Token<'a>], separator: &str) -> Vec<&'a [To
 /// Splits the list after ORDER BY. Returns each item's expression, and the words after it, such as `desc nulls last`.
 pub(super) fn sort_items<'a>(order_by: &'a [Token<'a>]) -> Vec<(&'a [Token<'a>], &'a [Token<'a>])> {
     let parts = |item: &'a [Token<'a>]| {
-        let words = item.iter().rev().take_while(|it| it.is_any(&["asc", "desc", "nulls", "first", "last"]));
+        let words =
+            item.iter().rev().take_while(|token| token.is_any(&["asc", "desc", "nulls", "first", "last"]));
         let tail = item.len() - words.count();
         // A column may be called `first` or `last`, so the direction begins at one of the other words.
-        let direction = item.iter().skip(tail).position(|it| it.is_any(&["asc", "desc", "nulls"]));
+        let direction = item.iter().skip(tail).position(|token| token.is_any(&["asc", "desc", "nulls"]));
         item.split_at(direction.map_or(item.len(), |place| tail + place))
     };
     split(unwrapped(order_by), ",").into_iter().map(parts).collect()
@@ -123,7 +129,8 @@ fn after_space(sql: &str) -> Option<&str> {
     let mut depth = 1;
     while depth > 0 {
         let (inside, after) = rest.split_once("*/")?;
-        (depth, rest) = (depth + inside.matches("/*").count() - 1, after);
+        depth = depth + inside.matches("/*").count() - 1;
+        rest = after;
     }
     Some(rest)
 }
@@ -145,7 +152,8 @@ fn after_token(sql: &str) -> Option<&str> {
 
 fn after_escape_string(mut sql: &str) -> Option<&str> {
     while let Some(inside) = sql.strip_prefix('\'') {
-        sql = crate::text::unescaped(inside, |c| c == '\'').1.strip_prefix('\'')?;
+        let (_, rest) = crate::text::unescaped(inside, |c| c == '\'');
+        sql = rest.strip_prefix('\'')?;
     }
     Some(sql)
 }

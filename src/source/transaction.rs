@@ -44,7 +44,8 @@ pub(super) fn run_at_once(
     access: Access,
     steps: Vec<Step>,
 ) -> Tried<Vec<SimpleQueryRow>> {
-    let (first, last) = (Step::Text(begin(pooled, access)), Step::Text(commit(access).into()));
+    let first = Step::Text(begin(pooled, access));
+    let last = Step::Text(commit(access).into());
     roll_back_on_fault(pooled, move |client, prepared| {
         Ok(prepared.run_together(client, once(first).chain(steps).chain(once(last)))?)
     })
@@ -58,7 +59,9 @@ fn begin(pooled: &PooledSession, access: Access) -> String {
     };
     let begin = pooled.statements.with(source::BEGIN, &[("access_mode", access_mode)]);
     let mut statements = vec![begin.as_str()];
-    statements.extend(pooled.session.has_transaction_timeout.then_some(session::NO_TRANSACTION_TIMEOUT));
+    if pooled.session.has_transaction_timeout {
+        statements.push(session::NO_TRANSACTION_TIMEOUT);
+    }
     statements.extend(planning);
     statements.join(";\n")
 }
@@ -78,7 +81,8 @@ fn roll_back_on_fault<T: Send + 'static>(
         pooled.session.call_with_prepared(WHAT, move |client, prepared| match work(client, prepared) {
             Err(Fault::Session(error)) => Err(error),
             Err(fault) => {
-                client.batch_execute("rollback").map(|()| Err(fault)).map_err(|error| failure(WHAT, &error))
+                client.batch_execute("rollback").map_err(|error| failure(WHAT, &error))?;
+                Ok(Err(fault))
             }
             done => Ok(done),
         });

@@ -78,11 +78,12 @@ impl Turn<'_> {
     /// Moves rows until none is left to try, or until a limit is reached. After each batch, `goes_on` is called with
     /// the total number of rows that all turns have moved, and returns whether another batch may follow.
     pub(super) fn run(&mut self, limits: TurnLimits<'_>, goes_on: &dyn Fn(usize) -> bool) -> Tried<TurnEnd> {
-        let (began, goal) = (Instant::now(), self.moved.rows + limits.rows);
+        let began = Instant::now();
+        let goal = self.moved.rows + limits.rows;
         let asked = (limits.rows + self.held.expected() + 1).min(LISTED_MAX).min(self.batch_size.listed_max);
         let listed = self.list(asked, limits.without_keys);
-        // A list that fails so late has probably timed out. A dry run has no next turn, and a list without the busy keys
-        // spends its time on their rows, however short it is.
+        // A list that fails so late has probably timed out. A dry run has no next turn, and a list without the busy
+        // keys spends its time on their rows, however short it is.
         let has_timed_out =
             matches!(listed, Err(Fault::Table(_) | Fault::Session(_))) && began.elapsed() > TURN_MAX;
         let is_ordinary = self.dry_run.is_none() && limits.without_keys.is_empty();
@@ -92,6 +93,7 @@ impl Turn<'_> {
                 return Ok(TurnEnd::Limit);
             }
         }
+
         let listed = listed?;
         self.batch_size.lengthen_list();
         if listed.is_empty() {
@@ -99,9 +101,11 @@ impl Turn<'_> {
             // before it delays any row.
             self.run_step_by_step(SourceBatch { rows: Vec::new(), rows_max: 0 })?;
         }
+
         let listing = began.elapsed();
         let until = Instant::now() + TURN_MAX.max(listing * LIST_FACTOR);
-        let (mut rest, mut errors) = (listed.as_slice(), ErrorsAhead::default());
+        let mut rest = listed.as_slice();
+        let mut errors = ErrorsAhead::default();
         while !rest.is_empty() {
             let outcomes = self.run_batch(rest, goal - self.moved.rows, batch_time(listing), &mut errors)?;
             let count = outcomes.len();
@@ -111,6 +115,7 @@ impl Turn<'_> {
             }
             rest = rest.get(count..).unwrap_or_default();
             errors.rows_tried = errors.rows_tried.saturating_sub(count);
+
             let is_at_limit = self.moved.rows >= goal || Instant::now() > until;
             if rest.is_empty() || is_at_limit || !goes_on(self.moved.rows) {
                 break;
@@ -142,7 +147,7 @@ impl Turn<'_> {
         }
         let values = values![
             held_rows = self.held.rows.clone(),
-            held_keys = Vec::from_iter(self.held.keys.iter().chain(without_keys).copied()),
+            held_keys = self.held.keys.iter().chain(without_keys).copied().collect::<Vec<_>>(),
             unlistable = self.held.unlistable.clone(),
             rows_max = bigint(rows_max),
         ];
@@ -170,18 +175,22 @@ impl Turn<'_> {
         loop {
             let size = self.batch_size.rows.min(self.table.config.batch_rows).min(rest.len()).max(1);
             let rows = rest.iter().take(size).map(|row| (row.clone(), self.outcome_beforehand(row, errors)));
-            let (batch, began) = (SourceBatch { rows: rows.collect(), rows_max }, Instant::now());
+            let batch = SourceBatch { rows: rows.collect(), rows_max };
+            let began = Instant::now();
             let is_one_statement =
                 self.dry_run.is_none() && !self.batch_size.is_step_by_step && batch.is_ordinary(self.table);
-            let result = match is_one_statement {
-                true => batch.move_in_one_statement(self.pooled, self.table),
-                false => self.run_step_by_step(batch),
+            let result = if is_one_statement {
+                batch.move_in_one_statement(self.pooled, self.table)
+            } else {
+                self.run_step_by_step(batch)
             };
+
             // After any failure, the next try goes step by step.
             self.batch_size.is_step_by_step = true;
             match result {
                 Ok(outcomes) => {
-                    self.batch_size.is_step_by_step = outcomes.iter().any(|it| *it != RowOutcome::Moved);
+                    self.batch_size.is_step_by_step =
+                        outcomes.iter().any(|outcome| *outcome != RowOutcome::Moved);
                     self.batch_size.adapt(outcomes.len(), began.elapsed(), time_max);
                     return Ok(outcomes);
                 }
@@ -197,7 +206,7 @@ impl Turn<'_> {
                 // The server does not say which row is wrong, so the expressions are tried on each.
                 Err(Fault::SomeRow(_)) if errors.rows_tried < size => {
                     errors.rows_tried = size.max(FIRST_ROWS);
-                    let rows = rest.iter().take(errors.rows_tried).map(|it| it.version.clone()).collect();
+                    let rows = rest.iter().take(errors.rows_tried).map(|row| row.version.clone()).collect();
                     let stuck = expressions::stuck_rows(self.pooled, self.table, Among::Rows(rows))?;
                     errors.by_version.extend(stuck.into_iter().map(|(row, why)| (row.version, why)));
                 }
@@ -217,16 +226,18 @@ impl Turn<'_> {
             return Some(RowOutcome::Held);
         }
         let error = errors.by_version.get(&row.version);
-        (error.is_some() || self.held.is_stuck_without_retry(row)).then(|| RowOutcome::Stuck(error.cloned()))
+        let is_stuck = error.is_some() || self.held.is_stuck_without_retry(row);
+        is_stuck.then(|| RowOutcome::Stuck(error.cloned()))
     }
 
     fn run_step_by_step(&mut self, batch: SourceBatch) -> Tried<Vec<RowOutcome>> {
-        let (table, pooled) = (self.table, &mut *self.pooled);
-        match self.dry_run {
-            None => {
-                table.transact(pooled, Access::Write, move |client, it| batch.move_step_by_step(client, it))
-            }
-            Some(_) => table.transact(pooled, Access::Read, move |client, it| batch.examine(client, it, "")),
+        let table = self.table;
+        if self.dry_run.is_some() {
+            table.transact(self.pooled, Access::Read, move |client, table| batch.examine(client, table, ""))
+        } else {
+            table.transact(self.pooled, Access::Write, move |client, table| {
+                batch.move_step_by_step(client, table)
+            })
         }
     }
 
@@ -254,23 +265,32 @@ impl Turn<'_> {
     fn record_moved(&mut self, row: &PendingRow) {
         self.moved.rows += 1;
         self.held.moved_past += 1;
-        self.dry_run.iter_mut().for_each(|rows| rows.push(row.clone()));
+        if let Some(rows) = &mut self.dry_run {
+            rows.push(row.clone());
+        }
     }
 
     /// Returns a warning for each stuck row that the log names, and one for row security that may hide rows.
     pub(super) fn warnings(&mut self) -> Tried<Vec<TableFinding>> {
-        let (logged, stuck) = (self.held.logged.clone(), self.held.stuck_count());
+        let logged = self.held.logged.clone();
+        let stuck = self.held.stuck_count();
         if stuck == 0 && !self.table.found.has_row_security {
             return Ok(Vec::new());
         }
+
         // Locking a row counts as an update, so the policies of UPDATE can hide a row too.
         let commands = ["select", if self.table.facts.may_update { "update" } else { "select" }];
         self.table.transact(self.pooled, Access::Read, move |client, table| {
-            let hidden = row_security::hidden_from(client, &table.found.name, &commands)?;
-            let of_table =
-                |finding| TableFinding { finding, table: table.found.name.clone(), cause: "policy".into() };
-            let mut findings = Vec::from_iter(hidden.map(of_table));
-            let rows = Vec::from_iter(logged.iter().map(|(version, _)| version));
+            let mut findings = Vec::new();
+            if let Some(finding) = row_security::hidden_from(client, &table.found.name, &commands)? {
+                findings.push(TableFinding {
+                    finding,
+                    table: table.found.name.clone(),
+                    cause: "policy".into(),
+                });
+            }
+
+            let rows: Vec<_> = logged.iter().map(|(version, _)| version).collect();
             let row_name: String = client.value(source::ROW_NAME, table.names())?;
             let names =
                 client.rows(&table.sql_with(source::ROW_NAMES, &[("row_name", &row_name)]), values![rows])?;

@@ -25,6 +25,7 @@ pub(super) fn unnamed(client: &mut Client, table: &SourceTable) -> Tried<Option<
     if table.config.database.time_zone.is_some() {
         return Ok(None);
     }
+
     let mut keys: Vec<String> = client.value(&table.sql(survey::ZONELESS), values![])?;
     let columns: Vec<String> = client.value(survey::ZONELESS_COLUMNS, table.names())?;
     if compares_with_clock(&table.expression("pending"), &columns) {
@@ -33,6 +34,7 @@ pub(super) fn unnamed(client: &mut Client, table: &SourceTable) -> Tried<Option<
     if keys.is_empty() {
         return Ok(None);
     }
+
     let what = format!(
         "timestamps without a time zone (in {}) are read in the database session's time zone",
         keys.join(", ")
@@ -48,7 +50,7 @@ pub(super) fn unnamed(client: &mut Client, table: &SourceTable) -> Tried<Option<
 /// the condition's words are examined, so a comparison inside one of the application's functions is not found.
 fn compares_with_clock(condition: &str, columns: &[String]) -> bool {
     comparisons(&tokens(condition)).any(|comparison| {
-        let reads_clock = comparison.iter().any(|it| it.is_any(&CLOCKS));
+        let reads_clock = comparison.iter().any(|token| token.is_any(&CLOCKS));
         reads_clock && reads_value(comparison, columns) && !names_zone(comparison)
     })
 }
@@ -68,7 +70,7 @@ fn comparisons<'a>(condition: &'a [Token<'a>]) -> impl Iterator<Item = &'a [Toke
 /// Returns whether one of the columns is used for more than a test such as IS NULL, which no time zone changes.
 fn reads_value(comparison: &[Token<'_>], columns: &[String]) -> bool {
     comparison.iter().enumerate().any(|(place, token)| {
-        let is_only_tested = comparison.get(place + 1).is_some_and(|it| it.is("is"));
+        let is_only_tested = comparison.get(place + 1).is_some_and(|next| next.is("is"));
         !is_only_tested && token.name().is_some_and(|name| columns.contains(&name))
     })
 }

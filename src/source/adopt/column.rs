@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use crate::text::literal;
 
-/// These words in a column's name say nothing about its role, as in `is_sent`, `ProcessedOnUtc` or `event_payload_json`.
+/// These words in a column's name say nothing about its role, as in `is_sent`, `ProcessedOnUtc` or
+/// `event_payload_json`.
 const FILLERS: &str =
     "outbox domain event message msg is was has been at on utc date time timestamp ts json flag";
 
@@ -42,7 +43,8 @@ pub(super) struct SourceColumn {
     pub(super) is_serial: bool,
     /// This is true if the column's default is anything but null or false.
     pub(super) starts_set: bool,
-    /// This is true if the default is `clock_timestamp()`, which is the time of the insert, and not of its transaction's start.
+    /// This is true if the default is `clock_timestamp()`, which is the time of the insert, and not of its
+    /// transaction's start.
     pub(super) has_clock_default: bool,
     /// The column's default, if that is a text or a whole number.
     pub(super) default_value: Option<String>,
@@ -175,13 +177,14 @@ impl SourceColumn {
     }
 
     pub(super) fn zone_warning(&self) -> Option<String> {
+        if self.has_zone() {
+            return None;
+        }
         let name = &self.name;
-        (!self.has_zone()).then(|| {
-            format!(
-                "{name} is a timestamp without time zone: set time_zone, unless its values are \
-                in the database's time zone"
-            )
-        })
+        Some(format!(
+            "{name} is a timestamp without time zone: set time_zone, unless its values are \
+             in the database's time zone"
+        ))
     }
 
     /// Returns an SQL condition that is true unless this column has a future time.
@@ -224,13 +227,16 @@ impl SourceColumn {
 
     /// Returns one of the column's values as an SQL constant, or `None` if the value may be confidential.
     pub(super) fn constant(&self, value: &str) -> Option<String> {
-        let is_bare = self.is("bool") || self.is("number") && value.parse::<i64>().is_ok();
-        is_code(value).then(|| if is_bare { value.into() } else { literal(value) })
+        if !is_code(value) {
+            return None;
+        }
+        let is_bare = self.is("bool") || (self.is("number") && value.parse::<i64>().is_ok());
+        Some(if is_bare { value.into() } else { literal(value) })
     }
 }
 
 pub(super) fn is_among(word: &str, words: &str) -> bool {
-    words.split(' ').any(|it| it == word)
+    words.split(' ').any(|listed| listed == word)
 }
 
 pub(super) fn letters(text: &str) -> String {
@@ -245,7 +251,7 @@ pub(super) fn is_code(value: &str) -> bool {
 }
 
 pub(super) fn joined(columns: &[&SourceColumn], sql: fn(&SourceColumn) -> String, between: &str) -> String {
-    Vec::from_iter(columns.iter().map(|it| sql(it))).join(between)
+    columns.iter().map(|column| sql(column)).collect::<Vec<_>>().join(between)
 }
 
 fn is_filler(text: &str) -> bool {

@@ -15,12 +15,13 @@ const BODY_KEYS: &str = "payload Payload body Body";
 const TYPE_KEYS: &str = "type Type eventType event_type EventType event topic destination_topic routingKey";
 
 pub(super) fn event_type(roles: &Roles<'_>) -> Line {
-    let mut others = Vec::from_iter(roles.rest.iter().filter(|it| it.is(WORDS) && !is_ever_null(it)));
-    others.sort_by_key(|it| !it.mentions(EVENT_TYPE));
-    let others = others.into_iter().map(|it| it.name.clone());
+    let mut others: Vec<_> =
+        roles.rest.iter().filter(|column| column.is(WORDS) && !is_ever_null(column)).collect();
+    others.sort_by_key(|column| !column.mentions(EVENT_TYPE));
+    let others = others.into_iter().map(|column| column.name.clone());
     match roles.event_type {
         None => {
-            let inner = roles.payload.into_iter().flat_map(|it| members(it, TYPE_KEYS));
+            let inner = roles.payload.into_iter().flat_map(|payload| members(payload, TYPE_KEYS));
             Line::open("event_type", "no column has a name that suggests an event type".into(), inner)
                 .offering(others)
         }
@@ -37,13 +38,16 @@ pub(super) fn event_type(roles: &Roles<'_>) -> Line {
 }
 
 pub(super) fn payload(roles: &Roles<'_>) -> Line {
-    let has_values = |it: &SourceColumn| it.expected_values().iter().any(Option::is_some);
-    let is_document = |it: &SourceColumn| {
-        it.is("json jsonb bytea xml oid")
-            || it.is("text") && it.expected_values().into_iter().flatten().any(is_object)
+    let has_values = |column: &SourceColumn| column.expected_values().iter().any(Option::is_some);
+    let is_document = |column: &SourceColumn| {
+        column.is("json jsonb bytea xml oid")
+            || column.is("text") && column.expected_values().into_iter().flatten().any(is_object)
     };
-    let others =
-        roles.rest.iter().filter(|it| is_document(it) && !it.is_always_null()).map(|it| it.name.clone());
+    let others = roles
+        .rest
+        .iter()
+        .filter(|column| is_document(column) && !column.is_always_null())
+        .map(|column| column.name.clone());
     let Some(column) = roles.payload else {
         return Line::open("payload", "no column has a name that suggests a payload".into(), others);
     };
@@ -51,16 +55,16 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
     if column.is_always_null() {
         return Line::open("payload", format!("{name} is null in all rows that were read"), others);
     }
+
     let open = |why: &str, candidates: &[String]| {
         Line::open("payload", format!("{name} {why}"), candidates.to_vec()).offering([name.clone()])
     };
-    let values = Vec::from_iter(column.expected_values().into_iter().flatten());
+    let values: Vec<_> = column.expected_values().into_iter().flatten().collect();
     let large_objects = column.seen.large_objects.len();
     let inner = members(column, BODY_KEYS);
-    let rival = roles
-        .rest
-        .iter()
-        .find(|it| it.is(PAYLOAD_KINDS) && it.is_named(PAYLOAD) && is_document(it) && has_values(it));
+    let rival = roles.rest.iter().find(|other| {
+        other.is(PAYLOAD_KINDS) && other.is_named(PAYLOAD) && is_document(other) && has_values(other)
+    });
 
     if !column.is("oid") && (large_objects > 0 || column.is("number")) {
         let as_oid = format!("{name}::oid");
@@ -72,19 +76,19 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
         open("may hold the OIDs of large objects rather than the payloads themselves", &[as_oid])
     } else if is_ever_null(column) {
         open("is null in some rows, and the relay cannot send such rows", &[]).offering(others)
-    } else if column.is("bytea") && values.iter().any(|it| is_binary(it)) {
+    } else if column.is("bytea") && values.iter().any(|value| is_binary(value)) {
         open(
             "is binary: to send these bytes unchanged, the outbox's payload column must be bytea, and the \
              route needs a content_type",
             &[],
         )
-    } else if column.is(JSON) && values.iter().any(|it| it.starts_with('"')) {
+    } else if column.is(JSON) && values.iter().any(|value| value.starts_with('"')) {
         open(
             "holds JSON strings, which the poller may send without their quotes",
             &[format!("{name} #>> '{{}}'")],
         )
     } else if column.is("text")
-        && values.iter().any(|it| BASE64_STARTS.iter().any(|start| it.starts_with(start)))
+        && values.iter().any(|value| BASE64_STARTS.iter().any(|start| value.starts_with(start)))
     {
         open("holds base64, which the poller may decode", &[format!("decode({name}, 'base64')")])
     } else if roles.event_type.is_none() && !inner.is_empty() {
@@ -102,15 +106,19 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
 pub(super) fn headers(roles: &Roles<'_>) -> Option<Line> {
     let own = roles.headers.map(headers_column);
     let Some(traceparent) = roles.traceparent else { return own };
-    let pairs = [("traceparent", roles.traceparent), ("tracestate", roles.tracestate)];
-    let pairs = pairs
-        .iter()
-        .filter_map(|(header, it)| Some(format!("'{header}', nullif({}, '')", it.as_ref()?.name)));
-    let trace = format!("jsonb_strip_nulls(jsonb_build_object({}))", Vec::from_iter(pairs).join(", "));
+
+    let mut pairs = Vec::new();
+    for (header, column) in [("traceparent", roles.traceparent), ("tracestate", roles.tracestate)] {
+        if let Some(column) = column {
+            pairs.push(format!("'{header}', nullif({}, '')", column.name));
+        }
+    }
+    let trace = format!("jsonb_strip_nulls(jsonb_build_object({}))", pairs.join(", "));
     let line = match own {
         Some(own) => own.map(|sql| merged(&trace, sql)),
         None => Line::filled("headers", trace),
     };
+
     if traceparent.is_always_null() && roles.headers.is_some() {
         return roles.headers.map(headers_column);
     }
@@ -128,10 +136,11 @@ pub(super) fn merged(object: &str, of_row: &str) -> String {
 }
 
 fn headers_column(column: &SourceColumn) -> Line {
-    let values = Vec::from_iter(column.all_values().into_iter().flatten());
-    let are_objects = match column.is(JSON) {
-        true => values.iter().all(|it| is_object(it) || ["null", "[]"].contains(it)),
-        false => !values.is_empty() && values.iter().all(|it| is_object(it)),
+    let values: Vec<_> = column.all_values().into_iter().flatten().collect();
+    let are_objects = if column.is(JSON) {
+        values.iter().all(|value| is_object(value) || ["null", "[]"].contains(value))
+    } else {
+        !values.is_empty() && values.iter().all(|value| is_object(value))
     };
     if are_objects {
         return Line::filled("headers", column.name.clone());
@@ -149,7 +158,7 @@ fn members(column: &SourceColumn, keys: &str) -> Vec<String> {
     let values = column.expected_values();
     let is_in_all = |key: &&str| {
         let member = format!("\"{key}\":");
-        !values.is_empty() && values.iter().all(|value| value.is_some_and(|it| it.contains(&member)))
+        !values.is_empty() && values.iter().all(|value| value.is_some_and(|text| text.contains(&member)))
     };
     let cast = if column.is(JSON) { "" } else { "::json" };
     keys.split(' ').filter(is_in_all).map(|key| format!("{}{cast} ->> '{key}'", column.name)).collect()
@@ -162,7 +171,7 @@ fn is_ever_null(column: &SourceColumn) -> bool {
 
 /// Returns whether the text begins like a JSON object. The brace alone is not enough: Java prints a map as `{a=b}`.
 fn is_object(text: &str) -> bool {
-    text.trim_start().strip_prefix('{').is_some_and(|it| it.trim_start().starts_with(['"', '}']))
+    text.trim_start().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with(['"', '}']))
 }
 
 fn is_traceparent(text: &str) -> bool {
@@ -173,7 +182,7 @@ fn is_traceparent(text: &str) -> bool {
 /// incomplete last character does not count.
 fn is_binary(hex: &str) -> bool {
     let pairs = (0..hex.len()).step_by(2).filter_map(|at| hex.get(at..at + 2));
-    let bytes = Vec::from_iter(pairs.filter_map(|it| u8::from_str_radix(it, 16).ok()));
-    let has_controls = bytes.iter().any(|it| it.is_ascii_control() && !it.is_ascii_whitespace());
-    has_controls || std::str::from_utf8(&bytes).is_err_and(|it| it.error_len().is_some())
+    let bytes: Vec<_> = pairs.filter_map(|pair| u8::from_str_radix(pair, 16).ok()).collect();
+    let has_controls = bytes.iter().any(|byte| byte.is_ascii_control() && !byte.is_ascii_whitespace());
+    has_controls || std::str::from_utf8(&bytes).is_err_and(|error| error.error_len().is_some())
 }

@@ -37,35 +37,35 @@ pub(crate) struct Guess {
 
 impl Guess {
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.lines.iter().find(|it| it.key == key)?.sql.as_deref()
+        self.lines.iter().find(|line| line.key == key)?.sql.as_deref()
     }
 
-    /// Leaves `pending` open, with the warning that the rows may have been sent already. `readers` describes the slots and
-    /// publications.
+    /// Leaves `pending` open, with the warning that the rows may have been sent already. `readers` describes the slots
+    /// and publications.
     pub(super) fn warn_of_log_readers(&mut self, readers: &[String]) {
-        let Some(pending) = self.lines.iter_mut().find(|it| it.key == "pending" && !readers.is_empty())
-        else {
+        if readers.is_empty() {
             return;
-        };
+        }
+        let Some(pending) = self.lines.iter_mut().find(|line| line.key == "pending") else { return };
         pending.candidates.extend(pending.sql.take());
         pending.remarks.push(format!(
-            "a reader of the write-ahead log, such as Debezium, may have sent these rows already, through {}; if so, \
-             the relay would send them all again, and a slot that stays behind would fill the disk: \
-             follow \"Replace Debezium\" in docs/migrating.md",
+            "a reader of the write-ahead log, such as Debezium, may have sent these rows already, \
+             through {}; if so, the relay would send them all again, and a slot that stays behind would \
+             fill the disk: follow \"Replace Debezium\" in docs/migrating.md",
             readers.join(" or ")
         ));
     }
 
     /// Returns whether sent rows may stay in the application's table.
     pub(crate) fn may_keep_history(&self) -> bool {
-        self.lines.iter().any(|it| it.key == "done" && progress::may_keep_rows(it))
+        self.lines.iter().any(|line| line.key == "done" && progress::may_keep_rows(line))
     }
 }
 
 pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -> Guess {
     let unless_null = |line: Option<Line>| line.map(|line| open_if_always_null(line, roles));
-    let (mut ordering_key, mut headers) =
-        (open_if_always_null(ordering_key(roles), roles), unless_null(content::headers(roles)));
+    let mut ordering_key = open_if_always_null(ordering_key(roles), roles);
+    let mut headers = unless_null(content::headers(roles));
     if has_tenants {
         // All tenants share one outbox. So the schema is added to the ordering key, to keep one tenant from blocking
         // another, and to the headers, to let consumers tell the tenants apart.
@@ -77,14 +77,18 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         event_id(roles),
         Some(ordering_key),
         headers,
-        roles
-            .exchange
-            .map(|it| Line::filled("exchange", it.value()))
-            .or_else(|| destination("exchange", roles)),
-        roles.routing_key.map(|it| routing_key(it, roles)).or_else(|| destination("routing_key", roles)),
+        match roles.exchange {
+            Some(column) => Some(Line::filled("exchange", column.value())),
+            None => destination("exchange", roles),
+        },
+        match roles.routing_key {
+            Some(column) => Some(routing_key(column, roles)),
+            None => destination("routing_key", roles),
+        },
         created_at(roles),
-        roles.expired.map(|it| expired_at(it, roles)),
+        roles.expired.map(|column| expired_at(column, roles)),
     ];
+
     let [mut pending, done] = progress::pending_and_done(roles, coverage);
     pending = due::offering_to_wait(pending, roles);
     if let Some(due) = roles.available {
@@ -93,18 +97,22 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
     let mut lines = vec![pending, done, content::event_type(roles), content::payload(roles)];
     lines.extend(optional.into_iter().filter_map(unless_null));
 
-    let is_used =
-        |column: &SourceColumn| lines.iter().filter_map(|it| it.sql.as_ref()).any(|sql| reads(sql, column));
-    let unused = roles.columns.iter().filter(|it| !is_used(it)).map(|it| it.name.clone()).collect();
+    let is_used = |column: &SourceColumn| {
+        lines.iter().filter_map(|line| line.sql.as_ref()).any(|sql| reads(sql, column))
+    };
+    let unused =
+        roles.columns.iter().filter(|column| !is_used(column)).map(|column| column.name.clone()).collect();
+    let describes_event = |column: &SourceColumn| {
+        !column.is_always_null() && !column.is(MARKS) && !column.mentions(progress::ATTEMPTS)
+    };
     let possible_headers = (roles.headers.iter().chain(&roles.rest))
-        .filter(|it| {
-            !is_used(it) && !it.is_always_null() && !it.is(MARKS) && !it.mentions(progress::ATTEMPTS)
-        })
-        .map(|it| it.name.clone())
+        .filter(|column| !is_used(column) && describes_event(column))
+        .map(|column| column.name.clone())
         .collect();
-    let order_by = lines.iter().find(|it| it.key == "order_by").and_then(|it| it.sql.as_ref());
-    let may_tie = order_by == roles.created.map(|it| &it.name);
-    let has_no_values = roles.columns.iter().all(|it| it.all_values().is_empty());
+
+    let order_by = lines.iter().find(|line| line.key == "order_by").and_then(|line| line.sql.as_ref());
+    let may_tie = order_by == roles.created.map(|column| &column.name);
+    let has_no_values = roles.columns.iter().all(|column| column.all_values().is_empty());
     Guess {
         unused,
         possible_headers,
@@ -120,18 +128,19 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
 /// row. No value then confirms that the SQL is right.
 fn open_if_always_null(line: Line, roles: &Roles<'_>) -> Line {
     let Some(sql) = &line.sql else { return line };
-    let read = Vec::from_iter(roles.columns.iter().filter(|it| reads(sql, it)));
-    if read.is_empty() || !read.iter().all(|it| it.is_always_null()) {
+    let read: Vec<_> = roles.columns.iter().filter(|column| reads(sql, column)).collect();
+    if read.is_empty() || !read.iter().all(|column| column.is_always_null()) {
         return line;
     }
-    let why = format!("{} is null in all rows that were read", joined(&read, |it| it.name.clone(), " and "));
+    let names = joined(&read, |column| column.name.clone(), " and ");
+    let why = format!("{names} is null in all rows that were read");
     Line::open(line.key, why, [sql.clone()])
 }
 
 /// Returns whether the SQL has the column's name as a whole word.
 fn reads(sql: &str, column: &SourceColumn) -> bool {
     let is_word = |c: char| c.is_alphanumeric() || "_\"'{".contains(c);
-    let parts = Vec::from_iter(sql.split(&column.name));
+    let parts: Vec<_> = sql.split(&column.name).collect();
     parts
         .iter()
         .zip(parts.iter().skip(1))
@@ -139,29 +148,31 @@ fn reads(sql: &str, column: &SourceColumn) -> bool {
 }
 
 /// Proposes `event_id`. A column without a unique index is only offered, because consumers would drop an event whose id
-/// repeats. It has to be offered, because an application that also publishes by itself must send the same id as the relay.
+/// repeats. It has to be offered, because an application that also publishes by itself must send the same id as the
+/// relay.
 fn event_id(roles: &Roles<'_>) -> Option<Line> {
     let may_hold_ids = |column: &&SourceColumn| {
         let is_named = column.is_named(EVENT_ID) || column.is_named(POSSIBLE_EVENT_ID);
         is_named && column.is(EVENT_ID_KINDS) && !column.is_always_null()
     };
-    let others = Vec::from_iter(roles.rest.iter().copied().filter(may_hold_ids));
+    let others: Vec<_> = roles.rest.iter().copied().filter(may_hold_ids).collect();
     let remark = (!others.is_empty()).then(|| {
         format!(
-            "if your application or poller sends {} as the message id, choose that column, so that consumers can \
-             recognize a duplicate; no two events may ever have the same value in it",
-            joined(&others, |it| it.name.clone(), " or ")
+            "if your application or poller sends {} as the message id, choose that column, so that \
+             consumers can recognize a duplicate; no two events may ever have the same value in it",
+            joined(&others, |column| column.name.clone(), " or ")
         )
     });
     Some(match roles.event_id {
         Some(unique) => Line::filled("event_id", unique.name.clone()).remarking(remark),
-        None => Line::open("event_id", remark?, others.iter().map(|it| it.name.clone())),
+        None => Line::open("event_id", remark?, others.iter().map(|column| column.name.clone())),
     })
 }
 
-/// Proposes `created_at`. A time without a zone is left out: read in the wrong zone, it would delay every event by hours.
+/// Proposes `created_at`. A time without a zone is left out: read in the wrong zone, it would delay every event by
+/// hours.
 fn created_at(roles: &Roles<'_>) -> Option<Line> {
-    let created = roles.created.filter(|it| it.has_zone())?;
+    let created = roles.created.filter(|column| column.has_zone())?;
     Some(match roles.available {
         Some(due) => due::created_or_due(created, due),
         None => Line::filled("created_at", created.value()),
@@ -170,8 +181,8 @@ fn created_at(roles: &Roles<'_>) -> Option<Line> {
 
 fn ordering_key(roles: &Roles<'_>) -> Line {
     let Some(column) = roles.ordering_key else {
-        let why = "if consumers rely on the order, name a key such as a customer's id; a constant orders all events, but is \
-                   slower, and one failed event holds back the rest";
+        let why = "if consumers rely on the order, name a key such as a customer's id; a constant orders \
+                   all events, but is slower, and one failed event holds back the rest";
         return Line::open("ordering_key", why.into(), ["'all'".into()]);
     };
     let name = &column.name;
@@ -211,7 +222,7 @@ fn with_tenant(headers: Option<Line>) -> Line {
 }
 
 fn destination(key: &'static str, roles: &Roles<'_>) -> Option<Line> {
-    let column = roles.rest.iter().find(|it| it.is(WORDS) && it.is_named(DESTINATION))?;
+    let column = roles.rest.iter().find(|column| column.is(WORDS) && column.is_named(DESTINATION))?;
     Some(Line::open(
         key,
         format!("the poller may take the {key} from the column {}", column.name),
@@ -225,11 +236,14 @@ fn expired_at(column: &SourceColumn, roles: &Roles<'_>) -> Line {
     let name = &column.name;
     // A program that cannot write a null writes a zero time for "never".
     let may_be_zero = column.has_zero_time() || column.is_not_null && column.all_values().is_empty();
-    let sql = match may_be_zero {
-        true => format!("case when {name} >= {FIRST_REAL_TIME} then {} end", column.value()),
-        false => column.value(),
+    let sql = if may_be_zero {
+        format!("case when {name} >= {FIRST_REAL_TIME} then {} end", column.value())
+    } else {
+        column.value()
     };
-    let (pending, done) = (column.pending_values(), column.done_values());
+
+    let pending = column.pending_values();
+    let done = column.done_values();
     let is_set_when_done = !pending.is_empty()
         && pending.iter().all(Option::is_none)
         && !done.is_empty()
@@ -242,8 +256,8 @@ fn expired_at(column: &SourceColumn, roles: &Roles<'_>) -> Line {
         )
     } else {
         let remark = format!(
-            "once the time in {name} has passed, the row is no longer sent; remove expired_at if that time is \
-             not a deadline for sending"
+            "once the time in {name} has passed, the row is no longer sent; remove expired_at if that \
+             time is not a deadline for sending"
         );
         Line::filled("expired_at", sql).remarking([remark])
     };

@@ -57,16 +57,19 @@ pub(crate) struct Proposal {
 /// Proposes a source for the table. If the name matches several tables, all are assumed to have the first
 /// table's columns.
 pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal> {
-    let (mut session, asked) = (SessionOpener::default().open(database)?, name.clone());
+    let mut session = SessionOpener::default().open(database)?;
+    let asked = name.clone();
     let found = session.within_limits(WHAT, move |client| source::tables(client, &asked))?;
-    let tables = Vec::from_iter(found.into_iter().filter(|it| it.exists).map(|it| it.name));
+    let tables: Vec<_> = found.into_iter().filter(|table| table.exists).map(|table| table.name).collect();
     let table = tables.first().map(quoted_table);
     let mut columns: Vec<_> = session.within_limits(WHAT, |client| {
         client.rows(sql::adopt::COLUMNS, values![table])?.iter().map(column).collect()
     })?;
-    let Some(first) = tables.first().filter(|_| !columns.is_empty()) else {
-        return Err(not_found(&mut session, name)?);
+    let first = match tables.first() {
+        Some(first) if !columns.is_empty() => first,
+        _ => return Err(not_found(&mut session, name)?),
     };
+
     let is_taken = name.name == database.table.name || is_foreign(&mut session, &database.table)?;
     let own_name = if is_taken { OTHER_NAME } else { &database.table.name };
     let outbox = TableName { schema: database.table.schema.clone(), name: own_name.into() };
@@ -76,7 +79,7 @@ pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal>
     let coverage = rows::sample(session, &tables, &mut columns);
     // A session is not usable after an error, and reading the sample may have failed.
     let counts = rows::count(SessionOpener::default().open(database)?, &tables, &mut columns);
-    let has_tenants = name.schema.as_ref().is_some_and(|it| it.contains('*'));
+    let has_tenants = name.schema.as_ref().is_some_and(|schema| schema.contains('*'));
     let mut guess = guess::guess(&Roles::of(&columns), &coverage, has_tenants);
     if guess.has_no_mark {
         guess.warn_of_log_readers(&log_readers(database, &tables));
@@ -86,7 +89,7 @@ pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal>
 
 /// Describes the slots and publications through which another program may have sent the tables' rows.
 fn log_readers(database: &Database, tables: &[TableName]) -> Vec<String> {
-    let tables = Vec::from_iter(tables.iter().map(quoted_table));
+    let tables: Vec<_> = tables.iter().map(quoted_table).collect();
     let read = SessionOpener::default().open(database).and_then(|mut session| {
         session.within_limits(WHAT, move |client| {
             let rows = client.rows(sql::adopt::LOG_READERS, values![tables, names_max = READERS_MAX])?;
@@ -99,8 +102,8 @@ fn log_readers(database: &Database, tables: &[TableName]) -> Vec<String> {
 
 fn column(row: &Row) -> Queried<SourceColumn> {
     Ok(from_row!(row => SourceColumn {
-        name, kind, is_not_null, is_unique, is_serial, starts_set, has_clock_default, default_value, declared_values,
-        cached_sequence, has_blocks; seen: Seen::default()
+        name, kind, is_not_null, is_unique, is_serial, starts_set, has_clock_default, default_value,
+        declared_values, cached_sequence, has_blocks; seen: Seen::default()
     }))
 }
 
@@ -122,7 +125,8 @@ fn is_foreign(session: &mut DatabaseSession, table: &TableName) -> Result<bool> 
 
 /// Returns the table's shape, or `None` if its columns are not those of an outbox.
 fn outbox_shape(session: &mut DatabaseSession, table: &TableName) -> Result<Option<Shape>> {
-    let (begin, table) = (session.begin(), table.clone());
+    let begin = session.begin();
+    let table = table.clone();
     match session.call(WHAT, move |client| Shape::read(client, &begin, &table)) {
         Err(error) if error.kind() != Kind::Configuration => Err(error),
         shape => Ok(shape.ok()),

@@ -20,7 +20,7 @@ enum Counting {
 }
 
 pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
-    let list = |columns: &[&SourceColumn]| joined(columns, |it| it.name.clone(), ", ");
+    let list = |columns: &[&SourceColumn]| joined(columns, |column| column.name.clone(), ", ");
     // A numeric id is preferred to the creation time only if the database assigns it. An application may reserve its
     // own ids in blocks, and then they are not in order.
     let others = match roles.serial {
@@ -31,9 +31,10 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
         Some(serial) => vec![serial],
         None => roles.created.into_iter().chain(roles.number).collect(),
     };
+
     let without_version = (!others.is_empty()).then(|| list(&others));
     let with_version = |version| list(&[&[version], others.as_slice()].concat());
-    let line = match roles.version.map(|it| (it, counting(it, roles.ordering_key))) {
+    let line = match roles.version.map(|version| (version, counting(version, roles.ordering_key))) {
         Some((version, Counting::Yes)) => Line::filled(KEY, with_version(version)),
         Some((version, Counting::Unknown)) => {
             let why = format!(
@@ -54,7 +55,8 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
         Some((_, Counting::No)) | None => match doubtful_id(roles) {
             Some(SourceColumn { name, .. }) => {
                 let why = format!(
-                    "the application may reserve {name} in blocks, as Hibernate does, and a later row can then get a lower number"
+                    "the application may reserve {name} in blocks, as Hibernate does, and a later row \
+                     can then get a lower number"
                 );
                 Line::open(KEY, why, without_version).offering([name.clone()])
             }
@@ -68,17 +70,25 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
 fn doubtful_id<'a>(roles: &Roles<'a>) -> Option<&'a SourceColumn> {
     match roles.serial {
         Some(serial) => serial.has_blocks.then_some(serial),
-        None => roles.number.filter(|_| roles.created.is_none()),
+        None if roles.created.is_none() => roles.number,
+        None => None,
     }
 }
 
 fn counting(version: &SourceColumn, key: Option<&SourceColumn>) -> Counting {
-    let values = |it: &'_ SourceColumn| Vec::from_iter(it.seen.pending.iter().chain(&it.seen.done).cloned());
+    let values = |column: &SourceColumn| -> Vec<_> {
+        column.seen.pending.iter().chain(&column.seen.done).cloned().collect()
+    };
     let versions = values(version);
-    let keys = key.map_or_else(|| vec![None; versions.len()], values);
-    let pairs = BTreeSet::from_iter(keys.iter().zip(&versions));
+    let keys = match key {
+        Some(key) => values(key),
+        None => vec![None; versions.len()],
+    };
+    let distinct_keys: BTreeSet<_> = keys.iter().collect();
+    let pairs: BTreeSet<_> = keys.iter().zip(&versions).collect();
     let repeats_in_a_key = pairs.len() < versions.len();
-    let differs_in_a_key = pairs.len() > BTreeSet::from_iter(&keys).len();
+    let differs_in_a_key = pairs.len() > distinct_keys.len();
+
     if versions.contains(&None) {
         // A column with nulls cannot be trusted for the order, because its null rows would sort last.
         if version.all_values().len() == 1 { Counting::No } else { Counting::Unknown }
@@ -97,7 +107,8 @@ fn counting(version: &SourceColumn, key: Option<&SourceColumn>) -> Counting {
 }
 
 fn cache_warning(serial: &SourceColumn) -> Option<String> {
-    let (name, sequence) = (&serial.name, serial.cached_sequence.as_ref()?);
+    let name = &serial.name;
+    let sequence = serial.cached_sequence.as_ref()?;
     Some(format!(
         "the sequence of {name} has a cache, so a later row can get a lower number; \
          to prevent that, run: alter sequence {sequence} cache 1"

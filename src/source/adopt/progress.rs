@@ -44,19 +44,24 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     if disagree(marks) {
         return left_to_the_poller(marks);
     }
-    let (unset, set) = (all_unset(marks), joined(marks, SourceColumn::set, ", "));
-    let mut doubts = Vec::from_iter(doubt_of_marks(marks));
-    doubts.extend(roles.rest.iter().filter_map(|it| doubt_of_column(it, roles, &unset)));
+
+    let unset = all_unset(marks);
+    let set = joined(marks, SourceColumn::set, ", ");
+    let mut doubts = Vec::new();
+    doubts.extend(doubt_of_marks(marks));
+    doubts.extend(roles.rest.iter().filter_map(|column| doubt_of_column(column, roles, &unset)));
     doubts.extend(doubt_of_coverage(roles, coverage));
+
     // An empty table may be new, or its poller may delete each row that it has sent.
-    let has_pending_rows = marks.iter().any(|it| !it.seen.pending.is_empty());
-    let has_marked_rows = marks.iter().any(|it| !it.seen.done.is_empty());
+    let has_pending_rows = marks.iter().any(|mark| !mark.seen.pending.is_empty());
+    let has_marked_rows = marks.iter().any(|mark| !mark.seen.done.is_empty());
     let done = if has_marked_rows || (has_pending_rows && doubts.is_empty()) {
         Line::filled("done", set)
     } else {
         let why = "no row is marked as sent, so the poller may be deleting rows instead of marking them";
         Line::open("done", why.into(), [set, delete()])
     };
+
     let remarks = remarks_on_prefilled(marks);
     if doubts.is_empty() {
         return [Line::filled("pending", unset).remarking(remarks).remarking(remark_on_filters(roles)), done];
@@ -92,7 +97,7 @@ fn remark_on_filters(roles: &Roles<'_>) -> Option<String> {
 /// candidate, the table has marks, and so keeps its rows.
 pub(super) fn may_keep_rows(done: &Line) -> bool {
     let has_no_candidate = done.sql.is_none() && done.candidates.is_empty();
-    has_no_candidate || done.sql.iter().chain(&done.candidates).any(|it| *it != delete())
+    has_no_candidate || done.sql.iter().chain(&done.candidates).any(|sql| *sql != delete())
 }
 
 fn all_unset(marks: &[&SourceColumn]) -> String {
@@ -112,17 +117,17 @@ fn delete() -> String {
 /// Returns false for null, and for the other values that programs write to mean "none".
 fn is_set(column: &SourceColumn, value: Option<&str>) -> bool {
     let nothing = if column.is(TIMES) { &[ZERO][..] } else { &["", "0", "false", "null", "{}", "[]"] };
-    value.is_some_and(|it| !nothing.contains(&it))
+    value.is_some_and(|value| !nothing.contains(&value))
 }
 
 fn is_ever_set(column: &SourceColumn, values: &BTreeSet<Option<&str>>) -> bool {
-    values.iter().any(|it| is_set(column, *it))
+    values.iter().any(|value| is_set(column, *value))
 }
 
 /// Returns whether the table has rows, and the column is set in all of them.
 fn is_always_set(column: &SourceColumn) -> bool {
     let values = column.all_values();
-    !values.is_empty() && values.iter().all(|it| is_set(column, *it))
+    !values.is_empty() && values.iter().all(|value| is_set(column, *value))
 }
 
 /// Returns whether the application may write this time at the insert, as an ORM does with the time of the last change.
@@ -131,9 +136,10 @@ fn may_be_prefilled(mark: &SourceColumn) -> bool {
     mark.is(TIMES) && is_always_set(mark)
 }
 
-/// Returns whether the mark's default sets it in a new row, and no row shows that the application overrides the default.
+/// Returns whether the mark's default sets it in a new row, and no row shows that the application overrides the
+/// default.
 fn is_set_by_default(mark: &SourceColumn) -> bool {
-    mark.starts_set && mark.all_values().iter().all(|it| is_set(mark, *it))
+    mark.starts_set && mark.all_values().iter().all(|value| is_set(mark, *value))
 }
 
 /// Returns the candidate for `done` that sets a status and all marks.
@@ -146,13 +152,13 @@ fn setting_status(status: &SourceColumn, value: Option<&str>, marks: &[&SourceCo
 fn remarks_on_prefilled(marks: &[&SourceColumn]) -> Vec<String> {
     let remark = |time: &&SourceColumn| {
         format!(
-            "every row has {} set, so either the poller has kept up, or the column is filled at the insert; in the \
-             second case, {} selects no row, and nothing reports that",
+            "every row has {} set, so either the poller has kept up, or the column is filled at the \
+             insert; in the second case, {} selects no row, and nothing reports that",
             time.name,
             time.is_unset()
         )
     };
-    marks.iter().filter(|it| may_be_prefilled(it)).map(remark).collect()
+    marks.iter().filter(|mark| may_be_prefilled(mark)).map(remark).collect()
 }
 
 /// Returns whether the rows show that a poller records in them what it has sent. A column's name is not enough, because
@@ -160,12 +166,12 @@ fn remarks_on_prefilled(marks: &[&SourceColumn]) -> Vec<String> {
 pub(super) fn is_mark_in_use(roles: &Roles<'_>) -> bool {
     let mut states = states_that_may_mark(roles);
     // A time that every row has counts only if no other column could be the mark.
-    if !states.iter().all(|it| may_be_prefilled(it)) {
-        states.retain(|it| !may_be_prefilled(it));
+    if !states.iter().all(|state| may_be_prefilled(state)) {
+        states.retain(|state| !may_be_prefilled(state));
     }
     states.into_iter().any(|state| {
         let values = state.all_values();
-        let has_left_default = values.iter().any(|it| *it != state.default_value.as_deref());
+        let has_left_default = values.iter().any(|value| *value != state.default_value.as_deref());
         if state.is(MARKS) {
             is_state(state) && is_ever_set(state, &values) && !is_set_by_default(state)
         } else if values.iter().copied().any(status::means_sent) {
@@ -207,13 +213,13 @@ fn disagrees_with_a_mark(status: &SourceColumn, marks: &[&SourceColumn]) -> bool
 }
 
 fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
-    if let (Some(flag), Some(time)) =
-        (marks.iter().find(|it| it.is("bool")), marks.iter().find(|it| may_be_prefilled(it)))
-    {
+    let flag = marks.iter().find(|mark| mark.is("bool"));
+    let prefilled = marks.iter().find(|mark| may_be_prefilled(mark));
+    if let (Some(flag), Some(time)) = (flag, prefilled) {
         let why = format!("no row shows whether the poller tests {} or {}", flag.name, time.name);
         return Some(Doubt { why, candidates: vec![unset(flag)] });
     }
-    let mark = marks.iter().find(|it| it.has_zero_time())?;
+    let mark = marks.iter().find(|mark| mark.has_zero_time())?;
     let why = format!("{} holds a time such as the year 1, which may mean \"not sent\"", mark.name);
     Some(Doubt { why, candidates: Vec::new() })
 }
@@ -251,7 +257,7 @@ pub(super) fn filter(column: &SourceColumn) -> Option<Filter> {
 fn is_named_as_flag(column: &SourceColumn) -> bool {
     let name = column.name.trim_start_matches('"');
     let rest = name.strip_prefix("is").or(name.strip_prefix("Is"));
-    rest.is_some_and(|it| it.starts_with(|c: char| c == '_' || c.is_uppercase()))
+    rest.is_some_and(|rest| rest.starts_with(|c: char| c == '_' || c.is_uppercase()))
 }
 
 /// Returns a `Doubt` if the column's values suggest that the poller's query filters on this column. `unsent` is the
@@ -260,13 +266,17 @@ fn is_named_as_flag(column: &SourceColumn) -> bool {
 /// If the poller has no backlog, the only pending rows are those that it skips on purpose. So a flag also raises a
 /// doubt if all pending rows have one value and all sent rows another.
 fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, unsent: &str) -> Option<Doubt> {
-    let (name, pending, done) = (&column.name, column.pending_values(), column.done_values());
-    let each_value = || column.all_values().into_iter().filter_map(|it| column.equals(it)).collect();
+    let name = &column.name;
+    let pending = column.pending_values();
+    let done = column.done_values();
+    let each_value = || column.all_values().into_iter().filter_map(|value| column.equals(value)).collect();
     let is_set_on_pending = is_ever_set(column, &pending);
+
     let (why, conditions): (String, Vec<String>) = match filter(column)? {
         Filter::Attempts if is_set_on_pending => {
             let why = format!(
-                "{name} shows earlier attempts for some pending rows, and the poller may have given up on them"
+                "{name} shows earlier attempts for some pending rows, and the poller may have \
+                 given up on them"
             );
             (why, below_limit(column, roles))
         }
@@ -280,8 +290,10 @@ fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, unsent: &str) -> Op
         }
         Filter::Flag if pending.len() > 1 || !done.is_empty() && !pending.is_subset(&done) => {
             let mut why = format!("rows differ in {name}, and the poller may filter on that column");
-            if let Some(remark) = status::remark_on_values(column).filter(|_| column.is(WORDS)) {
-                why = format!("{why}; {remark}");
+            if column.is(WORDS) {
+                if let Some(remark) = status::remark_on_values(column) {
+                    why = format!("{why}; {remark}");
+                }
             }
             (why, each_value())
         }
@@ -290,7 +302,7 @@ fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, unsent: &str) -> Op
                 format!("pending rows have a future time in {name}, and the poller may wait until that time");
             (why, vec![column.is_null_or_past()])
         }
-        Filter::Time if is_set_on_pending && pending.union(&done).any(|it| !is_set(column, *it)) => (
+        Filter::Time if is_set_on_pending && pending.union(&done).any(|value| !is_set(column, *value)) => (
             format!("only some rows have {name} set, and the poller may filter on that column"),
             vec![unset(column)],
         ),
@@ -307,22 +319,22 @@ pub(super) fn and(pending: &str, condition: &str) -> String {
 /// Returns SQL conditions of the form `attempts < limit`, one for each guess at the poller's retry limit. The guesses
 /// are columns such as `max_retries`, and the highest number of attempts in any pending row.
 fn below_limit(attempts: &SourceColumn, roles: &Roles<'_>) -> Vec<String> {
-    let columns =
-        roles.rest.iter().filter(|it| it.is("number") && it.mentions(ATTEMPTS) && it.mentions(LIMIT));
+    let columns = roles
+        .rest
+        .iter()
+        .filter(|column| column.is("number") && column.mentions(ATTEMPTS) && column.mentions(LIMIT));
     let highest =
-        attempts.pending_values().into_iter().flatten().filter_map(|it| it.parse::<i64>().ok()).max();
-    let count = match attempts.is_not_null {
-        true => attempts.name.clone(),
-        false => format!("coalesce({}, 0)", attempts.name),
-    };
-    let limits = columns.map(|it| it.name.clone()).chain(highest.map(|it| it.to_string()));
+        attempts.pending_values().into_iter().flatten().filter_map(|value| value.parse::<i64>().ok()).max();
+    let count =
+        if attempts.is_not_null { attempts.name.clone() } else { format!("coalesce({}, 0)", attempts.name) };
+    let limits = columns.map(|column| column.name.clone()).chain(highest.map(|number| number.to_string()));
     limits.map(|limit| format!("{count} < {limit}")).collect()
 }
 
 /// Returns the names of the columns that the poller may test besides the marks.
 fn filter_names(roles: &Roles<'_>) -> Option<String> {
-    let filters = Vec::from_iter(roles.rest.iter().copied().filter(|it| filter(it).is_some()));
-    (!filters.is_empty()).then(|| joined(&filters, |it| it.name.clone(), ", "))
+    let filters: Vec<_> = roles.rest.iter().copied().filter(|column| filter(column).is_some()).collect();
+    (!filters.is_empty()).then(|| joined(&filters, |column| column.name.clone(), ", "))
 }
 
 fn doubt_of_coverage(roles: &Roles<'_>, coverage: &Coverage) -> Option<Doubt> {
@@ -346,43 +358,47 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         [] => "no column says whether a row was sent".into(),
         states => format!(
             "only the poller's code can tell which values of {} mean that a row was sent",
-            joined(states, |it| it.name.clone(), ", ")
+            joined(states, |state| state.name.clone(), ", ")
         ),
     };
     let states = states_that_may_mark(roles);
-    let given_up =
-        Vec::from_iter(roles.states.iter().copied().filter(|it| may_vary(it) && means_given_up(it)));
+    let given_up: Vec<_> =
+        roles.states.iter().copied().filter(|state| may_vary(state) && means_given_up(state)).collect();
     // Only a flag with a name such as `sent` gets a candidate. For another flag, either true or false could mean sent.
-    let marks = Vec::from_iter(states.iter().copied().filter(|it| it.is(MARKS) && it.is_named(DONE)));
-    let statuses = Vec::from_iter(states.iter().copied().filter(|it| !it.is(MARKS)));
+    let marks: Vec<_> =
+        states.iter().copied().filter(|state| state.is(MARKS) && state.is_named(DONE)).collect();
+    let statuses: Vec<_> = states.iter().copied().filter(|state| !state.is(MARKS)).collect();
     if disagree(&marks) || statuses.iter().any(|status| disagrees_with_a_mark(status, &marks)) {
         return left_to_the_poller(&[statuses, marks].concat());
     }
 
     let mut pending = Line::open("pending", why.clone(), []);
     let mut done = Line::open("done", why, []);
-    let has_marked_rows = marks.iter().any(|it| is_ever_set(it, &it.all_values()));
+    let has_marked_rows = marks.iter().any(|mark| is_ever_set(mark, &mark.all_values()));
     let mut has_status_for_done = false;
     for column in &statuses {
         let values = status::candidates(column);
         if values.pending.is_empty() && !values.done.is_empty() {
-            let time = marks.iter().find(|it| may_be_prefilled(it));
-            let doubt = time.and_then(|time| doubt_of_new_rows(column, time));
-            pending = with_doubts(pending, Vec::from_iter(doubt));
+            let time = marks.iter().find(|mark| may_be_prefilled(mark));
+            if let Some(doubt) = time.and_then(|time| doubt_of_new_rows(column, time)) {
+                pending = with_doubts(pending, vec![doubt]);
+            }
         }
         // If some rows are marked as sent, but none of the status values means "sent", the poller evidently does not
         // update the status. A `pending` that tests the status would then select the sent rows too.
         if !(has_marked_rows && values.done.is_empty()) {
-            pending = pending.offering(values.pending.into_iter().filter_map(|it| column.equals(it)));
+            pending = pending.offering(values.pending.into_iter().filter_map(|value| column.equals(value)));
         }
         pending = pending.remarking(remark_on_only_value(column)).remarking(status::remark_on_values(column));
         has_status_for_done |= !values.done.is_empty();
-        done = done.offering(values.done.into_iter().filter_map(|it| setting_status(column, it, &marks)));
+        let assignments = values.done.into_iter().filter_map(|value| setting_status(column, value, &marks));
+        done = done.offering(assignments);
     }
     if !has_status_for_done {
         let unset_at_first = marks.iter().filter(|mark| !is_set_by_default(mark));
         done = done.offering(unset_at_first.map(|mark| mark.set()));
     }
+
     let pending = if states.is_empty() {
         offering_all_rows(pending, roles, &given_up)
     } else {
@@ -393,12 +409,12 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     [pending, done.offering([delete()])]
 }
 
-/// Returns the doubt about a table in which no row shows the status of a pending row, nor whether such a row has its `time`
-/// set. The candidate selects none of the present rows, and finds a new one by either column.
+/// Returns the doubt about a table in which no row shows the status of a pending row, nor whether such a row has its
+/// `time` set. The candidate selects none of the present rows, and finds a new one by either column.
 fn doubt_of_new_rows(status: &SourceColumn, time: &SourceColumn) -> Option<Doubt> {
     let why = format!(
-        "no row shows which {} a new row has; the candidate with `not in` sends any new value, even that of a \
-         cancelled row, so name your poller's values instead if you can",
+        "no row shows which {} a new row has; the candidate with `not in` sends any new value, even \
+         that of a cancelled row, so name your poller's values instead if you can",
         status.name
     );
     Some(Doubt {
@@ -409,11 +425,12 @@ fn doubt_of_new_rows(status: &SourceColumn, time: &SourceColumn) -> Option<Doubt
 
 /// Returns the columns in which the poller may record that it has sent a row.
 fn states_that_may_mark<'a>(roles: &Roles<'a>) -> Vec<&'a SourceColumn> {
-    roles.states.iter().copied().filter(|it| may_vary(it) && !means_given_up(it)).collect()
+    roles.states.iter().copied().filter(|state| may_vary(state) && !means_given_up(state)).collect()
 }
 
 /// Returns false for a NOT NULL timestamp column: sent and pending rows both have a value there, so the column does not
-/// show which rows were sent. It may still do so if it holds a placeholder such as the year 1, which may mean "not sent".
+/// show which rows were sent. It may still do so if it holds a placeholder such as the year 1, which may mean "not
+/// sent".
 fn may_vary(state: &SourceColumn) -> bool {
     !state.is(TIMES) || !state.is_not_null || state.has_zero_time()
 }
@@ -426,18 +443,18 @@ fn remark_on_only_value(column: &SourceColumn) -> Option<String> {
     let condition = column.equals(status::only_value(column)?)?;
     Some(format!(
         "the condition {condition} holds in every row; if those rows were already sent, using that \
-         condition as `pending` \
-         would send them again"
+         condition as `pending` would send them again"
     ))
 }
 
-/// Adds the candidates for `pending` in a table that keeps no sent rows. Its poller may still leave rows that are not due,
-/// or that it has given up on.
+/// Adds the candidates for `pending` in a table that keeps no sent rows. Its poller may still leave rows that are not
+/// due, or that it has given up on.
 fn offering_all_rows(pending: Line, roles: &Roles<'_>, given_up: &[&SourceColumn]) -> Line {
-    let in_use = Vec::from_iter(given_up.iter().copied().filter(|it| !it.is_always_null()));
+    let in_use: Vec<_> = given_up.iter().copied().filter(|column| !column.is_always_null()).collect();
     let unsent = if in_use.is_empty() { EVERY_ROW.into() } else { all_unset(&in_use) };
-    let doubts = Vec::from_iter(roles.rest.iter().filter_map(|it| doubt_of_column(it, roles, &unsent)));
-    let remark = remark_on_filters(roles).filter(|_| doubts.is_empty());
+    let doubts: Vec<_> =
+        roles.rest.iter().filter_map(|column| doubt_of_column(column, roles, &unsent)).collect();
+    let remark = if doubts.is_empty() { remark_on_filters(roles) } else { None };
     with_doubts(pending, doubts).remarking(remark).offering([unsent, EVERY_ROW.into()])
 }
 
@@ -453,7 +470,7 @@ fn unmarked_rows<'a>(
     if states.iter().any(is_in_use) {
         marks.retain(is_in_use);
     }
-    marks.retain(|it| !is_set_by_default(it));
+    marks.retain(|mark| !is_set_by_default(mark));
     if marks.is_empty() {
         return Vec::new();
     }

@@ -25,13 +25,13 @@ pub(super) const CREATED: &str =
 const AVAILABLE: &str = "available scheduled scheduledfor notbefore publishat publishafter sendat sendafter \
     deliverat deliverafter processafter runat runafter visible";
 const EXPIRED: &str = "expired expiration expiry expire expires deadline validuntil validto notafter";
-pub(super) const DONE: &str = "published processed sent dispatched delivered relayed forwarded emitted handled \
-    consumed completed completion done";
+pub(super) const DONE: &str = "published processed sent dispatched delivered relayed forwarded emitted \
+    handled consumed completed completion done";
 /// A column with one of these names marks a row that was not sent, and that the poller probably no longer tries to
 /// send.
-pub(super) const GIVEN_UP: &str = "failed dead deadletter deadlettered poison poisoned parked quarantined discarded \
-    abandoned skipped cancelled canceled deleted archived permanentlyfailed failedpermanently dlq movedtodlq gaveup \
-    givenup rejected ignored suppressed draft";
+pub(super) const GIVEN_UP: &str = "failed dead deadletter deadlettered poison poisoned parked quarantined \
+    discarded abandoned skipped cancelled canceled deleted archived permanentlyfailed failedpermanently \
+    dlq movedtodlq gaveup givenup rejected ignored suppressed draft";
 /// These words match anywhere in a column's name.
 const STATUS: &str = "status state stage phase";
 
@@ -64,23 +64,28 @@ pub(super) struct Roles<'a> {
 
 impl<'a> Roles<'a> {
     pub(super) fn of(columns: &'a [SourceColumn]) -> Self {
-        let mut rest = Vec::from_iter(columns);
+        let mut rest: Vec<_> = columns.iter().collect();
         let mut named = |names: &str, kinds: &str, fits: &dyn Fn(&SourceColumn) -> bool| {
-            let fitting = columns.iter().filter(|it| it.is(kinds) && fits(it));
+            let fitting = columns.iter().filter(|column| column.is(kinds) && fits(column));
             let found = names.split(' ').find_map(|name| {
-                fitting.clone().filter(|it| it.is_named(name)).min_by_key(|it| it.letters() != name)
+                fitting
+                    .clone()
+                    .filter(|column| column.is_named(name))
+                    .min_by_key(|column| column.letters() != name)
             });
-            rest.retain(|it| Some(*it) != found);
+            rest.retain(|column| Some(*column) != found);
             found
         };
+
         let any = &|_: &SourceColumn| true;
         let payload = named(PAYLOAD, PAYLOAD_KINDS, any).or_else(|| named(PAYLOAD, "number", any));
-        let serial = columns.iter().find(|it| it.is_serial);
+        let serial = columns.iter().find(|column| column.is_serial);
+        let version_names = [KEY_VERSION, SEQUENCE, VERSION].join(" ");
         let mut roles = Self {
             columns,
             payload,
-            event_type: named(EVENT_TYPE, WORDS, &|it| Some(it) != payload),
-            event_id: named(EVENT_ID, EVENT_ID_KINDS, &|it| it.is_unique),
+            event_type: named(EVENT_TYPE, WORDS, &|column| Some(column) != payload),
+            event_id: named(EVENT_ID, EVENT_ID_KINDS, &|column| column.is_unique),
             ordering_key: named(ORDERING_KEY, "uuid text number", any),
             headers: named("headers headerbag", "json jsonb text", any),
             traceparent: named("traceparent", "text", any),
@@ -88,21 +93,28 @@ impl<'a> Roles<'a> {
             exchange: named("exchange exchangename", WORDS, any),
             routing_key: named("routingkey", WORDS, any),
             // "Replace Debezium" in the manual adds `written_at`. Without its default, that name could be a mark.
-            created: named(&format!("written {CREATED}"), TIMES, &|it| it.has_clock_default)
+            created: named(&format!("written {CREATED}"), TIMES, &|column| column.has_clock_default)
                 .or_else(|| named(CREATED, TIMES, any)),
             available: named(AVAILABLE, TIMES, any),
             expired: named(EXPIRED, TIMES, any),
             serial,
-            version: named(&[KEY_VERSION, SEQUENCE, VERSION].join(" "), "number", &|it| !it.is_serial),
+            version: named(&version_names, "number", &|column| !column.is_serial),
             number: named("id", "number", any),
             states: Vec::new(),
             rest: Vec::new(),
         };
-        rest.retain(|it| Some(*it) != serial);
-        let is_any_named = rest.iter().any(|it| is_state(it));
+
+        rest.retain(|column| Some(*column) != serial);
+        let is_any_named = rest.iter().any(|column| is_state(column));
         // If no column is named like a status, any boolean or enum column might be one.
-        (roles.states, roles.rest) =
-            rest.into_iter().partition(|it| if is_any_named { is_state(it) } else { it.is("bool enum") });
+        for column in rest {
+            let may_be_state = if is_any_named { is_state(column) } else { column.is("bool enum") };
+            if may_be_state {
+                roles.states.push(column);
+            } else {
+                roles.rest.push(column);
+            }
+        }
         roles
     }
 
@@ -110,10 +122,11 @@ impl<'a> Roles<'a> {
     /// row. There may be one flag, one timestamp, or one of each. Two flags or two timestamps may stand for two steps
     /// of the poller, so the result is then empty.
     pub(super) fn marks(&self) -> &[&'a SourceColumn] {
-        let starts_unset =
-            |it: &SourceColumn| !it.starts_set && (it.is("bool") || it.is(TIMES) && !it.is_not_null);
-        let is_single = |kinds| self.states.iter().filter(|it| it.is(kinds)).count() <= 1;
-        let are_marks = self.states.iter().all(|it| it.is_named(DONE) && starts_unset(it));
+        let starts_unset = |state: &SourceColumn| {
+            !state.starts_set && (state.is("bool") || state.is(TIMES) && !state.is_not_null)
+        };
+        let is_single = |kinds| self.states.iter().filter(|state| state.is(kinds)).count() <= 1;
+        let are_marks = self.states.iter().all(|state| state.is_named(DONE) && starts_unset(state));
         if are_marks && is_single("bool") && is_single(TIMES) { &self.states } else { &[] }
     }
 }

@@ -1,6 +1,6 @@
 //! Reads a sample of the table's rows, and counts all its rows. Each of those two steps has a time limit.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use postgres::Row;
@@ -56,7 +56,8 @@ pub(super) fn sample(
 }
 
 /// Counts the rows by their state, and stores the distinct values of each state column in that column. Also looks for a
-/// value of each other column that the sample shows as null, because a migration may have added it after the oldest rows.
+/// value of each other column that the sample shows as null, because a migration may have added it after the oldest
+/// rows.
 pub(super) fn count(
     session: DatabaseSession,
     tables: &[TableName],
@@ -64,16 +65,20 @@ pub(super) fn count(
 ) -> Result<Counts> {
     let roles = Roles::of(columns);
     let mut reader = Reader::new(session, &roles);
-    let label_of = |it: &SourceColumn| if it.is(TIMES) { it.is_unset() } else { it.name.clone() };
-    let reading =
-        |it: &SourceColumn| if it.is(TIMES) { format!("({})::text", it.is_unset()) } else { it.reading() };
+    let label_of = |state: &SourceColumn| if state.is(TIMES) { state.is_unset() } else { state.name.clone() };
+    let reading = |state: &SourceColumn| {
+        if state.is(TIMES) { format!("({})::text", state.is_unset()) } else { state.reading() }
+    };
     let readings = joined(&roles.states, reading, ", ");
-    let labels = Vec::from_iter(roles.states.iter().map(|it| label_of(it)));
+    let labels: Vec<_> = roles.states.iter().map(|state| label_of(state)).collect();
     // If no column shows how old a row is, the row's physical position (`ctid`) is the best guess.
-    let age = roles.serial.or(roles.created).or(roles.number).map_or("ctid", |it| &it.name).to_owned();
-    let blank = Vec::from_iter(columns.iter().filter(|it| it.is_always_null() && !roles.states.contains(it)));
-    let examples = joined(&blank, |it| format!("min(min({})) over ()", it.reading()), ", ");
-    let blank_names = Vec::from_iter(blank.iter().map(|it| it.name.clone()));
+    let age =
+        roles.serial.or(roles.created).or(roles.number).map_or("ctid", |column| &column.name).to_owned();
+    let blank: Vec<_> =
+        columns.iter().filter(|column| column.is_always_null() && !roles.states.contains(column)).collect();
+    let examples = joined(&blank, |column| format!("min(min({})) over ()", column.reading()), ", ");
+    let blank_names: Vec<_> = blank.iter().map(|column| column.name.clone()).collect();
+
     let mut counts = Counts { tables: tables.len(), states: labels.join(", "), ..Counts::default() };
     for table in tables {
         let read = |row: &Row| {
@@ -96,18 +101,18 @@ pub(super) fn count(
         );
         let groups: Vec<(Texts, i64, i64, Texts)> =
             reader.rows(&format!("counting the rows of {table}"), statement, values![], read)?;
+
         if let Some((_, _, pending, examples)) = groups.first() {
             counts.pending += pending;
-            for (column, example) in
-                columns.iter_mut().filter(|it| blank_names.contains(&it.name)).zip(examples)
-            {
+            let blank_columns = columns.iter_mut().filter(|column| blank_names.contains(&column.name));
+            for (column, example) in blank_columns.zip(examples) {
                 column.seen.counted.push(example.clone());
             }
         }
         for (texts, count, ..) in groups {
             *counts.by_state.entry(shown(&texts)).or_default() += count;
             for (label, text) in labels.iter().zip(texts) {
-                match columns.iter_mut().find(|it| label_of(it) == *label) {
+                match columns.iter_mut().find(|column| label_of(column) == *label) {
                     Some(column) if !column.is(TIMES) => column.seen.counted.push(text),
                     // Of a time, the count shows only whether it is null.
                     Some(time) if text.as_deref() == Some("true") => time.seen.counted.push(None),
@@ -120,8 +125,8 @@ pub(super) fn count(
 }
 
 fn shown(texts: &Texts) -> String {
-    let words = texts.iter().map(|it| it.as_deref().unwrap_or("null"));
-    Vec::from_iter(words.map(|it| if is_code(it) { it } else { "..." })).join(", ")
+    let words = texts.iter().map(|text| text.as_deref().unwrap_or("null"));
+    words.map(|word| if is_code(word) { word } else { "..." }).collect::<Vec<_>>().join(", ")
 }
 
 impl Reader {
@@ -136,8 +141,9 @@ impl Reader {
     }
 
     fn sample(&mut self, tables: &[TableName], columns: &mut [SourceColumn]) -> Result<Coverage> {
-        let readings = joined(&Vec::from_iter(columns.iter()), SourceColumn::reading, ", ");
-        let (mut pending_left, mut done_left) = (PENDING_MAX, DONE_MAX);
+        let readings = joined(&columns.iter().collect::<Vec<_>>(), SourceColumn::reading, ", ");
+        let mut pending_left = PENDING_MAX;
+        let mut done_left = DONE_MAX;
         for table in tables {
             let read = |row: &Row| Ok((row.try_get("is_pending")?, row.try_get("texts")?));
             let statement = filled(
@@ -147,9 +153,11 @@ impl Reader {
             let limits = values![pending_max = bigint(pending_left), done_max = bigint(done_left)];
             let rows: Vec<(bool, Texts)> = self.rows(&format!("reading {table}"), statement, limits, read)?;
             for (is_pending, texts) in rows {
-                *(if is_pending { &mut pending_left } else { &mut done_left }) -= 1;
+                let left = if is_pending { &mut pending_left } else { &mut done_left };
+                *left -= 1;
                 for (column, text) in columns.iter_mut().zip(texts) {
-                    (if is_pending { &mut column.seen.pending } else { &mut column.seen.done }).push(text);
+                    let seen = if is_pending { &mut column.seen.pending } else { &mut column.seen.done };
+                    seen.push(text);
                 }
             }
         }
@@ -157,15 +165,17 @@ impl Reader {
     }
 
     fn find_large_objects(&mut self, columns: &mut [SourceColumn]) -> Result<()> {
-        let name = Roles::of(columns).payload.map(|it| it.name.clone());
-        let Some(payload) = columns.iter_mut().find(|it| Some(&it.name) == name.as_ref()) else {
+        let name = Roles::of(columns).payload.map(|column| column.name.clone());
+        let Some(payload) = columns.iter_mut().find(|column| Some(&column.name) == name.as_ref()) else {
             return Ok(());
         };
-        let numbers = payload.expected_values().into_iter().flatten().filter_map(|it| it.parse::<u32>().ok());
-        let numbers = Vec::from_iter(numbers);
-        let (statement, read) = (sql::adopt::LARGE_OBJECTS.into(), |row: &Row| row.try_get("number"));
+
+        let numbers: Vec<u32> =
+            payload.expected_values().into_iter().flatten().filter_map(|value| value.parse().ok()).collect();
+        let statement = sql::adopt::LARGE_OBJECTS.into();
+        let read = |row: &Row| row.try_get("number");
         let found = self.rows("looking for large objects", statement, values![numbers], read)?;
-        payload.seen.large_objects = BTreeSet::from_iter(found);
+        payload.seen.large_objects = found.into_iter().collect();
         Ok(())
     }
 

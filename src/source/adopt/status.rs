@@ -27,18 +27,18 @@ pub(super) struct Candidates<'a> {
 }
 
 pub(super) fn candidates(status: &SourceColumn) -> Candidates<'_> {
-    let mut values = Vec::from_iter(declared(status).chain(oldest_first(status).rev()));
-    values.retain(|it| !it.is_some_and(is_time) && !means_stopped(*it));
+    let mut values: Vec<_> = declared(status).chain(oldest_first(status).rev()).collect();
+    values.retain(|value| !value.is_some_and(is_time) && !means_stopped(*value));
 
     let old = old_values(status);
-    let mut done = Vec::from_iter(values.iter().copied().filter(|it| means_sent(*it)));
+    let mut done: Vec<_> = values.iter().copied().filter(|value| means_sent(*value)).collect();
     if done.is_empty() {
-        done.extend(old.iter().filter(|it| it.is_some() && values.contains(it)));
+        done.extend(old.iter().filter(|value| value.is_some() && values.contains(value)));
     }
     // A value that every row has is not offered for `pending`, even if it is the default, because the poller may never
     // change this column.
     let only = only_value(status);
-    values.retain(|it| !means_sent(*it) && !old.contains(it) && Some(*it) != only);
+    values.retain(|value| !means_sent(*value) && !old.contains(value) && Some(*value) != only);
     Candidates { pending: values, done }
 }
 
@@ -48,45 +48,51 @@ pub(super) fn candidates(status: &SourceColumn) -> Candidates<'_> {
 /// `FAILED` can mean that the poller has given up, or that the application's own publish failed and the poller must
 /// send the row.
 pub(super) fn remark_on_values(status: &SourceColumn) -> Option<String> {
-    let seen = status.all_values().into_iter().filter(|it| !it.is_some_and(is_time)).take(SEEN_MAX);
-    let values = BTreeSet::from_iter(declared(status).chain(seen));
-    let mut constants = Vec::from_iter(values.iter().flatten().filter_map(|it| status.constant(it)));
+    let seen = status.all_values().into_iter().filter(|value| !value.is_some_and(is_time)).take(SEEN_MAX);
+    let values: BTreeSet<_> = declared(status).chain(seen).collect();
+    let mut constants: Vec<_> = values.iter().flatten().filter_map(|value| status.constant(value)).collect();
     if constants.is_empty() {
         return None;
     }
     if values.contains(&None) {
         constants.push("null".into());
     }
-    let (name, constants) = (&status.name, constants.join(", "));
+    let name = &status.name;
+    let constants = constants.join(", ");
     Some(format!(
-        "the table shows that {name} can be {constants}; a row is never sent if `pending` leaves out its value, so \
-         include each value that your poller selects, such as one for a failed publish: {name} in (...)"
+        "the table shows that {name} can be {constants}; a row is never sent if `pending` leaves out its \
+         value, so include each value that your poller selects, such as one for a failed publish: \
+         {name} in (...)"
     ))
 }
 
-/// Returns the SQL condition that a row has a status which none of the present rows has. Returns `None` if their statuses
-/// cannot all be named.
+/// Returns the SQL condition that a row has a status which none of the present rows has. Returns `None` if their
+/// statuses cannot all be named.
 pub(super) fn is_new_value(status: &SourceColumn) -> Option<String> {
-    let (name, values) = (&status.name, status.all_values());
-    let constants: Vec<_> = values.iter().flatten().map(|it| status.constant(it)).collect::<Option<_>>()?;
+    let name = &status.name;
+    let values = status.all_values();
+    let constants: Vec<_> =
+        values.iter().flatten().map(|value| status.constant(value)).collect::<Option<_>>()?;
+    if !(1..SEEN_MAX).contains(&constants.len()) {
+        return None;
+    }
+
     let or_null = if status.is_not_null || values.contains(&None) {
         String::new()
     } else {
         format!(" or {name} is null")
     };
-    (1..SEEN_MAX)
-        .contains(&constants.len())
-        .then(|| format!("{name} not in ({}){or_null}", constants.join(", ")))
+    Some(format!("{name} not in ({}){or_null}", constants.join(", ")))
 }
 
 fn declared(status: &SourceColumn) -> impl Iterator<Item = Value<'_>> {
-    status.default_value.iter().chain(&status.declared_values).map(|it| Some(it.as_str()))
+    status.default_value.iter().chain(&status.declared_values).map(|value| Some(value.as_str()))
 }
 
 /// Returns the column's value if all rows have the same one.
 pub(super) fn only_value(status: &SourceColumn) -> Option<Value<'_>> {
     let values = status.all_values();
-    values.first().copied().filter(|_| values.len() == 1)
+    if values.len() == 1 { values.first().copied() } else { None }
 }
 
 pub(super) fn means_sent(value: Value<'_>) -> bool {
@@ -106,14 +112,17 @@ fn is_one_of(value: Value<'_>, lists: [&str; 2]) -> bool {
 /// as `SENT`.
 fn old_values(status: &SourceColumn) -> Vec<Value<'_>> {
     let may_be_sent = |value: &Value<'_>| !is_initial(status, *value) && !means_stopped(*value);
-    let mut old = Vec::from_iter(oldest_first(status).find(may_be_sent));
+    let mut old = Vec::new();
+    old.extend(oldest_first(status).find(may_be_sent));
     if !status.all_values().into_iter().any(means_sent) {
         let mut counts = BTreeMap::<_, usize>::new();
         for value in &status.seen.pending {
             *counts.entry(value.as_deref()).or_default() += 1;
         }
         // Of equally frequent values, `max_by_key` returns the last one, which here is the oldest.
-        old.extend(oldest_first(status).filter(may_be_sent).rev().max_by_key(|it| counts.get(it).copied()));
+        let most_frequent =
+            oldest_first(status).filter(may_be_sent).rev().max_by_key(|value| counts.get(value).copied());
+        old.extend(most_frequent);
     }
     old
 }

@@ -43,7 +43,8 @@ fn line(table: &str, key: &str) -> String {
     find(table, key, &Coverage::AllPendingRows).and_then(|it| it.sql).unwrap_or_default()
 }
 
-/// Returns the SQL that `adopt` proposes for `key`. If it leaves the choice to the user, returns `#` and its first candidate.
+/// Returns the SQL that `adopt` proposes for `key`. If it leaves the choice to the user, returns `#` and its first
+/// candidate.
 fn offer(table: &str, key: &str) -> String {
     let line = find(table, key, &Coverage::AllPendingRows).unwrap();
     line.sql.unwrap_or_else(|| format!("# {}", line.candidates[0]))
