@@ -91,7 +91,8 @@ impl First {
 impl Evidence {
     pub(super) fn new(types: &[Pattern], routing_keys: &[String], kept_since: Option<f64>) -> Self {
         let pattern = |key: &String| Pattern::parse(&words(key).replace(&words("#"), "*")).ok();
-        let (types, routing_keys) = (types.to_vec(), routing_keys.iter().filter_map(pattern).collect());
+        let types = types.to_vec();
+        let routing_keys = routing_keys.iter().filter_map(pattern).collect();
         Self { types, routing_keys, kept_since, oldest: f64::INFINITY, ..Self::default() }
     }
 
@@ -100,26 +101,25 @@ impl Evidence {
     pub(super) fn add(&mut self, event: &Publication, received: f64) -> bool {
         // `retry` can publish an event again after it was received, so the earlier of the two times is used.
         let new = First { id: event.id, published: event.published.min(received), received };
-        self.first = Some(self.first.map_or(new, |it| it.earlier(new)));
+        self.first = Some(self.first.map_or(new, |first| first.earlier(new)));
         let key = self.key(event);
+        let (event_type, destination) = &key;
         if self.destinations.len() < 2 * DESTINATIONS_MAX {
-            self.destinations.extend([key.1.clone(), event.destination.clone()]);
+            self.destinations.extend([destination.clone(), event.destination.clone()]);
         }
         if self.is_asked_for(event) {
             if !self.first_of.contains_key(&key) {
-                *self.keys_of_type.entry(key.0.clone()).or_default() += 1;
+                *self.keys_of_type.entry(event_type.clone()).or_default() += 1;
             }
-            self.first_of.entry(key).and_modify(|it| *it = it.earlier(new)).or_insert(new);
+            self.first_of.entry(key).and_modify(|first| *first = first.earlier(new)).or_insert(new);
         }
         self.first_of.len() <= DESTINATIONS_MAX
     }
 
     /// Returns the type and destination under which an event is grouped. The type is removed from the routing key, so
     /// that `eu.order.paid` and `eu.order.refunded` count as the same destination.
-    fn key(
-        &self,
-        Publication { event_type, destination: (exchange, key), .. }: &Publication,
-    ) -> (String, ExchangeAndKey) {
+    fn key(&self, event: &Publication) -> (String, ExchangeAndKey) {
+        let Publication { event_type, destination: (exchange, key), .. } = event;
         let key = if self.routing_keys.is_empty() { key.replace(event_type, "\0") } else { String::new() };
         (event_type.clone(), (exchange.clone(), key))
     }
@@ -127,19 +127,23 @@ impl Evidence {
     /// Returns the event types that the consumer has handled, or `None` if none of its handled events is still in the
     /// outbox.
     pub(super) fn handled_types(&self) -> Option<BTreeSet<String>> {
-        self.first.map(|_| self.first_of.keys().map(|it| it.0.clone()).collect())
+        self.first.is_some().then(|| self.first_of.keys().map(|(event_type, _)| event_type.clone()).collect())
     }
 
     pub(super) fn is_asked_for(&self, event: &Publication) -> bool {
-        let fits = |all: &[Pattern], text: &str| all.is_empty() || all.iter().any(|it| it.matches(text));
-        fits(&self.types, &event.event_type) && fits(&self.routing_keys, &words(&event.destination.1))
+        let fits =
+            |all: &[Pattern], text: &str| all.is_empty() || all.iter().any(|pattern| pattern.matches(text));
+        let (_, routing_key) = &event.destination;
+        fits(&self.types, &event.event_type) && fits(&self.routing_keys, &words(routing_key))
     }
 
     /// Returns whether an event that matches the operator's filters is routed to this consumer. Types and routing keys
     /// that the operator has named are trusted; the rest is inferred from the handled events.
     pub(super) fn is_routed_here(&self, event: &Publication) -> bool {
         let key = self.key(event);
-        let is_known = self.destinations.contains(&key.1) || self.destinations.contains(&event.destination);
+        let (_, destination) = &key;
+        let is_known =
+            self.destinations.contains(destination) || self.destinations.contains(&event.destination);
         match (self.types.is_empty(), self.routing_keys.is_empty()) {
             (true, true) => self.first_of.contains_key(&key),
             (true, false) => is_known,
@@ -156,26 +160,28 @@ impl Evidence {
             && self.purged.is_none_or(|purged| event.created >= purged)
             && (self.kept_since.is_none()
                 || event.published >= self.oldest
-                || self.first.is_some_and(|it| it.precedes(event)))
+                || self.first.is_some_and(|first| first.precedes(event)))
     }
 
     /// Returns whether a handled event of the same type and destination was published before this event, or together
     /// with it.
     pub(super) fn proves(&self, event: &Publication) -> bool {
-        let follows_first = self.first.is_some_and(|it| it.precedes(event));
+        let follows_first = self.first.is_some_and(|first| first.precedes(event));
         let own = self.first_of.get(&self.key(event));
         own.is_some_and(|own| own.precedes(event) || (follows_first && event.published == own.published))
     }
 
     fn was_bound(&self, event: &Publication) -> bool {
-        let follows_first = self.first.is_some_and(|it| it.precedes(event));
+        let follows_first = self.first.is_some_and(|first| first.precedes(event));
         if !self.types.is_empty() || !self.routing_keys.is_empty() {
             return follows_first || event.published >= self.oldest;
         }
         // Suppose that the consumer missed a series of events, and retention has deleted all earlier ones from the
         // outbox. The first events that were handled after the gap then count as proof that the queue was bound.
-        let ends_gap = (self.first.zip(self.first_of.get(&self.key(event))))
-            .is_some_and(|(first, own)| own.published <= first.published + SETTLE_SECONDS);
+        let ends_gap = match (self.first, self.first_of.get(&self.key(event))) {
+            (Some(first), Some(own)) => own.published <= first.published + SETTLE_SECONDS,
+            _ => false,
+        };
         self.proves(event) || (ends_gap && !follows_first && event.published >= self.oldest)
     }
 
@@ -189,7 +195,8 @@ impl Evidence {
 
     /// Returns whether the inbox would still have a row for this event if the consumer had handled it.
     pub(super) fn covers(&self, event: &Publication) -> bool {
-        self.reaches(event) && self.kept_since.is_none_or(|it| earliest_receipt(event) >= self.oldest.min(it))
+        self.reaches(event)
+            && self.kept_since.is_none_or(|since| earliest_receipt(event) >= self.oldest.min(since))
     }
 
     /// Returns whether the event may predate the inbox's oldest row. The audit then cannot tell whether the event was
@@ -200,8 +207,10 @@ impl Evidence {
 
     /// Returns the approximate time from which the inbox shows whether an event was handled.
     pub(super) fn since(&self) -> f64 {
-        let first =
-            self.first.map_or(self.oldest, |it| it.published.max(self.kept_since.unwrap_or(f64::MIN)));
+        let first = match self.first {
+            Some(first) => first.published.max(self.kept_since.unwrap_or(f64::MIN)),
+            None => self.oldest,
+        };
         first.min(self.oldest).max(self.purged.unwrap_or(f64::MIN))
     }
 }

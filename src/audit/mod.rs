@@ -120,9 +120,15 @@ pub struct Missing {
 impl Audit {
     /// Returns an audit of this consumer, with default options.
     pub fn new(consumer: impl Into<String>) -> Self {
-        let (consumer, grace) = (consumer.into(), Duration::from_secs(60));
-        let (filter, routing_keys) = Default::default();
-        Self { consumer, filter, routing_keys, inbox: None, grace, after: None, limit: None }
+        Self {
+            consumer: consumer.into(),
+            filter: Filter::default(),
+            routing_keys: Vec::new(),
+            inbox: None,
+            grace: Duration::from_secs(60),
+            after: None,
+            limit: None,
+        }
     }
 
     /// Looks for the inbox in the database of these settings, instead of the outbox's database.
@@ -157,7 +163,8 @@ impl Audited {
             self.other += 1;
             self.new_keys += u64::from(event.published <= grace_began && evidence.may_be_routed_here(event));
             if self.other_examples.len() < EXAMPLES {
-                self.other_examples.insert(format!("{:?} to {:?}", event.event_type, event.destination.1));
+                let (_, routing_key) = &event.destination;
+                self.other_examples.insert(format!("{:?} to {:?}", event.event_type, routing_key));
             }
         } else if !evidence.covers(event) {
             self.not_known += 1;
@@ -203,44 +210,51 @@ fn run(
     let table = outbox.table().clone();
     let hidden = outbox.ask(WHAT, move |client| row_security::hidden(client, &table))?;
     report_hidden(hidden, "the audit may overlook missing events")?;
+
     let mut inbox = InboxReader::open(audit, outbox)?;
     let began = outbox.now()?;
     let mut evidence = survey(outbox, &mut inbox, audit, began)?;
     let mut audited = Audited {
         types: audit.filter.event_types.iter().map(ToString::to_string).collect(),
         known_since: time(evidence.since()),
-        first_row: range.as_ref().map(|it| *it.start()),
+        first_row: range.as_ref().map(|range| *range.start()),
         ..Audited::default()
     };
     if audited.types.is_empty() {
-        let untyped = || audit.refusal(&format!("no event that is still in {}", outbox.table()), "--type");
-        audited.types.extend(evidence.handled_types().ok_or_else(untyped)?);
+        let Some(types) = evidence.handled_types() else {
+            return Err(audit.refusal(&format!("no event that is still in {}", outbox.table()), "--type"));
+        };
+        audited.types.extend(types);
     }
+
     let Some(range) = range else { return Ok(audited) };
     let span = Span { began, after: audit.after, last: *range.end() };
     let mut cursor = published::walk(outbox, &audit.filter, span)?;
     while let Some(ids) = cursor.next(outbox)? {
         let mut rows = publications(outbox, &ids, &mut audited.not_known)?;
-        rows.retain(|(_, it)| evidence.is_asked_for(it));
+        rows.retain(|(_, publication)| evidence.is_asked_for(publication));
         let handled = inbox.handled(rows.iter().map(|(event, _)| event.event_id.clone()).collect())?;
         if handled.len() < rows.len() {
             // The inbox may have been purged since the last page, which would make handled events look missing.
             evidence.purged = inbox.purged()?;
             audited.known_since = time(evidence.since());
         }
-        let (mut missing, mut limited_at) = (Vec::new(), None);
-        for (event, it) in rows {
+
+        let mut missing = Vec::new();
+        let mut limited_at = None;
+        for (event, publication) in rows {
             if handled.contains(&event.event_id) {
                 audited.handled += 1;
-            } else if audited.count_unhandled(&it, &evidence, began - seconds(audit.grace)) {
+            } else if audited.count_unhandled(&publication, &evidence, began - seconds(audit.grace)) {
                 audited.expired += u64::from(event.expired);
                 missing.push(event);
                 if audit.limit.is_some_and(|limit| audited.missing >= limit) {
-                    limited_at = Some(it.id);
+                    limited_at = Some(publication.id);
                     break;
                 }
             }
         }
+
         audited.next_after = limited_at.or(cursor.after.min(Some(span.last)));
         if !go_on(&missing, &audited) || limited_at.is_some() {
             return Ok(audited);
@@ -261,9 +275,12 @@ fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64)
             return Ok(evidence);
         }
         evidence.oldest = page.values().copied().fold(evidence.oldest, f64::min);
-        let ids = rows_of(outbox, &Vec::from_iter(page.keys().cloned().map(Reference::Event)))?.concat();
-        for (event, it) in publications(outbox, &ids, &mut 0)? {
-            if page.get(&event.event_id).is_some_and(|received| !evidence.add(&it, *received)) {
+
+        let references: Vec<_> = page.keys().cloned().map(Reference::Event).collect();
+        let ids = rows_of(outbox, &references)?.concat();
+        for (event, publication) in publications(outbox, &ids, &mut 0)? {
+            let Some(received) = page.get(&event.event_id) else { continue };
+            if !evidence.add(&publication, *received) {
                 let many = format!(
                     "over {DESTINATIONS_MAX} combinations of type and routing key, too many to audit at once"
                 );
@@ -279,7 +296,8 @@ fn publications(
     ids: &[i64],
     unreadable: &mut u64,
 ) -> Result<Vec<(Missing, Publication)>> {
-    let (config, query) = (outbox.config.clone(), |ids| Query::new(WHAT, sql::audit::ROWS, values![ids]));
+    let config = outbox.config.clone();
+    let query = |ids| Query::new(WHAT, sql::audit::ROWS, values![ids]);
     let count = |_: &mut Outbox, _, _| {
         *unreadable += 1;
         Ok(None)
@@ -288,8 +306,9 @@ fn publications(
 }
 
 fn read(row: &Fields, routing: &RouteTable) -> Result<(Missing, Publication)> {
-    let (id, published): (_, Option<f64>) = (row.get("id")?, row.get("published")?);
-    let event_id = row.get::<Option<Vec<u8>>>("event_id")?.and_then(|it| String::from_utf8(it).ok());
+    let id = row.get("id")?;
+    let published: Option<f64> = row.get("published")?;
+    let event_id = row.get::<Option<Vec<u8>>>("event_id")?.and_then(|bytes| String::from_utf8(bytes).ok());
     let missing = Missing {
         id,
         event_id: event_id.unwrap_or_default(),
@@ -298,8 +317,11 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<(Missing, Publication)> {
         published_at: published.and_then(time),
         expired: row.get("expired")?,
     };
-    let (exchange, routing_key) = (text(row, "exchange", 256, &[])?, text(row, "routing_key", 256, &[])?);
-    let (event_type, ordering_key) = (missing.event_type.clone(), missing.ordering_key.clone());
+
+    let exchange = text(row, "exchange", 256, &[])?;
+    let routing_key = text(row, "routing_key", 256, &[])?;
+    let event_type = missing.event_type.clone();
+    let ordering_key = missing.ordering_key.clone();
     // All events get the same dummy event id here. A routing key may contain the event id, but no queue is bound to a
     // single id, so such keys must compare as equal.
     let event = Event { exchange, routing_key, ordering_key, ..Event::new(id, "0".repeat(26), &event_type) };
@@ -307,8 +329,11 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<(Missing, Publication)> {
     let destination = route.address(&event).unwrap_or_default();
     let is_routed_by_type = route.overrides(&event) == (None, None)
         && (event.ordering_key.is_none() || !route.routing_key.uses("ordering_key"));
-    let published =
-        published.filter(|it| it.is_finite() && !missing.event_id.is_empty()).unwrap_or(f64::INFINITY);
+
+    let published = match published {
+        Some(published) if published.is_finite() && !missing.event_id.is_empty() => published,
+        _ => f64::INFINITY,
+    };
     let created = row.get::<Option<f64>>("created")?.unwrap_or(published);
     Ok((missing, Publication { id, event_type, destination, is_routed_by_type, created, published }))
 }

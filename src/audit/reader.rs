@@ -41,8 +41,10 @@ impl<'a> InboxReader<'a> {
         check_name("consumer", &audit.consumer)?;
         let database = audit.inbox.as_ref().unwrap_or(&outbox.database);
         let session = SessionOpener::default().open(database)?;
-        let (place, after) = (describe(database), String::new());
-        let mut reader = Self { session, audit, place, skew: 0.0, records_purges: false, after };
+        let place = describe(database);
+        let mut reader =
+            Self { session, audit, place, skew: 0.0, records_purges: false, after: String::new() };
+
         let state = Fields(reader.ask(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);
         reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
         if let Some(inbox) = TableName::parse("event_inbox") {
@@ -61,7 +63,8 @@ impl<'a> InboxReader<'a> {
     /// Returns the next page of event ids from the inbox, each with the time when it was handled. Fails if the consumer
     /// has no row at all.
     pub(super) fn next_page(&mut self) -> Result<HashMap<String, f64>> {
-        let (consumer, after) = (self.audit.consumer.clone(), self.after.clone());
+        let consumer = self.audit.consumer.clone();
+        let after = self.after.clone();
         let rows = self
             .ask(|client| client.rows(sql::inbox::PAGE, values![consumer, after, page_rows = PAGE_ROWS]))?;
         if rows.is_empty() && self.after.is_empty() {
@@ -69,21 +72,25 @@ impl<'a> InboxReader<'a> {
                 "event_inbox in database {} has no row of consumer {:?}",
                 self.place, self.audit.consumer
             );
-            let remedy = "check --consumer and --inbox-url; if the consumer is new, use outboxd replay to send it the earlier events";
+            let remedy = "check --consumer and --inbox-url; if the consumer is new, use outboxd replay \
+                          to send it the earlier events";
             return Err(Error::new(Kind::Configuration, what).with_remedy(remedy));
         }
-        let read = |row: Fields| {
+
+        let mut page = HashMap::new();
+        for row in rows.into_iter().map(Fields) {
             self.after = row.get("event_id")?;
-            Ok((self.after.clone(), row.get::<Option<f64>>("received")?.unwrap_or(f64::INFINITY) + self.skew))
-        };
-        rows.into_iter().map(Fields).map(read).collect()
+            let received = row.get::<Option<f64>>("received")?.unwrap_or(f64::INFINITY);
+            page.insert(self.after.clone(), received + self.skew);
+        }
+        Ok(page)
     }
 
     /// Returns the ids among `event_ids` that are in the consumer's inbox.
     pub(super) fn handled(&mut self, event_ids: Vec<String>) -> Result<HashSet<String>> {
         let parameters = values![consumer = self.audit.consumer.clone(), event_ids];
-        self.ask(|client| client.value::<Vec<String>>(sql::inbox::HANDLED, parameters))
-            .map(HashSet::from_iter)
+        let handled: Vec<String> = self.ask(|client| client.value(sql::inbox::HANDLED, parameters))?;
+        Ok(handled.into_iter().collect())
     }
 
     /// Returns the time up to which inbox rows were purged, or `None` if no purge was recorded.
@@ -92,7 +99,7 @@ impl<'a> InboxReader<'a> {
             return Ok(None);
         }
         let purged: Option<f64> = self.ask(|client| client.value(sql::inbox::PURGED, values![]))?;
-        Ok(purged.map(|it| it + self.skew))
+        Ok(purged.map(|time| time + self.skew))
     }
 
     fn ask<T: Send + 'static>(
@@ -103,6 +110,7 @@ impl<'a> InboxReader<'a> {
             client.batch_execute(sql::session::BY_INDEX)?;
             Ok(query(client))
         })?;
+
         let (other, init) = match self.audit.inbox {
             Some(_) => ("check the inbox's URL", "outboxd init --inbox --database-url INBOX_URL".into()),
             None => ("name the consumer's database with --inbox-url", shell::command("init --inbox", None)),
@@ -118,10 +126,10 @@ impl<'a> InboxReader<'a> {
 /// Fails if row security hides all rows of a table. If it may hide only some rows, this just logs a warning, because
 /// that may be intended, as in the audit of one tenant.
 pub(super) fn report_hidden(hidden: Option<Finding>, effect: &str) -> Result<()> {
-    match hidden {
-        Some(it) if it.is_error() => return Err(Error::new(Kind::Denied(Server::Database), it.to_string())),
-        Some(it) => log::warn!("{effect}: {it}"),
-        None => {}
+    let Some(finding) = hidden else { return Ok(()) };
+    if finding.is_error() {
+        return Err(Error::new(Kind::Denied(Server::Database), finding.to_string()));
     }
+    log::warn!("{effect}: {finding}");
     Ok(())
 }
