@@ -10,7 +10,8 @@
 //! // Give the audit and the replay the relay's own settings, so that all three use the same routes.
 //! let settings = builder.toml(&std::fs::read_to_string("outboxd.toml")?)?.build()?;
 //!
-//! let (audit, mut rows) = (Audit::new("billing"), Rows::default());
+//! let audit = Audit::new("billing");
+//! let mut rows = Rows::default();
 //! Outbox::with(&settings).audit(&audit, |missing, _| {
 //!     rows.extend(missing.iter().map(|event| event.id));
 //!     true
@@ -124,8 +125,16 @@ pub enum Stopped {
 impl Replay {
     /// Returns a replay that sends all PUBLISHED events to this queue.
     pub fn to(queue: impl Into<String>) -> Self {
-        let (filter, rows, rate, allow_nonempty, no_deadline, restart, dry_run) = Default::default();
-        Self { queue: queue.into(), filter, rows, rate, allow_nonempty, no_deadline, restart, dry_run }
+        Self {
+            queue: queue.into(),
+            filter: Filter::default(),
+            rows: None,
+            rate: None,
+            allow_nonempty: false,
+            no_deadline: false,
+            restart: false,
+            dry_run: false,
+        }
     }
 
     /// This released form of [`Replay::run_with`] stays for existing programs.

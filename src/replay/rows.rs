@@ -43,7 +43,8 @@ impl Rows {
 impl Extend<i64> for Rows {
     fn extend<T: IntoIterator<Item = i64>>(&mut self, ids: T) {
         for id in ids {
-            let (lows, low) = (self.blocks.entry(id >> 16).or_default(), id as u16);
+            let lows = self.blocks.entry(id >> 16).or_default();
+            let low = id as u16;
             if let Err(place) = lows.binary_search(&low) {
                 lows.insert(place, low);
             }

@@ -46,9 +46,10 @@ struct ReplayRun<'a> {
     session: Session,
     store: CheckpointStore,
     checkpoint: Checkpoint,
-    /// The queue's numbers of ready messages and of consumers when they were last read, and the number of events that
-    /// had been sent by then.
-    seen: (Option<(u32, u32)>, u64),
+    /// The queue's numbers of ready messages and of consumers when they were last read.
+    seen_counts: Option<(u32, u32)>,
+    /// The number of events that had been sent when `seen_counts` was read.
+    sent_when_seen: u64,
     /// The number of events that were read from the outbox.
     fetched: u64,
     /// The earliest time at which the rate limit allows the next window to be sent.
@@ -64,23 +65,28 @@ pub(super) fn run(
     config: &Settings,
     go_on: &mut dyn FnMut(&Replayed) -> bool,
 ) -> Result<Replayed> {
-    let (vhost, selection) = (publisher::vhost(config.amqp_url.expose()), selection(replay)?);
+    let vhost = publisher::vhost(config.amqp_url.expose());
+    let selection = selection(replay)?;
     let mut store = CheckpointStore::new(Outbox::with(config), vhost, replay.queue.clone(), selection);
     let mut session = open(config, NodeOrder::Random)?;
     if !replay.dry_run && !store.lock()? {
         session.close(CLOSE_MAX);
         return Ok(Replayed { stopped: Some(Stopped::AnotherReplay), ..Replayed::default() });
     }
-    let (stored, fresh) = (store.load()?.filter(|_| !replay.restart), span(replay, &mut store.outbox)?);
+
+    let stored = store.load()?;
+    let stored = if replay.restart { None } else { stored };
+    let fresh = span(replay, &mut store.outbox)?;
     let counts = session.queue_counts(&replay.queue)?.or_else(|why| no_queue(&mut store, replay, &why))?;
-    let resumed = stored.as_ref().map(|it| Duration::from_secs((fresh.began - it.span.began) as u64));
-    let Start { checkpoint, objection, skipped_max } =
-        Start::new(replay, stored, fresh, counts.map(|it| it.0));
+    let resumed =
+        stored.as_ref().map(|checkpoint| Duration::from_secs((fresh.began - checkpoint.span.began) as u64));
+    let depth = counts.map(|(ready, _)| ready);
+    let Start { checkpoint, objection, skipped_max } = Start::new(replay, stored, fresh, depth);
+
     let Checkpoint { span, refused, held_back, .. } = checkpoint;
     let postponed = replay.rows.iter().flat_map(Rows::iter).filter(|row| *row > span.last).count() as u64;
     let replayed =
         Replayed { postponed, refused, held_back, resumed, resumed_after: span.after, ..Replayed::default() };
-    let (seen, next_window) = ((counts, 0), Instant::now());
     let mut run = ReplayRun {
         replay,
         config,
@@ -88,12 +94,14 @@ pub(super) fn run(
         session,
         store,
         checkpoint,
-        seen,
+        seen_counts: counts,
+        sent_when_seen: 0,
         fetched: 0,
-        next_window,
+        next_window: Instant::now(),
         waves: 0,
         replayed,
     };
+
     let reached_end = run.all(objection);
     run.replayed.unaccounted = run.replayed.skipped.saturating_sub(skipped_max);
     let is_spent = reached_end == Ok(true) || run.was_in_vain(&reached_end);
@@ -123,7 +131,10 @@ fn selection(replay: &Replay) -> Result<String> {
     if rate.is_some_and(|rate| !(0.001..).contains(&rate)) {
         return Err(Error::new(Kind::Invalid, "the rate must be at least 0.001 events a second"));
     }
-    let selection = rows.as_ref().map_or_else(|| filter.selection([]), |rows| rows.selection(filter));
+    let selection = match rows {
+        Some(rows) => rows.selection(filter),
+        None => filter.selection([]),
+    };
     Ok(if replay.no_deadline { selection + " no-deadline" } else { selection })
 }
 
@@ -151,8 +162,8 @@ fn span(replay: &Replay, outbox: &mut Outbox) -> Result<Span> {
 /// has a list of rows.
 fn filters(replay: &Replay) -> impl Iterator<Item = Filter> {
     let mut rows = replay.rows.iter().flat_map(Rows::iter).map(Reference::Row);
-    let batches =
-        repeat_with(move || Vec::from_iter(rows.by_ref().take(ROWS_AT_ONCE))).take_while(|it| !it.is_empty());
+    let batches = repeat_with(move || rows.by_ref().take(ROWS_AT_ONCE).collect::<Vec<_>>())
+        .take_while(|batch| !batch.is_empty());
     let whole = replay.rows.is_none().then(|| replay.filter.clone());
     batches.map(|events| Filter { events, ..replay.filter.clone() }).chain(whole)
 }
@@ -165,8 +176,9 @@ impl ReplayRun<'_> {
     /// Sends the events after the checkpoint, and counts those before it as skipped. Returns whether the replay reached
     /// its end.
     fn all(&mut self, objection: Option<Stopped>) -> Result<bool> {
-        let (span, mut expected) = (self.checkpoint.span, 0);
-        let (at_start, _) = self.seen;
+        let span = self.checkpoint.span;
+        let mut expected = 0;
+        let at_start = self.seen_counts;
         for filter in filters(self.replay) {
             let mut cursor = published::walk(&mut self.store.outbox, &filter, Span { after: None, ..span })?;
             while let Some(rows) = cursor.next(&mut self.store.outbox)? {
@@ -182,12 +194,16 @@ impl ReplayRun<'_> {
                 }
             }
         }
+
         // Listed rows that were not found count as gone only if there is no filter. With a filter, they may just not
         // match it.
-        if let Some(rows) = self.replay.rows.as_ref().filter(|_| self.replay.filter.is_empty()) {
-            expected = rows.iter().count() as u64 - self.replayed.postponed;
+        if self.replay.filter.is_empty() {
+            if let Some(rows) = &self.replay.rows {
+                expected = rows.iter().count() as u64 - self.replayed.postponed;
+            }
         }
         self.replayed.gone = expected.saturating_sub(self.replayed.skipped + self.fetched);
+
         if self.replayed.dropped > 0 {
             self.pause_until(Instant::now() + STREAM_LAG)?;
             let with_all = at_start.map(|(ready, _)| (ready.saturating_add(self.replayed.sent as u32), 0));
@@ -212,13 +228,19 @@ impl ReplayRun<'_> {
     fn page(&mut self, rows: &[i64]) -> Result<bool> {
         self.store.keep_lock(RENEWAL)?;
         let Settings { window, window_bytes, .. } = *self.config;
-        let rate = self.replay.rate.filter(|_| !self.replay.dry_run).unwrap_or(f64::INFINITY);
-        for rows in rows.chunks(window.min((rate * BURST_SECONDS) as usize).max(1)) {
+        let rate = match self.replay.rate {
+            Some(rate) if !self.replay.dry_run => rate,
+            _ => f64::INFINITY,
+        };
+        let window_rows = window.min((rate * BURST_SECONDS) as usize).max(1);
+        for rows in rows.chunks(window_rows) {
             for rows in published::by_size(&mut self.store.outbox, rows, window_bytes)? {
                 self.pause_until(self.next_window)?;
-                let (began, sent) = (Instant::now(), self.replayed.sent);
+                let began = Instant::now();
+                let sent_before = self.replayed.sent;
                 self.window(&rows)?;
-                self.next_window = began + Duration::from_secs_f64((self.replayed.sent - sent) as f64 / rate);
+                let sent = self.replayed.sent - sent_before;
+                self.next_window = began + Duration::from_secs_f64(sent as f64 / rate);
                 if self.is_stopped() {
                     return Ok(false);
                 }
@@ -236,9 +258,11 @@ impl ReplayRun<'_> {
                 self.require_write_permission()?;
             }
         }
+
         let events = published::fetch(&mut self.store.outbox, rows)?;
         self.fetched += events.len() as u64;
-        let (mut window, fetched) = (ReplayWindow::new(events), Instant::now());
+        let mut window = ReplayWindow::new(events);
+        let fetched = Instant::now();
         // If the process dies between here and the checkpoint, the next run sends this window again.
         let mut sent = self.send(&mut window, fetched);
         if sent.as_ref().is_err_and(|error| error.kind() == Kind::Unavailable(Server::Broker))
@@ -251,6 +275,7 @@ impl ReplayRun<'_> {
                 self.send(&mut window, fetched)
             });
         }
+
         let counted = self.count(window);
         if !(self.go_on)(&self.replayed) {
             self.replayed.stopped = Some(Stopped::Asked);
@@ -278,9 +303,12 @@ impl ReplayRun<'_> {
             }
             if self.replay.dry_run {
                 self.replayed.sent += count as u64;
-                ready.iter().for_each(|(row, _)| window.decide(*row, Fate::Sent));
+                for (row, _) in &ready {
+                    window.decide(*row, Fate::Sent);
+                }
                 continue;
             }
+
             self.waves += 1;
             let job = |(row, message)| Job::new(JobId { claim: self.waves, row }, message);
             self.session.send(ready.into_iter().map(job).collect());
@@ -295,6 +323,7 @@ impl ReplayRun<'_> {
                     (_, None) => nacks += 1,
                 }
             }
+
             if last_progress.elapsed() > self.config.publish_timeout {
                 self.replayed.stopped = Some(Stopped::QueueFull);
                 return Ok(());
@@ -308,17 +337,20 @@ impl ReplayRun<'_> {
     /// Compares the queue's length with the number of events sent, to count dropped messages. A queue that overflows
     /// with `drop-head` still confirms every message, so only its length shows the loss.
     fn count_dropped(&mut self) -> Result<()> {
-        let (Some((was_ready, had_consumers)), was_sent) = self.seen else { return Ok(()) };
+        let Some((was_ready, had_consumers)) = self.seen_counts else { return Ok(()) };
         let counts = self.session.queue_counts(&self.replay.queue)?;
         let counts = counts.or_else(|why| no_queue(&mut self.store, self.replay, &why))?;
         let Some((ready, consumers)) = counts else { return Ok(()) };
-        let left = (u64::from(was_ready) + self.replayed.sent - was_sent).saturating_sub(ready.into());
+
+        let expected = u64::from(was_ready) + self.replayed.sent - self.sent_when_seen;
+        let left = expected.saturating_sub(ready.into());
         if consumers == 0 && had_consumers == 0 {
             self.replayed.dropped += left;
         } else if ready > 0 || was_ready > 0 {
             self.replayed.maybe_dropped += left;
         }
-        self.seen = (counts, self.replayed.sent);
+        self.seen_counts = counts;
+        self.sent_when_seen = self.replayed.sent;
         Ok(())
     }
 
@@ -333,6 +365,7 @@ impl ReplayRun<'_> {
             }
             self.check_broker()?;
         };
+
         let queue = &self.replay.queue;
         let failed =
             |kind, why: &str| Error::new(kind, format!("replaying to queue {queue:?} failed: {why}"));
@@ -345,7 +378,10 @@ impl ReplayRun<'_> {
             }
             (Outcome::Refused(why) | Outcome::Invalid(why), _) => Some(Fate::Refused(why)),
             (Outcome::Unknown(why), _) => return Err(failed(Kind::Unavailable(Server::Broker), &why)),
-            (Outcome::Unsent, _) => self.check_broker().map(|()| None)?,
+            (Outcome::Unsent, _) => {
+                self.check_broker()?;
+                None
+            }
         };
         Ok((id.row, fate))
     }
@@ -370,11 +406,11 @@ impl ReplayRun<'_> {
                 Fate::Expired => replayed.expired += 1,
                 Fate::HeldBack => replayed.held_back += 1,
                 Fate::Refused(why) => {
-                    let key = event.ordering_key.filter(|_| config.on_dead == OnDead::Block);
+                    let key = if config.on_dead == OnDead::Block { event.ordering_key } else { None };
                     if key.is_some() && checkpoint.held_keys.len() >= HELD_KEYS_MAX {
                         let what = format!(
-                            "more than {HELD_KEYS_MAX} ordering keys are blocked by refused events; for example, \
-                             row {} was refused: {why}",
+                            "more than {HELD_KEYS_MAX} ordering keys are blocked by refused events; \
+                             for example, row {} was refused: {why}",
                             event.id
                         );
                         return Err(Error::new(Kind::Configuration, what).with_remedy(
@@ -389,7 +425,8 @@ impl ReplayRun<'_> {
                 }
             }
             checkpoint.span.after = Some(event.id);
-            (checkpoint.refused, checkpoint.held_back) = (replayed.refused, replayed.held_back);
+            checkpoint.refused = replayed.refused;
+            checkpoint.held_back = replayed.held_back;
         }
         Ok(())
     }

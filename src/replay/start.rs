@@ -35,6 +35,7 @@ impl Start {
                 skipped_max: 0,
             };
         };
+
         let is_audit = replay.rows.as_ref().is_some_and(Rows::is_named);
         let is_old = fresh.began - checkpoint.span.began > TRUST_SECONDS;
         // A resumed run also covers newer rows, unless they come from an audit and the queue may hold messages. Events
@@ -42,11 +43,13 @@ impl Start {
         if !is_audit || objection.is_none() {
             checkpoint.span.last = fresh.last;
         }
+
         // A resumed run skips the events before the checkpoint, and `skipped_max` is how many of them it may assume to
         // be safe. An audit lists only events that the consumer has not handled, so a skipped event from an audit is
         // either still in the queue or lost. At most as many as the queue holds can therefore be safe. The same limit
         // applies if the checkpoint is too old to be trusted.
         let skipped_max = if is_audit || is_old { depth.unwrap_or(0).into() } else { u64::MAX };
-        Self { checkpoint, objection: objection.filter(|_| is_old), skipped_max }
+        let objection = if is_old { objection } else { None };
+        Self { checkpoint, objection, skipped_max }
     }
 }

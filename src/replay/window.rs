@@ -41,13 +41,17 @@ impl ReplayWindow {
         held_keys: &BTreeSet<String>,
         age: Duration,
     ) -> Vec<(i64, Message)> {
-        let (mut ready, mut leaving, mut refused) = (Vec::new(), HashSet::new(), HashSet::new());
+        let mut ready = Vec::new();
+        let mut leaving = HashSet::new();
+        let mut refused = HashSet::new();
         for (event, fate) in &mut self.slots {
             let key = event.ordering_key.as_ref();
             if fate.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
                 let is_held = key.is_some_and(|key| held_keys.contains(key) || refused.contains(key));
                 let is_blocked = is_held && config.on_dead == OnDead::Block;
-                match if is_blocked { Err(Fate::HeldBack) } else { message(event, replay, config, age) } {
+                let built =
+                    if is_blocked { Err(Fate::HeldBack) } else { message(event, replay, config, age) };
+                match built {
                     Ok(message) => {
                         leaving.extend(key);
                         ready.push((event.id, message));
@@ -79,23 +83,31 @@ impl ReplayWindow {
 /// Builds the event's message as a relay would, but addressed only to the replay's queue. If the event cannot be sent,
 /// returns its outcome instead.
 fn message(event: &Row, replay: &Replay, config: &Settings, age: Duration) -> Result<Message, Fate> {
-    let expires_in = event.expires_in.filter(|_| !replay.no_deadline).map(|left| left.saturating_sub(age));
+    let expires_in =
+        if replay.no_deadline { None } else { event.expires_in.map(|left| left.saturating_sub(age)) };
     if expires_in == Some(Duration::ZERO) {
         return Err(Fate::Expired);
     }
+
     let mut row = event.clone();
-    (row.event.exchange, row.event.routing_key) = (Some(String::new()), Some(replay.queue.clone()));
+    row.event.exchange = Some(String::new());
+    row.event.routing_key = Some(replay.queue.clone());
     row.event.expires_in = expires_in;
     let payload = row.take_payload();
     let mut message =
-        Message::of(&row, payload, &config.routing).map_err(|it| Fate::Refused(it.into_text()))?;
+        Message::of(&row, payload, &config.routing).map_err(|error| Fate::Refused(error.into_text()))?;
+
     // The current route may fail to produce a routing key for an old event. The replay does not need that key, so the
     // `ORIGIN` headers are then left out.
-    let origin = config.routing.route(&event.event_type).address(event).into_iter().flat_map(<[_; 2]>::from);
-    message.headers.extend(ORIGIN.map(String::from).into_iter().zip(origin.map(Into::into)));
+    if let Ok((exchange, routing_key)) = config.routing.route(&event.event_type).address(event) {
+        for (name, value) in ORIGIN.into_iter().zip([exchange, routing_key]) {
+            message.headers.insert(name.into(), value.into());
+        }
+    }
     if check_frame(&message, FRAME_MAX).is_err() {
         message.headers.retain(|name, _| !ORIGIN.contains(&name.as_str()));
     }
+
     // The message is mandatory even if its route says otherwise, so that the replay notices a deleted queue.
     message.mandatory = true;
     // Remove `CC` and `BCC`, because the default exchange would also deliver the message to the queues that they name.
