@@ -94,12 +94,11 @@ pub fn init(database: &Database) -> Result<()> {
 pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &str) -> Result<bool> {
     check_name("consumer", consumer)?;
     check_name("event id", event_id)?;
-    transaction
-        .changed(sql::inbox::FIRST_TIME, values![consumer, event_id])
-        .map(|written| written == 1)
-        .map_err(|error| {
+    let written =
+        transaction.changed(sql::inbox::FIRST_TIME, values![consumer, event_id]).map_err(|error| {
             with_inbox_remedy(failure("recording the event in event_inbox", &error), &error, INIT)
-        })
+        })?;
+    Ok(written == 1)
 }
 
 /// Deletes up to `limit` inbox rows that are older than `older_than`, and returns the number of deleted rows.
@@ -125,7 +124,9 @@ pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u6
 }
 
 fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u64> {
-    let (mut purged, consumer, event_ids) = (0, None::<&str>, None::<&[String]>);
+    let consumer: Option<&str> = None;
+    let event_ids: Option<&[String]> = None;
+    let mut purged = 0;
     for places in &old_ranges(client, before, limit)? {
         while purged < limit {
             let batch = BATCH.min(limit - purged);
@@ -170,19 +171,25 @@ fn old_ranges(client: &mut Client, before: SystemTime, limit: u64) -> Queried<Ve
 /// Deletes the old rows that no foreign key or trigger protects. It reads them in primary key order, which is slower
 /// than a scan but meets each protected row only once.
 fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u64> {
-    let (mut purged, mut consumer, mut event_id) = (0, String::new(), String::new());
+    let mut purged = 0;
+    let mut consumer = String::new();
+    let mut event_id = String::new();
     loop {
         let rows_max = bigint(BATCH.min(limit - purged));
         let page = client.rows(sql::inbox::OLD, values![before, rows_max, consumer, event_id])?;
         let Some(first) = page.first() else { return Ok(purged) };
         let old: Vec<String> = first.try_get("event_ids")?;
-        (consumer, event_id) = (first.try_get("consumer")?, old.last().cloned().unwrap_or_default());
+        consumer = first.try_get("consumer")?;
+        event_id = old.last().cloned().unwrap_or_default();
+
         let mut parts = Bisect::new(&old);
         while let Some(event_ids) = parts.next() {
             let values =
                 values![before, rows_max, places = None::<&[String]>, consumer = &consumer, event_ids];
             match client.changed(sql::inbox::PURGE, values) {
-                Err(error) if is_vetoed(&error) => _ = parts.split(event_ids),
+                Err(error) if is_vetoed(&error) => {
+                    parts.split(event_ids);
+                }
                 deleted => purged += deleted?,
             }
         }
@@ -200,7 +207,8 @@ fn record_purge(client: &mut Client, older_than: Duration) -> Queried<SystemTime
             client.changed(sql::inbox::PURGE_RECORD, values![before])?;
         }
         Some(false) => log::warn!(
-            "cannot record the purge, so an audit may report purged events as missing: grant select, insert, update on event_inbox_purged"
+            "cannot record the purge, so an audit may report purged events as missing: grant select, \
+             insert, update on event_inbox_purged"
         ),
         None => {}
     }

@@ -77,11 +77,11 @@ impl Listener {
         self.session = None;
         let mut session = self.opening.open(&self.database)?;
         let table = self.database.table.clone();
-        let (channel, is_told) = session
+        let (channel, has_trigger) = session
             .within_limits("starting to listen for notifications", move |client| begin(client, &table))?;
         self.channel = channel.ok_or_else(|| missing(&self.database.table))?;
         self.session = Some(session);
-        Ok(is_told)
+        Ok(has_trigger)
     }
 
     /// Returns true if the listener connects to the outbox's own database URL, and false if it uses a `listen_url`.
@@ -96,13 +96,12 @@ impl Listener {
     /// missed.
     pub fn wait(&mut self, limit: Duration) -> Result<Vec<String>> {
         let what = "listening";
-        let mut session = self
-            .session
-            .take()
-            .ok_or_else(|| unavailable(what, "the listener is not connected to the database"))?;
-        let heard = session.call_for(limit + SLACK, what, move |client| hear(client, limit, what))?;
+        let Some(mut session) = self.session.take() else {
+            return Err(unavailable(what, "the listener is not connected to the database"));
+        };
+        let payloads = session.call_for(limit + SLACK, what, move |client| receive(client, limit, what))?;
         self.session = Some(session);
-        Ok(heard)
+        Ok(payloads)
     }
 
     /// Sends `message` as a notification on the table's channel, from a separate session that is closed afterwards.
@@ -112,7 +111,8 @@ impl Listener {
     #[doc(alias = "notify")]
     pub fn tell(&mut self, message: &str) -> Result<()> {
         let mut session = self.testing.open(&self.writers)?;
-        let (table, message) = (quoted_table(&self.writers.table), message.to_owned());
+        let table = quoted_table(&self.writers.table);
+        let message = message.to_owned();
         session.within_limits("sending a test notification", move |client| {
             client.rows(sql::listen::NOTIFY, values![table, message]).map(drop)
         })
@@ -145,7 +145,7 @@ fn begin(client: &mut Client, table: &TableName) -> Queried<(Option<String>, boo
     Ok((channel, row.try_get("has_trigger")?))
 }
 
-fn hear(client: &mut Client, limit: Duration, what: &str) -> Result<Vec<String>> {
+fn receive(client: &mut Client, limit: Duration, what: &str) -> Result<Vec<String>> {
     let failed = |error: postgres::Error| failure(what, &error);
     let first = client.notifications().timeout_iter(limit).next().map_err(failed)?;
     // Also take the notifications that arrived together with the first, without waiting for more.
@@ -153,7 +153,7 @@ fn hear(client: &mut Client, limit: Duration, what: &str) -> Result<Vec<String>>
     if client.is_closed() {
         return Err(unavailable(what, "the server closed the session"));
     }
-    Ok(first.iter().chain(&more).map(|it| it.payload().to_owned()).collect())
+    Ok(first.iter().chain(&more).map(|notification| notification.payload().to_owned()).collect())
 }
 
 fn unavailable(what: &str, why: &str) -> Error {

@@ -1,5 +1,5 @@
-//! Finds out whether a whole database or server is read-only by default, as it often is after its data was moved elsewhere.
-//! The relay's own transactions override that default, so nothing else reveals it.
+//! Finds out whether a whole database or server is read-only by default, as it often is after its data was moved
+//! elsewhere. The relay's own transactions override that default, so nothing else reveals it.
 
 use postgres::Client;
 use postgres::error::SqlState;

@@ -80,6 +80,7 @@ impl Writer {
             })?;
         }
         self.lock_keys(transaction, events)?;
+
         let mut ids = Vec::with_capacity(events.len());
         let mut rest = events;
         while !rest.is_empty() {
@@ -93,28 +94,28 @@ impl Writer {
     /// Locks the keys of all ordered events with one call of an SQL function, which sorts the keys. Two batches
     /// therefore lock in the same order and cannot deadlock.
     fn lock_keys(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<()> {
-        let ordered = events.iter().filter(|it| it.is_ordered);
-        let keys: BTreeSet<&str> = ordered.filter_map(|it| it.ordering_key.as_deref()).collect();
+        let ordered = events.iter().filter(|event| event.is_ordered);
+        let keys: BTreeSet<&str> = ordered.filter_map(|event| event.ordering_key.as_deref()).collect();
         if keys.is_empty() {
             return Ok(());
         }
         let statement = filled(sql::append::LOCK, &[("function", &Function::LockKeys.name(&self.table))]);
-        let locked = transaction.rows(&statement, values![keys = Vec::from_iter(keys)]);
-        locked.map(drop).map_err(|error| refused(&self.table, Function::LockKeys, &error))
+        let keys: Vec<_> = keys.into_iter().collect();
+        transaction
+            .rows(&statement, values![keys])
+            .map_err(|error| refused(&self.table, Function::LockKeys, &error))?;
+        Ok(())
     }
 
     fn write(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
-        let (function, payload_type, payloads) = if events.iter().any(|it| it.is_binary) {
+        let (function, payload_type, payloads) = if events.iter().any(|event| event.is_binary) {
             (Function::AppendBytes, "bytea", values![payloads = column(events, NewEvent::payload_bytes)])
         } else {
             let all = events.iter().map(NewEvent::payload_text).collect::<std::result::Result<Vec<_>, _>>();
             let payloads = all.map_err(|reason| Error::new(Kind::Invalid, reason))?;
             (Function::Append, "text", values![payloads])
         };
-        let failed = |error| match refused(&self.table, function, &error) {
-            ours if is_id_too_long(events, &error) => ours.with_remedy(widen_event_id(&self.table)),
-            ours => ours,
-        };
+
         let seconds = |time: Duration| time.as_secs_f64();
         let delay = |due: Due| if let Due::In(delay) = due { Some(seconds(delay)) } else { None };
         // The time is sent with millisecond precision, because an `f64` cannot hold microseconds exactly up to the year
@@ -122,18 +123,23 @@ impl Writer {
         let moment = |due: Due| {
             if let Due::At(time) = due { Some(time.timestamp_millis() as f64 / 1e3) } else { None }
         };
-        let ids: Vec<String> = column(events, |it| it.event_id.clone().unwrap_or_else(ids::next));
+        let ids: Vec<String> = column(events, |event| event.event_id.clone().unwrap_or_else(ids::next));
         let values = values![
-            event_types = column(events, |it| &it.event_type),
-            ordering_keys = column(events, |it| &it.ordering_key),
-            headers = column(events, |it| it.headers.as_ref().map(ToString::to_string)),
-            lives = column(events, |it| it.expires_in.map(seconds)),
-            delays = column(events, |it| delay(it.due)),
-            due_times = column(events, |it| moment(it.due)),
-            exchanges = column(events, |it| &it.exchange),
-            routing_keys = column(events, |it| &it.routing_key),
+            event_types = column(events, |event| &event.event_type),
+            ordering_keys = column(events, |event| &event.ordering_key),
+            headers = column(events, |event| event.headers.as_ref().map(ToString::to_string)),
+            lives = column(events, |event| event.expires_in.map(seconds)),
+            delays = column(events, |event| delay(event.due)),
+            due_times = column(events, |event| moment(event.due)),
+            exchanges = column(events, |event| &event.exchange),
+            routing_keys = column(events, |event| &event.routing_key),
             event_ids = &ids,
         ];
+
+        let failed = |error| {
+            let ours = refused(&self.table, function, &error);
+            if is_id_too_long(events, &error) { ours.with_remedy(widen_event_id(&self.table)) } else { ours }
+        };
         let words = [("append", &*function.name(&self.table)), ("payload_type", payload_type)];
         transaction.rows(&filled(sql::append::EVENTS, &words), values.or(&payloads)).map_err(failed)?;
         Ok(ids)
@@ -148,53 +154,60 @@ fn column<'a, T>(events: &'a [NewEvent], value: impl Fn(&'a NewEvent) -> T) -> V
 /// Builds the error for a failed append, with a remedy if one is known. If the table rejected a value (SQLSTATE class
 /// 22 or 23), the error is [`Kind::Invalid`].
 fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Error {
-    let error_of = failure(&format!("writing an event into {table}"), error);
+    let ours = failure(&format!("writing an event into {table}"), error);
     let init = init_command(table);
-    match error.code().and_then(|it| it.code().get(..2)) {
-        Some("22" | "23") => error_of.of_kind(Kind::Invalid),
-        _ if function == Function::LockKeys && error.code() == Some(&SqlState::T_R_DEADLOCK_DETECTED) => {
-            error_of.with_remedy(
+    let code = error.code();
+    let class = code.and_then(|state| state.code().get(..2));
+    match class {
+        Some("22" | "23") => ours.of_kind(Kind::Invalid),
+        _ if function == Function::LockKeys && code == Some(&SqlState::T_R_DEADLOCK_DETECTED) => ours
+            .with_remedy(
                 "retry the transaction; to avoid such deadlocks, append all events with one append_all \
                 at the end of the transaction",
-            )
+            ),
+        _ if function == Function::LockKeys && code == Some(&SqlState::OUT_OF_MEMORY) => {
+            ours.with_remedy("lock fewer keys in one transaction, or raise max_locks_per_transaction")
         }
-        _ if function == Function::LockKeys && error.code() == Some(&SqlState::OUT_OF_MEMORY) => {
-            error_of.with_remedy("lock fewer keys in one transaction, or raise max_locks_per_transaction")
-        }
-        _ if function == Function::AppendBytes && error.code() == Some(&SqlState::UNDEFINED_FUNCTION) => {
+        _ if function == Function::AppendBytes && code == Some(&SqlState::UNDEFINED_FUNCTION) => {
             let what = format!("table {table} does not accept binary payloads");
-            Error::new(error_of.kind(), what).with_remedy(format!(
+            Error::new(ours.kind(), what).with_remedy(format!(
                 "change the type of the table's payload column to bytea, then run: {init}"
             ))
         }
         // The default remedy is written for a relay's role, but an append runs with the application's role.
-        _ if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => error_of.with_remedy(
+        _ if code == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => ours.with_remedy(
             "grant the application's role INSERT on the table and EXECUTE on the append function; see \
              docs/privileges.md",
         ),
-        _ if error.code() == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => error_of.with_remedy(
+        _ if code == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => ours.with_remedy(
             "write the event in a read-write transaction on the primary server, not on a standby",
         ),
         // Any other error of class 42 means that the append function is out of date, or that a trigger on the table
         // fails.
-        Some("42") if error_of.remedy().is_none() => error_of.with_remedy(format!(
+        Some("42") if ours.remedy().is_none() => ours.with_remedy(format!(
             "if a trigger on the table fails, correct that trigger; otherwise, to update the table and its \
                  append function, run: {init}"
         )),
-        _ if error.code() == Some(&SqlState::IN_FAILED_SQL_TRANSACTION) => {
-            error_of.with_remedy("an earlier statement of the transaction failed; roll it back")
+        _ if code == Some(&SqlState::IN_FAILED_SQL_TRANSACTION) => {
+            ours.with_remedy("an earlier statement of the transaction failed; roll it back")
         }
-        _ => error_of,
+        _ => ours,
     }
 }
 
 /// Returns true if `error` appears to be caused by an event id that is too long for its column. The server's message
 /// names only a type such as `character varying(26)`, and the aborted transaction cannot look up the column.
 fn is_id_too_long(events: &[NewEvent], error: &postgres::Error) -> bool {
-    let error = error.as_db_error().filter(|it| *it.code() == SqlState::STRING_DATA_RIGHT_TRUNCATION);
-    let length = error.and_then(|it| it.message().split(['(', ')']).nth(1)?.parse().ok());
-    let mut ids = events.iter().filter_map(|it| it.event_id.as_ref());
-    length.is_some_and(|length| ids.any(|id| (ulid::ULID_LEN..id.chars().count()).contains(&length)))
+    let Some(error) = error.as_db_error() else { return false };
+    if *error.code() != SqlState::STRING_DATA_RIGHT_TRUNCATION {
+        return false;
+    }
+    let in_parentheses = error.message().split(['(', ')']).nth(1);
+    let Some(column_length) = in_parentheses.and_then(|text| text.parse::<usize>().ok()) else {
+        return false;
+    };
+    let mut ids = events.iter().filter_map(|event| event.event_id.as_ref());
+    column_length >= ulid::ULID_LEN && ids.any(|id| id.chars().count() > column_length)
 }
 
 /// Returns how many of the first `events` fit into one statement. The result is at least 1.
@@ -263,7 +276,8 @@ fn default_writer() -> Writer {
 /// # Errors
 /// Fails in the same cases as [`append`], and if the database cannot be reached.
 pub fn enqueue(database: &Database, event: &NewEvent) -> Result<String> {
-    let (writer, event) = (Writer::new(database.table.clone()), event.clone());
+    let writer = Writer::new(database.table.clone());
+    let event = event.clone();
     let mut pooled = PooledSession::open(database, None, &mut SessionOpener::default())?;
     let what = format!("writing an event into {}", database.table);
     pooled.session.transact(&what, move |transaction| writer.append(transaction, &event))

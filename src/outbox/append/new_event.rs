@@ -250,13 +250,15 @@ impl NewEvent {
         }
         self.check_headers()?;
         self.check_times()?;
-        match self.payload.0.len() {
-            length if length > PAYLOAD_MAX => {
-                Err(format!("the payload has {length} bytes, at most {PAYLOAD_MAX} can be sent"))
-            }
-            _ if self.is_binary => Ok(()),
-            _ => self.payload_text().map(drop),
+
+        let length = self.payload_bytes().len();
+        if length > PAYLOAD_MAX {
+            return Err(format!("the payload has {length} bytes, at most {PAYLOAD_MAX} can be sent"));
         }
+        if !self.is_binary {
+            self.payload_text()?;
+        }
+        Ok(())
     }
 
     fn check_headers(&self) -> Result<(), String> {
@@ -280,9 +282,13 @@ impl NewEvent {
 
     fn check_times(&self) -> Result<(), String> {
         let days = TIME_MAX.as_secs() / (24 * 60 * 60);
+        if self.expires_in > Some(TIME_MAX) {
+            return Err(format!("expires_in is more than {days} days"));
+        }
+        if self.expires_in == Some(Duration::ZERO) {
+            return Err("expires_in is zero".into());
+        }
         match self.due {
-            _ if self.expires_in > Some(TIME_MAX) => Err(format!("expires_in is more than {days} days")),
-            _ if self.expires_in == Some(Duration::ZERO) => Err("expires_in is zero".into()),
             Due::In(delay) if delay > TIME_MAX => Err(format!("available_in is more than {days} days")),
             Due::In(delay) if self.expires_in.is_some_and(|life| delay >= life) => {
                 Err("it would expire before it is available".into())
@@ -299,7 +305,7 @@ impl NewEvent {
     }
 
     pub(crate) fn payload_text(&self) -> Result<&str, String> {
-        let bytes = &self.payload.0;
+        let bytes = self.payload_bytes();
         if bytes.contains(&0) {
             return Err("the payload holds a NUL, which the database does not store in text".into());
         }
@@ -311,7 +317,7 @@ impl NewEvent {
         let texts = [&self.ordering_key, &self.exchange, &self.routing_key, &self.event_id];
         let headers = self.headers.as_ref().map_or(0, |headers| headers.to_string().len());
         let texts = texts.into_iter().flatten().map(String::len).sum::<usize>();
-        self.payload.0.len() + headers + self.event_type.len() + texts
+        self.payload_bytes().len() + headers + self.event_type.len() + texts
     }
 }
 

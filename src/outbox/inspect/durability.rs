@@ -53,8 +53,9 @@ fn read(client: &mut Client, settings: &Settings) -> Queried<Durability> {
                 found.insert(row.try_get(column)?);
             }
         }
-        Ok(Vec::from_iter(found))
+        Ok(found.into_iter().collect())
     };
+
     let unlogged = for_all_tables(sql::durability::UNLOGGED, "name")?;
     let asynchronous_defaults = for_all_tables(sql::durability::ASYNCHRONOUS_DEFAULTS, "target")?;
     let row = client.row(sql::durability::SERVER, values![])?;

@@ -15,10 +15,13 @@ pub(crate) type Peer = (String, Vec<bool>);
 
 impl PooledSession {
     pub(in crate::outbox) fn meet_peers(&mut self, database: &Database, facts: &[String]) -> Result<()> {
-        if facts.is_empty() || std::mem::replace(&mut self.has_met_peers, true) {
+        if facts.is_empty() || self.has_met_peers {
             return Ok(());
         }
-        let (table, facts) = (quoted_table(&database.table), facts.to_vec());
+        self.has_met_peers = true;
+
+        let table = quoted_table(&database.table);
+        let facts = facts.to_vec();
         let name = self.session.application_name.clone();
         let found =
             self.session.call_with_prepared("looking for other relays", move |client, prepared| {
@@ -47,7 +50,8 @@ pub(super) fn show(
     facts: &[String],
     application_name: Option<&str>,
 ) -> Queried<(Vec<Peer>, bool)> {
-    let (mut peers, mut is_direct) = (Vec::new(), false);
+    let mut peers = Vec::new();
+    let mut is_direct = false;
     for row in client.rows(sql::status::PEERS, values![table, facts, application_name])? {
         is_direct = row.try_get("is_direct")?;
         if let Some(same) = row.try_get("same")? {

@@ -9,8 +9,7 @@ use super::{Inspector, Kind};
 use crate::error::Result;
 use crate::outbox::claim::fetch::lossy;
 use crate::outbox::sql::{self, Run, Statements, values};
-use crate::outbox::table::Queried;
-use crate::outbox::table::check::attempt;
+use crate::outbox::table::{Queried, attempt};
 
 const UNFINISHED: &str = "'WAITING', 'FAILED'";
 const DEAD: &str = "'DEAD'";
@@ -42,7 +41,8 @@ impl Inspector {
     /// Fails if the database cannot be reached or returns an error.
     pub fn kinds(&mut self, kinds_max: usize) -> Result<Vec<Kind>> {
         let statement = self.statements().of(sql::inspect::KINDS);
-        let (kinds_max, left_out) = (i64::try_from(kinds_max).unwrap_or(i64::MAX), self.unreadable.clone());
+        let kinds_max = i64::try_from(kinds_max).unwrap_or(i64::MAX);
+        let left_out = self.unreadable.clone();
         self.ask("looking for the types of events", move |client| {
             client.batch_execute(sql::session::BY_INDEX)?;
             let values = values![sample = SAMPLE_ROWS, kinds_max, left_out];
@@ -70,12 +70,16 @@ impl UnreadableRows {
     /// Reads the rows with these `statuses` page by page. A page that fails is bisected to find its unreadable rows.
     fn search(&mut self, client: &mut Client, statements: &Statements, statuses: &str) -> Queried<()> {
         let next_page = statements.with(sql::inspect::PAGE, &[("statuses", statuses)]);
-        let (read, name) = (statements.of(sql::inspect::READABLE), statements.of(sql::inspect::EVENT_ID));
-        let (started, mut from) = (Instant::now(), Some(i64::MIN));
+        let read_rows = statements.of(sql::inspect::READABLE);
+        let read_event_id = statements.of(sql::inspect::EVENT_ID);
+
+        let started = Instant::now();
+        let mut from = Some(i64::MIN);
         while let Some(lowest) = from {
             let page = client.rows(&next_page, values![first_id = lowest])?;
             let page = page.iter().map(|row| row.try_get("id")).collect::<Queried<Vec<i64>>>()?;
             from = page.last().and_then(|id| id.checked_add(1));
+
             let mut pieces = vec![page.as_slice()];
             while let Some(ids) = pieces.pop() {
                 let left = SEARCH_TIME.saturating_sub(started.elapsed());
@@ -83,12 +87,16 @@ impl UnreadableRows {
                     self.is_partial = true;
                     return Ok(());
                 }
-                match (attempt(client, &read, values![ids, seconds = left.as_secs_f64()])?, ids) {
+                match (attempt(client, &read_rows, values![ids, seconds = left.as_secs_f64()])?, ids) {
                     (Ok(_), _) => {}
                     (Err(error), []) => return Err(error),
                     (Err(_), [id]) => {
-                        let row = attempt(client, &name, values![id])?.unwrap_or_default().pop();
-                        self.rows.push((*id, row.map_or(Ok(None), |row| lossy(&row, "event_id"))?));
+                        let row = attempt(client, &read_event_id, values![id])?.unwrap_or_default().pop();
+                        let event_id = match row {
+                            Some(row) => lossy(&row, "event_id")?,
+                            None => None,
+                        };
+                        self.rows.push((*id, event_id));
                     }
                     (Err(_), _) => pieces.extend(ids.rchunks(ids.len().div_ceil(2))),
                 }
@@ -99,7 +107,7 @@ impl UnreadableRows {
 }
 
 fn kind(row: &Row) -> Queried<Kind> {
-    let count = |at: &str| Ok(u64::try_from(row.try_get::<_, i64>(at)?).unwrap_or(0));
+    let count = |column: &str| Ok(u64::try_from(row.try_get::<_, i64>(column)?).unwrap_or(0));
     Ok(Kind {
         event_type: lossy(row, "event_type")?.unwrap_or_default(),
         exchange: lossy(row, "exchange")?,

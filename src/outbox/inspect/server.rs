@@ -81,7 +81,8 @@ impl Inspector {
             })?;
         if connected < needed {
             return Err(standby_missing(&format!(
-                "synchronous_standby_names is '{names}', and {connected} of {needed} required standbys are connected"
+                "synchronous_standby_names is '{names}', and {connected} of {needed} required standbys \
+                 are connected"
             )));
         }
         self.session()?.ensure_commits_finish()
@@ -127,7 +128,10 @@ impl Inspector {
     /// Returns the sessions of the relays that work on this table, and for each whether it announces the same `facts`.
     pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Vec<Peer>> {
         let table = quoted_table(&self.database.table);
-        self.ask("looking for other relays", move |client| Ok(peers::show(client, &table, &facts, None)?.0))
+        self.ask("looking for other relays", move |client| {
+            let (peers, _is_direct) = peers::show(client, &table, &facts, None)?;
+            Ok(peers)
+        })
     }
 
     /// Returns the transactions and replication slots that keep vacuum from removing dead rows. The arguments are those
@@ -151,15 +155,18 @@ impl Inspector {
 
 /// Returns the shortest round trip, and the number of seconds by which the server's clock is ahead of the local clock.
 fn clock(client: &mut Client) -> Queried<(Duration, f64)> {
-    let mut best = (Duration::MAX, 0.0);
+    let mut shortest = Duration::MAX;
+    let mut ahead_s = 0.0;
     for _ in 0..CLOCK_LOOKS {
-        let (asked, ours) = (Instant::now(), SystemTime::now());
+        let asked = Instant::now();
+        let ours = SystemTime::now();
         let theirs: f64 = client.value(sql::session::NOW, values![])?;
         let took = asked.elapsed();
         let ours = ours.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default() + took / 2;
-        if took < best.0 {
-            best = (took, theirs - ours.as_secs_f64());
+        if took < shortest {
+            shortest = took;
+            ahead_s = theirs - ours.as_secs_f64();
         }
     }
-    Ok(best)
+    Ok((shortest, ahead_s))
 }

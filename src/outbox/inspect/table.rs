@@ -102,12 +102,13 @@ impl Inspector {
     /// Works like [`Inspector::grants`], and also names the privilege that each statement in [`Grants::missing`]
     /// grants.
     pub(crate) fn rights(&mut self, role: &str) -> Result<Vec<(Grants, Vec<String>)>> {
-        let (table, role) = (self.database.table.clone(), role.to_owned());
+        let table = self.database.table.clone();
+        let role = role.to_owned();
         self.ask("looking at the role's privileges", move |client| {
-            let (read, written) = (shape::column_names(), WRITTEN);
+            let read = shape::column_names();
             let rows = client.rows(
                 sql::inspect::PRIVILEGES,
-                values![schema = &table.schema, name = &table.name, read, written],
+                values![schema = &table.schema, name = &table.name, read, written = WRITTEN],
             )?;
             rows.iter().map(|row| grants(row, &table.name, &role)).collect()
         })
@@ -159,11 +160,13 @@ impl Inspector {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub fn onlookers(&mut self) -> Result<Vec<Onlooker>> {
-        let (table, deletes) = (self.database.table.clone(), self.config.deletes_confirmed());
+        let table = self.database.table.clone();
+        let deletes = self.config.deletes_confirmed();
         self.ask("looking at the table's triggers", move |client| {
             let filters = !row_security::passes(client, &table, &["select", "update", "check"])?;
             let onlooker = |row: &Row| {
-                let (kind, name): (&str, String) = (row.try_get("kind")?, row.try_get("name")?);
+                let kind: &str = row.try_get("kind")?;
+                let name: String = row.try_get("name")?;
                 Ok(match kind {
                     "rule" => Onlooker::Rule(name),
                     "policy" => Onlooker::Policy(name),
@@ -179,9 +182,10 @@ impl Inspector {
     pub(crate) fn probe(&mut self) -> Result<()> {
         let statements = self.statements();
         self.on_session(PROBING, move |client, _| {
-            client.batch_execute(&statements.of(sql::claim::BEGIN)).map_err(|it| failure(PROBING, &it))?;
+            let failed = |error| failure(PROBING, &error);
+            client.batch_execute(&statements.of(sql::claim::BEGIN)).map_err(failed)?;
             probe(client, &statements, &[], WriteProbe::Probe)?;
-            client.batch_execute("rollback").map_err(|it| failure(PROBING, &it))
+            client.batch_execute("rollback").map_err(failed)
         })
     }
 
@@ -191,7 +195,8 @@ impl Inspector {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub fn plan(&mut self) -> Result<Plan> {
-        let (statements, claim) = (self.statements(), self.config.clone());
+        let statements = self.statements();
+        let settings = self.config.clone();
         let index = suffixed(&self.database.table, "unfinished");
         let values = values![table = quoted_table(&self.database.table), index = index.clone()];
         let what = "explaining the claim query";
@@ -199,9 +204,10 @@ impl Inspector {
             // The transaction begins as a real claim does, because a claim's planner settings affect the plan.
             let begin = statements.of(sql::claim::BEGIN);
             super::within_limits(client, &begin, what, move |client| {
-                let parts: Vec<String> = client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
+                let partition_indexes: Vec<String> =
+                    client.value(&statements.of(sql::partition::INDEX_NAMES), values)?;
                 let values = values![
-                    span = integer(claim.batch_rows),
+                    span = integer(settings.batch_rows),
                     first_id = i64::MIN,
                     skipped = Vec::<i64>::new()
                 ];
@@ -210,9 +216,10 @@ impl Inspector {
                     &explain,
                     &[("among", "true"), ("is_paused", "false"), ("span_key", "ordering_key")],
                 );
-                let rows = client.rows(&explain, values.or(&claim_values(&claim)))?;
+                let rows = client.rows(&explain, values.or(&claim_values(&settings)))?;
                 let lines = rows.iter().map(|row| row.try_get("QUERY PLAN")).collect::<Queried<Vec<_>>>()?;
-                let uses_index = parts.iter().chain([&index]).any(|it| goes_along(&lines, it));
+                let uses_index =
+                    partition_indexes.iter().chain([&index]).any(|name| goes_along(&lines, name));
                 Ok(Plan { uses_index, index })
             })
         })
@@ -228,7 +235,8 @@ fn grants(row: &Row, name: &str, role: &str) -> Queried<(Grants, Vec<String>)> {
     let schema: String = row.try_get("schema")?;
     let table = quoted_table(&TableName { schema: Some(schema.clone()), name: name.into() });
     let grant = |right: &str, on: &str| format!("grant {right} on {on} to {}", quoted(role));
-    let (mut missing, mut names) = (Vec::new(), Vec::new());
+    let mut missing = Vec::new();
+    let mut names = Vec::new();
     for (column, right, object, in_words) in [
         ("may_use_schema", "usage", &format!("schema {}", quoted(&schema)), "the table's schema"),
         ("may_read", "select", &table, "the table"),
@@ -240,6 +248,7 @@ fn grants(row: &Row, name: &str, role: &str) -> Queried<(Grants, Vec<String>)> {
             names.push(format!("{right} on {in_words}"));
         }
     }
+
     let may_delete: bool = row.try_get("may_delete")?;
     let grants = Grants {
         schema,

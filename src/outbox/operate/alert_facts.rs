@@ -1,5 +1,5 @@
-//! Reads the facts about the outbox from which `diagnosis::alerts` judges it. This file only reads, and each query reads
-//! a limited number of rows.
+//! Reads the facts about the outbox from which `diagnosis::alerts` judges it. This file only reads, and each query
+//! reads a limited number of rows.
 
 use super::backlog::{BacklogSample, DUE_MIN, Wait, heads_due_for};
 use super::query::{Fields, Query, read_fact};
@@ -60,14 +60,15 @@ impl AlertFacts {
         let mut facts = Self::read_without_events(outbox)?;
         let query = Query::new("counting dead events", sql::alerts::DEAD, values![rows_max = SAMPLE_ROWS]);
         let row = query.row(outbox)?;
-        (facts.dead, facts.more_dead) = (row.count("dead")?, row.get("more")?);
+        facts.dead = row.count("dead")?;
+        facts.more_dead = row.get("more")?;
         facts.future = outbox.dated_in_future(SAMPLE_ROWS)?;
         facts.read_waits(outbox)?;
         Ok(facts)
     }
 
-    /// Works like [`AlertFacts::read_with_history`], but leaves the history of a partitioned table alone. A search for its
-    /// newest rows locks each partition and all their indexes, and may read them all.
+    /// Works like [`AlertFacts::read_with_history`], but leaves the history of a partitioned table alone. A search for
+    /// its newest rows locks each partition and all their indexes, and may read them all.
     pub(crate) fn read_with_cheap_history(outbox: &mut Outbox) -> Result<Self> {
         if fit(outbox)?.has_partitions { Self::read(outbox) } else { Self::read_with_history(outbox) }
     }
@@ -79,7 +80,8 @@ impl AlertFacts {
         if fit(outbox)?.has_id_index {
             let parameters = values![rows_max = HISTORY_ROWS, doubts = DOUBTS.to_vec()];
             let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
-            (facts.recent, facts.expired) = (row.count("recent")?, row.count("expired")?);
+            facts.recent = row.count("recent")?;
+            facts.expired = row.count("expired")?;
             facts.expired_after_refusal = row.count("refused")?;
             facts.has_expiry_ended = row.get("has_ended")?;
             facts.without_status = outbox.without_status(HISTORY_ROWS)?;
@@ -90,7 +92,10 @@ impl AlertFacts {
     /// Corrects these facts by a look at the whole backlog, which searches further back for the time at which a key was
     /// released.
     pub(crate) fn corrected_by(mut self, sample: &BacklogSample) -> Self {
-        if let Some(due) = self.due.as_mut().filter(|_| !sample.more) {
+        if sample.more {
+            return self;
+        }
+        if let Some(due) = &mut self.due {
             due.time = due.time.min(sample.backlog.oldest_due.unwrap_or_default());
         }
         self
@@ -114,11 +119,15 @@ impl AlertFacts {
                 _ => {}
             }
         }
-        // The wait of a key's first event includes the time for which the key was blocked. Subtracting that time needs a
-        // read of finished rows, which a short wait is not worth, and which costs too much with partitions.
+
+        // The wait of a key's first event includes the time for which the key was blocked. Subtracting that time needs
+        // a read of finished rows, which a short wait is not worth, and which costs too much with partitions.
         let Fit { has_id_index, has_partitions, .. } = fit(outbox)?;
-        if let Some(first) = head.filter(|first| first.time > DUE_MIN && has_id_index && !has_partitions) {
-            head = heads_due_for(outbox, first.row, HISTORY_ROWS, SAMPLE_ROWS)?.or(head);
+        let is_history_cheap = has_id_index && !has_partitions;
+        if let Some(first) = head {
+            if is_history_cheap && first.time > DUE_MIN {
+                head = heads_due_for(outbox, first.row, HISTORY_ROWS, SAMPLE_ROWS)?.or(head);
+            }
         }
         self.due = self.due.max(head);
         Ok(())
@@ -151,8 +160,11 @@ fn wait(row: &Fields) -> Result<Wait> {
 }
 
 pub(super) fn hidden(outbox: &mut Outbox) -> Result<Option<Finding>> {
-    let (what, table) = ("reading the table's policies", quoted_table(outbox.table()));
-    if !read_fact(outbox, what, sql::row_security::IS_ACTIVE, values![table])?.get::<bool>("is_active")? {
+    let what = "reading the table's policies";
+    let table = quoted_table(outbox.table());
+    let is_active: bool =
+        read_fact(outbox, what, sql::row_security::IS_ACTIVE, values![table])?.get("is_active")?;
+    if !is_active {
         return Ok(None);
     }
     let config = outbox.config.clone();

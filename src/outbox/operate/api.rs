@@ -118,7 +118,9 @@ impl Outbox {
     pub fn purge(&mut self, purge: &Purge, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
         let scope = ChangeScope::begin(self, &purge.filter, Some(PURGE_GRANT))?;
         let report = super::purge(self, purge, scope, &mut go_on)?;
-        report.why_kept.inspect(|why| log::warn!("{why}"));
+        if let Some(why) = report.why_kept {
+            log::warn!("{why}");
+        }
         Ok(report.changes)
     }
 }

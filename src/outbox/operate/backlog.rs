@@ -109,12 +109,12 @@ pub(super) fn counts(outbox: &mut Outbox) -> Result<Vec<StatusCount>> {
     for row in Query::new("counting events", sql::status::COUNTS, values![]).scanning().rows(outbox)? {
         let status = match row.get("status")? {
             Some(ours) => Some(ours),
-            None => listed(outbox, &[row.get("example")?])?.pop().map(|it| it.status),
+            None => listed(outbox, &[row.get("example")?])?.pop().map(|event| event.status),
         };
-        let status = status.filter(|it| !it.is_empty()).unwrap_or_else(|| "(null)".into());
+        let status = status.filter(|status| !status.is_empty()).unwrap_or_else(|| "(null)".into());
         let count = row.count("events")?;
         // All unreadable statuses are shown as the same text, so their counts are added up.
-        match counts.iter_mut().find(|it| it.status == status) {
+        match counts.iter_mut().find(|entry| entry.status == status) {
             Some(same) => same.count += count,
             None => counts.push(StatusCount { status, count }),
         }
@@ -142,7 +142,10 @@ pub(super) fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result
     // A damaged ordering key makes the query fail. It is then repeated without comparing keys, so events that are held
     // back count as due.
     let groups = query(true).attempt(outbox)?.or_else(|_| query(false).rows(outbox))?;
-    let (mut backlog, mut more, mut oldest_head) = (Backlog::default(), false, None);
+
+    let mut backlog = Backlog::default();
+    let mut more = false;
+    let mut oldest_head = None;
     for group in groups {
         let events = group.count("events")?;
         match group.get("state")? {
@@ -160,12 +163,14 @@ pub(super) fn read_backlog(outbox: &mut Outbox, rows_max: Option<i64>) -> Result
         backlog.oldest_refused = backlog.oldest_refused.max(group.duration("refused_age")?);
         more = group.get("more")?;
     }
+
     if let Some((mut age, head)) = oldest_head.filter(|(age, _)| Some(*age) > backlog.oldest_due) {
         // `age` includes the time for which the key was blocked. Subtracting that time needs a read of finished rows,
         // which is done only if the age is high enough to cause a warning.
         if age > DUE_MIN {
-            age =
-                heads_due_for(outbox, head, HEAD_BEFORE_ROWS, HEAD_AFTER_ROWS)?.map_or(age, |wait| wait.time);
+            if let Some(wait) = heads_due_for(outbox, head, HEAD_BEFORE_ROWS, HEAD_AFTER_ROWS)? {
+                age = wait.time;
+            }
         }
         backlog.oldest_due = backlog.oldest_due.max(Some(age));
     }
@@ -223,8 +228,8 @@ pub(super) fn has_due(outbox: &mut Outbox) -> Result<bool> {
     }
 }
 
-/// Returns true if enough events are scheduled or backing off that claims use an index to skip them. [`Outbox::backlog`] would
-/// read all of those events.
+/// Returns true if enough events are scheduled or backing off that claims use an index to skip them.
+/// [`Outbox::backlog`] would read all of those events.
 pub(crate) fn are_many_scheduled(outbox: &mut Outbox) -> Result<bool> {
     let query = Query::new("looking for scheduled events", sql::scheduled::ARE_MANY, values![]);
     let is_indexed = outbox.with_session(|pooled| Ok(pooled.statements.fit.has_due_indexes))?;

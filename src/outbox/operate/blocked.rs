@@ -57,9 +57,10 @@ pub struct BlockedKey {
 }
 
 impl BlockedKey {
-    /// Returns for how long the event has had its status. A FAILED event shows only its last attempt, and not its first.
+    /// Returns for how long the event has had its status. A FAILED event shows only its last attempt, and not its
+    /// first.
     pub(crate) fn time_in_status(&self) -> Option<Duration> {
-        self.age.filter(|_| self.status != "FAILED")
+        if self.status == "FAILED" { None } else { self.age }
     }
 }
 
@@ -70,17 +71,19 @@ pub(super) fn blocked_keys(outbox: &mut Outbox) -> Result<BlockedKeys> {
     let rows = query.rows(outbox)?;
     let ids = rows.iter().filter_map(|row| row.get::<Option<i64>>("id").transpose());
     let heads = listed(outbox, &ids.collect::<Result<Vec<_>>>()?)?;
+
     let mut keys = BlockedKeys { count: 0, more: false, heads: Vec::new() };
     for row in rows {
-        (keys.count, keys.more) = (row.count("blocked")?, row.get("more")?);
+        keys.count = row.count("blocked")?;
+        keys.more = row.get("more")?;
         let id: Option<i64> = row.get("id")?;
-        let Some(head) = heads.iter().find(|it| Some(it.id) == id).cloned() else { continue };
+        let Some(head) = heads.iter().find(|head| Some(head.id) == id).cloned() else { continue };
         keys.heads.push(BlockedKey {
             key: head.ordering_key.unwrap_or_default(),
             id: head.id,
             event_id: head.event_id,
             event_type: head.event_type,
-            due_at: head.available_at.filter(|_| head.status != "DEAD"),
+            due_at: if head.status == "DEAD" { None } else { head.available_at },
             status: head.status,
             last_error: head.last_error,
             age: age(row.get("age")?),
@@ -95,7 +98,11 @@ pub(super) fn blocked_keys(outbox: &mut Outbox) -> Result<BlockedKeys> {
 pub(crate) fn with_new_causes(heads: &[BlockedKey]) -> impl Iterator<Item = (&BlockedKey, bool)> {
     let mut seen = HashSet::new();
     heads.iter().map(move |head| {
-        (head, head.last_error.as_deref().is_none_or(|text| seen.insert(last_error::cause(text))))
+        let is_new = match &head.last_error {
+            Some(text) => seen.insert(last_error::cause(text)),
+            None => true,
+        };
+        (head, is_new)
     })
 }
 

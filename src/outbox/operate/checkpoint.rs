@@ -57,7 +57,8 @@ impl CheckpointStore {
     pub(crate) fn lock(&mut self) -> Result<bool> {
         let database = &self.outbox.database;
         let mut session = SessionOpener::default().open(database)?;
-        let (begin, idle_ms) = (session.begin(), database.claim_max_idle.as_millis().to_string());
+        let begin = session.begin();
+        let idle_ms = database.claim_max_idle.as_millis().to_string();
         let parameters = values![table = quoted_table(&database.table), idle_ms].or(&self.key);
         let is_ours = session.call(LOCKING, move |client| {
             match client.batch_execute(&begin).and_then(|()| client.rows(sql::replay::LOCK, parameters)) {
@@ -73,10 +74,13 @@ impl CheckpointStore {
     /// Renews the lock if its last renewal was at least `age` ago, and fails if the lock is lost. The server ends the
     /// lock's session once it has been idle for `claim_max_idle`.
     pub(crate) fn keep_lock(&mut self, age: Duration) -> Result<()> {
-        let Some(lock) = self.lock.as_mut().filter(|_| self.renewed.elapsed() >= age) else { return Ok(()) };
+        let Some(lock) = &mut self.lock else { return Ok(()) };
+        if self.renewed.elapsed() < age {
+            return Ok(());
+        }
         self.renewed = Instant::now();
         lock.call(LOCKING, |client| {
-            client.batch_execute(sql::session::NOW).map_err(|it| failure(LOCKING, &it))
+            client.batch_execute(sql::session::NOW).map_err(|error| failure(LOCKING, &error))
         })
     }
 
@@ -91,6 +95,7 @@ impl CheckpointStore {
             Some(false) => return Err(denied),
             None => return Ok(None),
         }
+
         let found = Query::new(WHAT, sql::replay::READ, self.key.clone()).rows(&mut self.outbox)?;
         let Some(row) = found.first() else { return Ok(None) };
         Ok(Some(Checkpoint {
@@ -106,11 +111,15 @@ impl CheckpointStore {
         if !self.has_table {
             self.create_table()?;
         }
-        let Checkpoint { span: Span { began, after: after_id, last: last_id }, refused, held_back, .. } =
-            *checkpoint;
-        let (refused, held_back) = (bigint(refused), bigint(held_back));
-        let held_keys = Vec::from_iter(checkpoint.held_keys.iter().cloned());
-        self.write(sql::replay::SAVE, values![began, after_id, last_id, refused, held_back, held_keys])
+        let parameters = values![
+            began = checkpoint.span.began,
+            after_id = checkpoint.span.after,
+            last_id = checkpoint.span.last,
+            refused = bigint(checkpoint.refused),
+            held_back = bigint(checkpoint.held_back),
+            held_keys = checkpoint.held_keys.iter().cloned().collect::<Vec<_>>(),
+        ];
+        self.write(sql::replay::SAVE, parameters)
     }
 
     /// Creates the checkpoint table. A dry run only finds out whether the role may do so.
@@ -119,17 +128,16 @@ impl CheckpointStore {
         let print = shell::outboxd("replay --print-schema", self.outbox.table());
         let remedy = format!("have the outbox's owner run, in the outbox's database, the SQL from: {print}");
         if self.lock.is_some() {
-            let create = Query::new(what, schema!("0011_replays"), values![]).writing();
-            create
+            Query::new(what, schema!("0011_replays"), values![])
+                .writing()
                 .after(sql::replay::TABLE_LOCK)
                 .rows(&mut self.outbox)
-                .map_err(|it| if_denied(it, Some(&remedy)))?;
+                .map_err(|error| if_denied(error, Some(&remedy)))?;
         } else {
             let schema = values![schema = self.outbox.table().schema.clone()];
-            if !Query::new(what, sql::replay::MAY_CREATE_TABLE, schema)
-                .row(&mut self.outbox)?
-                .get::<bool>("may_create")?
-            {
+            let query = Query::new(what, sql::replay::MAY_CREATE_TABLE, schema);
+            let may_create: bool = query.row(&mut self.outbox)?.get("may_create")?;
+            if !may_create {
                 let denied = Error::new(Kind::Denied(Server::Database), format!("{what} is not permitted"));
                 return Err(denied.with_remedy(remedy));
             }
@@ -144,7 +152,9 @@ impl CheckpointStore {
 
     /// Deletes the checkpoints of all replays to the queue, and releases the lock.
     pub(crate) fn forget_queue(&mut self) -> Result<()> {
-        self.write(sql::replay::FORGET, values![]).map(|()| self.lock = None)
+        self.write(sql::replay::FORGET, values![])?;
+        self.lock = None;
+        Ok(())
     }
 
     fn write(&mut self, statement: &str, parameters: Values<'static>) -> Result<()> {

@@ -50,15 +50,16 @@ impl Edit<'_> {
     ) -> Result<()> {
         while let Some(matches) = cursor.next_matches(self.outbox)? {
             self.add_examples(&matches)?;
-            let rejected = self.report.rejected;
+            let rejected_before = self.report.rejected;
             change(self, &matches)?;
             if self.is_stopped() {
                 break;
             }
-            // A rejected row does not count towards the limit, or the same rows could use up the limit of every run. A row
-            // that a trigger has ignored does count, because the trigger may have made another change instead.
-            cursor.left = cursor.left.saturating_add(self.report.rejected - rejected);
-            if (!(self.go_on)(&self.report.changes) && !cursor.is_done()) || cursor.left == 0 {
+            // A rejected row does not count towards the limit, or the same rows could use up the limit of every run. A
+            // row that a trigger has ignored does count, because the trigger may have made another change instead.
+            cursor.left = cursor.left.saturating_add(self.report.rejected - rejected_before);
+            let should_continue = (self.go_on)(&self.report.changes);
+            if (!should_continue && !cursor.is_done()) || cursor.left == 0 {
                 self.report.changes.stopped_at = cursor.after;
                 break;
             }
@@ -73,11 +74,12 @@ impl Edit<'_> {
     /// Keeps the affected events with the lowest ids as examples, in whichever order the pages come.
     fn add_examples(&mut self, matches: &[Match]) -> Result<()> {
         let examples = &mut self.report.changes.examples;
-        let mut ids = Vec::from_iter(matches.iter().filter(|it| !it.is_left()).map(|it| it.id));
+        let mut ids: Vec<_> = matches.iter().filter(|row| !row.is_left()).map(|row| row.id).collect();
         ids.retain(|id| examples.get(EXAMPLES - 1).is_none_or(|last| *id < last.id));
         ids.retain(|id| examples.iter().all(|event| event.id != *id));
         ids.sort_unstable();
         ids.truncate(EXAMPLES);
+
         examples.extend(listed(self.outbox, &ids)?);
         examples.sort_by_key(|event| event.id);
         examples.truncate(EXAMPLES);
@@ -103,7 +105,8 @@ impl Edit<'_> {
             // The caller may stop after each kept row, because bisecting a page full of such rows takes seconds, and a
             // relay must not wait that long.
             if !(self.go_on)(changes) {
-                changes.matched -= rows.iter().rev().take_while(|it| **it != row).count() as u64;
+                let untried = rows.iter().rev().take_while(|&&id| id != row).count();
+                changes.matched -= untried as u64;
                 changes.stopped_at = Some(row);
                 break;
             }
@@ -119,26 +122,31 @@ impl Edit<'_> {
             // tried again without reading it.
             answer = self.query(rows, false, further).attempt(self.outbox)?;
         }
-        for counts in answer.iter().flatten() {
+        let result_rows = match answer {
+            Ok(result_rows) => result_rows,
+            Err(bad) => return Ok(Some(bad.error)),
+        };
+        for counts in result_rows {
             let changed = counts.count("changed")?;
             self.report.changes.changed += changed;
             self.report.changes.kept += counts.count("free")?.saturating_sub(changed);
         }
-        Ok(answer.err().map(|bad| bad.error))
+        Ok(None)
     }
 
     fn query(&self, rows: &[i64], reads_last_error: bool, further: &Values<'static>) -> Query {
         let Selection { what, filter, own, .. } = &self.selection;
-        let event_ids = filter.events.iter().filter_map(|it| match it {
+        let event_ids = filter.events.iter().filter_map(|event| match event {
             Reference::Event(name) => Some([name, name.strip_prefix("event:").unwrap_or(name)]),
             Reference::Row(_) => None,
         });
         let parameters = values![
             ids = rows.to_vec(),
             statuses = filter.status_names(),
-            event_ids = Vec::from_iter(event_ids.flatten().map(String::from))
+            event_ids = event_ids.flatten().map(String::from).collect::<Vec<_>>()
         ];
         let parameters = parameters.or(&values![reads_last_error]).or(further).or(own);
+
         let statement = match self.action {
             Action::Retry => sql::operate::RETRY,
             Action::Skip => sql::operate::SKIP,

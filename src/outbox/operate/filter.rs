@@ -137,14 +137,15 @@ impl Filter {
     /// gets the command's default statuses, `usual`. Returns `None` if no status remains, so that no event can match.
     pub(super) fn within(&self, taken: &[Status], usual: &[Status]) -> Option<Self> {
         let asked = if self.statuses.is_empty() { usual } else { &self.statuses };
-        let statuses = Vec::from_iter(asked.iter().copied().filter(|it| taken.contains(it)));
+        let statuses: Vec<_> = asked.iter().copied().filter(|status| taken.contains(status)).collect();
         (!statuses.is_empty()).then(|| Self { statuses, ..self.clone() })
     }
 
     /// Returns the smallest index that covers all matching rows, by the name that `sql::operate::PAGE` uses for it.
     pub(super) fn index(&self) -> &'static str {
-        let only =
-            |among: &[Status]| !self.statuses.is_empty() && self.statuses.iter().all(|it| among.contains(it));
+        let only = |among: &[Status]| {
+            !self.statuses.is_empty() && self.statuses.iter().all(|status| among.contains(status))
+        };
         match self.ordering_key {
             Some(_) if only(&[Status::Waiting, Status::Failed, Status::Dead]) => "keys",
             _ if only(&[Status::Failed, Status::Dead]) => "refused",

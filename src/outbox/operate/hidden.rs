@@ -14,9 +14,12 @@ impl Outbox {
     pub(crate) fn report_hidden_rows(&mut self, commands: &'static [&'static str]) -> Result<()> {
         let table = self.table().clone();
         let parameters = values![table = quoted_table(&table)];
-        if !read_fact(self, WHAT, sql::row_security::IS_ACTIVE, parameters)?.get::<bool>("is_active")? {
+        let is_active: bool =
+            read_fact(self, WHAT, sql::row_security::IS_ACTIVE, parameters)?.get("is_active")?;
+        if !is_active {
             return Ok(());
         }
+
         let (denial, sees_all) = self.ask(WHAT, move |client| {
             if lacks_policy(client, &table, commands)? {
                 return Ok((hidden_from(client, &table, commands)?, false));

@@ -75,10 +75,18 @@ pub struct Listing {
 
 pub(super) fn list(outbox: &mut Outbox, list: &List, cause: Option<Reason>) -> Result<Listing> {
     let List { filter, limit, newest, after } = list.clone();
-    let (what, limit) = ("listing events", Some(limit));
-    let selection = Selection { what, filter, cause, after, limit, newest, ..Selection::default() };
+    let selection = Selection {
+        what: "listing events",
+        filter,
+        cause,
+        after,
+        limit: Some(limit),
+        newest,
+        ..Selection::default()
+    };
     let now = outbox.now()?;
     let mut cursor = FilterCursor::open(outbox, selection, now)?;
+
     let mut events = Vec::new();
     while let Some(rows) = cursor.next(outbox)? {
         events.extend(listed(outbox, &rows)?);
@@ -86,18 +94,20 @@ pub(super) fn list(outbox: &mut Outbox, list: &List, cause: Option<Reason>) -> R
     if newest {
         events.sort_by_key(|event| Reverse(event.id));
     }
-    Ok(Listing { events, next_after: cursor.after.filter(|_| cursor.left == 0) })
+    let next_after = if cursor.left == 0 { cursor.after } else { None };
+    Ok(Listing { events, next_after })
 }
 
 /// Reads the events with the ids `rows`. If those ids ascend, the events come in the same order.
 pub(crate) fn listed(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Listed>> {
     let query = |ids, unreadable| Query::new("listing events", sql::show::LIST, values![ids, unreadable]);
-    let partly = |outbox: &mut Outbox, row, _| {
-        let unreadable = Vec::from_iter(try_columns(outbox, row, &LISTED)?.iter().map(|it| it.0));
+    let read_partly = |outbox: &mut Outbox, row, _| {
+        let failures = try_columns(outbox, row, &LISTED)?;
+        let unreadable: Vec<_> = failures.into_iter().map(|(column, _)| column).collect();
         let found = query(vec![row], unreadable.clone()).rows(outbox)?;
         found.first().map(|row| Listed::read(row, &unreadable)).transpose()
     };
-    read_rows(outbox, rows, |ids| query(ids, Vec::new()), |row| Listed::read(row, &[]), partly)
+    read_rows(outbox, rows, |ids| query(ids, Vec::new()), |row| Listed::read(row, &[]), read_partly)
 }
 
 pub(super) fn unreadable(outbox: &mut Outbox, row: i64) -> Result<Vec<(&'static str, &'static str)>> {
@@ -113,7 +123,9 @@ fn try_columns(
     for column in columns {
         let text = filled(sql::show::READ_COLUMN, &[("column", column)]);
         let query = Query::new("reading an event", text, values![id = row]);
-        unreadable.extend(query.attempt(outbox)?.err().map(|bad| (*column, bad.why)));
+        if let Err(bad) = query.attempt(outbox)? {
+            unreadable.push((*column, bad.why));
+        }
     }
     Ok(unreadable)
 }

@@ -14,11 +14,12 @@ const EVENT: &str = "event:";
 pub(super) fn named(outbox: &mut Outbox, names: &[String]) -> Result<Vec<Vec<i64>>> {
     let readings: Vec<Vec<Reference>> = names.iter().map(|name| readings(name)).collect();
     let mut rows = rows_of(outbox, &readings.concat())?.into_iter();
-    names
-        .iter()
-        .zip(readings)
-        .map(|(name, it)| meant(name, it.into_iter().zip(rows.by_ref()).collect()))
-        .collect()
+    let mut rows_by_name = Vec::new();
+    for (name, references) in names.iter().zip(readings) {
+        let found = references.into_iter().zip(rows.by_ref()).collect();
+        rows_by_name.push(meant(name, found)?);
+    }
+    Ok(rows_by_name)
 }
 
 /// Returns the row ids of each of `events`, in ascending order.
@@ -32,11 +33,13 @@ pub(crate) fn rows_of(outbox: &mut Outbox, events: &[Reference]) -> Result<Vec<V
     };
     let (event_ids, ids): (Vec<_>, Vec<_>) = events.iter().map(split).unzip();
     let parameters = values![event_ids, ids];
+
     let mut rows = vec![Vec::new(); events.len()];
     let query = Query::new("looking for events", sql::operate::NAMED, parameters);
     for found in query.after(sql::operate::WITHOUT_LOOPS).rows(outbox)? {
-        if let Some(rows) = rows.get_mut(found.count("place")? as usize - 1) {
-            rows.push(found.get("id")?);
+        let index = found.count("place")? as usize - 1;
+        if let Some(event_rows) = rows.get_mut(index) {
+            event_rows.push(found.get("id")?);
         }
     }
     Ok(rows)
@@ -50,7 +53,8 @@ fn readings(name: &str) -> Vec<Reference> {
     let other = match (name.strip_prefix(ROW), name.strip_prefix(EVENT)) {
         (Some(row), _) => number(row),
         (_, Some(id)) => event(id),
-        _ => number(name).filter(|_| !name.starts_with('+')),
+        _ if name.starts_with('+') => None,
+        _ => number(name),
     };
     event(name).into_iter().chain(other).collect()
 }
@@ -63,6 +67,7 @@ fn meant(name: &str, mut found: Vec<(Reference, Vec<i64>)>) -> Result<Vec<i64>> 
     if found.iter().all(|(_, rows)| *rows == first) {
         return Ok(first);
     }
+
     let ways = found.iter().map(|(reading, rows)| {
         let row = rows.first().copied().unwrap_or_default();
         let more = if rows.len() > 1 { format!(" and {} more", rows.len() - 1) } else { String::new() };

@@ -5,7 +5,7 @@ use std::time::UNIX_EPOCH;
 
 use super::filter::{Filter, Reference, Status, When};
 use super::list::listed;
-use super::query::{BadValue, Query, read_rows};
+use super::query::{BadValue, Fields, Query, read_rows};
 use super::walk::{FilterCursor, Selection};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
@@ -54,59 +54,68 @@ pub(crate) fn by_size(outbox: &mut Outbox, rows: &[i64], bytes_max: usize) -> Re
     let Ok(sized) = query.attempt(outbox)? else {
         return Ok(rows.iter().map(|row| vec![*row]).collect());
     };
-    let (mut runs, mut bytes) = (Vec::<Vec<i64>>::new(), 0);
+
+    let mut batches: Vec<Vec<i64>> = Vec::new();
+    let mut bytes = 0;
     for row in sized {
-        let (id, size) = (row.get("id")?, row.count("size")?);
+        let id = row.get("id")?;
+        let size = row.count("size")?;
         bytes += size;
-        match runs.last_mut() {
-            Some(run) if bytes <= bytes_max as u64 => run.push(id),
+        match batches.last_mut() {
+            Some(batch) if bytes <= bytes_max as u64 => batch.push(id),
             _ => {
-                runs.push(vec![id]);
+                batches.push(vec![id]);
                 bytes = size;
             }
         }
     }
-    Ok(runs)
+    Ok(batches)
 }
 
 /// Fails if the settings make the relay delete each event as soon as it is confirmed. An audit or a replay would then
 /// find no PUBLISHED event, which would look like success.
 pub(crate) fn require_history(config: &Settings) -> Result<()> {
-    let what = "cannot know which events were published: with retention 0s, each event is deleted as soon as it is confirmed";
-    let remedy = "set a longer retention; or, to run this command on only the events that are still in the table, add --retention none";
-    let error = Error::new(Kind::Configuration, what).with_remedy(remedy);
-    if config.deletes_confirmed() { Err(error) } else { Ok(()) }
+    if !config.deletes_confirmed() {
+        return Ok(());
+    }
+    let what = "cannot know which events were published: with retention 0s, each event is deleted as \
+        soon as it is confirmed";
+    let remedy = "set a longer retention; or, to run this command on only the events that are still in \
+        the table, add --retention none";
+    Err(Error::new(Kind::Configuration, what).with_remedy(remedy))
 }
 
 /// Fetches the events among `rows` that are still PUBLISHED, in id order.
 pub(crate) fn fetch(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Row>> {
     let query = |ids| Query::new(FETCHING, sql::replay::FETCH, values![ids]);
     let unreadable = |outbox: &mut Outbox, row, bad: BadValue| {
-        let Some(it) = listed(outbox, &[row])?.pop() else { return Ok(None) };
+        let Some(stored) = listed(outbox, &[row])?.pop() else { return Ok(None) };
         // The key is truncated to the same length as in the SQL part `fetched`.
-        let ordering_key = it.ordering_key.map(|key| key.chars().take(256).collect());
-        let event = Event { ordering_key, ..Event::new(it.id, it.event_id, it.event_type) };
+        let ordering_key = stored.ordering_key.map(|key| key.chars().take(256).collect());
+        let event = Event { ordering_key, ..Event::new(stored.id, stored.event_id, stored.event_type) };
         Ok(Some(Row { unreadable: Some(format!("{UNREADABLE}: {}", bad.why)), ..event.into() }))
     };
     let mut read = reader();
-    read_rows(outbox, rows, query, |row| read(&row.0).map_err(|it| failure(FETCHING, &it)), unreadable)
+    let read_event = |Fields(row): &Fields| read(row).map_err(|error| failure(FETCHING, &error));
+    read_rows(outbox, rows, query, read_event, unreadable)
 }
 
 impl Filter {
     /// Returns a hash of this filter's conditions and of the bytes in `further`. Checkpoints store the hash to identify
     /// their selection of events, so it must stay the same between versions.
     pub(crate) fn selection(&self, further: impl IntoIterator<Item = u8>) -> String {
-        let when = |when| match when {
+        let to_seconds = |when| match when {
             When::Ago(ago) => -ago.as_secs_f64(),
             When::At(at) => at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
         };
-        let conditions = serde_json::json!([
-            Vec::from_iter(self.events.iter().map(|it| (matches!(it, Reference::Row(_)), it.to_string()))),
-            Vec::from_iter(self.event_types.iter().map(ToString::to_string)),
-            [&self.ordering_key, &self.error],
-            ([self.older_than, self.newer_than].map(|it| it.map(|age| age.as_secs_f64()))),
-            ([self.published_since, self.published_until].map(|it| it.map(when))),
-        ]);
+        let events: Vec<_> =
+            self.events.iter().map(|event| (matches!(event, Reference::Row(_)), event.to_string())).collect();
+        let types: Vec<_> = self.event_types.iter().map(ToString::to_string).collect();
+        let ages = [self.older_than, self.newer_than].map(|bound| bound.map(|age| age.as_secs_f64()));
+        let published = [self.published_since, self.published_until].map(|bound| bound.map(to_seconds));
+        let conditions =
+            serde_json::json!([events, types, [&self.ordering_key, &self.error], ages, published]);
+
         // The hash is FNV-1a, because the standard library's hash may change between Rust versions.
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
         format!("{:016x}", conditions.to_string().bytes().chain(further).fold(0xcbf2_9ce4_8422_2325, step))

@@ -78,18 +78,27 @@ impl Query {
     /// for the row.
     pub(super) fn attempt(self, outbox: &mut Outbox) -> Result<std::result::Result<Vec<Fields>, BadValue>> {
         let parameters = self.parameters.or(&claim_values(&outbox.config));
-        let mut setup = Vec::from_iter(self.keeps_to_index.then_some(sql::session::BY_INDEX));
+        let mut setup = Vec::new();
+        if self.keeps_to_index {
+            setup.push(sql::session::BY_INDEX);
+        }
         setup.extend(self.setup);
+
+        let Self { what, deletes, .. } = self;
         outbox.with_session(|pooled| {
             // Only a replay fetches events through this function, and `max_age` does not apply to a replay.
-            let (what, text) = (self.what, pooled.statements.with(&self.text, &[("over_max_age", "false")]));
-            let (setup, parameters, deletes) = (setup.join(";\n"), parameters.clone(), self.deletes);
+            let text = pooled.statements.with(&self.text, &[("over_max_age", "false")]);
+            let setup = setup.join(";\n");
+            let parameters = parameters.clone();
             pooled.session.within_limits(what, move |client| {
                 client.batch_execute(&setup)?;
                 match client.rows(&text, parameters) {
                     Ok(rows) => Ok(Ok(rows.into_iter().map(Fields).collect())),
                     // The COMMIT that follows rolls the failed transaction back.
-                    Err(error) => BadValue::of(what, &error, deletes).map(Err).ok_or(error),
+                    Err(error) => match BadValue::of(what, &error, deletes) {
+                        Some(bad) => Ok(Err(bad)),
+                        None => Err(error),
+                    },
                 }
             })
         })
@@ -112,8 +121,8 @@ pub(super) fn read_fact(
     })
 }
 
-/// Reads the rows with the ids `rows`. A row with an unreadable value is found by bisecting and does not stop the others;
-/// `instead` returns the result to use for that row, if any.
+/// Reads the rows with the ids `rows`. A row with an unreadable value is found by bisecting and does not stop the
+/// others; `instead` returns the result to use for that row, if any.
 pub(crate) fn read_rows<T>(
     outbox: &mut Outbox,
     rows: &[i64],
@@ -121,11 +130,20 @@ pub(crate) fn read_rows<T>(
     mut read: impl FnMut(&Fields) -> Result<T>,
     mut instead: impl FnMut(&mut Outbox, i64, BadValue) -> Result<Option<T>>,
 ) -> Result<Vec<T>> {
-    let (mut parts, mut all) = (Bisect::new(rows), Vec::new());
+    let mut parts = Bisect::new(rows);
+    let mut all = Vec::new();
     while let Some(part) = parts.next() {
         match query(part.to_vec()).attempt(outbox)? {
-            Ok(found) => all.extend(found.iter().map(&mut read).collect::<Result<Vec<_>>>()?),
-            Err(bad) => all.extend(parts.split(part).map_or(Ok(None), |row| instead(outbox, *row, bad))?),
+            Ok(found) => {
+                for fields in &found {
+                    all.push(read(fields)?);
+                }
+            }
+            Err(bad) => {
+                if let Some(&row) = parts.split(part) {
+                    all.extend(instead(outbox, row, bad)?);
+                }
+            }
         }
     }
     Ok(all)

@@ -72,7 +72,8 @@ pub(crate) fn refusals(outbox: &mut Outbox) -> Result<Refusals> {
     let parameters = values![rows_max = bigint(EVENTS_MAX), retried = RETRIED, resent = RESENT];
     let query = Query::new("grouping dead and refused events", sql::status::REFUSALS, parameters);
     let rows = query.after(sql::status::NO_WORKERS).rows(outbox)?;
-    Ok(grouped(&rows.iter().map(Counted::read).collect::<Result<Vec<_>>>()?))
+    let counted = rows.iter().map(Counted::read).collect::<Result<Vec<_>>>()?;
+    Ok(grouped(&counted))
 }
 
 fn grouped(rows: &[Counted]) -> Refusals {
@@ -80,14 +81,15 @@ fn grouped(rows: &[Counted]) -> Refusals {
     for row in rows {
         *sizes.entry(GroupFilter::of(row)).or_default() += row.events;
     }
-    let mut filters = Vec::from_iter(sizes);
+    let mut filters: Vec<_> = sizes.into_iter().collect();
     filters.sort_by_key(|(_, size)| Reverse(*size));
     filters.truncate(GROUPS_MAX);
 
-    let mut candidates =
-        Vec::from_iter(filters.into_iter().map(|(filter, _)| RefusalGroup::of(filter, rows)));
+    let mut candidates: Vec<_> =
+        filters.into_iter().map(|(filter, _)| RefusalGroup::of(filter, rows)).collect();
     candidates.sort_by_key(|group| Reverse(group.count));
-    let (mut groups, mut ungrouped) = (Vec::new(), Vec::from_iter(rows));
+    let mut groups = Vec::new();
+    let mut ungrouped: Vec<_> = rows.iter().collect();
     for group in candidates {
         let before = ungrouped.len();
         ungrouped.retain(|row| !group.filter.matches(row));
@@ -95,6 +97,7 @@ fn grouped(rows: &[Counted]) -> Refusals {
             groups.push(group);
         }
     }
+
     let read: u64 = rows.iter().map(|row| row.events).sum();
     Refusals { groups, others: ungrouped.iter().map(|row| row.events).sum(), more: read >= EVENTS_MAX }
 }
@@ -116,7 +119,7 @@ impl Counted {
 
 impl RefusalGroup {
     fn of(filter: GroupFilter, rows: &[Counted]) -> Self {
-        let members = Vec::from_iter(rows.iter().filter(|row| filter.matches(row)));
+        let members: Vec<_> = rows.iter().filter(|row| filter.matches(row)).collect();
         let last_error = members.first().and_then(|row| row.last_error.clone());
         Self {
             filter,

@@ -25,6 +25,7 @@ pub(crate) fn retry(
     let mut edit = Edit { outbox, action: Action::Retry, selection, dry_run: retry.dry_run, go_on, report };
     let at_once = values![first_due = None::<f64>];
     edit.check(&at_once, Some(GRANT))?;
+
     let mut next_due = scope.began;
     edit.walk(cursor, |edit, matches| {
         let overdue = ids_with(Some(Note::Overdue), matches).len() as u64;
@@ -56,20 +57,22 @@ fn spread(
             Query::new(WHAT, sql::operate::DUE_TOO_LATE, values![ids = rows.to_vec(), first_due, rate]);
         edit.report.due_too_late += query.row(edit.outbox)?.count("events")?;
     }
+
     let due_after = |events: u64| first_due + events as f64 / rate;
     let before = edit.report.changes.changed;
     edit.change(rows, |so_far| values![first_due = due_after(so_far.changed - before)])?;
-    *next_due =
-        due_after(if edit.dry_run { rows.len() as u64 } else { edit.report.changes.changed - before });
+    let retried = if edit.dry_run { rows.len() as u64 } else { edit.report.changes.changed - before };
+    *next_due = due_after(retried);
     Ok(())
 }
 
 /// Returns `None` if the filter names no status that can be retried.
 fn selection(retry: &Retry, scope: ChangeScope) -> Option<Selection> {
     let is_by_id = !retry.filter.events.is_empty();
-    let usual: &[Status] = match is_by_id {
-        true => &[Status::Dead, Status::Failed, Status::Skipped],
-        false => &[Status::Dead, Status::Failed],
+    let usual: &[Status] = if is_by_id {
+        &[Status::Dead, Status::Failed, Status::Skipped]
+    } else {
+        &[Status::Dead, Status::Failed]
     };
     let life = match retry.deadline {
         Deadline::Within(life) => Some(seconds(life)),

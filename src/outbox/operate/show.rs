@@ -83,7 +83,7 @@ impl Shown {
     pub(crate) fn message(&self, routing: &RouteTable) -> std::result::Result<Message, String> {
         let listed = &self.listed;
         let created_at =
-            listed.created_at.as_ref().and_then(|it| chrono::DateTime::parse_from_rfc3339(it).ok());
+            listed.created_at.as_ref().and_then(|text| chrono::DateTime::parse_from_rfc3339(text).ok());
         let event = Event {
             ordering_key: listed.ordering_key.clone(),
             headers: self.headers.clone(),
@@ -98,18 +98,21 @@ impl Shown {
             Some(length) if length > routing.payload_max => Payload::TooLarge(length),
             Some(_) => Payload::Stored(self.payload.clone().unwrap_or_default()),
         };
-        let row = Row { created_at_us: created_at.map(|it| it.timestamp_micros()), ..event.into() };
+        let row = Row { created_at_us: created_at.map(|time| time.timestamp_micros()), ..event.into() };
         Message::of(&row, payload, routing).map_err(Attempt::into_text)
     }
 }
 
 pub(super) fn show(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
     let mut rows = rows_of(outbox, std::slice::from_ref(&show.event))?.concat();
-    if let (true, Reference::Row(id)) = (rows.is_empty(), &show.event) {
+    if rows.is_empty() {
         // `Reference::parse` reads every number as a row id. No row has this id, so the number is tried as an event id.
-        rows = rows_of(outbox, &[Reference::Event(id.to_string())])?.concat();
+        if let Reference::Row(id) = &show.event {
+            rows = rows_of(outbox, &[Reference::Event(id.to_string())])?.concat();
+        }
     }
     let Some(&id) = rows.first() else { return Ok(None) };
+
     let Some(mut shown) = alone(outbox, id, show.payload)? else { return Ok(None) };
     if shown.standing.awaits_claim() && shown.listed.ordering_key.is_some() {
         if let Some(Shown { listed: Listed { id, status, .. }, standing, .. }) = blocker(outbox, id)? {
@@ -120,10 +123,11 @@ pub(super) fn show(outbox: &mut Outbox, show: &Show) -> Result<Option<Shown>> {
 }
 
 pub(super) fn head(outbox: &mut Outbox, key: String) -> Result<Option<Shown>> {
-    let key = values![key];
-    let found = Query::new("looking for the first event of an ordering key", sql::show::KEY_HEAD, key)
-        .rows(outbox)?;
-    found.first().map_or(Ok(None), |head| alone(outbox, head.get("id")?, false))
+    let query =
+        Query::new("looking for the first event of an ordering key", sql::show::KEY_HEAD, values![key]);
+    let found = query.rows(outbox)?;
+    let Some(head) = found.first() else { return Ok(None) };
+    alone(outbox, head.get("id")?, false)
 }
 
 /// Returns the earlier event with the same ordering key that holds back the row `id`. That is the first event that
@@ -137,7 +141,9 @@ fn blocker(outbox: &mut Outbox, id: i64) -> Result<Option<Shown>> {
     };
     match (earlier.get("blocker")?, earlier.get("head")?) {
         (Some(blocker), _) => alone(outbox, blocker, false),
-        (None, Some(head)) => Ok(alone(outbox, head, false)?.filter(|it| it.standing == Standing::Sending)),
+        (None, Some(head)) => {
+            Ok(alone(outbox, head, false)?.filter(|event| event.standing == Standing::Sending))
+        }
         (None, None) => Ok(None),
     }
 }
@@ -148,19 +154,17 @@ fn alone(outbox: &mut Outbox, id: i64, payload: bool) -> Result<Option<Shown>> {
     let found = match show_query(outbox, id, payload, &[]).attempt(outbox)? {
         Ok(found) => found,
         Err(_) => {
-            unreadable.extend(outbox.unreadable(id)?.iter().map(|it| it.0));
+            unreadable.extend(outbox.unreadable(id)?.into_iter().map(|(column, _)| column));
             show_query(outbox, id, payload, &unreadable).rows(outbox)?
         }
     };
     let Some(row) = found.first() else { return Ok(None) };
+
     let mut shown = read(row, &unreadable, outbox.config.on_dead)?;
     if shown.standing.awaits_claim() && row.get("may_lock")? {
-        let id = values![id];
-        if Query::new("checking whether an event's row is locked", sql::show::ROW_LOCK, id)
-            .writing()
-            .rows(outbox)?
-            .is_empty()
-        {
+        let lock = Query::new("checking whether an event's row is locked", sql::show::ROW_LOCK, values![id]);
+        let is_locked_elsewhere = lock.writing().rows(outbox)?.is_empty();
+        if is_locked_elsewhere {
             shown.standing = Standing::Sending;
         }
     }
@@ -194,7 +198,7 @@ fn read(row: &Fields, unreadable: &[&str], on_dead: OnDead) -> Result<Shown> {
         exchange: text(row, "exchange", 1000, unreadable)?,
         routing_key: text(row, "routing_key", 1000, unreadable)?,
         payload_length: row.get::<Option<i64>>("payload_length")?.map(i64::unsigned_abs),
-        payload: row.get::<Option<StoredBytes>>("payload")?.map(|bytes| bytes.0),
+        payload: row.get::<Option<StoredBytes>>("payload")?.map(|StoredBytes(bytes)| bytes),
         standing: Standing::of(&listed, row.get("state")?, due, on_dead),
         listed,
     })

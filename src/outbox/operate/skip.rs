@@ -111,13 +111,15 @@ impl Blocking {
 /// For each ordering key, the highest id of a selected event that could not be skipped, because another session had
 /// locked it or the table kept it. The events that hold it back must stay.
 #[derive(Default)]
-struct Unskipped(HashMap<String, i64>);
+struct Unskipped {
+    highest_ids: HashMap<String, i64>,
+}
 
 impl Unskipped {
     /// Skips the blocking events whose key need not stay blocked.
     fn skip_blocking(&mut self, edit: &mut Edit<'_>, matches: &[Match]) -> Result<()> {
         let mut blocking = ids_with(Some(Note::Blocking), matches);
-        if !self.0.is_empty() {
+        if !self.highest_ids.is_empty() {
             for event in listed(edit.outbox, &blocking)?.iter().filter(|event| self.waits_for(event)) {
                 blocking.retain(|id| *id != event.id);
                 edit.report.changes.matched += 1;
@@ -133,10 +135,12 @@ impl Unskipped {
         edit.change(rows, |_| values![])?;
         if edit.report.changes.changed < expected && !self.is_full() {
             let mut events = listed(edit.outbox, rows)?;
-            events.retain(|event| Status::parse(&event.status).is_some_and(|it| SKIPPABLE.contains(&it)));
+            events.retain(|event| {
+                Status::parse(&event.status).is_some_and(|status| SKIPPABLE.contains(&status))
+            });
             for event in events {
                 let Some(key) = event.ordering_key else { continue };
-                let highest = self.0.entry(key).or_insert(event.id);
+                let highest = self.highest_ids.entry(key).or_insert(event.id);
                 *highest = event.id.max(*highest);
             }
         }
@@ -144,11 +148,12 @@ impl Unskipped {
     }
 
     fn waits_for(&self, event: &Listed) -> bool {
-        self.is_full() || event.ordering_key.as_ref().is_some_and(|key| self.0.get(key) > Some(&event.id))
+        self.is_full()
+            || event.ordering_key.as_ref().is_some_and(|key| self.highest_ids.get(key) > Some(&event.id))
     }
 
     fn is_full(&self) -> bool {
-        self.0.len() >= BLOCKED_KEYS_MAX
+        self.highest_ids.len() >= BLOCKED_KEYS_MAX
     }
 }
 
@@ -169,6 +174,7 @@ fn filter_of(outbox: &mut Outbox, skip: &Skip) -> Result<Option<Filter>> {
 fn blocking_head(outbox: &mut Outbox, filter: &Filter) -> Result<Option<Listed>> {
     let Some(key) = filter.ordering_key.clone() else { return Ok(None) };
     let named = rows_of(outbox, &filter.events)?.concat();
-    let head = outbox.head(key)?.filter(|it| it.standing.blocks_key()).map(|it| it.listed);
-    Ok(head.filter(|it| filter.events.is_empty() || named.contains(&it.id)))
+    let Some(head) = outbox.head(key)? else { return Ok(None) };
+    let is_selected = filter.events.is_empty() || named.contains(&head.listed.id);
+    if head.standing.blocks_key() && is_selected { Ok(Some(head.listed)) } else { Ok(None) }
 }

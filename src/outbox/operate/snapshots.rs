@@ -44,7 +44,7 @@ impl SnapshotHolder {
     /// Returns the snapshots that the public API reports. A snapshot that may be old only because of another open
     /// transaction is left out, because [`OldSnapshot`] has no field to mark it as possibly harmless.
     pub(in crate::outbox) fn own(holders: Vec<Self>) -> Vec<OldSnapshot> {
-        holders.into_iter().filter(|it| it.is_own).map(|it| it.snapshot).collect()
+        holders.into_iter().filter(|holder| holder.is_own).map(|holder| holder.snapshot).collect()
     }
 
     pub(crate) fn finding(&self) -> Finding {
@@ -110,16 +110,20 @@ impl OldSnapshot {
         let name = &self.name;
         match self.kind.as_str() {
             SESSION => format!(
-                "wait until its transaction ends, or if its work may be lost, end the session with: select pg_terminate_backend({name})"
+                "wait until its transaction ends, or if its work may be lost, end the session with: \
+                 select pg_terminate_backend({name})"
             ),
             // Ending the WAL sender would cut the replication, and the standby would come back with the same snapshot.
             "standby" => END_ON_STANDBY.into(),
             "replication slot" => format!(
-                "{END_ON_STANDBY}; if the slot is no longer needed, drop it with: select pg_drop_replication_slot('{name}')"
+                "{END_ON_STANDBY}; if the slot is no longer needed, drop it with: \
+                 select pg_drop_replication_slot('{name}')"
             ),
-            // The other participants may have committed already, so only the manager knows how the transaction must end.
-            _ => "have its transaction manager commit it or roll it back; without a manager, use COMMIT PREPARED or \
-                  ROLLBACK PREPARED, as its other participants did".into(),
+            // The other participants may have committed already, so only the manager knows how the transaction must
+            // end.
+            _ => "have its transaction manager commit it or roll it back; without a manager, use \
+                  COMMIT PREPARED or ROLLBACK PREPARED, as its other participants did"
+                .into(),
         }
     }
 }

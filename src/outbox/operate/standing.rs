@@ -119,8 +119,8 @@ impl Standing {
     pub fn sentence(&self, at_table: &str) -> String {
         let outboxd = crate::shell::program("retry");
         match self {
-            Self::Due => "due now: a running relay will send it at its next poll; beside many events that cannot be sent, it \
-                may wait for the relay's slow sweep over the table"
+            Self::Due => "due now: a running relay will send it at its next poll; beside many events that \
+                cannot be sent, it may wait for the relay's slow sweep over the table"
                 .into(),
             Self::Sending => "locked by another session, which may be a relay that is sending it".into(),
             Self::Young(moment) => format!("not due: younger than min_age, due {moment}"),
@@ -130,15 +130,16 @@ impl Standing {
             Self::Scheduled(moment) => format!("not due: its available_at is in the future, due {moment}"),
             Self::HeldBack { id, status, because } => {
                 let mut sentence = format!(
-                    "held back by an earlier event with the same ordering key (row {id}, {status}); that event is {}",
+                    "held back by an earlier event with the same ordering key (row {id}, {status}); that \
+                     event is {}",
                     because.sentence(at_table)
                 );
                 // A FAILED event that counts as scheduled was spread out by `retry --rate`, and needs nobody.
                 if matches!(**because, Self::Scheduled(_)) && status == Status::Waiting.name() {
                     let head = format!("--id row:{id}{at_table}");
                     sentence += &format!(
-                        "; to release the key, give that event up with {outboxd} skip {head}; afterwards, {outboxd} retry {head} \
-                         can send it at once"
+                        "; to release the key, give that event up with {outboxd} skip {head}; afterwards, \
+                         {outboxd} retry {head} can send it at once"
                     );
                 }
                 sentence
@@ -149,9 +150,10 @@ impl Standing {
             Self::Dead { id, blocks_key } => {
                 let blocks =
                     if *blocks_key { " and blocks all later events with its ordering key" } else { "" };
-                let it = format!("--id row:{id}{at_table}");
+                let event = format!("--id row:{id}{at_table}");
                 format!(
-                    "dead{blocks}: fix the cause, then {outboxd} retry {it}, or {outboxd} skip {it} to give it up"
+                    "dead{blocks}: fix the cause, then {outboxd} retry {event}, or {outboxd} skip {event} \
+                     to give it up"
                 )
             }
             Self::Finished(status) => format!("finished: {status}"),

@@ -55,10 +55,12 @@ pub(crate) fn before(outbox: &mut Outbox, end: TableEnd, dead_since: Instant) ->
         dead_within = seconds(dead_since.elapsed()),
     ];
     let query = Query::new(WHAT, sql::flush::UNPUBLISHED, values).after(sql::status::NO_WORKERS);
+
     let mut groups = Vec::new();
     for row in query.rows(outbox)? {
         let cause = match row.get("cause")? {
-            // Without a `min_age`, an event is young only while its writer's clock is ahead, which is worth waiting for.
+            // Without a `min_age`, an event is young only while its writer's clock is ahead, which is worth waiting
+            // for.
             "young" if !outbox.config.min_age.is_zero() => Cause::Young,
             "failed" => Cause::Failed,
             "dead" => Cause::Dead,

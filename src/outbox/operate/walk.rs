@@ -77,7 +77,7 @@ impl Match {
 
 /// Returns the ids of the matches that have this note.
 pub(super) fn ids_with(note: Option<Note>, matches: &[Match]) -> Vec<i64> {
-    matches.iter().filter(|it| it.note == note).map(|it| it.id).collect()
+    matches.iter().filter(|row| row.note == note).map(|row| row.id).collect()
 }
 
 /// The position of a search through the table.
@@ -98,7 +98,8 @@ impl FilterCursor {
     pub(super) fn open(outbox: &mut Outbox, selection: Selection, now: f64) -> Result<Self> {
         let rows = rows_of(outbox, &selection.filter.events)?.concat();
         let filter = selection.filter.parameters(selection.cause, rows, now);
-        let (after, left) = (selection.after, selection.limit.unwrap_or(u64::MAX));
+        let after = selection.after;
+        let left = selection.limit.unwrap_or(u64::MAX);
         Ok(Self { selection, filter, page_rows: PAGE_ROWS, after, left, ..Self::default() })
     }
 
@@ -109,7 +110,7 @@ impl FilterCursor {
 
     /// Returns the ids of the next page's matching rows, or `None` if the search is done.
     pub(crate) fn next(&mut self, outbox: &mut Outbox) -> Result<Option<Vec<i64>>> {
-        Ok(self.next_matches(outbox)?.map(|matches| matches.iter().map(|it| it.id).collect()))
+        Ok(self.next_matches(outbox)?.map(|matches| matches.iter().map(|row| row.id).collect()))
     }
 
     /// Returns the next page's matching rows, or `None` if the search is done. If an unreadable value makes the query
@@ -125,7 +126,9 @@ impl FilterCursor {
                 None => break self.query(0).row(outbox)?,
             }
         };
-        let (ids, notes): (Vec<i64>, Vec<Option<&str>>) = (page.get("matched")?, page.get("notes")?);
+
+        let ids: Vec<i64> = page.get("matched")?;
+        let notes: Vec<Option<&str>> = page.get("notes")?;
         let matches = self.up_to_limit(ids.into_iter().zip(notes).map(Match::new));
         self.advance(&matches, page.get("last")?, page.count("length")?, page.get("ends")?);
         Ok(Some(matches))
@@ -174,7 +177,8 @@ impl FilterCursor {
         let is_full = matched >= BATCH_ROWS || self.left == 0;
         let is_last = page_length < self.page_rows || (ends && matched == 0 && self.page_rows == PAGE_ROWS);
         self.is_at_end = is_last && !is_full;
-        self.after = if is_full { rows.last().map(|it| it.id) } else { page_last }.or(self.after);
+        let last_examined = if is_full { rows.last().map(|row| row.id) } else { page_last };
+        self.after = last_examined.or(self.after);
         // After a full batch, the next page is only as long as a batch. If every row matches, the rest of a longer page
         // would be read twice.
         self.page_rows = if is_full { BATCH_ROWS } else { PAGE_ROWS.min(self.page_rows * 8) };

@@ -2,7 +2,7 @@
 
 use postgres::Client;
 
-use super::shape::{Home, Shape, column_names};
+use super::shape::{Column, Home, Shape, column_names};
 use super::{Queried, check, function, ids, index, partition, row_security};
 use crate::config::Settings;
 use crate::config::{Database, TableName};
@@ -29,7 +29,9 @@ impl Outbox {
     pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
         self.with_session(|pooled| {
-            let (begin, shape, settings) = (pooled.session.begin(), pooled.shape.clone(), settings.clone());
+            let begin = pooled.session.begin();
+            let shape = pooled.shape.clone();
+            let settings = settings.clone();
             pooled.session.call(WHAT, move |client| flaws_of(client, &begin, &shape, &settings, Depth::Quick))
         })
     }
@@ -37,7 +39,8 @@ impl Outbox {
     fn flaws(&mut self, depth: Depth) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
         self.with_session(|pooled| {
-            let (begin, settings) = (pooled.session.begin(), settings.clone());
+            let begin = pooled.session.begin();
+            let settings = settings.clone();
             pooled.session.call(WHAT, move |client| flaws(client, &begin, &settings, depth))
         })
     }
@@ -81,7 +84,7 @@ fn flaws_of(
 ) -> Result<Vec<Finding>> {
     let table = &config.database.table;
     within_limits(client, begin, WHAT, |client| {
-        let (mut flaws, mut indexes) = (Vec::new(), index::partial());
+        let mut flaws = Vec::new();
         flaws.extend(row_security::hidden_from_relay(client, config)?);
         if config.database.time_zone.is_none() {
             flaws.extend(zoneless(client, shape)?);
@@ -94,6 +97,8 @@ fn flaws_of(
                 flaws.push(Finding { text: format!("table {table}: {}", flaw.text), state, ..flaw });
             }
         }
+
+        let mut indexes = index::partial();
         if depth == Depth::Full {
             let home = Home::read(client, table)?;
             flaws.extend(function::flaw(client, shape, &home)?);
@@ -116,12 +121,15 @@ fn flaws_of(
 
 fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
     let mut names = column_names();
-    names.retain(|name| shape.column(name).is_some_and(|it| it.kind == "timestamp without time zone"));
+    let lacks_zone = |column: &Column| column.kind == "timestamp without time zone";
+    names.retain(|name| shape.column(name).is_some_and(lacks_zone));
     if names.is_empty() {
         return Ok(None);
     }
+
     let zone: String = client.row(sql::session::ZONE, values![])?.try_get("name")?;
-    let (table, columns) = (&shape.table, names.join(", "));
+    let table = &shape.table;
+    let columns = names.join(", ");
     let what = format!(
         "table {table} has timestamp columns without a time zone ({columns}); their values are read in the \
          session's time zone, {zone}"
@@ -135,13 +143,15 @@ fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
 
 fn exposed(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
     let row = client.row(&sql::with_parts(sql::inspect::EXPOSED), values![table = quoted_table(table)])?;
-    let (roles, tables): (Option<&str>, &str) = (row.try_get("roles")?, row.try_get("tables")?);
-    Ok(roles.map(|roles| {
-        let text = format!(
-            "table {table} is open to {roles}: anyone who can reach the database, directly or through a web API, may be able to read or write events"
-        );
-        let remedy =
-            format!("revoke their privileges on {tables}, unless the application or the relay needs them");
-        Finding::warning("grants", text, remedy)
-    }))
+    let roles: Option<&str> = row.try_get("roles")?;
+    let tables: &str = row.try_get("tables")?;
+    let Some(roles) = roles else { return Ok(None) };
+
+    let text = format!(
+        "table {table} is open to {roles}: anyone who can reach the database, directly or through a web API, \
+         may be able to read or write events"
+    );
+    let remedy =
+        format!("revoke their privileges on {tables}, unless the application or the relay needs them");
+    Ok(Some(Finding::warning("grants", text, remedy)))
 }

@@ -5,18 +5,18 @@
 
 use std::collections::BTreeMap;
 
+use postgres::Client;
 use postgres::error::SqlState;
-use postgres::{Client, Row};
 
 use super::shape::{Column, Home, OURS, Shape, column_names};
-use super::{Queried, elsewhere, ids, init_command, no_outbox};
+use super::{Queried, attempt, elsewhere, ids, init_command, no_outbox};
 use crate::config::TableName;
 use crate::error::finding::{Finding, State};
 use crate::error::{Error, Kind, Result};
-use crate::outbox::connect::cause::{Cause, lacks_replica_identity};
+use crate::outbox::connect::cause::lacks_replica_identity;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, Run, Values, filled, quoted, quoted_table, values};
+use crate::outbox::sql::{self, Run, filled, quoted, quoted_table, values};
 use crate::text::literal;
 
 /// The column `last_error` must hold at least this many characters, or the relay's marks for possible duplicates may be
@@ -41,7 +41,7 @@ pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> R
     }
     // The schema check takes many round trips, so a new session runs it only if the table's definition looks
     // incomplete.
-    if !shape.is_complete() || shape.unlisted().iter().any(|it| it != "SKIPPED") {
+    if !shape.is_complete() || shape.unlisted().iter().any(|status| status != "SKIPPED") {
         try_writes(client, begin, &shape)?;
     }
     if shape.is_complete() {
@@ -53,8 +53,9 @@ pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> R
 
 /// Fails if the table rejects the writes that the relay needs with any value of `max_failures`.
 pub(super) fn try_writes(client: &mut Client, begin: &str, shape: &Shape) -> Result<()> {
-    let found =
-        within_limits(client, begin, "checking which values the table accepts", |it| flaws(it, shape, 1))?;
+    let found = within_limits(client, begin, "checking which values the table accepts", |client| {
+        flaws(client, shape, 1)
+    })?;
     refuse(&shape.table, found)
 }
 
@@ -62,7 +63,7 @@ pub(super) fn try_writes(client: &mut Client, begin: &str, shape: &Shape) -> Res
 pub(super) fn refuse(table: &TableName, findings: impl IntoIterator<Item = Finding>) -> Result<()> {
     let errors = findings.into_iter().filter(Finding::is_error);
     let (texts, remedies): (Vec<_>, Vec<_>) =
-        errors.map(|it| (it.text, it.remedy.unwrap_or_default())).unzip();
+        errors.map(|error| (error.text, error.remedy.unwrap_or_default())).unzip();
     if texts.is_empty() { Ok(()) } else { Err(no_outbox(table, &texts.join("; "), &remedies.join("; "))) }
 }
 
@@ -88,14 +89,22 @@ struct Write {
 /// `sql::operate::SKIP` and the append function.
 fn writes(shape: &Shape, max_failures: u32) -> Vec<Write> {
     let reason = |length: usize| "x".repeat(length.min(shape.last_error_max()));
-    let (short, long, limit) = (reason(16), reason(1000), max_failures.to_string());
-    let write = |need, status, set: &[(&'static str, &str)], cleared: &[&'static str]| {
-        let set = set.iter().copied().chain([("status", status)]).map(|(name, it)| (name, Some(it.into())));
-        Write { need, status, values: set.chain(cleared.iter().map(|name| (*name, None))).collect() }
+    let short = reason(16);
+    let long = reason(1000);
+    let limit = max_failures.to_string();
+    let write = |need, status: &'static str, set: &[(&'static str, &str)], cleared: &[&'static str]| {
+        let mut values: Vec<_> = set.iter().map(|&(name, value)| (name, Some(value.into()))).collect();
+        values.push(("status", Some(status.into())));
+        values.extend(cleared.iter().map(|&name| (name, None)));
+        Write { need, status, values }
     };
-    let (why, tried) = (("last_error", short.as_str()), ("last_retried_at", "now"));
-    let (now, later) = (("available_at", "now"), ("available_at", "tomorrow"));
-    let (uncounted, counted) = (("fail_count", "0"), ("fail_count", "1"));
+
+    let why = ("last_error", short.as_str());
+    let tried = ("last_retried_at", "now");
+    let now = ("available_at", "now");
+    let later = ("available_at", "tomorrow");
+    let uncounted = ("fail_count", "0");
+    let counted = ("fail_count", "1");
     let new = [("event_id", "01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W"), ("created_at", "now"), uncounted];
     let optional = ["ordering_key", "headers", "exchange", "routing_key", "expired_at", "available_at"];
     vec![
@@ -123,7 +132,7 @@ impl Write {
     /// known in advance.
     fn row(&self, columns: &[&Column], unknown: fn(&Column) -> &'static str) -> String {
         let field = |column: &&Column| {
-            let varies = column.is_generated || VARYING.split(' ').any(|it| it == column.name);
+            let varies = column.is_generated || VARYING.split(' ').any(|name| name == column.name);
             let value = match (self.value(column), &column.default) {
                 (Some(value), _) => value.map_or("null".into(), literal),
                 (None, Some(default)) if !varies => default.clone(),
@@ -147,29 +156,15 @@ enum Obstacle {
     Domain,
 }
 
-/// Runs a read-only statement that may fail, and keeps the transaction usable. The inner error is the server's answer
-/// to the statement. The outer error means that the server or the session failed, which says nothing about the table.
-pub(crate) fn attempt(
-    client: &mut Client,
-    statement: &str,
-    parameters: Values<'_>,
-) -> Queried<Queried<Vec<Row>>> {
-    client.batch_execute(sql::check::BEGIN)?;
-    match client.rows(statement, parameters) {
-        Err(error)
-            if matches!(Cause::of(&error), Cause::Resources | Cause::Contention | Cause::Interrupted) =>
-        {
-            Err(error)
-        }
-        answer => client.batch_execute(sql::check::END).map(|()| answer),
-    }
-}
-
 /// Returns a finding for each write that the table would reject. Runs in the caller's transaction.
 pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Queried<Vec<Finding>> {
     let home = Home::read(client, &shape.table)?;
     let table = quoted_table(&home.table);
-    let mut flaws: Vec<_> = home.flaw().into_iter().map(|it| it.fatal_if(!shape.is_complete())).collect();
+    let mut flaws = Vec::new();
+    if let Some(flaw) = home.flaw() {
+        flaws.push(flaw.fatal_if(!shape.is_complete()));
+    }
+
     let writes = writes(shape, max_failures);
     for column in &shape.columns {
         flaws.extend(of_column(client, &home, column, &writes)?);
@@ -185,8 +180,10 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
             format!("fix it with: alter table {table} alter last_error type text"),
         ));
     }
+
     let update = attempt(client, &filled(sql::check::UPDATE, &[("table", &table)]), values![])?;
-    if let Some(error) = update.err().filter(|it| it.as_db_error().is_some_and(lacks_replica_identity)) {
+    let is_about_identity = |error: &postgres::Error| error.as_db_error().is_some_and(lacks_replica_identity);
+    if let Some(error) = update.err().filter(is_about_identity) {
         let what = "the table is in a publication but has no usable replica identity, so PostgreSQL rejects \
             every update";
         let error = failure(what, &error);
@@ -202,7 +199,8 @@ pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Opti
     let Some(Column { default: Some(default), base, .. }) = shape.column("status") else { return Ok(None) };
     let question = filled(sql::check::STATUS, &[("default", default), ("type", base)]);
     let Some(row) = attempt(client, &question, values![])?.unwrap_or_default().pop() else { return Ok(None) };
-    let (table, status): (_, &str) = (&shape.table, row.try_get("status")?);
+    let table = &shape.table;
+    let status: &str = row.try_get("status")?;
     Ok(Some(Finding::warning(
         "status",
         format!(
@@ -215,12 +213,17 @@ pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Opti
 fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]) -> Queried<Vec<Finding>> {
     let mut refused = BTreeMap::<_, Vec<_>>::new();
     for write in writes {
-        refused.entry(obstacle(client, column, write)?).or_default().push(write);
+        if let Some(obstacle) = obstacle(client, column, write)? {
+            refused.entry(obstacle).or_default().push(write);
+        }
     }
-    let (Column { name, declared, .. }, table) = (column, quoted_table(&home.table));
+
+    let Column { name, declared, .. } = column;
+    let table = quoted_table(&home.table);
     let alter = |change: &str| format!("fix it with: alter table {table} alter {} {change}", quoted(name));
-    let flaws = refused.into_iter().filter_map(|(obstacle, writes)| {
-        let (cause, fix) = match obstacle? {
+    let mut flaws = Vec::new();
+    for (obstacle, writes) in refused {
+        let (cause, fix) = match obstacle {
             Obstacle::Generated => ("it is a generated column".into(), alter("drop expression")),
             Obstacle::NotNull => ("it is declared NOT NULL".into(), alter("drop not null")),
             Obstacle::NoDefault if name == "id" => ("it has no default".into(), ids::ONE_SEQUENCE.into()),
@@ -241,15 +244,17 @@ fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]
                 "give the column a type that accepts it".into(),
             ),
         };
-        if obstacle? == Obstacle::NoDefault {
+        if obstacle == Obstacle::NoDefault {
             let null_id = "appended events get a null id and are never sent";
             let effect = if column.is_not_null { APPEND_FAILS } else { null_id };
             let what = format!("column {name}: {cause}, so {effect}, unless a trigger fills the column");
-            return Some(Finding::warning("append", what, fix));
+            flaws.push(Finding::warning("append", what, fix));
+        } else {
+            let may_pass = obstacle == Obstacle::NotNull && home.rewrites_updates;
+            flaws.extend(refusal(name, &writes, &cause, &fix, may_pass));
         }
-        refusal(name, &writes, &cause, &fix, obstacle? == Obstacle::NotNull && home.rewrites_updates)
-    });
-    Ok(flaws.collect())
+    }
+    Ok(flaws)
 }
 
 fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Option<Obstacle>> {
@@ -263,7 +268,7 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Opti
         Some(_) if column.is_generated => return Ok(Some(Obstacle::Generated)),
         Some(None) if column.is_not_null => return Ok(Some(Obstacle::NotNull)),
         // Compare the length here, because a cast would truncate the text without an error.
-        Some(Some(text)) if column.length.is_some_and(|it| it < text.len()) => {
+        Some(Some(text)) if column.length.is_some_and(|length| length < text.len()) => {
             return Ok(Some(Obstacle::Length));
         }
         Some(value) => value,
@@ -271,6 +276,7 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Opti
     if !column.is_restricted {
         return Ok(None);
     }
+
     let value = value.map_or("null".into(), literal);
     let cast = filled(sql::check::VALUE, &[("value", &value), ("type", &column.declared)]);
     let refused = attempt(client, &cast, values![])?.err();
@@ -287,23 +293,28 @@ fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]
     let mut flaws = Vec::new();
     let table = quoted_table(&home.table);
     for row in client.rows(sql::check::CONSTRAINTS, values![table = &table])? {
-        let (names, condition): (Vec<&str>, String) = (row.try_get("columns")?, row.try_get("condition")?);
+        let names: Vec<&str> = row.try_get("columns")?;
+        let condition: String = row.try_get("condition")?;
         let columns: Vec<_> = names.iter().filter_map(|name| shape.column(name)).collect();
-        let applies =
-            |write: &&Write| write.need == Need::Append || columns.iter().any(|it| write.value(it).is_some());
+        let applies = |write: &&Write| {
+            write.need == Need::Append || columns.iter().any(|column| write.value(column).is_some())
+        };
         let mut refused = Vec::new();
         for write in all.iter().filter(applies) {
             let nulls = write.row(&columns, |_| "null");
-            let samples = write.row(&columns, |it| if it.is_time() { "'now'" } else { "'1'" });
+            let samples = write.row(&columns, |column| if column.is_time() { "'now'" } else { "'1'" });
             let values = [("condition", condition.as_str()), ("first", &nulls), ("second", &samples)];
             // An error proves nothing about the constraint: the sample may not fit the column's type, or the role may
             // lack a privilege.
             let answer = attempt(client, &filled(sql::check::ROW, &values), values![])?.unwrap_or_default();
-            if answer.first().map_or(Ok(false), |it| it.try_get("refuses"))? {
+            let Some(verdict) = answer.first() else { continue };
+            if verdict.try_get("refuses")? {
                 refused.push(write);
             }
         }
-        let (name, child): (&str, Option<&str>) = (row.try_get("name")?, row.try_get("child")?);
+
+        let name: &str = row.try_get("name")?;
+        let child: Option<&str> = row.try_get("child")?;
         let drop = format!("fix it with: alter table {} drop constraint {name}", child.unwrap_or(&table));
         let more = |between| statuses(&refused, literal).join(between);
         // If the constraint covers only `status`, the remedy extends it to more statuses instead of dropping it.
@@ -317,30 +328,40 @@ fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]
                 more(", ")
             ),
         };
-        let place = child.map(|it| format!(" in child table {it}")).unwrap_or_default();
+
+        if names.is_empty() {
+            continue;
+        }
+        let place = child.map(|child| format!(" in child table {child}")).unwrap_or_default();
         let cause = format!("constraint {name} rejects the row that outboxd writes{place}");
-        let may_pass = home.rewrites_updates || names.iter().any(|it| !column_names().contains(it));
-        let flaw = refusal(&names.join(", "), &refused, &cause, &fix, may_pass).filter(|_| !names.is_empty());
+        let may_pass = home.rewrites_updates || names.iter().any(|column| !column_names().contains(column));
+        let Some(mut flaw) = refusal(&names.join(", "), &refused, &cause, &fix, may_pass) else { continue };
         // A child table may be an archive whose rows the relay never writes, so its constraints cause only a warning.
-        flaws.extend(flaw.map(|it| Finding { state: child.map_or(it.state, |_| State::Warning), ..it }));
+        if child.is_some() {
+            flaw.state = State::Warning;
+        }
+        flaws.push(flaw);
     }
     Ok(flaws)
 }
 
 fn statuses(writes: &[&Write], written: impl Fn(&'static str) -> String) -> Vec<String> {
-    writes.chunk_by(|a, b| a.status == b.status).filter_map(|it| Some(written(it.first()?.status))).collect()
+    let mut statuses: Vec<_> = writes.iter().map(|write| write.status).collect();
+    statuses.dedup();
+    statuses.into_iter().map(written).collect()
 }
 
 /// Builds the finding for the rejected `writes`, or returns `None` if there are none. `may_pass` is true if a trigger,
 /// or the application through its own columns, could still make the row valid.
 fn refusal(columns: &str, writes: &[&Write], cause: &str, remedy: &str, may_pass: bool) -> Option<Finding> {
-    let need = writes.iter().map(|it| it.need).min()?;
+    let need = writes.iter().map(|write| write.need).min()?;
     let list = statuses(writes, String::from).join(", ");
     if columns == "status" {
         let only_skip = if need == Need::Skip { "; outboxd skip needs this status" } else { "" };
         let what = format!("the table's status column does not accept {list} ({cause}){only_skip}");
         return Some(Finding::warning("status", what, remedy).fatal_if(need != Need::Skip));
     }
+
     let (item, effect) = match need {
         Need::Relay => ("columns", format!("the relay cannot mark an event as {list}")),
         Need::Rare => ("columns", format!("the relay cannot mark some events as {list}")),

@@ -23,8 +23,8 @@ pub(super) const INDEX_SUFFIXES: [&str; 8] =
 
 /// Returns the SQL that creates the table with its indexes.
 pub(super) fn create(table: &TableName) -> String {
-    named(&[COLUMNS, VALIDATION, &INDEXES.replace(" {concurrently}", "")].join("\n"), table)
-        + &autovacuum(table)
+    let indexes = INDEXES.replace(" {concurrently}", "");
+    named(&[COLUMNS, VALIDATION, &indexes].join("\n"), table) + &autovacuum(table)
 }
 
 /// Returns the SQL that sets the autovacuum parameters of the table, or of each of its partitions.
@@ -40,13 +40,16 @@ pub(super) fn index_create(table: &TableName, suffix: &str) -> String {
 
 /// Returns the part of an index's statement that follows the table name: the columns and the predicate.
 pub(super) fn index_definition(suffix: &str) -> String {
-    index_statement(suffix).split_once("{table}").unwrap_or_default().1.into()
+    let statement = index_statement(suffix);
+    let (_, definition) = statement.split_once("{table}").unwrap_or_default();
+    definition.into()
 }
 
 fn index_statement(suffix: &str) -> String {
     let all = without_comments(&[INDEXES, schema!("0008_event_id")].concat());
-    let statement = all.split(';').zip(INDEX_SUFFIXES).find(|(_, it)| *it == suffix);
-    statement.unwrap_or_default().0.into()
+    let mut statements = all.split(';').zip(INDEX_SUFFIXES);
+    let (statement, _) = statements.find(|(_, candidate)| *candidate == suffix).unwrap_or_default();
+    statement.into()
 }
 
 pub(super) fn index_drop(table: &TableName, suffix: &str) -> String {
@@ -61,7 +64,8 @@ pub(super) fn quoted_index(table: &TableName, suffix: &str) -> String {
 /// Returns the statement that creates the table's schema, or an empty string if the table's name has no schema.
 pub(super) fn schema_create(table: &TableName) -> String {
     let Some(schema) = table.schema.as_deref().map(quoted) else { return String::new() };
-    let (name, outer) = (literal(&schema), dollar_quote("do", table));
+    let name = literal(&schema);
+    let outer = dollar_quote("do", table);
     filled(sql::init::SCHEMA_CREATE, &[("schema", &schema), ("schema_name", &name), ("outer", &outer)])
         + "\n\n"
 }
@@ -99,7 +103,7 @@ pub(super) fn dollar_quote(word: &str, table: &TableName) -> String {
 pub(super) fn named(text: &str, table: &TableName) -> String {
     let name = quoted_table(table);
     let literal = literal(&name);
-    let indexes = INDEX_SUFFIXES.map(|it| (format!("index_{it}"), quoted(&suffixed(table, it))));
+    let indexes = INDEX_SUFFIXES.map(|suffix| (format!("index_{suffix}"), quoted(&suffixed(table, suffix))));
     let mut values =
         vec![("table", name.as_str()), ("table_name", &literal), ("concurrently", "concurrently")];
     values.extend(indexes.iter().map(|(place, index)| (place.as_str(), index.as_str())));

@@ -1,5 +1,5 @@
-//! Looks for the outbox in schemas outside the search path. If a migration has put it there, `init` makes a second, empty
-//! table, on which a relay looks healthy and sends nothing. This file only reads.
+//! Looks for the outbox in schemas outside the search path. If a migration has put it there, `init` makes a second,
+//! empty table, on which a relay looks healthy and sends nothing. This file only reads.
 
 use postgres::Client;
 
@@ -26,22 +26,22 @@ pub(super) fn warn_of_second(client: &mut Client, begin: &str, table: &TableName
     }
 }
 
-/// Returns the advice to use the outbox of another schema. A user who has named a schema gets none. An error of the query
-/// is ignored, because the advice only adds to another message.
+/// Returns the advice to use the outbox of another schema. A user who has named a schema gets none. An error of the
+/// query is ignored, because the advice only adds to another message.
 fn advice(client: &mut Client, begin: &str, table: &TableName) -> Option<String> {
     if table.schema.is_some() {
         return None;
     }
     let rows = within_limits(client, begin, "looking for the table in other schemas", |client| {
         client.rows(sql::table::IN_OTHER_SCHEMAS, values![name = &table.name])
-    });
-    let rows = rows.ok()?;
+    })
+    .ok()?;
     let (first, others) = rows.split_first()?;
     let found = TableName { schema: first.try_get("schema").ok(), name: table.name.clone() };
     let more = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
     Some(format!(
-        "there is an outbox {found}{more} outside the search path, or in a schema that the role may not use; if your \
-         application writes there, name it in the setting table, or with{}",
+        "there is an outbox {found}{more} outside the search path, or in a schema that the role may not \
+         use; if your application writes there, name it in the setting table, or with{}",
         shell::at(&found)
     ))
 }

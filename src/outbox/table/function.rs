@@ -42,7 +42,8 @@ pub(super) enum FunctionState {
     Earlier,
     Missing,
     Outdated,
-    /// The name is taken by the function of another outbox table, because `outbox` and `event_outbox` share these names.
+    /// The name is taken by the function of another outbox table, because `outbox` and `event_outbox` share these
+    /// names.
     OfNamesake,
     /// A function with this name exists, but is not outboxd's function for this table.
     Foreign,
@@ -89,7 +90,8 @@ impl Function {
     }
 
     pub(crate) fn signature(self, table: &TableName) -> String {
-        let (name, options) = (self.name(table), "text, jsonb, interval, interval, text, text, text");
+        let name = self.name(table);
+        let options = "text, jsonb, interval, interval, text, text, text";
         match self {
             Self::Notify => format!("{name}()"),
             Self::LockKeys => format!("{name}(text[])"),
@@ -135,18 +137,21 @@ impl Function {
             let is_needed = matches!(self, Self::Append | Self::Notify);
             return Ok(if is_needed { FunctionState::Missing } else { FunctionState::Earlier });
         };
-        let (found, has_path): (&str, bool) = (row.try_get("body")?, row.try_get("has_path")?);
+
+        let found: &str = row.try_get("body")?;
+        let has_path: bool = row.try_get("has_path")?;
         // A function may name the table without its schema, as the SQL that the first release prints does.
         let bare = TableName { schema: None, ..table.clone() };
         let is_made_by = |text: &str| {
             let body = |table| self.fill(text.split(BODY).nth(1).unwrap_or_default(), table, payload);
-            is_same_code(found, &body(table)) || has_path && is_same_code(found, &body(&bare))
+            is_same_code(found, &body(table)) || (has_path && is_same_code(found, &body(&bare)))
         };
         let target: Option<String> = row.try_get("target")?;
         let is_for = |table: &TableName| {
             let names = [quoted_table(table), quoted_table(&TableName { schema: None, ..table.clone() })];
-            names.into_iter().any(|it| found.contains(&format!(" into {it} (")) || target == Some(it))
+            names.into_iter().any(|name| found.contains(&format!(" into {name} (")) || target == Some(name))
         };
+
         Ok(if is_made_by(self.text()) || EARLIER_APPENDS.into_iter().any(is_made_by) {
             if row.try_get("lacks_trigger")? { FunctionState::Outdated } else { FunctionState::Current }
         } else if row.try_get("is_ours")? || is_for(table) {
@@ -171,15 +176,16 @@ fn namesake(table: &TableName) -> Option<TableName> {
 }
 
 /// The remedy for [`FunctionState::OfNamesake`]. Renaming the function would break the applications that call it.
-pub(super) const CHOOSE_OTHER_NAME: &str = "tables named outbox and event_outbox get the same function names, and the other table uses this function; \
-    check --table, or give this table another name or schema";
+pub(super) const CHOOSE_OTHER_NAME: &str = "tables named outbox and event_outbox get the same function \
+    names, and the other table uses this function; check --table, or give this table another name or schema";
 
 /// Wraps `statements` in a DO block that fails, and changes nothing, if another table's functions have the names that
 /// this table's would get. If the payload is not text, the block skips them. Printed SQL needs these checks, because
 /// printing cannot call [`Function::state`].
 pub(super) fn unless_taken(table: &TableName, statements: &str) -> String {
     let bare = TableName { schema: None, ..table.clone() };
-    let signatures = Vec::from_iter(Function::all(PayloadType::TEXT).map(|it| literal(&it.signature(&bare))));
+    let signatures: Vec<_> =
+        Function::all(PayloadType::TEXT).map(|function| literal(&function.signature(&bare))).collect();
     filled(
         sql::init::UNLESS_TAKEN,
         &[
@@ -196,14 +202,15 @@ pub(super) fn unless_taken(table: &TableName, statements: &str) -> String {
 /// Migration tools often change those.
 fn is_same_code(one: &str, other: &str) -> bool {
     let is_code = |line: &&str| !line.is_empty() && !line.starts_with("--");
-    let [one, other] = [one, other].map(|it| it.lines().map(str::trim).filter(is_code));
+    let [one, other] = [one, other].map(|body| body.lines().map(str::trim).filter(is_code));
     one.eq(other)
 }
 
 /// Returns a warning about the first function that is broken. If none is, returns a warning that lists the missing
 /// additional functions (all except [`Function::Append`]), if there are any.
 pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<Option<Finding>> {
-    let (init, mut earlier) = (init_command(&shape.table), Vec::new());
+    let init = init_command(&shape.table);
+    let mut earlier = Vec::new();
     for function in Function::all(shape.payload()) {
         let name = function.name(&home.table);
         let (what, first) = match function.state(client, &home.table, shape.payload())? {
@@ -229,13 +236,16 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
             format!("{first}run {init}"),
         )));
     }
+
+    if earlier.is_empty() {
+        return Ok(None);
+    }
     let what = format!(
         "the basic append function works, but these additional SQL functions are missing or from an older \
          outboxd: {}",
         earlier.join(", ")
     );
-    Ok((!earlier.is_empty())
-        .then(|| Finding::warning("append", what, format!("as the table's owner, run {init}"))))
+    Ok(Some(Finding::warning("append", what, format!("as the table's owner, run {init}"))))
 }
 
 /// Returns a warning if the application has a function of its own with the same name as the append function.
@@ -245,8 +255,8 @@ pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Findi
     let Some(row) = rows.first() else { return Ok(None) };
     let theirs: &str = row.try_get("signature")?;
     let what = format!(
-        "function {theirs} has the same name as outboxd's append function, so a call may be ambiguous or reach \
-         the wrong one"
+        "function {theirs} has the same name as outboxd's append function, so a call may be ambiguous \
+         or reach the wrong one"
     );
     Ok(Some(Finding::warning("append", what, "rename the application's function, and update its callers")))
 }

@@ -3,24 +3,26 @@
 
 use postgres::Client;
 
-use super::Queried;
-use super::check::attempt;
 use super::shape::Shape;
+use super::{Queried, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, filled, quoted_table, values};
 
 /// The remedy for unfinished rows that share an id.
-pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence; in one transaction, give new ids \
-    (set id = default) to the newer row and then to the later events of its ordering key; then retry the DEAD events";
+pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence; in one transaction, \
+    give new ids (set id = default) to the newer row and then to the later events of its ordering key; \
+    then retry the DEAD events";
 
-/// The remedy for an `id` without a default. It is no command, because the catalog does not show where an ORM gets its ids.
+/// The remedy for an `id` without a default. It is no command, because the catalog does not show where an ORM gets its
+/// ids.
 pub(super) const ONE_SEQUENCE: &str =
     "all writers must take their ids from one sequence: make that sequence the default of the column id";
 
 /// Returns a warning if no unique index keeps two rows from having the same id.
 pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
-    let (id, table) = (shape.column("id")?, quoted_table(&shape.table));
+    let id = shape.column("id")?;
+    let table = quoted_table(&shape.table);
     let (cause, fix) = match &id.child {
         _ if !id.is_unique => {
             ("id alone".into(), format!(", or fix it with: create unique index concurrently on {table} (id)"))
@@ -29,7 +31,8 @@ pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
         None => return None,
     };
     let what = format!(
-        "table {}: no unique index covers {cause}, so two rows can get the same id; unsent events that share an id become DEAD",
+        "table {}: no unique index covers {cause}, so two rows can get the same id; unsent events that \
+         share an id become DEAD",
         shape.table
     );
     Some(Finding::warning("columns", what, format!("make sure that no id is used twice{fix}")))
@@ -45,19 +48,18 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> 
     client.batch_execute(sql::session::BY_INDEX)?;
     // An error is ignored here, because another check reports that the role may not read the table.
     let found = attempt(client, &question, values![])?.unwrap_or_default();
-    let flaws = found.iter().map(|row| {
+
+    let mut flaws = Vec::new();
+    for row in found {
         let (which, remedy) = match row.try_get::<_, Option<i64>>("id")? {
             Some(id) => (format!("that share the id {id}"), renumber(Some(table))),
             None => ("with a null id".into(), format!("give each of these rows an id; {ONE_SEQUENCE}")),
         };
         let count: i64 = row.try_get("count")?;
-        Ok(Finding::warning(
-            "events",
-            format!("table {table}: rows {which} are not sent ({count} found)"),
-            remedy,
-        ))
-    });
-    flaws.collect()
+        let what = format!("table {table}: rows {which} are not sent ({count} found)");
+        flaws.push(Finding::warning("events", what, remedy));
+    }
+    Ok(flaws)
 }
 
 /// Returns [`RENUMBER`] with the full `outboxd init` command line, for a message to the operator. The constant itself

@@ -47,20 +47,28 @@ pub(super) fn optional(client: &mut Client, shape: &Shape) -> Queried<Vec<&'stat
     let Some(column) = shape.column("event_id") else { return Ok(Vec::new()) };
     let row = client
         .row(&sql::with_parts(sql::table::INDEX_EVENT_ID), values![table = quoted_table(&shape.table)])?;
-    let served = [
-        ("event_id", row.try_get("by_column")?),
-        ("event_text", column.kind != "character" || row.try_get("by_text")?),
-    ];
-    let served = served.into_iter().chain(DUE.map(|it| (it, shape.fit().has_due_indexes)));
-    Ok(served.filter(|(_, is_served)| !is_served).map(|(suffix, _)| suffix).collect())
+
+    let mut lacking = Vec::new();
+    if !row.try_get::<_, bool>("by_column")? {
+        lacking.push("event_id");
+    }
+    if column.kind == "character" && !row.try_get::<_, bool>("by_text")? {
+        lacking.push("event_text");
+    }
+    if !shape.fit().has_due_indexes {
+        lacking.extend(DUE);
+    }
+    Ok(lacking)
 }
 
 pub(super) fn state(client: &mut Client, table: &TableName, suffix: &str) -> Queried<IndexState> {
-    let (index, table) = (quoted_index(table, suffix), quoted_table(table));
+    let index = quoted_index(table, suffix);
+    let table = quoted_table(table);
     let rows = client.rows(sql::table::INDEX_STATE, values![index, table])?;
     let Some(row) = rows.first() else { return Ok(IndexState::Missing) };
     let definition = row.try_get("definition")?;
-    let fits = INDEX_SUFFIXES.iter().zip(&PARTIAL).any(|(name, it)| *name == suffix && fits(it, definition));
+    let fits =
+        INDEX_SUFFIXES.iter().zip(&PARTIAL).any(|(name, pieces)| *name == suffix && fits(pieces, definition));
     Ok(match (row.try_get("is_ours")?, row.try_get("is_valid")?) {
         (false, _) => IndexState::Foreign,
         (true, false) => IndexState::Invalid,
@@ -72,7 +80,8 @@ pub(super) fn state(client: &mut Client, table: &TableName, suffix: &str) -> Que
 pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -> Queried<Vec<Finding>> {
     let mut flaws = Vec::new();
     for suffix in suffixes {
-        let (index, run) = (quoted_index(table, suffix), format!("run {}", init_command(table)));
+        let index = quoted_index(table, suffix);
+        let run = format!("run {}", init_command(table));
         let lacks = format!("table {table} lacks the index {index}");
         let (what, remedy) = match state(client, table, suffix)? {
             IndexState::Usable => continue,
@@ -124,12 +133,14 @@ pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> Queried<Vec<Findi
             remedy,
         ));
     }
+
     // A partition is often empty when it is analysed, and then any index with id seems free.
     if shape.column("id").is_some_and(Column::is_partitioned) {
         for row in client.rows(sql::table::INDEXES_WITH_LATER_ID, values![table])? {
             let name: &str = row.try_get("name")?;
             let what = format!(
-                "the index {name} can slow down updates or a purge during a backlog: the server may take it for the primary key"
+                "the index {name} can slow down updates or a purge during a backlog: the server may take \
+                 it for the primary key"
             );
             flaws.push(Finding::warning("indexes", what, drop_index(name)));
         }
@@ -144,8 +155,9 @@ fn drop_index(name: &str) -> String {
 /// Returns true if an index's `definition` contains all of `pieces`, and no other fragment that distinguishes outboxd's
 /// indexes. The whole text cannot be compared, because the server adds casts that depend on the column types.
 fn fits(pieces: &[&str], definition: &str) -> bool {
-    let mut all = PARTIAL.concat().into_iter().chain(["'PUBLISHED'", "'EXPIRED'", "'SKIPPED'"]);
-    definition.starts_with("btree (") && all.all(|it| definition.contains(it) == pieces.contains(&it))
+    let mut fragments = PARTIAL.concat().into_iter().chain(["'PUBLISHED'", "'EXPIRED'", "'SKIPPED'"]);
+    definition.starts_with("btree (")
+        && fragments.all(|fragment| definition.contains(fragment) == pieces.contains(&fragment))
 }
 
 #[cfg(test)]
@@ -155,9 +167,13 @@ mod tests {
     #[test]
     fn an_index_definition_matches_only_with_the_expected_columns_and_statuses() {
         let unfinished = "btree (id) WHERE (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text]))";
-        let cast = "btree (id) WHERE ((status)::text = ANY ((ARRAY['WAITING'::character varying, 'FAILED'::character varying])::text[]))";
-        let keys = "btree (ordering_key COLLATE \"C\", id) WHERE ((ordering_key IS NOT NULL) AND (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text, 'DEAD'::text])))";
-        let held = "btree (ordering_key COLLATE \"C\", id) WHERE ((ordering_key IS NOT NULL) AND (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text, 'DEAD'::text])) AND ((status = 'DEAD'::text) OR (available_at IS NOT NULL)))";
+        let cast = "btree (id) WHERE ((status)::text = ANY ((ARRAY['WAITING'::character varying, \
+            'FAILED'::character varying])::text[]))";
+        let keys = "btree (ordering_key COLLATE \"C\", id) WHERE ((ordering_key IS NOT NULL) AND (status \
+            = ANY (ARRAY['WAITING'::text, 'FAILED'::text, 'DEAD'::text])))";
+        let held = "btree (ordering_key COLLATE \"C\", id) WHERE ((ordering_key IS NOT NULL) AND (status \
+            = ANY (ARRAY['WAITING'::text, 'FAILED'::text, 'DEAD'::text])) AND ((status = 'DEAD'::text) \
+            OR (available_at IS NOT NULL)))";
         let refused = "btree (id) WHERE (status = ANY (ARRAY['FAILED'::text, 'DEAD'::text]))";
         let all = [unfinished, keys, held, refused];
         for (n, kind) in PARTIAL.iter().enumerate() {

@@ -14,13 +14,35 @@ pub(super) mod sequence;
 pub(crate) mod shape;
 mod wait;
 
+use postgres::{Client, Row};
+
 use crate::config::TableName;
 use crate::error::{Error, Kind};
+use crate::outbox::connect::cause::Cause;
+use crate::outbox::sql::{self, Run, Values};
 use crate::shell;
 
 /// A result with the `postgres` crate's error. The caller that opened the transaction converts that error to an
 /// [`Error`].
 pub(crate) type Queried<T> = Result<T, postgres::Error>;
+
+/// Runs a read-only statement that may fail, and keeps the transaction usable. The inner error is the server's answer
+/// to the statement. The outer error means that the server or the session failed, which says nothing about the table.
+pub(crate) fn attempt(
+    client: &mut Client,
+    statement: &str,
+    parameters: Values<'_>,
+) -> Queried<Queried<Vec<Row>>> {
+    client.batch_execute(sql::check::BEGIN)?;
+    match client.rows(statement, parameters) {
+        Err(error)
+            if matches!(Cause::of(&error), Cause::Resources | Cause::Contention | Cause::Interrupted) =>
+        {
+            Err(error)
+        }
+        answer => client.batch_execute(sql::check::END).map(|()| answer),
+    }
+}
 
 /// Returns the command line that creates or completes the table.
 pub(crate) fn init_command(table: &TableName) -> String {
@@ -37,7 +59,7 @@ pub(super) fn missing(table: &TableName) -> Error {
 pub(crate) fn widen_event_id(table: &TableName) -> String {
     format!(
         "to allow longer event ids, run: alter table {} alter event_id type text",
-        super::sql::quoted_table(table)
+        sql::quoted_table(table)
     )
 }
 

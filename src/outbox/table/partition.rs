@@ -3,8 +3,7 @@
 
 use postgres::Client;
 
-use super::check::attempt;
-use super::{Queried, ddl};
+use super::{Queried, attempt, ddl};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values, with_parts};
@@ -13,7 +12,8 @@ use crate::text::literal;
 /// Builds one index without blocking writers, and continues an interrupted build. If `gives_up` is true, the index is
 /// dropped instead.
 pub(super) fn index(client: &mut Client, table: &TableName, suffix: &str, gives_up: bool) -> Queried<()> {
-    let (index, definition) = (ddl::quoted_index(table, suffix), ddl::index_definition(suffix));
+    let index = ddl::quoted_index(table, suffix);
+    let definition = ddl::index_definition(suffix);
     let values = values![table = quoted_table(table), index, definition, gives_up];
     let mut done = Vec::new();
     loop {
@@ -23,16 +23,21 @@ pub(super) fn index(client: &mut Client, table: &TableName, suffix: &str, gives_
         if steps.is_empty() || done.contains(&steps) {
             return Ok(());
         }
-        steps.iter().try_for_each(|step| client.batch_execute(step))?;
+        for step in &steps {
+            client.batch_execute(step)?;
+        }
         done.push(steps);
     }
 }
 
 pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Finding>> {
-    let (quoted, mut plans, mut flaws) = (quoted_table(table), String::new(), Vec::new());
+    let quoted = quoted_table(table);
+    let mut flaws = Vec::new();
     let mut warn = |what: String, remedy: &str| {
         flaws.push(Finding::warning("partitions", format!("table {table}: {what}"), remedy));
     };
+
+    let mut plans = String::new();
     for status in ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"] {
         let explain = filled(sql::partition::HOLDING, &[("table", &quoted), ("value", &literal(status))]);
         // An error is ignored here, because other checks report a missing privilege or enum label.
@@ -47,13 +52,15 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Findi
             plans += plan;
         }
     }
+
     let row = client.row(&with_parts(sql::partition::FLAWS), values![table = &quoted, plans])?;
     if let Some(name) = row.try_get::<_, Option<&str>>("ranged")? {
         let what =
             format!("dropping a range partition, such as {name}, also deletes the unsent events in it");
         warn(
             what,
-            "drop only partitions without WAITING, FAILED or DEAD events, or partition by status (docs/database.md)",
+            "drop only partitions without WAITING, FAILED or DEAD events, or partition by status \
+             (docs/database.md)",
         );
     }
     if let Some(name) = row.try_get::<_, Option<&str>>("unindexed")? {

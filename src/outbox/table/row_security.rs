@@ -3,8 +3,7 @@
 
 use postgres::{Client, Row};
 
-use super::Queried;
-use super::check::attempt;
+use super::{Queried, attempt};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Kind, Server};
@@ -23,7 +22,9 @@ pub(crate) fn hidden(client: &mut Client, table: &TableName) -> Queried<Option<F
 /// Works like [`hidden_from`], for the statements of a relay with these settings.
 pub(crate) fn hidden_from_relay(client: &mut Client, config: &Settings) -> Queried<Option<Finding>> {
     let mut commands = vec!["select", "update"];
-    commands.extend(config.deletes_confirmed().then_some("delete"));
+    if config.deletes_confirmed() {
+        commands.push("delete");
+    }
     hidden_from(client, &config.database.table, &commands)
 }
 
@@ -36,16 +37,22 @@ pub(crate) fn hidden_from(
 ) -> Queried<Option<Finding>> {
     let quoted = quoted_table(table);
     let Some(policies) = filtering(client, &quoted, commands)? else { return Ok(None) };
-    let (role, fix): (&str, &str) = (policies.try_get("role")?, policies.try_get("fix")?);
+    let role: &str = policies.try_get("role")?;
+    let fix: &str = policies.try_get("fix")?;
     let hides_all = filled(sql::row_security::HIDES_ALL, &[("table", &quoted)]);
     let text = |hides| {
         format!(
-            "row security {hides} rows of table {table} from role {role}; if only outboxd uses that role, let it see all rows"
+            "row security {hides} rows of table {table} from role {role}; if only outboxd uses that \
+             role, let it see all rows"
         )
     };
+
     // A policy that raises an error counts as hiding all rows. For example, it may read a setting that only the
     // application's sessions have.
-    let finds_none = attempt(client, &hides_all, values![table = &quoted])?.ok().is_none_or(is_true);
+    let finds_none = match attempt(client, &hides_all, values![table = &quoted])? {
+        Ok(rows) => is_true(rows),
+        Err(_) => true,
+    };
     if finds_none || !policies.try_get::<_, bool>("has_policy")? {
         return Ok(Some(
             Finding::error("grants", Kind::Denied(Server::Database), text("hides the")).with_remedy(fix),
@@ -58,7 +65,9 @@ pub(crate) fn hidden_from(
 pub(crate) fn lacks_policy(client: &mut Client, table: &TableName, commands: &[&str]) -> Queried<bool> {
     let policies =
         client.rows(sql::row_security::POLICIES, values![table = quoted_table(table), commands])?;
-    policies.first().map_or(Ok(false), |row| Ok(!row.try_get::<_, bool>("has_policy")?))
+    let Some(row) = policies.first() else { return Ok(false) };
+    let has_policy: bool = row.try_get("has_policy")?;
+    Ok(!has_policy)
 }
 
 /// Returns the result of `sql::row_security::POLICIES`, or `None` if the role's policies are known to allow every row.
@@ -68,7 +77,8 @@ fn filtering(client: &mut Client, table: &str, commands: &[&str]) -> Queried<Opt
     };
     let passes =
         filled(sql::row_security::PASSES, &[("policies", row.try_get("condition")?), ("table", table)]);
-    Ok((!attempt(client, &passes, values![])?.is_ok_and(is_true)).then_some(row))
+    let allows_all = attempt(client, &passes, values![])?.is_ok_and(is_true);
+    Ok(if allows_all { None } else { Some(row) })
 }
 
 fn is_true(rows: Vec<Row>) -> bool {

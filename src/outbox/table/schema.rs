@@ -30,8 +30,10 @@ const ABOUT_FILE: &str = "\
 -- This file makes the outbox of outboxd: a table, six partial indexes, and three functions with which applications
 -- append events. It can be applied again: it then adds what the table lacks, and replaces the functions.
 --
--- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the file
--- outside a transaction, as psql does by default. Writers then wait only while an index is built, or not at all if you add
+-- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, \
+   apply the file
+-- outside a transaction, as psql does by default. Writers then wait only while an index is built, \
+   or not at all if you add
 -- the word concurrently, which a partitioned table does not allow.
 ";
 
@@ -59,9 +61,10 @@ pub enum Initialised {
 pub fn schema_sql(table: &TableName) -> String {
     let payload = PayloadType::TEXT;
     let functions = ddl::in_schema(table, |table| {
-        Function::all(payload).map(|it| it.create(table, payload)).collect::<Vec<_>>().join("\n")
+        Function::all(payload).map(|function| function.create(table, payload)).collect::<Vec<_>>().join("\n")
     });
-    let (schema, table_and_indexes) = (ddl::schema_create(table), ddl::create(table));
+    let schema = ddl::schema_create(table);
+    let table_and_indexes = ddl::create(table);
     let functions = function::unless_taken(table, &functions);
     format!("{ABOUT_FILE}\n{schema}{table_and_indexes}\n{ABOUT_FUNCTIONS}{functions}")
 }
@@ -93,11 +96,12 @@ pub fn init_notify(database: &Database) -> Result<Initialised> {
     apply(database, true)
 }
 
-/// Works like [`init_with`], and adds the trigger that notifies relays of commits. Do not use it if writers use two-phase
-/// commit, because PostgreSQL cannot prepare a transaction that has run NOTIFY.
+/// Works like [`init_with`], and adds the trigger that notifies relays of commits. Do not use it if writers use
+/// two-phase commit, because PostgreSQL cannot prepare a transaction that has run NOTIFY.
 ///
 /// # Errors
-/// Fails in the same cases as [`init_with`], and if an unrelated function already has the name of the trigger's function.
+/// Fails in the same cases as [`init_with`], and if an unrelated function already has the name of the trigger's
+/// function.
 pub fn init_notify_with(settings: &Settings) -> Result<Initialised> {
     init_notify(&settings.database)
 }
@@ -109,7 +113,8 @@ fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
         Err(error) if error.kind() == Kind::Configuration => SessionOpener::default().open(database)?,
         opened => opened?,
     };
-    let (begin, database) = (session.begin(), database.clone());
+    let begin = session.begin();
+    let database = database.clone();
     session.call_for(INIT_MAX, "init", move |client| {
         let done = Init { client, table: &database.table, notifies }.run(&database, &begin)?;
         if done == Initialised::Created {
@@ -131,13 +136,15 @@ fn plain_index(client: &mut Client, table: &TableName, suffix: &str, gives_up: b
 /// Builds one index, and returns true if it was built. Returns false if the index is optional and a value is too long
 /// for it, or if it is one of `index::DUE` and the role may not create it. [`upgrade`] explains why that is no error.
 fn build_index(client: &mut Client, home: &Home, suffix: &str) -> Queried<bool> {
-    let (table, build) = (&home.table, if home.is_partitioned { partition::index } else { plain_index });
+    let table = &home.table;
+    let build = if home.is_partitioned { partition::index } else { plain_index };
     let is_optional = !index::partial().contains(&suffix);
     match build(client, table, suffix, false) {
         Err(error) if is_optional && error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
             build(client, table, suffix, true)?;
             log::warn!(
-                "table {table} holds an event_id that is too long for an index: shorten it, or create a hash index on event_id"
+                "table {table} holds an event_id that is too long for an index: shorten it, or create a \
+                 hash index on event_id"
             );
             Ok(false)
         }
@@ -206,6 +213,7 @@ impl Init<'_> {
         if !shape.exists() {
             return Ok(Initialised::Created);
         }
+
         let pid = self.patiently(|client| client.row(sql::init::WAIT_LONG, values![])?.try_get("pid"))?;
         let _logging = wait::log_blockers(database.clone(), pid);
         self.patiently(|client| client.batch_execute(&ddl::named(ddl::VALIDATION, table)))?;
@@ -240,7 +248,9 @@ impl Init<'_> {
                 .with_remedy(format!("connect to the server directly, or apply the output of: {print}")));
         }
         self.patiently(|client| client.batch_execute(sql::init::BEGIN))?;
-        let (name, started) = (quoted_table(self.table), Instant::now());
+
+        let name = quoted_table(self.table);
+        let started = Instant::now();
         let lock = |client: &mut Client| client.value::<bool>(sql::init::LOCK, values![table = &name]);
         if !self.patiently(lock)? {
             log::info!("init waits for another outboxd init on table {}", self.table);
@@ -273,11 +283,15 @@ impl Init<'_> {
     }
 
     fn table_changes(&mut self, shape: &Shape, home: &Home) -> Result<Vec<String>> {
-        let (table, mut changes) = (&home.table, Vec::new());
+        let table = &home.table;
         if !shape.exists() {
             return Ok(vec![ddl::schema_create(table), ddl::create(table)]);
         }
-        changes.extend((!shape.is_complete()).then(|| ddl::named(ddl::COLUMNS, table)));
+
+        let mut changes = Vec::new();
+        if !shape.is_complete() {
+            changes.push(ddl::named(ddl::COLUMNS, table));
+        }
         let Some(sequence) = self.patiently(|client| sequence::read(client, table))? else {
             return Ok(changes);
         };
@@ -296,10 +310,12 @@ impl Init<'_> {
     }
 
     fn function_changes(&mut self, shape: &Shape, home: &Home) -> Result<FunctionChanges> {
-        let (table, payload) = (&home.table, shape.payload());
+        let table = &home.table;
+        let payload = shape.payload();
         let mut changes = FunctionChanges::default();
         for function in Function::all(payload).chain(self.notifies.then_some(Function::Notify)) {
-            let (name, create) = (function.name(table), function.create(table, payload));
+            let name = function.name(table);
+            let create = function.create(table, payload);
             match self.patiently(|client| function.state(client, table, payload))? {
                 FunctionState::Current => {}
                 FunctionState::Earlier => changes.upgrades.push(create),
@@ -324,7 +340,8 @@ impl Init<'_> {
     }
 
     fn command(&self, flag: &str) -> String {
-        shell::outboxd(&["init", flag, if self.notifies { " --notify" } else { "" }].concat(), self.table)
+        let notify = if self.notifies { " --notify" } else { "" };
+        shell::outboxd(&["init", flag, notify].concat(), self.table)
     }
 
     fn name_taken(&self, what: &str) -> Error {
@@ -335,7 +352,8 @@ impl Init<'_> {
     /// Runs `work`. After a lock timeout or a deadlock, waits for the transactions that use the table and tries again,
     /// for up to `PATIENCE`.
     fn patiently<T>(&mut self, work: impl Fn(&mut Client) -> Queried<T>) -> Result<T> {
-        let (what, started) = (format!("init of table {}", self.table), Instant::now());
+        let what = format!("init of table {}", self.table);
+        let started = Instant::now();
         let remedy =
             "run init as the role that owns the table, or as a role that may create tables in its schema";
         let failed = |error| failure_needing(&what, &error, remedy);

@@ -29,7 +29,8 @@ pub(crate) struct Sequence {
 impl Sequence {
     /// Returns a warning about the sequence's most serious problem, or `None` if no problem is known.
     pub(crate) fn finding(&self, table: &TableName) -> Option<Finding> {
-        let (Self { name, cache, .. }, init) = (self, init_command(table));
+        let Self { name, cache, .. } = self;
+        let init = init_command(table);
         let (what, remedy) = match self {
             Self { falls: true, .. } => (
                 format!(
@@ -48,7 +49,8 @@ impl Sequence {
             ),
             Self { behind: Some(id), advance, .. } => (
                 format!(
-                    "sequence {name} is behind the table's highest id, {id}: new events may get an id that is already in use, or be sent before older events"
+                    "sequence {name} is behind the table's highest id, {id}: new events may get an id \
+                     that is already in use, or be sent before older events"
                 ),
                 match advance {
                     Some(_) => format!("run {init}"),
@@ -77,25 +79,28 @@ pub(crate) fn read(client: &mut Client, table: &TableName) -> Queried<Option<Seq
     let table = quoted_table(table);
     let rows = client.rows(sql::sequence::OF_TABLE, values![table = &table])?;
     let Some(row) = rows.first() else { return Ok(None) };
-    let (name, is_readable): (String, bool) = (row.try_get("name")?, row.try_get("is_readable")?);
-    let question = filled(sql::sequence::BEHIND, &[("sequence", &name), ("table", &table)]);
-    let (falls, id_bytes): (bool, i16) = (row.try_get("falls")?, row.try_get("id_bytes")?);
-    let mut ask =
-        |sql: &str| if is_readable && !falls { client.rows(sql, values![]) } else { Ok(Vec::new()) };
-    let end = filled(sql::sequence::END, &[("sequence", &name), ("id_bytes", &id_bytes.to_string())]);
-    let near_end = ask(&end)?.pop().map(|it| it.try_get("last_value")).transpose()?;
-    let answer = ask(&question)?.pop();
-    let has_room = answer.as_ref().map_or(Ok(false), |it| it.try_get("has_room"))?;
-    let behind = answer.map(|it| it.try_get("highest")).transpose()?;
-    let advance = filled(sql::sequence::ADVANCE, &[("behind", &question), ("table", &table)]);
+    let name: String = row.try_get("name")?;
+    let is_readable: bool = row.try_get("is_readable")?;
+    let falls: bool = row.try_get("falls")?;
+    let id_bytes: i16 = row.try_get("id_bytes")?;
+
+    let mut near_end = None;
+    let mut behind = None;
+    let mut advance = None;
+    if is_readable && !falls {
+        let end_sql = filled(sql::sequence::END, &[("sequence", &name), ("id_bytes", &id_bytes.to_string())]);
+        if let Some(answer) = client.rows(&end_sql, values![])?.pop() {
+            near_end = Some(answer.try_get("last_value")?);
+        }
+        let behind_sql = filled(sql::sequence::BEHIND, &[("sequence", &name), ("table", &table)]);
+        if let Some(answer) = client.rows(&behind_sql, values![])?.pop() {
+            if answer.try_get("has_room")? {
+                advance = Some(filled(sql::sequence::ADVANCE, &[("behind", &behind_sql), ("table", &table)]));
+            }
+            behind = Some(answer.try_get("highest")?);
+        }
+    }
+
     let cache = row.try_get("cache")?;
-    Ok(Some(Sequence {
-        name,
-        is_readable,
-        falls,
-        cache,
-        near_end,
-        behind,
-        advance: has_room.then_some(advance),
-    }))
+    Ok(Some(Sequence { name, is_readable, falls, cache, near_end, behind, advance }))
 }

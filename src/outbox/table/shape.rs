@@ -106,7 +106,7 @@ pub(super) struct Column {
 
 impl Column {
     fn read(row: &Row) -> Queried<Self> {
-        let length = row.try_get::<_, Option<i32>>("length")?.and_then(|it| usize::try_from(it).ok());
+        let length = row.try_get::<_, Option<i32>>("length")?.and_then(|length| usize::try_from(length).ok());
         Ok(from_row!(row => Self {
             name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
             is_first_in_index, is_later_in_index, partition_key, may_read_ctid, has_due_indexes, default, unlisted,
@@ -134,8 +134,8 @@ impl Column {
         }
     }
 
-    /// Chooses, for the column `id`, the way to find rows that may be PUBLISHED. No partial index has those rows, and with
-    /// partitions, a ctid would be read in every one of the history.
+    /// Chooses, for the column `id`, the way to find rows that may be PUBLISHED. No partial index has those rows, and
+    /// with partitions, a ctid would be read in every one of the history.
     fn changed_history(&self) -> ChangedRows {
         // The primary key of such a table may be (status, id), which finds a row only if the planner sees the status.
         if self.is_partitioned_by_status() && self.is_later_in_index {
@@ -207,26 +207,27 @@ impl Shape {
     }
 
     pub(super) fn column(&self, name: &str) -> Option<&Column> {
-        self.columns.iter().find(|it| it.name == name)
+        self.columns.iter().find(|column| column.name == name)
     }
 
     /// Returns the statuses that the table probably rejects, because its enum or CHECK constraint does not list them.
     pub(super) fn unlisted(&self) -> &[String] {
-        self.column("status").map_or(&[], |it| &it.unlisted)
+        self.column("status").map_or(&[], |column| &column.unlisted)
     }
 
     pub(super) fn last_error_max(&self) -> usize {
-        self.column("last_error").and_then(|it| it.length).unwrap_or(Fit::default().last_error_max)
+        self.column("last_error").and_then(|column| column.length).unwrap_or(Fit::default().last_error_max)
     }
 
     pub(crate) fn payload(&self) -> PayloadType {
-        let mut types = [PayloadType::JSON, PayloadType::JSONB, PayloadType::BYTEA].into_iter();
-        self.column("payload").and_then(|it| types.find(|of| of.name == it.kind)).unwrap_or(PayloadType::TEXT)
+        let Some(column) = self.column("payload") else { return PayloadType::TEXT };
+        let types = [PayloadType::JSON, PayloadType::JSONB, PayloadType::BYTEA];
+        types.into_iter().find(|payload| payload.name == column.kind).unwrap_or(PayloadType::TEXT)
     }
 
     pub(crate) fn fit(&self) -> Fit {
         let id = self.column("id");
-        let has_due_indexes = self.columns.iter().any(|it| it.has_due_indexes);
+        let has_due_indexes = self.columns.iter().any(|column| column.has_due_indexes);
         let rounding = |name| self.column(name).map_or(Duration::ZERO, Column::rounding);
         Fit {
             payload_text: self.payload().as_text,
@@ -249,16 +250,20 @@ impl Shape {
 
     fn mismatches(&self) -> Vec<String> {
         let mut reasons: Vec<_> =
-            self.lacking(ORIGINAL).iter().map(|it| format!("it has no column {it}")).collect();
-        for (name, kinds) in ORIGINAL.iter().chain(OURS).filter(|(_, kinds)| !kinds.is_empty()) {
-            if let Some(column) = self.column(name).filter(|it| !kinds.contains(&it.kind.as_str())) {
+            self.lacking(ORIGINAL).iter().map(|name| format!("it has no column {name}")).collect();
+        for (name, kinds) in ORIGINAL.iter().chain(OURS) {
+            let Some(column) = self.column(name) else { continue };
+            if !kinds.is_empty() && !kinds.contains(&column.kind.as_str()) {
                 reasons.push(format!("column {name} is {}, not {}", column.kind, kinds.join(" or ")));
             }
         }
-        if let Some(status) = self.column("status").filter(|it| !it.holds_words) {
+        if let Some(status) = self.column("status").filter(|column| !column.holds_words) {
             reasons.push(format!(
-                "column status is {}, not text or an enum (make the application write status names such as WAITING, and convert the existing values with: alter table {} alter status type text using ...)",
-                status.declared, quoted_table(&self.table)
+                "column status is {}, not text or an enum (make the application write status names such \
+                 as WAITING, and convert the existing values with: alter table {} alter status type text \
+                 using ...)",
+                status.declared,
+                quoted_table(&self.table)
             ));
         }
         reasons

@@ -21,15 +21,17 @@ pub(super) const PAUSE: Duration = Duration::from_millis(200);
 /// Waits until the transactions that currently use the table have ended. It polls for them, because requesting the
 /// table's lock again and again would stall writers each time.
 pub(super) fn for_holders(client: &mut Client, table: &TableName, started: Instant) -> Queried<()> {
-    let first = blockers(client, None, Some(table))?;
-    first
-        .iter()
-        .for_each(|(_, who)| log::warn!("init waits for {who}, whose transaction uses table {table}"));
+    let holders = blockers(client, None, Some(table))?;
+    for (_, who) in &holders {
+        log::warn!("init waits for {who}, whose transaction uses table {table}");
+    }
     loop {
         thread::sleep(PAUSE);
-        if started.elapsed() > PATIENCE
-            || !blockers(client, None, Some(table))?.iter().any(|it| first.contains(it))
-        {
+        if started.elapsed() > PATIENCE {
+            return Ok(());
+        }
+        let current = blockers(client, None, Some(table))?;
+        if !current.iter().any(|holder| holders.contains(holder)) {
             return Ok(());
         }
     }
@@ -40,16 +42,22 @@ pub(super) fn for_holders(client: &mut Client, table: &TableName, started: Insta
 pub(super) fn log_blockers(database: Database, pid: i32) -> Sender<()> {
     let (guard, dropped) = bounded(0);
     let watch = move || -> Result<()> {
-        let (mut opened, mut known) = (None, Vec::new());
+        let mut opened = None;
+        let mut known = Vec::new();
         while dropped.recv_timeout(Duration::from_secs(1)) == Err(RecvTimeoutError::Timeout) {
-            let mut session = opened.map_or_else(|| SessionOpener::default().open(&database), Ok)?;
-            let found = session.within_limits("looking at locks", move |it| blockers(it, Some(pid), None))?;
-            for (_, who) in found.iter().filter(|it| !known.contains(*it)) {
+            let mut session = match opened {
+                Some(session) => session,
+                None => SessionOpener::default().open(&database)?,
+            };
+            let found =
+                session.within_limits("looking at locks", move |client| blockers(client, Some(pid), None))?;
+            for (_, who) in found.iter().filter(|blocker| !known.contains(*blocker)) {
                 log::warn!(
                     "init waits for {who} to end its transaction; readers and writers are not blocked"
                 );
             }
-            (opened, known) = (Some(session), found);
+            opened = Some(session);
+            known = found;
         }
         Ok(())
     };
