@@ -3,15 +3,17 @@
 
 /// The parts of a batch that remain to be tried: first the whole batch, then both halves of each part that is passed to
 /// [`Self::split`]. The parts come in the order of the batch.
-pub(super) struct Bisect<'a, T>(Vec<&'a [T]>);
+pub(super) struct Bisect<'a, T> {
+    untried: Vec<&'a [T]>,
+}
 
 impl<'a, T> Bisect<'a, T> {
     pub(super) fn new(batch: &'a [T]) -> Self {
-        Self(vec![batch])
+        Self { untried: vec![batch] }
     }
 
     pub(super) fn next(&mut self) -> Option<&'a [T]> {
-        self.0.pop().filter(|part| !part.is_empty())
+        self.untried.pop().filter(|part| !part.is_empty())
     }
 
     /// Queues both halves of a part that failed. If the part has only one row, returns that row instead, because the
@@ -21,7 +23,7 @@ impl<'a, T> Bisect<'a, T> {
             return Some(row);
         }
         let (first, second) = part.split_at(part.len() / 2);
-        self.0.extend([second, first]);
+        self.untried.extend([second, first]);
         None
     }
 }

@@ -149,7 +149,7 @@ impl Outbox {
     pub(crate) fn split_off(&mut self) -> Self {
         self.pool.has_session();
         let pool = Pool {
-            idle: Vec::from_iter(self.pool.idle.pop()),
+            idle: self.pool.idle.pop().into_iter().collect(),
             expired: self.pool.expired.take(),
             opening: self.pool.opening.clone(),
             members: Arc::clone(&self.pool.members),
@@ -165,7 +165,8 @@ impl Outbox {
         let Pool { idle, members, facts, peers, .. } = other.pool;
         let pool = &mut self.pool;
         pool.idle.splice(..0, idle);
-        (pool.members, pool.facts) = (members, facts);
+        pool.members = members;
+        pool.facts = facts;
         pool.peers = pool.peers.take().or(peers);
     }
 
@@ -206,6 +207,7 @@ impl Outbox {
             // The login below decides what becomes of the expired session.
             Ok(()) | Err(_) => {}
         }
+
         if let Some(mut pooled) = self.pool.idle.pop() {
             match self.run_on(&mut pooled, &mut work) {
                 Ok(done) => return Ok((pooled, done)),
@@ -214,11 +216,13 @@ impl Outbox {
                 Err(_) => self.pool.idle.clear(),
             }
         }
+
         // The session counts before its login ends, because another thread may pre-open sessions meanwhile.
         let member = Arc::downgrade(&self.pool.members);
         let mut pooled = self.open_or_renew()?;
         pooled._member = member;
-        self.run_on(&mut pooled, work).map(|done| (pooled, done))
+        let done = self.run_on(&mut pooled, work)?;
+        Ok((pooled, done))
     }
 
     /// Opens a session, and then closes the expired one. If the server has no free connection, the expired session is
@@ -259,14 +263,19 @@ impl Outbox {
         if pool.has_session() || pool.preopening.is_some() || is_too_soon {
             return;
         }
+
         let (opened, preopening) = unbounded();
         for _ in 0..SESSIONS_MAX.saturating_sub(Arc::weak_count(&pool.members)) {
-            let (database, claim, opened) = (self.database.clone(), self.config.clone(), opened.clone());
-            let (member, facts) = (Arc::downgrade(&pool.members), pool.facts.clone());
+            let database = self.database.clone();
+            let config = self.config.clone();
+            let opened = opened.clone();
+            let member = Arc::downgrade(&pool.members);
+            let facts = pool.facts.clone();
             let mut opening = pool.opening.clone();
             let open = move || {
-                let mut pooled = PooledSession::open(&database, Some(&claim), &mut opening)?;
-                pooled.meet_peers(&database, &facts).map(|()| PooledSession { _member: member, ..pooled })
+                let mut pooled = PooledSession::open(&database, Some(&config), &mut opening)?;
+                pooled.meet_peers(&database, &facts)?;
+                Ok(PooledSession { _member: member, ..pooled })
             };
             // If the thread cannot be spawned, no session is pre-opened, and a later claim opens its own.
             let _ = thread::Builder::new().name("outboxd-db".into()).spawn(move || drop(opened.send(open())));
@@ -286,6 +295,7 @@ impl Pool {
                 Err(TryRecvError::Empty) => break,
             }
         }
+
         while let Some(place) = self.idle.iter().position(|pooled| pooled.opened.elapsed() >= SESSION_LIFE) {
             let expired = self.idle.remove(place);
             // A pooler may let the next login wait until this session has ended.
@@ -311,11 +321,13 @@ impl Pool {
     }
 
     fn add(&mut self, preopened: Result<PooledSession>) -> Result<()> {
+        if preopened.is_err() {
+            self.preopen_failed = Some(Instant::now());
+        }
         // A new session goes to the bottom of the list. Recently used sessions are preferred, because their threads
         // have already allocated the memory for a claim.
-        preopened
-            .map(|pooled| self.idle.insert(0, pooled))
-            .inspect_err(|_| self.preopen_failed = Some(Instant::now()))
+        self.idle.insert(0, preopened?);
+        Ok(())
     }
 }
 
@@ -350,7 +362,8 @@ impl PooledSession {
         let begin = session.begin();
         let shape = session
             .call("looking at the table", move |client| table::check::complete(client, &begin, &table))?;
-        let on_dead = claim.map(|it| it.on_dead).unwrap_or_default();
+
+        let on_dead = claim.map(|settings| settings.on_dead).unwrap_or_default();
         let deletes = claim.is_some_and(Settings::deletes_confirmed);
         let mut statements = Statements::new(database, on_dead, shape.fit()).deleting(deletes);
         statements.has_transaction_timeout = session.has_transaction_timeout;

@@ -55,7 +55,8 @@ pub(crate) trait Store {
     fn write_late(&mut self, due: Vec<LateConfirm>, gives_up: &dyn Fn() -> bool) -> Option<Result<Late>>;
 
     /// Sets the relay's id and the description of its broker and its routes, which each new database session makes
-    /// visible to other relays. Relays on one table compare these facts to notice that they publish to different places.
+    /// visible to other relays. Relays on one table compare these facts to notice that they publish
+    /// to different places.
     fn show_to_peers(&mut self, _facts: Vec<String>) {}
 
     /// Returns the other relays that work on the same table. Only a newly opened session looks for them, so the result
@@ -73,8 +74,8 @@ impl Store for Outbox {
     }
 
     fn begin_claim(&mut self, mut request: ClaimRequest) -> Self::Claiming {
-        self.early_attempts.retain(|it| it.are_early_in(request.drain_began));
-        request.excluded.rows.extend(self.early_attempts.iter().flat_map(|it| &it.rows));
+        self.early_attempts.retain(|attempts| attempts.are_early_in(request.drain_began));
+        request.excluded.rows.extend(self.early_attempts.iter().flat_map(|attempts| &attempts.rows));
         self.start(|outbox| outbox.claim_batch(request))
     }
 
@@ -92,7 +93,11 @@ impl Store for Outbox {
 
     fn settled(&mut self, task: &mut Settling, until: Instant) -> Option<Result<(Settled, Duration)>> {
         let result = task.result.wait(until)?;
-        self.pool.idle.extend(task.pooled.take().filter(|_| result.is_ok()));
+        if let Some(pooled) = task.pooled.take() {
+            if result.is_ok() {
+                self.pool.idle.push(pooled);
+            }
+        }
         self.early_attempts.extend(task.attempts.take());
         Some(result)
     }

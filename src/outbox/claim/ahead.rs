@@ -30,8 +30,9 @@ const ROUND_TRIPS: Range<Duration> = Duration::from_millis(5)..Duration::from_mi
 /// claim a round trip.
 pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
     pool.has_session();
-    pool.idle.sort_by_key(|it| it.ahead.is_some());
+    pool.idle.sort_by_key(|pooled| pooled.ahead.is_some());
     let Some((own, others)) = pool.idle.split_last_mut() else { return };
+
     let is_backlog = !matches!(
         scope,
         ClaimScope::Span { is_first: true, .. }
@@ -41,12 +42,13 @@ pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
             | ClaimScope::HeldKeys { .. }
     );
     let next = others.last_mut().filter(|_| is_backlog && ROUND_TRIPS.contains(&own.session.round_trip));
+
     // Open this claim's transaction before the next claim's, because a pooler may have only one server connection to
     // give.
     if next.is_some() && own.ahead.is_none() {
         begin(own);
     }
-    own.begun = own.ahead.take().and_then(|it| it.recv_timeout(WAIT_MAX).ok());
+    own.begun = own.ahead.take().and_then(|offer| offer.recv_timeout(WAIT_MAX).ok());
     if let (Some(next), Some(_)) = (next, own.begun) {
         begin(next);
     }
@@ -59,9 +61,9 @@ fn begin(pooled: &mut PooledSession) {
     let statements = Arc::clone(&pooled.statements);
     pooled.ahead = Some(ahead);
     pooled.session.start("opening a claim", move |client, prepared| {
-        if !queries::begin(client, prepared, &statements, true)
-            .is_ok_and(|are_many| offer.send_timeout(are_many, WAIT_MAX).is_ok())
-        {
+        let begun = queries::begin(client, prepared, &statements, true);
+        let is_taken_over = begun.is_ok_and(|are_many| offer.send_timeout(are_many, WAIT_MAX).is_ok());
+        if !is_taken_over {
             let _ = client.batch_execute("rollback");
         }
         Ok(())

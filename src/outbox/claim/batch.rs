@@ -74,8 +74,8 @@ pub(crate) enum ClaimScope {
     /// The claim takes the events that have these event ids. An application uses this scope to publish its own events
     /// right after its commit (stage 1).
     Events(Vec<String>),
-    /// The claim takes up to [`FEW_EVENTS`] of the first events of each key, as long as they are WAITING and have one of
-    /// the given types. Stage 1 uses this scope for the keys that have held its callers back.
+    /// The claim takes up to [`FEW_EVENTS`] of the first events of each key, as long as they are WAITING and have one
+    /// of the given types. Stage 1 uses this scope for the keys that have held its callers back.
     HeldKeys {
         keys: Vec<String>,
         event_types: Vec<String>,
@@ -137,8 +137,8 @@ pub(crate) struct SpanSummary {
     /// The first row that is younger than `min_age`, or was tried during this drain. Such a row will become due later,
     /// but a search by due time will not find it.
     pub(crate) first_early: Option<i64>,
-    /// The span's due rows without a key, and the due heads of its keys, each with its row id. The head of a key may lie
-    /// before the span. The claim empties this list when it fills [`Batch::missed`].
+    /// The span's due rows without a key, and the due heads of its keys, each with its row id. The head of a key may
+    /// lie before the span. The claim empties this list when it fills [`Batch::missed`].
     pub(crate) heads: Vec<(i64, Head)>,
     /// An estimate of the server's time for the claim's queries, which is their duration minus the round trips.
     pub(crate) took: Duration,
@@ -173,7 +173,8 @@ impl ExcludedRows {
 /// sent.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct PausedDestinations {
-    /// An event is left out if its [`DestinationText`](super::destination::DestinationText) begins with one of these texts.
+    /// An event is left out if its [`DestinationText`](super::destination::DestinationText) begins with one
+    /// of these texts.
     pub(crate) beginnings: Vec<String>,
     /// An event is claimed all the same if its whole text is one of these.
     pub(crate) exceptions: Vec<String>,

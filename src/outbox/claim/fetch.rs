@@ -31,14 +31,16 @@ fn read(row: &postgres::Row, at: &Columns) -> Queried<Row> {
         (None, Some(length)) => Headers::TooLarge(usize::try_from(length).unwrap_or(0)),
         (None, None) => Headers::None,
     };
+
     let payload: Option<StoredBytes> = row.try_get(at.payload)?;
     let payload = match (payload, row.try_get::<_, Option<i32>>(at.payload_length)?) {
-        (Some(bytes), _) => Payload::Stored(bytes.0),
+        (Some(StoredBytes(bytes)), _) => Payload::Stored(bytes),
         (None, Some(length)) => Payload::TooLarge(usize::try_from(length).unwrap_or(0)),
         (None, None) => Payload::Missing,
     };
+
     let created_at: Option<SystemTime> = row.try_get(at.created_at)?;
-    let created_at = created_at.and_then(|it| it.duration_since(SystemTime::UNIX_EPOCH).ok());
+    let since_epoch = created_at.and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
     let event = Event {
         id: row.try_get(at.id)?,
         event_id: row.try_get(at.event_id)?,
@@ -47,7 +49,7 @@ fn read(row: &postgres::Row, at: &Columns) -> Queried<Row> {
         headers,
         exchange: row.try_get(at.exchange)?,
         routing_key: row.try_get(at.routing_key)?,
-        created_at: created_at.map(|it| it.as_secs()),
+        created_at: since_epoch.map(|elapsed| elapsed.as_secs()),
         expires_in: row
             .try_get::<_, Option<i64>>(at.expires_in_ms)?
             .map(|ms| Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
@@ -57,7 +59,7 @@ fn read(row: &postgres::Row, at: &Columns) -> Queried<Row> {
         last_error: lossy(row, at.last_error)?,
         last_backoff: Duration::try_from_secs_f64(row.try_get(at.last_backoff)?).unwrap_or_default(),
     };
-    let created_at_us = created_at.and_then(|it| it.as_micros().try_into().ok());
+    let created_at_us = since_epoch.and_then(|elapsed| elapsed.as_micros().try_into().ok());
     Ok(Row { event, payload, created_at_us, identity: row.try_get(at.identity)?, unreadable: None })
 }
 

@@ -1,5 +1,5 @@
-//! Asks in one round trip whether the table is still without unfinished events, so that an idle poll needs no claim. This
-//! file locks no rows, and leaves no transaction open.
+//! Asks in one round trip whether the table is still without unfinished events, so that an idle poll needs no claim.
+//! This file locks no rows, and leaves no transaction open.
 
 use postgres::Client;
 use postgres::error::Severity;
@@ -23,17 +23,15 @@ pub(in crate::outbox) struct IdlePolls {
 
 impl IdlePolls {
     pub(in crate::outbox) fn new(database: &Database, fit: Fit) -> Self {
-        let reasons = [
-            // Without a unique index on id, the plan may need the disabled sort, whose high cost causes JIT compilation.
-            fit.loose_ids,
-            // A row security policy may compare times, and must show the poll the same rows as a claim.
-            database.time_zone.is_some(),
-        ];
-        Self { needs_guards: reasons.contains(&true), may_update: false }
+        // Without a unique index on id, the plan may need the disabled sort, whose high cost causes JIT compilation.
+        let may_cause_jit = fit.loose_ids;
+        // A row security policy may compare times, and must show the poll the same rows as a claim.
+        let has_time_zone = database.time_zone.is_some();
+        Self { needs_guards: may_cause_jit || has_time_zone, may_update: false }
     }
 
-    /// Returns true if no event is unfinished. Returns false if the server fails a statement, so that a claim follows. That
-    /// claim has more time, and reports the error if it remains.
+    /// Returns true if no event is unfinished. Returns false if the server fails a statement, so that a claim follows.
+    /// That claim has more time, and reports the error if it remains.
     ///
     /// # Errors
     /// Fails if the session is unusable.
@@ -71,5 +69,5 @@ impl IdlePolls {
 }
 
 fn leaves_session_open(error: &postgres::Error) -> bool {
-    error.as_db_error().is_some_and(|it| it.parsed_severity() == Some(Severity::Error))
+    error.as_db_error().is_some_and(|db| db.parsed_severity() == Some(Severity::Error))
 }

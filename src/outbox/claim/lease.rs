@@ -60,7 +60,7 @@ impl std::fmt::Debug for Claim {
 impl Claim {
     pub(super) fn new(pooled: PooledSession, rows: &[Row]) -> Self {
         let now = Instant::now();
-        let rows = rows.iter().map(|it| (it.id, it.identity)).collect();
+        let rows = rows.iter().map(|row| (row.id, row.identity)).collect();
         Self { pooled, claimed: now, rows, touched: now, touching: None }
     }
 
@@ -100,13 +100,14 @@ impl Claim {
             }));
             until += KEEP_ALIVE_WAIT;
         }
+
         let Some(touching) = &self.touching else { return Ok(Lease::Held) };
-        let Some((lease, at)) = touching.wait(until).transpose()? else { return Ok(Lease::InDoubt) };
+        let Some((lease, answered_at)) = touching.wait(until).transpose()? else { return Ok(Lease::InDoubt) };
         self.touching = None;
-        self.touched = at;
+        self.touched = answered_at;
         // An old answer does not prove that the locks are still held. This process may have been suspended since the
         // answer arrived, and the server may have ended the idle transaction meanwhile.
-        Ok(if at.elapsed() < KEEP_ALIVE_INTERVAL { lease } else { Lease::InDoubt })
+        Ok(if answered_at.elapsed() < KEEP_ALIVE_INTERVAL { lease } else { Lease::InDoubt })
     }
 
     fn execute(&mut self, what: &'static str, sql: &'static str) -> Result<()> {

@@ -41,6 +41,7 @@ impl Outbox {
     pub(crate) fn claim_batch(&mut self, mut request: ClaimRequest) -> Result<(Option<Claim>, Batch)> {
         let unfinished = identities(self, request.excluded.identities.keys().copied().collect())?;
         let stale = request.excluded.drop_stale(&unfinished);
+
         let config = self.config.clone();
         let rows_fitting = self.rows_fitting;
         let mut timeout_limit = self.timeout_limit;
@@ -48,22 +49,31 @@ impl Outbox {
         let few_scheduled_until = self.few_scheduled_until;
         let claimed = self.take_session(|pooled| {
             pooled.session.ensure_commits_finish()?;
-            let (statements, begun) = (Arc::clone(&pooled.statements), pooled.begun.take());
-            let (round_trip, idle_polls) = (pooled.session.round_trip, pooled.idle_polls);
+            let statements = Arc::clone(&pooled.statements);
+            let begun = pooled.begun.take();
+            let round_trip = pooled.session.round_trip;
+            let idle_polls = pooled.idle_polls;
             let rows_max = rows_fitting.min(timeout_limit.rows_max).min(request.rows_max);
             let mut search = Search::new(&request, &config, rows_fitting);
             search.rows_max = rows_max;
-            let (config, request) = (config.clone(), request.clone());
+
+            let config = config.clone();
+            let request = request.clone();
             let began = Instant::now();
             let result = pooled.session.call_with_prepared(WHAT, move |client, prepared| {
                 let mut queries = PostgresQueries::new(client, prepared, &statements, &config, &request);
-                (queries.begun, queries.round_trip) = (begun, round_trip);
-                (queries.few_scheduled_until, queries.idle_polls) = (few_scheduled_until, idle_polls);
+                queries.begun = begun;
+                queries.round_trip = round_trip;
+                queries.few_scheduled_until = few_scheduled_until;
+                queries.idle_polls = idle_polls;
+
                 let taken = take(&mut queries, search.clone());
-                let (until, idle_polls) = (queries.few_scheduled_until, queries.idle_polls);
+                let until = queries.few_scheduled_until;
+                let idle_polls = queries.idle_polls;
                 let batch = taken.or_else(|error| unreadable::retry_claim(queries, search, error))?;
                 Ok((batch, until, idle_polls))
             });
+
             // The limit changes here, because the pool may repeat this closure on a new session.
             if let Err(error) = &result {
                 let took = began.elapsed().saturating_sub(round_trip);
@@ -71,6 +81,7 @@ impl Outbox {
             }
             result
         });
+
         self.timeout_limit = timeout_limit;
         let (mut pooled, (mut batch, few_scheduled_until, idle_polls)) = claimed?;
         self.timeout_limit = timeout_limit.after_success(batch.events.len());
@@ -78,6 +89,7 @@ impl Outbox {
         self.few_scheduled_until = few_scheduled_until;
         self.rows_fitting = batch.rows_fitting;
         batch.stale = stale;
+
         if batch.events.is_empty() {
             self.pool.idle.push(pooled);
             return Ok((None, batch));
@@ -101,7 +113,8 @@ fn identities(outbox: &mut Outbox, rows: Vec<i64>) -> Result<HashMap<i64, Identi
         return Ok(HashMap::new());
     }
     outbox.with_session(|pooled| {
-        let (rows, sql) = (rows.clone(), pooled.statements.of(sql::settle::LATE_IDENTITIES));
+        let rows = rows.clone();
+        let sql = pooled.statements.of(sql::settle::LATE_IDENTITIES);
         pooled.session.within_limits("reading the events whose outcome is not written yet", move |client| {
             client.batch_execute(sql::session::BY_INDEX)?;
             let rows = client.rows(&sql, values![ids = rows])?;

@@ -49,13 +49,15 @@ pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[(u
         ids: rows.iter().filter(|row| row.key.is_none()).map(|row| row.id).collect(),
         ..Sendable::default()
     };
-    let mut lists = vec![Vec::new(); keys.len()];
-    for (place, id) in unfinished {
-        if let Some(list) = lists.get_mut(*place) {
+
+    let mut unfinished_by_key = vec![Vec::new(); keys.len()];
+    for (key_index, id) in unfinished {
+        if let Some(list) = unfinished_by_key.get_mut(*key_index) {
             list.push(*id);
         }
     }
-    for (key, list) in keys.into_iter().zip(lists) {
+
+    for (key, list) in keys.into_iter().zip(unfinished_by_key) {
         let mut list = list.into_iter().peekable();
         let mut ids = Vec::new();
         while let Some(id) = list.next_if(|id| locked.contains(id)) {
@@ -68,6 +70,7 @@ pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[(u
             sendable.chains.push(Chain { key, ids, more: list.next().is_some() });
         }
     }
+
     sendable.ids.sort_unstable();
     // In a table without a unique index, two rows can have the same id. One update by id changes both, so the id is
     // listed only once.

@@ -1,9 +1,9 @@
 //! The steps of a claim: lock rows, check the order of their keys, and fetch the sendable rows.
 //!
 //! A claim finds its rows with a search, whose planning costs the server more than all else that an ordinary poll does.
-//! So a claim that expects few events lists the first unfinished ids as it begins. An empty list ends the claim, and the
-//! rows of a short list are locked directly. The later steps are the same, so the list has no say in what may be sent.
-//! A claim that expects no event asks whether there is one before it even opens its transaction.
+//! So a claim that expects few events lists the first unfinished ids as it begins. An empty list ends the claim, and
+//! the rows of a short list are locked directly. The later steps are the same, so the list has no say in what may be
+//! sent. A claim that expects no event asks whether there is one before it even opens its transaction.
 //!
 //! This file reaches the database only through [`ClaimQueries`], so the simulation runs the same steps on its model.
 
@@ -55,16 +55,19 @@ pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Searc
     if search.finds_table_idle(queries)? {
         return Ok(search.batch);
     }
+
     // Lock due rows with `for no key update skip locked`, within the row and byte limits. See `sql::claim::SEARCH`.
     let locked = match search.begin(queries)? {
         Some(few) => search.lock_few(queries, &few)?,
         None => search.lock(queries)?,
     };
+
     // Keep an event only if all earlier unfinished events of its key are locked too. This needs a second statement,
     // whose snapshot shows what other relays committed while the rows were being locked. See `sql::order::UNFINISHED`.
     let (keys, counts) = order::keys(&locked);
     let unfinished = if keys.is_empty() { Vec::new() } else { queries.list_unfinished(&keys, &counts)? };
     let sendable = order::pick_sendable(&locked, keys, &unfinished);
+
     let fetched = if sendable.ids.is_empty() { Vec::new() } else { queries.fetch(&sendable.ids)? };
     let batch = search.into_batch(queries, sendable, fetched)?;
     if locked.is_empty() {
@@ -100,7 +103,8 @@ impl Search {
             return Ok(false);
         }
         let (is_idle, took) = queries.is_idle()?;
-        // A slow answer may have stepped over many dead rows. Only a search tells the relay to skip those at its next polls.
+        // A slow answer may have stepped over many dead rows. Only a search tells the relay to skip those at
+        // its next polls.
         Ok(is_idle && took < CHEAP_TIME)
     }
 
@@ -110,7 +114,8 @@ impl Search {
             return queries.begin().map(|()| None);
         }
         let (ids, took) = queries.begin_and_list()?;
-        // A slow answer may have waited for a lock or a pooler, or have stepped over many dead rows. The search shows which.
+        // A slow answer may have waited for a lock or a pooler, or have stepped over many dead rows. The
+        // search shows which.
         Ok((ids.len() < FEW_EVENTS && took < CHEAP_TIME).then_some(ids))
     }
 
@@ -119,10 +124,13 @@ impl Search {
         let (Some(first), Some(last)) = (unfinished.first(), unfinished.last()) else {
             return Ok(Vec::new());
         };
-        // The range goes beyond the list, so that an event which was committed meanwhile need not wait for the next poll.
-        let (after, last) = (first.saturating_sub(1), last.saturating_add_unsigned(FEW_EVENTS as u64));
+        // The range goes beyond the list, so that an event which was committed meanwhile need not wait for
+        // the next poll.
+        let after = first.saturating_sub(1);
+        let last = last.saturating_add_unsigned(FEW_EVENTS as u64);
         self.scope = ClaimScope::Range { scan: ScanKind::Pass, after, last };
         let locked = self.lock(queries)?;
+
         let left = Vec::from_iter(unfinished.iter().filter(|id| locked.iter().all(|row| row.id != **id)));
         self.batch.span = SpanSummary {
             rows: locked.len() + left.len(),
@@ -148,6 +156,7 @@ impl Search {
             }
             let (mut rows, span) = queries.lock(&self.scope, asked)?;
             rows.sort_by_key(|row| row.id);
+
             let (fit, bytes) = count_fitting(&rows, self.bytes_max);
             // Stop if all rows fit into the byte limit. Also stop if only one row was asked for, because the request
             // cannot get any smaller. Such a request can still return too much, since one event id may match several
@@ -160,6 +169,7 @@ impl Search {
                 self.note_missed(&rows);
                 return Ok(rows);
             }
+
             // The rows beyond the byte limit are locked too, so other claims would skip them. Release all rows, and
             // lock fewer.
             self.batch.rows_fitting = fit.min(asked - 1);
@@ -176,6 +186,7 @@ impl Search {
             self.batch.more_after = locked.last().map(|row| row.id);
             return;
         }
+
         self.batch.rows_in_vain = span.rows.saturating_sub(locked.len());
         self.batch.more_after = match self.scope {
             ClaimScope::Span { rows, .. } | ClaimScope::DueTimes { rows, .. } => {
@@ -221,6 +232,7 @@ impl Search {
             );
             return Err(Error::new(Kind::Internal, text));
         }
+
         self.batch.events = fetched;
         self.batch.blocked_keys = sendable.blocked_keys;
         self.explain_left(queries)?;

@@ -81,7 +81,9 @@ impl BisectingQueries<'_> {
         items: &[I],
         read: impl Fn(&mut PostgresQueries<'_>, &[I]) -> Result<Vec<T>>,
     ) -> Result<Bisected<T, I>> {
-        let (mut good, mut bad, mut parts) = (Vec::new(), Vec::new(), Bisect::new(items));
+        let mut good = Vec::new();
+        let mut bad = Vec::new();
+        let mut parts = Bisect::new(items);
         while let Some(part) = parts.next() {
             // Each part gets a savepoint of its own. Rolling back to an earlier savepoint would release the rows locked
             // since then.
@@ -128,13 +130,15 @@ impl ClaimQueries for BisectingQueries<'_> {
         let (ids, span) = match scope {
             ClaimScope::Events(all) => {
                 let (ids, bad) = self.bisect(all, |queries, part| {
-                    Ok(lock_ids(queries, &ClaimScope::Events(part.into()))?.0)
+                    let (ids, _) = lock_ids(queries, &ClaimScope::Events(part.into()))?;
+                    Ok(ids)
                 })?;
                 self.unstorable.extend(bad.into_iter().map(|(event_id, _)| event_id));
                 (ids, SpanSummary::default())
             }
             _ => lock_ids(&mut self.queries, scope)?,
         };
+
         let shared = self.queries.duplicate_ids(&ids)?;
         let (duplicate_ids, ids): (Vec<i64>, Vec<i64>) = ids.iter().partition(|id| shared.contains(id));
         let (mut rows, mut bad) = self
@@ -144,6 +148,7 @@ impl ClaimQueries for BisectingQueries<'_> {
                 .iter()
                 .map(|id| (*id, format!("another unfinished row has the same id: {RENUMBER}"))),
         );
+
         // Treat an unreadable row as having no ordering key, so that the claim always takes it and can mark it as DEAD.
         // Later events with the row's real key still wait, because the order check sees an earlier unfinished row that
         // is not locked under that key.
@@ -162,13 +167,15 @@ impl ClaimQueries for BisectingQueries<'_> {
         let (mut rows, failed) = self.bisect(&rest, |queries, ids| queries.fetch(ids))?;
         bad.extend(failed.iter().map(|(id, _)| id));
         self.unreadable.extend(failed);
-        for values in [3, 2, 1, 0] {
-            let (read, failed) = self.bisect(&bad, |queries, ids| remains(queries, ids, values))?;
+
+        for column_count in [3, 2, 1, 0] {
+            let (read, failed) = self.bisect(&bad, |queries, ids| remains(queries, ids, column_count))?;
             rows.extend(read);
             bad = failed.into_iter().map(|(id, _)| id).collect();
         }
-        rows.iter_mut().for_each(|it| it.unreadable = self.unreadable.remove(&it.id));
-        rows.sort_by_key(|it| it.id);
+
+        rows.iter_mut().for_each(|row| row.unreadable = self.unreadable.remove(&row.id));
+        rows.sort_by_key(|row| row.id);
         self.queries.execute(sql::settle::LIMITS)?;
         Ok(rows)
     }
@@ -185,10 +192,10 @@ impl ClaimQueries for BisectingQueries<'_> {
     }
 }
 
-/// Reads just enough of unreadable rows to mark them as DEAD and to name them in the log. `values` says how many of
-/// `event_id`, `event_type` and `last_error` to read, since each of them may be unreadable too.
-fn remains(queries: &mut PostgresQueries<'_>, ids: &[i64], values: i32) -> Result<Vec<Row>> {
-    queries.query(sql::claim::REMAINS, values![ids, values], |row| {
+/// Reads just enough of unreadable rows to mark them as DEAD and to name them in the log. `column_count` says how many
+/// of `event_id`, `event_type` and `last_error` to read, since each of them may be unreadable too.
+fn remains(queries: &mut PostgresQueries<'_>, ids: &[i64], column_count: i32) -> Result<Vec<Row>> {
+    queries.query(sql::claim::REMAINS, values![ids, values = column_count], |row| {
         let text = |column| lossy(row, column).map(Option::unwrap_or_default);
         let mut event = Event::new(row.try_get("id")?, text("event_id")?, text("event_type")?);
         event.fail_count = u32::try_from(row.try_get::<_, i32>("fail_count")?).unwrap_or(0);

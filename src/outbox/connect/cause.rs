@@ -51,7 +51,7 @@ impl Cause {
             Some(db) => Self::classify(sqlstate(db).code(), db.routine(), is_inside(db)),
             // The server checks a text's encoding on output only if it has to convert the text. Otherwise it sends
             // invalid bytes as they are, and the `postgres` crate fails to decode them as UTF-8.
-            None if error.source().is_some_and(|it| it.is::<Utf8Error>()) => Self::Encoding,
+            None if error.source().is_some_and(|source| source.is::<Utf8Error>()) => Self::Encoding,
             None => Self::Interrupted,
         }
     }

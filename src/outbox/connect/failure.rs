@@ -15,11 +15,17 @@ use super::words::{is_inside, words};
 use crate::outbox::sql::Prepared;
 use crate::shell;
 
+/// The result of connecting and logging in, with the `postgres` crate's error not yet converted to ours.
+pub(super) type Connected = Result<postgres::Client, postgres::Error>;
+
 /// Returns the `init` command to suggest in a remedy. When the library runs inside an application, the table's name is
 /// not known here, so the text mentions `--table`.
 fn init() -> String {
-    let unknown = " (add --table if the table is not named event_outbox)";
-    shell::command("init", None) + shell::INVOCATION.get().map_or(unknown, |_| "")
+    let mut command = shell::command("init", None);
+    if shell::INVOCATION.get().is_none() {
+        command.push_str(" (add --table if the table is not named event_outbox)");
+    }
+    command
 }
 
 pub(crate) const GRANT_PRIVILEGE: &str = "grant the relay's role the privilege";
@@ -29,8 +35,9 @@ const UNAVAILABLE: Kind = Kind::Unavailable(Server::Database);
 pub(super) const SCHEMA_AT_POOLER: &str =
     "behind a pooler, remove the schema from the URL, and use --table SCHEMA.TABLE instead";
 
-const REPLICA_IDENTITY: &str = "a table in a logical replication publication needs a replica identity that fits the \
-    publication; set one with ALTER TABLE ... REPLICA IDENTITY";
+const REPLICA_IDENTITY: &str = "a table in a logical replication publication needs a replica \
+                                identity that fits the publication; \
+                                set one with ALTER TABLE ... REPLICA IDENTITY";
 
 const STANDBY: &str =
     "the server takes no writes; check that the URL names the primary server, not a standby";
@@ -41,11 +48,10 @@ pub(crate) fn standby_missing(why: &str) -> Error {
         .with_remedy("bring the standby back, or change synchronous_standby_names")
 }
 
-/// Returns a transient error if `error` may come from one of the `prepared` statements that no longer works, so that the
-/// work is repeated on a new session.
+/// Returns a transient error if `error` may come from one of the `prepared` statements that no longer works, so that
+/// the work is repeated on a new session.
 pub(crate) fn outdated(what: &str, error: &postgres::Error, prepared: &Prepared) -> Option<Error> {
-    let transient = || Error::new(Kind::Unavailable(Server::Database), failure(what, error).what());
-    prepared.is_outdated(error).then(transient)
+    prepared.is_outdated(error).then(|| Error::new(UNAVAILABLE, failure(what, error).what()))
 }
 
 /// Converts an error of the client into our error. `what` names the operation and its object.
@@ -77,7 +83,8 @@ pub(super) fn opening_failure(what: &str, error: &postgres::Error, address: &Dat
 }
 
 fn failed_connection(what: &str, reason: &str, address: &DatabaseAddress) -> Error {
-    let (error, url) = (client_failure(what, reason), &address.names.url);
+    let error = client_failure(what, reason);
+    let url = &address.names.url;
     if reason.contains("password missing") {
         Error::new(Kind::Denied(Server::Database), format!("{what} failed: the server asks for a password"))
             .with_remedy(format!("set the password in {url}, PGPASSWORD or a password file"))
@@ -88,7 +95,8 @@ fn failed_connection(what: &str, reason: &str, address: &DatabaseAddress) -> Err
         error.with_remedy("check that the server accepts the client certificate in sslcert")
     } else if reason.contains("authentication error: unsupported") {
         error.with_remedy(
-            "outboxd cannot log in with oauth, gss or sspi; give the role another method in pg_hba.conf, such as scram-sha-256",
+            "outboxd cannot log in with oauth, gss or sspi; give the role another method in pg_hba.conf, \
+             such as scram-sha-256",
         )
     } else {
         error.with_remedy(format!("is it running? check host, port and parameters in {url}"))
@@ -98,35 +106,46 @@ fn failed_connection(what: &str, reason: &str, address: &DatabaseAddress) -> Err
 fn refused_login(what: &str, db: &DbError, address: &DatabaseAddress) -> Error {
     let LoginNames { url, check_credentials } = &address.names;
     let ours = server_failure(what, db, db.message());
+
     // If the URL has `user%3Apassword` instead of `user:password`, the password becomes part of the user's name. The
     // server's error quotes that name, so the error is replaced to keep the password out of the log.
-    let user = address.options.get_user().and_then(|it| it.get(..=it.find(':')?));
-    if user.is_some_and(|it| db.message().contains(&format!("\"{it}"))) {
+    let up_to_colon = address.options.get_user().and_then(|user| user.get(..=user.find(':')?));
+    if up_to_colon.is_some_and(|prefix| db.message().contains(&format!("\"{prefix}"))) {
         let text = format!("{what} failed: the server rejected the user name, which contains a colon");
         return Error::new(ours.kind(), text).with_remedy(
             "in the URL, write the colon between user and password as a plain colon, not as %3A",
         );
     }
+
     match *sqlstate(db) {
         // Only the error's detail names the privilege CONNECT.
-        SqlState::INSUFFICIENT_PRIVILEGE => {
-            let details = db.detail().map(|it| it.trim_end_matches('.'));
-            details.into_iter().fold(ours, Error::and).with_remedy(GRANT_PRIVILEGE)
-        }
+        SqlState::INSUFFICIENT_PRIVILEGE => match db.detail() {
+            Some(detail) => ours.and(detail.trim_end_matches('.')).with_remedy(GRANT_PRIVILEGE),
+            None => ours.with_remedy(GRANT_PRIVILEGE),
+        },
         // No password helps against these two refusals, although they have the code of a failed login.
-        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if checks_system_user(db.message()) => ours.with_remedy(
-            "the server checks the name of the system user, and no password: run outboxd as the system user that has the \
-             role's name, or give the role the method scram-sha-256 in pg_hba.conf; if only root can read outboxd's settings, \
-             map both root and the service's user to the role in pg_ident.conf",
-        ),
-        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if db.message().contains("pg_hba.conf") => {
-            ours.with_remedy(format!("check user, database and sslmode in {url}, or allow this connection in pg_hba.conf"))
+        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if checks_system_user(db.message()) => ours
+            .with_remedy(
+                "the server checks the name of the system user, and no password: run outboxd as the system \
+                 user that has the role's name, or give the role the method scram-sha-256 in pg_hba.conf; \
+                 if only root can read outboxd's settings, map both root and the service's user to the role \
+                 in pg_ident.conf",
+            ),
+        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if db.message().contains("pg_hba.conf") => ours
+            .with_remedy(format!(
+                "check user, database and sslmode in {url}, or allow this connection in pg_hba.conf"
+            )),
+        SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
+            ours.with_remedy(check_credentials)
         }
-        SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION => ours.with_remedy(check_credentials),
         // This message comes from PgBouncer, which does not translate its messages.
-        SqlState::PROTOCOL_VIOLATION if db.message().contains("authentication failed") => ours.with_remedy(check_credentials),
+        SqlState::PROTOCOL_VIOLATION if db.message().contains("authentication failed") => {
+            ours.with_remedy(check_credentials)
+        }
         SqlState::INVALID_CATALOG_NAME => ours.with_remedy(format!("check the database's name in {url}")),
-        SqlState::TOO_MANY_CONNECTIONS => ours.with_remedy("close unused connections, or raise the connection limit"),
+        SqlState::TOO_MANY_CONNECTIONS => {
+            ours.with_remedy("close unused connections, or raise the connection limit")
+        }
         // Amazon RDS Proxy refuses the startup parameter `options` with this code.
         SqlState::FEATURE_NOT_SUPPORTED if !is_standby(db) => refused_by_pooler(ours),
         _ => ours,
@@ -140,17 +159,21 @@ fn checks_system_user(message: &str) -> bool {
 
 fn refused_by_pooler(error: Error) -> Error {
     error.of_kind(Kind::Configuration).with_remedy(format!(
-        "a pooler rejects this parameter: for init, connect directly to the server, or apply the SQL of init --print; for other commands, remove the parameter from the URL; {SCHEMA_AT_POOLER}"
+        "a pooler rejects this parameter: for init, connect directly to the server, or apply the SQL of \
+         init --print; for other commands, remove the parameter from the URL; {SCHEMA_AT_POOLER}"
     ))
 }
 
 /// Returns the error's text, followed by the text of each underlying error that is not already part of it.
 fn with_causes(error: &postgres::Error) -> String {
-    let causes = std::iter::successors(error.source(), |cause| (*cause).source()).map(ToString::to_string);
-    causes.fold(
-        error.to_string(),
-        |text, cause| if text.contains(&cause) { text } else { format!("{text}: {cause}") },
-    )
+    let mut text = error.to_string();
+    let causes = std::iter::successors(error.source(), |cause| (*cause).source());
+    for cause in causes.map(ToString::to_string) {
+        if !text.contains(&cause) {
+            text = format!("{text}: {cause}");
+        }
+    }
+    text
 }
 
 /// Converts an error that has no SQLSTATE. The client keeps its error kinds private, so the kind is inferred from the
@@ -254,7 +277,7 @@ fn is_only_lock_wait(context: &str) -> bool {
 /// Returns true if a "feature not supported" error is a standby's rejection of READ WRITE. The message may be
 /// translated, so the name of the server's routine is checked too.
 fn is_standby(db: &DbError) -> bool {
-    db.message().contains("recovery") || db.routine().is_some_and(|it| it.contains("check_hook"))
+    db.message().contains("recovery") || db.routine().is_some_and(|routine| routine.contains("check_hook"))
 }
 
 fn kind_of(code: &SqlState) -> Kind {

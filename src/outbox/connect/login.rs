@@ -12,11 +12,8 @@ use crate::config::url::database::{DatabaseAddress, DatabaseServer};
 use crate::error::{Error, Kind, Result};
 use crate::outbox::sql::{self, Run, values};
 
-use super::failure::{SCHEMA_AT_POOLER, failure, opening_failure};
+use super::failure::{Connected, SCHEMA_AT_POOLER, failure, opening_failure};
 use super::passfile::{self, PasswordKey};
-
-/// The result of connecting and logging in, with the `postgres` crate's error not yet converted to ours.
-pub(super) type Connected = std::result::Result<Client, postgres::Error>;
 
 /// Connects to one server and logs in, on the calling thread. `limit` bounds only the TCP connect, and not the login.
 ///
@@ -36,22 +33,26 @@ pub(super) fn connect(
         return Err(Error::new(Kind::Configuration, format!("{what} failed: {why}"))
             .with_remedy("name a user in the URL, as in postgres://USER@HOST/DATABASE, or in PGUSER"));
     }
+
     let Some(path) = &address.search_path else { return log_in(address, options, server, limit, what) };
-    let with_path = |options| {
+    let log_in_and_check_path = |options| -> Result<Option<Client>> {
         let mut client = log_in(address, options, server, limit, what)?;
         let rows = client.rows(sql::session::HAS_SEARCH_PATH, values![path]);
-        Result::Ok((!rows.map_err(|error| failure(what, &error))?.is_empty()).then_some(client))
+        let has_path = !rows.map_err(|error| failure(what, &error))?.is_empty();
+        Ok(has_path.then_some(client))
     };
     // The URL's schema is set through the startup option `search_path`, which a pooler such as PgBouncer rejects or
     // drops. The schema `public` is usually the default already, so for that schema try without the option first.
-    let without_option = if path == "public" { with_path(options.clone())? } else { None };
-    if let Some(client) = without_option {
-        return Ok(client);
+    if path == "public" {
+        if let Some(client) = log_in_and_check_path(options.clone())? {
+            return Ok(client);
+        }
     }
+
     let other_options = address.options.get_options().unwrap_or_default();
     let escaped_path = path.replace('\\', r"\\").replace(' ', r"\ ");
     options.options(&format!("{other_options} -c search_path={escaped_path}"));
-    with_path(options)?.ok_or_else(|| {
+    log_in_and_check_path(options)?.ok_or_else(|| {
         Error::new(
             Kind::Configuration,
             format!("{what} failed: search_path could not be set to the schema that the URL names"),
@@ -77,6 +78,7 @@ fn log_in(
         let addresses = (server.host.as_str(), server.port).to_socket_addrs().map_or(1, Iterator::count);
         options.connect_timeout(limit / u32::try_from(addresses.max(1)).unwrap_or(1));
     }
+
     let mut hint = None;
     if let Some(password) = &address.password {
         options.password(password);
@@ -97,6 +99,7 @@ fn log_in(
             Err(why) => hint = Some(why),
         }
     }
+
     connect_with(address, &mut options, server, what).map_err(|error| match (hint, error.kind()) {
         (Some(why), Kind::Denied(_)) => Error::new(error.kind(), format!("{error}; {why}")),
         _ => error,

@@ -44,12 +44,14 @@ pub(crate) fn password(path: &Path, key: &PasswordKey<'_>) -> Result<Option<Stri
     if !metadata.is_file() {
         return Err(ignored("it is not a regular file".into()));
     }
+
     let file = fs::File::open(path).map_err(|error| ignored(error.to_string()))?;
     if metadata.permissions().mode() & 0o077 != 0 {
         return Err(ignored("other users have access to the file; its mode must be 0600".into()));
     }
     let mut bytes = Vec::new();
     file.take(FILE_MAX).read_to_end(&mut bytes).map_err(|error| ignored(error.to_string()))?;
+
     // Decode lossily, so that a comment in another encoding does not make the other lines unusable.
     match find(&String::from_utf8_lossy(&bytes), key) {
         Some(password) => Ok(Some(password)),
@@ -75,11 +77,14 @@ fn is_content(text: &str) -> bool {
 
 fn find(text: &str, key: &PasswordKey<'_>) -> Option<String> {
     // libpq looks up a Unix socket under its directory, and the default socket directory under `localhost`.
-    let is_named = text.lines().any(|line| field(line).0 == key.host);
+    let is_named = text.lines().any(|line| field(line).value == key.host);
     let is_default = DEFAULT_FOLDERS.contains(&key.host) && !is_named;
     let found = find_host(text, if is_default { "localhost" } else { key.host }, key);
     // As a last resort, a `localhost` line also matches any other socket directory, so that such files keep working.
-    found.or_else(|| find_host(text, "localhost", key).filter(|_| key.host.starts_with('/')))
+    if found.is_none() && key.host.starts_with('/') {
+        return find_host(text, "localhost", key);
+    }
+    found
 }
 
 fn find_host(text: &str, host: &str, key: &PasswordKey<'_>) -> Option<String> {
@@ -87,22 +92,29 @@ fn find_host(text: &str, host: &str, key: &PasswordKey<'_>) -> Option<String> {
     text.lines().filter(|line| !line.starts_with('#')).find_map(|line| {
         let mut rest = line;
         for wanted in [host, &port, key.database, key.user] {
-            let (field, after, any) = field(rest);
-            if !any && field != wanted {
+            let field = field(rest);
+            if !field.is_wildcard && field.value != wanted {
                 return None;
             }
-            rest = after?;
+            rest = field.after_colon?;
         }
-        let (password, _, _) = field(rest);
+        let password = field(rest).value;
         Some(password)
     })
 }
 
-/// Parses one field. Returns its value, the text after its colon if there is a colon, and whether the field is an
-/// unescaped `*`.
-fn field(text: &str) -> (String, Option<&str>, bool) {
+struct Field<'a> {
+    value: String,
+    /// The rest of the line, or `None` if no colon follows the field.
+    after_colon: Option<&'a str>,
+    /// True if the field is an unescaped `*`.
+    is_wildcard: bool,
+}
+
+/// Parses the first field of `text`.
+fn field(text: &str) -> Field<'_> {
     let (value, rest) = unescaped(text, |c| c == ':');
-    (value, rest.strip_prefix(':'), text.strip_suffix(rest) == Some("*"))
+    Field { value, after_colon: rest.strip_prefix(':'), is_wildcard: text.strip_suffix(rest) == Some("*") }
 }
 
 #[cfg(test)]

@@ -105,22 +105,25 @@ impl SessionOpener {
         started: Instant,
     ) -> Result<DatabaseSession> {
         let what = format!("connecting to database {address}");
-        let (mut failures, mut skipped) = (Vec::new(), Vec::new());
+        let mut failures = Vec::new();
+        let mut skipped = Vec::new();
         let count = address.servers.len();
         for (n, server) in address.servers.iter().enumerate() {
             // Each server gets an equal share of the remaining time, so that an unresponsive server leaves time for the
             // next ones.
             let left = database.open_timeout.saturating_sub(started.elapsed());
             let share = left / u32::try_from(count - n).unwrap_or(1);
-            let limit = address.connect_timeout.map_or(share, |it| it.min(share));
+            let limit = address.connect_timeout.map_or(share, |timeout| timeout.min(share));
             let named = if count == 1 { what.clone() } else { server.to_string() };
+
             match self.attempt(address, server, limit, &named) {
                 Ok(Some((calls, facts))) => {
                     let session = DatabaseSession::new(calls, address, database, facts);
                     let Some(why) = skip_reason(address.target, facts.access) else {
                         // Later calls may never get to the remaining servers, whose sessions would then stay open.
                         let tried = || address.servers.iter().take(n);
-                        self.lock_pending().retain(|attempt| tried().any(|it| *it == attempt.server));
+                        self.lock_pending()
+                            .retain(|attempt| tried().any(|earlier| *earlier == attempt.server));
                         return Ok(session);
                     };
                     failures.push(unavailable(format!("{named} failed: {why}")));
@@ -130,6 +133,7 @@ impl SessionOpener {
                 Err(error) => failures.push(error),
             }
         }
+
         let all_answered = skipped.len() == count;
         skipped
             .into_iter()
@@ -162,7 +166,7 @@ impl SessionOpener {
             match attempt.opened.recv_timeout(left.min(PENDING_CHECK_INTERVAL)) {
                 Ok(facts) => {
                     // The other attempts would hold connections, and give later calls their outdated answers.
-                    self.lock_pending().retain(|it| it.server != *server);
+                    self.lock_pending().retain(|other| other.server != *server);
                     return Ok(Some((attempt.calls, facts?)));
                 }
                 Err(RecvTimeoutError::Timeout) if left.is_zero() => break,
@@ -179,7 +183,7 @@ impl SessionOpener {
     fn swap_for_finished(&self, attempt: &mut Connecting) {
         let mut pending = self.lock_pending();
         if let Some(other) =
-            pending.iter_mut().find(|it| it.server == attempt.server && !it.opened.is_empty())
+            pending.iter_mut().find(|other| other.server == attempt.server && !other.opened.is_empty())
         {
             std::mem::swap(attempt, other);
         }
@@ -188,7 +192,7 @@ impl SessionOpener {
     /// Removes and returns the attempt on `server` that has been in the pending list the longest, and is not overdue.
     fn take_pending(&self, server: &DatabaseServer) -> Option<Connecting> {
         let mut pending = self.lock_pending();
-        let at = pending.iter().position(|it| it.server == *server && !it.is_overdue())?;
+        let at = pending.iter().position(|attempt| attempt.server == *server && !attempt.is_overdue())?;
         Some(pending.remove(at))
     }
 
@@ -219,7 +223,7 @@ fn combined(failures: &[Error], what: &str) -> Error {
     if let [only] = failures {
         return only.clone();
     }
-    let decisive = failures.iter().find(|it| it.is_transient()).or(failures.first());
+    let decisive = failures.iter().find(|failure| failure.is_transient()).or(failures.first());
     let reasons: Vec<_> = failures.iter().map(Error::to_string).collect();
     let kind = decisive.map_or(Kind::Internal, Error::kind);
     let error = Error::new(kind, format!("{what} failed: {}", reasons.join("; ")));
@@ -243,7 +247,10 @@ fn spawn(
     let running_login = Arc::downgrade(logins);
     let (report_opened, opened) = bounded(1);
     let (calls, queued_calls) = bounded::<Call>(2);
-    let (address, thread_server, what) = (address.clone(), server.clone(), what.to_owned());
+
+    let address = address.clone();
+    let thread_server = server.clone();
+    let what = what.to_owned();
     thread::Builder::new()
         .name("outboxd-db".into())
         .spawn(move || match login::connect(&address, &thread_server, limit, &what) {
@@ -319,6 +326,7 @@ impl DatabaseSession {
                 "{what} failed: the server has begun or ceased to accept writes"
             )));
         }
+
         if !self.was_renewed {
             log::info!(
                 "the database has no free connection, so the relay keeps its old session until one is free"
@@ -375,10 +383,13 @@ impl DatabaseSession {
     }
 
     fn wait_for<T>(&mut self, call: &PendingCall<T>, limit: Duration) -> Result<T> {
-        call.answer.recv_timeout(limit).unwrap_or_else(|why| {
-            self.calls = None;
-            Err(unanswered(&call.what, limit, why))
-        })
+        match call.answer.recv_timeout(limit) {
+            Ok(result) => result,
+            Err(why) => {
+                self.calls = None;
+                Err(unanswered(&call.what, limit, why))
+            }
+        }
     }
 
     /// Starts `work` on the session's thread without waiting for the result. One further call may be queued behind this
@@ -396,9 +407,11 @@ impl DatabaseSession {
                 let call: Call = Box::new(move |client, prepared| drop(reply.send(work(client, prepared))));
                 drop(calls.try_send(call));
             }
-            None => drop(reply.send(Err(unavailable(format!(
-                "{what} failed: the database session was abandoned after an earlier timeout"
-            ))))),
+            None => {
+                let text =
+                    format!("{what} failed: the database session was abandoned after an earlier timeout");
+                drop(reply.send(Err(unavailable(text))));
+            }
         }
         PendingCall { what: what.into(), answer, deadline: Instant::now() + CALL_MAX }
     }
@@ -411,7 +424,8 @@ impl DatabaseSession {
         work: impl FnOnce(&mut Client) -> std::result::Result<T, postgres::Error> + Send + 'static,
     ) -> Result<T> {
         self.within_limits(what, |client| {
-            client.batch_execute(sql::session::READ_WRITE).and_then(|()| work(client))
+            client.batch_execute(sql::session::READ_WRITE)?;
+            work(client)
         })
     }
 
@@ -422,11 +436,12 @@ impl DatabaseSession {
         what: &str,
         work: impl FnOnce(&mut Transaction<'_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
-        let (name, begin) = (what.to_owned(), self.begin());
+        let name = what.to_owned();
+        let begin = self.begin();
         self.call(what, move |client| {
             let failed = |error: postgres::Error| failure(&name, &error);
-            let begun = client.build_transaction().isolation_level(IsolationLevel::ReadCommitted);
-            let mut transaction = begun.read_only(false).start().map_err(failed)?;
+            let builder = client.build_transaction().isolation_level(IsolationLevel::ReadCommitted);
+            let mut transaction = builder.read_only(false).start().map_err(failed)?;
             // The transaction is already open, so skip the BEGIN and run only the statements that set the timeouts.
             let limits = begin.split_once(';').map_or("", |(_, limits)| limits);
             transaction.batch_execute(limits).map_err(failed)?;
@@ -446,7 +461,8 @@ impl DatabaseSession {
         what: &str,
         work: impl FnOnce(&mut Client) -> std::result::Result<T, postgres::Error> + Send + 'static,
     ) -> Result<T> {
-        let (name, begin) = (what.to_owned(), self.begin());
+        let name = what.to_owned();
+        let begin = self.begin();
         self.call(what, move |client| within_limits(client, &begin, &name, work))
     }
 }
@@ -490,11 +506,11 @@ pub(crate) fn within_limits<T>(
     what: &str,
     work: impl FnOnce(&mut Client) -> std::result::Result<T, postgres::Error>,
 ) -> Result<T> {
-    client
-        .batch_execute(begin)
-        .and_then(|()| work(client))
-        .and_then(|done| client.batch_execute("commit").map(|()| done))
-        .map_err(|error| failure(what, &error))
+    let failed = |error| failure(what, &error);
+    client.batch_execute(begin).map_err(failed)?;
+    let done = work(client).map_err(failed)?;
+    client.batch_execute("commit").map_err(failed)?;
+    Ok(done)
 }
 
 #[cfg(test)]

@@ -45,23 +45,30 @@ impl LoginFacts {
         let asked = Instant::now();
         let row = client.row(sql::session::FACTS, values![])?;
         let round_trip = asked.elapsed();
-        let mut is_fenced = || client.value(sql::session::FENCED, values![]);
-        let access = match (row.try_get("is_standby")?, row.try_get("is_read_only")?) {
-            (true, _) => Access::Standby,
-            (false, false) => Access::Writable,
+
+        let is_standby: bool = row.try_get("is_standby")?;
+        let is_read_only: bool = row.try_get("is_read_only")?;
+        let access = if is_standby {
+            Access::Standby
+        } else if is_read_only {
             // The server is a primary, but read-only by default. `pg_settings` shows whether that applies to the whole
             // server. Some roles may not read that view, so if the query fails, assume that it does.
-            (false, true) if is_fenced().unwrap_or(true) => Access::Fenced,
-            (false, true) => Access::ReadOnlyByDefault,
+            let is_fenced = client.value(sql::session::FENCED, values![]).unwrap_or(true);
+            if is_fenced { Access::Fenced } else { Access::ReadOnlyByDefault }
+        } else {
+            Access::Writable
         };
-        let mut do_commits_hang = || client.value(sql::session::COMMITS_HANG, values![]);
-        let commits = match row.try_get("is_synchronous")? {
-            false => Commits::Local,
+
+        let is_synchronous: bool = row.try_get("is_synchronous")?;
+        let commits = if is_synchronous {
             // The query fails if the role may not read `pg_stat_activity`. That must not stop the relay, so assume that
             // no commit hangs.
-            true if do_commits_hang().unwrap_or(false) => Commits::Hanging,
-            true => Commits::Synchronous,
+            let do_commits_hang = client.value(sql::session::COMMITS_HANG, values![]).unwrap_or(false);
+            if do_commits_hang { Commits::Hanging } else { Commits::Synchronous }
+        } else {
+            Commits::Local
         };
+
         Ok(Self {
             access,
             commits,
@@ -81,8 +88,8 @@ pub(super) fn skip_reason(wanted: SessionAttrs, access: Access) -> Option<&'stat
         (SessionAttrs::Any | SessionAttrs::ReadOnly, _) | (_, Access::Writable) => None,
         (_, Access::Standby) => Some("database does not allow writes: it is a standby"),
         (_, Access::Fenced | Access::ReadOnlyByDefault) => Some(
-            "default_transaction_read_only is on for the whole server, and another host may now be the primary; \
-             to use this server anyway, set target_session_attrs=primary",
+            "default_transaction_read_only is on for the whole server, and another host may now be the \
+             primary; to use this server anyway, set target_session_attrs=primary",
         ),
     }
 }

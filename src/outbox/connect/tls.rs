@@ -11,7 +11,7 @@ use crate::config::tls::TlsFile;
 use crate::config::url::database::tls::{RootCertificates, TlsMode, TlsOptions};
 use crate::error::{self, Error, Kind};
 
-use super::login::Connected;
+use super::failure::Connected;
 
 type BoxedError = Box<dyn std::error::Error + Send + Sync>;
 
@@ -23,7 +23,7 @@ pub(super) fn connect(options: &postgres::Config, tls: &TlsOptions) -> error::Re
     // With `prefer` the server may decline TLS, so the connector is built only when it is needed. A client certificate
     // is the exception, because an error in its files should be reported before connecting.
     if tls.mode == TlsMode::Prefer && tls.identity.is_none() {
-        return Ok(options.connect(LazyTls(tls.clone())));
+        return Ok(options.connect(LazyTls { tls: tls.clone() }));
     }
     Ok(options.connect(MakeTlsConnector::new(connector(tls)?)))
 }
@@ -53,7 +53,9 @@ fn connector(tls: &TlsOptions) -> error::Result<native_tls::TlsConnector> {
 ///
 /// Building a connector reads every CA certificate that the system trusts, which takes longer than the rest of opening
 /// a session. A server on the same machine or on a private network often offers no TLS, so that time would be wasted.
-struct LazyTls(TlsOptions);
+struct LazyTls {
+    tls: TlsOptions,
+}
 
 /// The TLS options together with one host's name. The `postgres` crate makes one from a [`LazyTls`] for each host that
 /// it tries.
@@ -68,7 +70,7 @@ impl MakeTlsConnect<Socket> for LazyTls {
     type Error = BoxedError;
 
     fn make_tls_connect(&mut self, host: &str) -> Result<LazyTlsForHost, BoxedError> {
-        Ok(LazyTlsForHost { tls: self.0.clone(), host: host.into() })
+        Ok(LazyTlsForHost { tls: self.tls.clone(), host: host.into() })
     }
 }
 

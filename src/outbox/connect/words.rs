@@ -75,7 +75,7 @@ pub(crate) fn is_inside(error: &DbError) -> bool {
 }
 
 fn of(error: ServerError<'_>) -> Cow<'_, str> {
-    if error.routine.is_some_and(|it| SAFE_ROUTINES.contains(&it)) {
+    if error.routine.is_some_and(|routine| SAFE_ROUTINES.contains(&routine)) {
         return error.message.into();
     }
     match error.code.get(..2) {
@@ -112,7 +112,7 @@ pub(crate) fn value(code: &str) -> &'static str {
 
 /// Describes a violated constraint by its names, for example `a row of table "t" violates the check constraint "c"`.
 fn constraint(error: ServerError<'_>) -> String {
-    let table = error.table.map(|it| format!(" of table {it:?}")).unwrap_or_default();
+    let table = error.table.map(|name| format!(" of table {name:?}")).unwrap_or_default();
     let kind = match error.code {
         "23502" => "a not-null constraint",
         "23503" => "the foreign key",

@@ -25,7 +25,9 @@ impl Attempts {
         }
         let rows: Vec<i64> = settlements
             .iter()
-            .filter(|(_, it)| matches!(it, Settlement::Failed { .. } | Settlement::Unconfirmed { .. }))
+            .filter(|(_, outcome)| {
+                matches!(outcome, Settlement::Failed { .. } | Settlement::Unconfirmed { .. })
+            })
             .map(|(row, _)| *row)
             .collect();
         (!rows.is_empty()).then(|| Self { rows, settle_began: Instant::now(), resolution: 2 * rounding })

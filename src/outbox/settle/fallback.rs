@@ -68,11 +68,14 @@ impl Settle<'_> {
             // more useful.
             return Err(if why.is_transient() { why } else { lost });
         }
+
         self.execute(sql::claim::BEGIN)?;
         let (ids, identities): (Vec<i64>, Vec<Identity>) = rows.into_iter().unzip();
         let age = claimed.elapsed().as_secs_f64();
-        let ours = self.ids(sql::settle::LOCK, values![ids, age, identities])?;
-        let is_relocked = |(id, it): &(i64, Settlement)| *it == Settlement::Released || ours.contains(id);
+        let relocked = self.ids(sql::settle::LOCK, values![ids, age, identities])?;
+        let is_relocked = |(id, settlement): &(i64, Settlement)| {
+            *settlement == Settlement::Released || relocked.contains(id)
+        };
         let (ours, others): (Vec<_>, Vec<_>) = settlements.into_iter().partition(is_relocked);
 
         let (tally, refused) = self.write_bisecting(&ours, bulk)?;
@@ -96,9 +99,12 @@ impl Settle<'_> {
     ) -> Result<Settled> {
         let refused = self.unwritten(settlements, &mut tally, refused)?;
         tally.unwritten = refused.len() as u64;
-        let confirmed = refused.iter().filter(|it| it.alone && it.settlement.receipt().is_some());
-        let reasons: Vec<_> =
-            confirmed.map(|it| (it.row, policy::unwritten(&it.error.to_string()))).collect();
+
+        let confirmed =
+            refused.iter().filter(|rejected| rejected.alone && rejected.settlement.receipt().is_some());
+        let reasons: Vec<_> = confirmed
+            .map(|rejected| (rejected.row, policy::unwritten(&rejected.error.to_string())))
+            .collect();
         if self.has_time() {
             self.write_bisecting(&reasons, BulkWrite::TimedOut)?;
         }
@@ -121,10 +127,13 @@ impl Settle<'_> {
             tally.gone = tally.gone.saturating_sub(silent.len() as u64);
             refused.extend(silent);
         }
-        let is_undeleted = |it: &Unsettled| self.statements.deletes && it.settlement.receipt().is_some();
+
+        let is_undeleted =
+            |rejected: &Unsettled| self.statements.deletes && rejected.settlement.receipt().is_some();
         let (undeleted, mut refused): (Vec<_>, Vec<_>) = refused.into_iter().partition(is_undeleted);
         if !undeleted.is_empty() {
-            let rows = Vec::from_iter(undeleted.into_iter().map(|it| (it.row, it.settlement)));
+            let rows =
+                Vec::from_iter(undeleted.into_iter().map(|rejected| (rejected.row, rejected.settlement)));
             let statements = &self.statements.clone().deleting(false);
             let mut marking = Settle { client: self.client, statements, began: self.began };
             let (mut marked, unmarked) = marking.write_bisecting(&rows, BulkWrite::Untried)?;
@@ -140,8 +149,10 @@ impl Settle<'_> {
         settlements: &[(i64, Settlement)],
         refused: &[Unsettled],
     ) -> Result<Vec<Unsettled>> {
-        let refused: HashSet<i64> = refused.iter().map(|it| it.row).collect();
-        let (mut ids, mut fail_counts, mut reasons) = (Vec::new(), Vec::new(), Vec::new());
+        let refused: HashSet<i64> = refused.iter().map(|rejected| rejected.row).collect();
+        let mut ids = Vec::new();
+        let mut fail_counts = Vec::new();
+        let mut reasons = Vec::new();
         for (row, settlement) in settlements.iter().filter(|(row, _)| !refused.contains(row)) {
             let (fail_count, reason) = match settlement {
                 Settlement::Failed { fail_count, .. } => (Some(integer(*fail_count)), None),
@@ -153,12 +164,10 @@ impl Settle<'_> {
             fail_counts.push(fail_count);
             reasons.push(reason);
         }
+
         let kept = self.ids(sql::settle::KEPT, values![ids, fail_counts, reasons])?;
-        Ok(unsettled(
-            settlements.iter().filter(|(row, _)| kept.contains(row)),
-            &self.silent_rejection(),
-            true,
-        ))
+        let unchanged = settlements.iter().filter(|(row, _)| kept.contains(row));
+        Ok(unsettled(unchanged, &self.silent_rejection(), true))
     }
 
     /// Returns the error to report for a row whose update was silently undone.
@@ -183,18 +192,24 @@ impl Settle<'_> {
         settlements: &[(i64, Settlement)],
         bulk: BulkWrite,
     ) -> Result<(Tally, Vec<Unsettled>)> {
-        let rows: Vec<_> =
-            settlements.iter().filter(|(_, it)| *it != Settlement::Released).cloned().collect();
+        let rows: Vec<_> = settlements
+            .iter()
+            .filter(|(_, settlement)| *settlement != Settlement::Released)
+            .cloned()
+            .collect();
         let mut tally = Tally { released: (settlements.len() - rows.len()) as u64, ..Tally::default() };
         let mut refused = Vec::new();
         if rows.is_empty() {
             return Ok((tally, refused));
         }
+
         self.update_no_row()?;
         self.execute(sql::settle::PER_ROW)?;
+
         let mut has_timed_out = bulk == BulkWrite::TimedOut;
         let mut parts = if bulk == BulkWrite::Untried { [rows.as_slice(), &[]] } else { halves(&rows) };
-        let (mut suspects, mut last_error) = (Vec::new(), None);
+        let mut suspects = Vec::new();
+        let mut last_error = None;
         loop {
             // Try both halves before splitting either again, so that a row that is slow to fail delays only its own
             // half.
@@ -203,13 +218,15 @@ impl Settle<'_> {
                     refused.extend(unsettled(part, error, false));
                     continue;
                 }
-                let (began, limit) = (Instant::now(), limit(part.len(), has_timed_out));
+                let began = Instant::now();
+                let limit = limit(part.len(), has_timed_out);
                 match self.write_part(part, limit)? {
                     Ok(written) => tally += written,
                     Err(error) => suspects.push((part, last_error.insert(error).clone())),
                 }
                 has_timed_out |= began.elapsed() >= limit;
             }
+
             match suspects.pop() {
                 Some((mut part, _)) if part.len() > 1 && self.has_time() => {
                     // With a slow trigger, halving all rows would use up the time before any part is small enough.
@@ -275,8 +292,9 @@ impl Settle<'_> {
         // These two statements together write every column that any settle writes, so they need all of the settle's
         // privileges.
         for sql in [self.confirming(), sql::settle::FAILED] {
-            let updated =
-                self.attempt(EMPTY_UPDATE_MAX, |it| it.update(sql, OutcomeArrays::default().parameters()))?;
+            let updated = self.attempt(EMPTY_UPDATE_MAX, |settle| {
+                settle.update(sql, OutcomeArrays::default().parameters())
+            })?;
             updated.map(drop).or_else(|error| fail_if_table_wide(&error))?;
         }
         Ok(())
@@ -312,7 +330,7 @@ impl Settle<'_> {
 /// from a statement-level trigger does not count, because the trigger may still accept an update of real rows.
 fn fail_if_table_wide(error: &postgres::Error) -> Result<()> {
     let ours = if Cause::of(error) == Cause::Unsupported { rejection(error) } else { failure(WHAT, error) };
-    let is_own = error.as_db_error().is_some_and(|it| !is_inside(it));
+    let is_own = error.as_db_error().is_some_and(|db| !is_inside(db));
     if is_own || ours.is_transient() || matches!(ours.kind(), Kind::Denied(_)) { Err(ours) } else { Ok(()) }
 }
 
@@ -329,12 +347,13 @@ pub(super) fn rejection(error: &postgres::Error) -> Error {
              that value, or delete the row",
         ),
         Cause::Contention => ours.with_remedy(
-            "another transaction holds a lock that the update needs, perhaps through a trigger or a foreign key: \
-             end that transaction",
+            "another transaction holds a lock that the update needs, perhaps through a trigger or a \
+             foreign key: end that transaction",
         ),
         // A slow server cancels the update of any row, so a timeout shows no cause.
         _ if error.code() == Some(&SqlState::QUERY_CANCELED) => ours.with_remedy(
-            "the update took too long: check the database's load and any triggers of the table, or lower batch_rows",
+            "the update took too long: check the database's load and any triggers of the table, \
+             or lower batch_rows",
         ),
         _ if lacks_partition(error) => {
             ours.with_remedy("create the missing partition, or a default partition")

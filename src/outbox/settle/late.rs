@@ -47,7 +47,8 @@ pub struct Late {
 pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> Result<Late> {
     outbox.with_session(|pooled| {
         pooled.session.ensure_commits_finish()?;
-        let (confirms, statements) = (confirms.to_vec(), Arc::clone(&pooled.statements));
+        let confirms = confirms.to_vec();
+        let statements = Arc::clone(&pooled.statements);
         pooled.session.call("marking confirmed events as PUBLISHED", move |client| {
             Settle { client, statements: &statements, began: Instant::now() }.late(&confirms)
         })
@@ -56,21 +57,29 @@ pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> R
 
 impl Settle<'_> {
     fn late(&mut self, confirmed: &[LateConfirm]) -> Result<Late> {
-        let ids: Vec<i64> = confirmed.iter().map(|it| it.row).collect();
-        let retried: Vec<Option<&str>> = confirmed.iter().map(|it| it.version.retried.as_deref()).collect();
+        let ids: Vec<i64> = confirmed.iter().map(|confirm| confirm.row).collect();
+        let retried: Vec<Option<&str>> =
+            confirmed.iter().map(|confirm| confirm.version.retried.as_deref()).collect();
         let marks = Vec::from([RETRIED, RESENT].map(|mark| format!("{mark}%")));
-        let ask = |settle: &mut Self, sql: &str| {
-            let ages: Vec<f64> = confirmed.iter().map(|it| it.since.elapsed().as_secs_f64()).collect();
-            let identities: Vec<Identity> = confirmed.iter().map(|it| it.version.identity).collect();
+        let select_ids = |settle: &mut Self, sql: &str| {
+            let ages: Vec<f64> =
+                confirmed.iter().map(|confirm| confirm.since.elapsed().as_secs_f64()).collect();
+            let identities: Vec<Identity> =
+                confirmed.iter().map(|confirm| confirm.version.identity).collect();
             settle.ids(sql, values![ids = &ids, retried = &retried, marks = &marks, ages, identities])
         };
+
         self.execute(sql::claim::BEGIN)?;
-        let ours = ask(self, sql::settle::LATE_LOCK)?;
-        let rows = confirmed.iter().filter(|it| ours.contains(&it.row));
-        let rows: Vec<_> = rows.map(|it| (it.row, Settlement::Published(it.receipt.clone()))).collect();
+        let locked = select_ids(self, sql::settle::LATE_LOCK)?;
+        let rows: Vec<_> = confirmed
+            .iter()
+            .filter(|confirm| locked.contains(&confirm.row))
+            .map(|confirm| (confirm.row, Settlement::Published(confirm.receipt.clone())))
+            .collect();
         let (mut tally, refused) = self.write_bisecting(&rows, BulkWrite::Untried)?;
         let refused = self.unwritten(&rows, &mut tally, refused)?;
-        let open = ask(self, sql::settle::LATE_OPEN)?;
+
+        let open = select_ids(self, sql::settle::LATE_OPEN)?;
         self.commit()?;
         let written = rows.iter().map(|(row, _)| *row).filter(|row| !open.contains(row)).collect();
         Ok(Late { written, refused, open: open.into_iter().collect() })

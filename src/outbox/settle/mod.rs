@@ -51,14 +51,14 @@ pub struct Unsettled {
     pub settlement: Settlement,
     /// The reason why the write failed.
     pub error: Error,
-    /// True if an update of only this row has failed. False if the row was only part of a group whose update failed, and the
-    /// settle ran out of time before it found which row caused the failure.
+    /// True if an update of only this row has failed. False if the row was only part of a group whose update failed,
+    /// and the settle ran out of time before it found which row caused the failure.
     pub alone: bool,
 }
 
 /// Returns the row id and the receipt of each settlement that the broker has confirmed.
 pub(crate) fn confirms(settlements: &[(i64, Settlement)]) -> Vec<(i64, Receipt)> {
-    settlements.iter().filter_map(|(id, it)| Some((*id, it.receipt()?.clone()))).collect()
+    settlements.iter().filter_map(|(id, settlement)| Some((*id, settlement.receipt()?.clone()))).collect()
 }
 
 fn settle_error(error: postgres::Error) -> Error {
@@ -123,14 +123,15 @@ impl Settle<'_> {
         let mut tally = Tally::default();
         // A row is marked as PUBLISHED, or deleted, only if its settlement has a `Receipt`. A `Receipt` is created only
         // from the broker's ack, so an unconfirmed event cannot be marked by mistake.
-        let ids: Vec<i64> =
-            settlements.iter().filter(|(_, it)| it.receipt().is_some()).map(|it| it.0).collect();
+        let ids: Vec<i64> = settlements
+            .iter()
+            .filter(|(_, settlement)| settlement.receipt().is_some())
+            .map(|(id, _)| *id)
+            .collect();
         if !ids.is_empty() {
-            tally.published = count_written(&prepared.rows(
-                self.client,
-                &self.statements.of(self.confirming()),
-                values![ids = &ids],
-            )?)?;
+            let statement = self.statements.of(self.confirming());
+            let rows = prepared.rows(self.client, &statement, values![ids = &ids])?;
+            tally.published = count_written(&rows)?;
             tally.gone = (ids.len() as u64).saturating_sub(tally.published);
         }
         tally += self.write_others(settlements)?;
@@ -154,9 +155,10 @@ impl Settle<'_> {
             };
             arrays.ids.push(*id);
             arrays.fail_counts.push(integer(fail_count));
-            arrays.backoffs_s.push(backoff.map(|it| it.as_secs_f64()));
+            arrays.backoffs_s.push(backoff.map(|backoff| backoff.as_secs_f64()));
             arrays.reasons.push(self.storable(reason));
         }
+
         for (sql, mut arrays, written) in [
             (sql::settle::FAILED, failed, &mut tally.failed),
             (sql::settle::DEAD, dead, &mut tally.dead),
@@ -175,7 +177,9 @@ impl Settle<'_> {
     /// Escapes the non-ASCII characters in `reasons` unless the database can store every character. A reason may quote
     /// a routing key with characters that the database's encoding lacks.
     fn escape_if_needed(&mut self, reasons: &mut [String]) -> Result<(), postgres::Error> {
-        if reasons.iter().all(|it| it.is_ascii()) || self.client.value(sql::settle::ENCODING, values![])? {
+        if reasons.iter().all(|reason| reason.is_ascii())
+            || self.client.value(sql::settle::ENCODING, values![])?
+        {
             return Ok(());
         }
         let escaped = |c: char| if c.is_ascii() { c.to_string() } else { c.escape_unicode().to_string() };

@@ -2,6 +2,7 @@
 //! a relay would send events that it cannot mark, and send them again after each restart. The probe runs the real
 //! marking statement on real rows, and must always roll that statement back.
 
+use std::collections::HashSet;
 use std::time::Instant;
 
 use postgres::error::SqlState;
@@ -40,8 +41,8 @@ pub(in crate::outbox) fn probe(
     how: WriteProbe,
 ) -> Result<()> {
     let verb = if sql.deletes { "deleted (retention is 0s)" } else { "marked as published" };
-    let probed =
-        Settle { client, statements: sql, began: Instant::now() }.probe(ids, how == WriteProbe::Strict);
+    let mut settle = Settle { client, statements: sql, began: Instant::now() };
+    let probed = settle.probe(ids, how == WriteProbe::Strict);
     probed.map_err(|error| error.after(&format!("nothing is sent until events can be {verb}")))
 }
 
@@ -52,13 +53,15 @@ impl Settle<'_> {
                 return Ok(());
             }
         }
+
         self.execute("savepoint sample")?;
         self.update_no_row()?;
         let mut rejections = Vec::new();
         let sample = self.ids(sql::settle::SAMPLE, values![ids = claimed]);
         // Locking the sample fails if another transaction has just moved one of its rows to another partition. That
         // move was a successful update, so the table does accept updates, and the probe passes with an empty sample.
-        for id in sample.or_else(|error| met_moved_row(&error).then(Default::default).ok_or(error))? {
+        let sample = sample.or_else(|error| met_moved_row(&error).then(HashSet::new).ok_or(error))?;
+        for id in sample {
             match self.probe_row(id, is_strict)? {
                 Some(rejection) => rejections.push(rejection),
                 None => rejections.clear(),
@@ -68,11 +71,12 @@ impl Settle<'_> {
             }
         }
         self.execute("rollback to savepoint sample; release savepoint sample")?;
+
         let are_many = rejections.len() >= REJECTED_MIN;
         rejections
             .into_iter()
             .find(|(_, blames_table)| are_many || *blames_table)
-            .map_or(Ok(()), |it| Err(it.0))
+            .map_or(Ok(()), |(error, _)| Err(error))
     }
 
     /// Tries to mark one row as published, and rolls back. Returns `None` if the table accepts the write. Otherwise
@@ -82,12 +86,15 @@ impl Settle<'_> {
         let ids = format!("'{{{id}}}'::int8[]");
         let probe = filled(sql::settle::PROBE, &[("statement", self.confirming())]);
         let probe = with_constant(&self.statements.of(&probe), &ids);
-        let is_kept = |it: &_| matches!(it, SimpleQueryMessage::Row(row) if row.try_get("kept").is_ok());
+
+        let is_kept =
+            |answer: &_| matches!(answer, SimpleQueryMessage::Row(row) if row.try_get("kept").is_ok());
         let error = match self.client.simple_query(&probe) {
             Ok(answers) => return Ok(answers.iter().any(is_kept).then(|| (self.silent_rejection(), false))),
             Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
             Err(error) => self.undo_part(error)?,
         };
+
         // The real update has a longer timeout than this test, so a row that times out here may still be written later.
         // A timeout therefore counts as a rejection only in a strict probe.
         let is_rejected = is_strict || error.code() != Some(&SqlState::QUERY_CANCELED);

@@ -149,9 +149,11 @@ impl Statements {
     /// Works like [`Statements::of`], and also fills in the placeholders in `further`, which take precedence.
     pub(crate) fn with(&self, text: &str, further: &[(&str, &str)]) -> String {
         let own = self.values.iter().map(|(name, value)| (*name, value.as_str()));
-        let text = text.replace("{changed_rows ", self.fit.changed_rows.part());
-        let text = with_parts(&text.replace("{changed_history ", self.fit.changed_history.part()));
-        filled(&text, &further.iter().copied().chain(own).collect::<Vec<_>>())
+        let values: Vec<_> = further.iter().copied().chain(own).collect();
+        let text = text
+            .replace("{changed_rows ", self.fit.changed_rows.part())
+            .replace("{changed_history ", self.fit.changed_history.part());
+        filled(&with_parts(&text), &values)
     }
 }
 
@@ -182,8 +184,13 @@ fn replaced<T: AsRef<str>>(text: &str, value_of: impl Fn(&str) -> Option<T>) -> 
     while let Some((before, after)) = rest.split_once('{') {
         let found = after.split_once('}').and_then(|(name, after)| Some((value_of(name)?, after)));
         whole.push_str(before);
-        whole.push_str(found.as_ref().map_or("{", |(value, _)| value.as_ref()));
-        rest = found.map_or(after, |(_, after)| after);
+        if let Some((value, after_placeholder)) = found {
+            whole.push_str(value.as_ref());
+            rest = after_placeholder;
+        } else {
+            whole.push('{');
+            rest = after;
+        }
     }
     whole + rest
 }

@@ -36,7 +36,7 @@ macro_rules! columns {
         impl $type {
             /// Looks up the positions in `row`. A missing column causes an error only when it is read.
             fn of(row: &postgres::Row) -> Self {
-                let at = |name| row.columns().iter().position(|it| it.name() == name).unwrap_or(usize::MAX);
+                let at = |name| row.columns().iter().position(|column| column.name() == name).unwrap_or(usize::MAX);
                 Self { $($name: at(stringify!($name))),* }
             }
         }
@@ -77,9 +77,10 @@ impl<'a> Values<'a> {
     /// Returns the statement with numbered parameters, and the value and type of each parameter in that order.
     pub(crate) fn bind(&self, statement: &str) -> (String, Vec<(&(dyn ToSql + Sync), Type)>) {
         let (text, parameters) = numbered(statement);
-        let is_used = |name: &&str| parameters.iter().any(|it| it.0 == *name);
+        let is_used = |name: &&str| parameters.iter().any(|(used, _)| used == name);
         debug_assert!(self.own.iter().all(is_used), "not all of {:?} are used in: {text}", self.own);
-        let bound = |(name, kind)| match self.all.iter().find(|it| it.0 == name) {
+
+        let bound = |(name, kind)| match self.all.iter().find(|(given, _)| *given == name) {
             Some((_, value)) => (&**value as _, kind),
             // The client rejects a bool for the type void, so a missing value is an error and never a null.
             None => (&false as _, Type::VOID),
@@ -90,14 +91,17 @@ impl<'a> Values<'a> {
 
 /// Numbers the parameters that `build.rs` has marked, and lists their names and types.
 fn numbered(statement: &str) -> (String, Vec<(&str, Type)>) {
-    let (mut text, mut parameters) = (String::with_capacity(statement.len()), Vec::new());
+    let mut text = String::with_capacity(statement.len());
+    let mut parameters = Vec::new();
     let mut pieces = statement.split('\0');
     while let Some(sql) = pieces.next() {
         text.push_str(sql);
-        let Some((name, kind)) = pieces.next().and_then(|it| it.split_once(' ')) else { break };
+        let Some((name, kind)) = pieces.next().and_then(|marker| marker.split_once(' ')) else { break };
         let parameter = (name, type_named(kind).unwrap_or(Type::VOID));
-        let place = parameters.iter().position(|it| *it == parameter).unwrap_or(parameters.len());
-        parameters.extend((place == parameters.len()).then_some(parameter));
+        let place = parameters.iter().position(|known| *known == parameter).unwrap_or(parameters.len());
+        if place == parameters.len() {
+            parameters.push(parameter);
+        }
         text.push_str(&format!("${}", place + 1));
     }
     (text, parameters)
@@ -105,12 +109,13 @@ fn numbered(statement: &str) -> (String, Vec<(&str, Type)>) {
 
 /// Puts `constant` in the place of a statement's only parameter.
 pub(crate) fn with_constant(statement: &str, constant: &str) -> String {
-    Vec::from_iter(statement.split('\0').step_by(2)).join(constant)
+    let around_markers: Vec<&str> = statement.split('\0').step_by(2).collect();
+    around_markers.join(constant)
 }
 
 fn type_named(name: &str) -> Option<Type> {
-    let (one, array) = TYPES.iter().find(|it| it.0.name() == name.trim_end_matches("[]"))?;
-    Some(if name.ends_with("[]") { array } else { one }.clone())
+    let (element, array) = TYPES.iter().find(|(element, _)| element.name() == name.trim_end_matches("[]"))?;
+    Some(if name.ends_with("[]") { array.clone() } else { element.clone() })
 }
 
 /// Runs a statement in one round trip, without preparing it, so that it works through a transaction pooler.

@@ -126,7 +126,8 @@ impl Prepared {
         client: &mut Client,
         steps: impl IntoIterator<Item = Step>,
     ) -> Result<Vec<SimpleQueryRow>, postgres::Error> {
-        let (mut statements, mut new_names) = (Vec::new(), Vec::new());
+        let mut statements = Vec::new();
+        let mut new_names = Vec::new();
         for step in steps {
             let (is_explained, runs_before, text) = match step {
                 Step::Text(text) => {
@@ -150,11 +151,15 @@ impl Prepared {
                 statement
             });
         }
+
         let messages = client.simple_query(&statements.join(";\n"))?;
         // After an error it is unknown whether PREPARE has run, so a name counts only now.
         if let Some(uses) = self.uses.as_mut() {
-            new_names.into_iter().for_each(|(hash, name)| uses.entry(hash).or_default().name = Some(name));
+            for (hash, name) in new_names {
+                uses.entry(hash).or_default().name = Some(name);
+            }
         }
+
         let row = |message| match message {
             SimpleQueryMessage::Row(row) => Some(row),
             _ => None,
@@ -164,9 +169,10 @@ impl Prepared {
 
     /// Counts a run of a [`Step`]. Returns the step's name if it is prepared, and whether to prepare it now.
     fn count_run(&mut self, text: &str, runs_before: u32) -> (Option<String>, bool) {
-        let Some(uses) = self.uses.as_mut().filter(|_| !has_moving_constant(text)) else {
+        let Some(uses) = self.uses.as_mut() else { return (None, false) };
+        if has_moving_constant(text) {
             return (None, false);
-        };
+        }
         let known = uses.entry(hash(text)).or_default();
         known.runs = known.runs.saturating_add(1);
         // A try that fails may leave a prepared statement behind, so tries are as far apart as the first one is late.
@@ -179,14 +185,21 @@ impl Prepared {
     pub(crate) fn is_outdated(&self, error: &postgres::Error) -> bool {
         let may_have_prepared =
             self.uses.iter().flatten().any(|(_, known)| known.runs > POLLS_BEFORE_PREPARING);
-        let Some(code) = error.code().filter(|_| may_have_prepared) else { return false };
-        let of_pooler = [
+        if !may_have_prepared {
+            return false;
+        }
+        let Some(code) = error.code() else { return false };
+
+        let pooler_codes = [
             SqlState::INVALID_SQL_STATEMENT_NAME,
             SqlState::DUPLICATE_PSTATEMENT,
             SqlState::PROTOCOL_VIOLATION,
         ];
-        HAS_MET_POOLER.fetch_or(of_pooler.contains(code), Ordering::Relaxed);
-        of_pooler.contains(code) || *code == SqlState::FEATURE_NOT_SUPPORTED
+        if pooler_codes.contains(code) {
+            HAS_MET_POOLER.store(true, Ordering::Relaxed);
+            return true;
+        }
+        *code == SqlState::FEATURE_NOT_SUPPORTED
     }
 }
 
@@ -194,7 +207,7 @@ impl Prepared {
 /// server reads such a constant when it parses the statement, so a prepared statement would keep an old time.
 fn has_moving_constant(text: &str) -> bool {
     let text = text.to_lowercase();
-    ["'now", "'today", "'tomorrow", "'yesterday"].iter().any(|it| text.contains(it))
+    ["'now", "'today", "'tomorrow", "'yesterday"].iter().any(|constant| text.contains(constant))
 }
 
 /// Returns a name for PREPARE. A random name is free even if an earlier try has left its statement behind. An explained

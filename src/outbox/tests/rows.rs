@@ -46,8 +46,8 @@ pub(crate) struct ModelRow {
     /// True if the row became DEAD or EXPIRED, or if an operator changed it. The order guarantee does not cover such a
     /// row.
     pub(crate) outside: bool,
-    /// True if the row was committed long after its insert, or an operator has skipped it. The row and the later rows of
-    /// its key may then wait for one sweep.
+    /// True if the row was committed long after its insert, or an operator has skipped it. The row and the later rows
+    /// of its key may then wait for one sweep.
     pub(crate) waits_for_sweep: bool,
 }
 
