@@ -143,7 +143,8 @@ impl Session {
 fn explain(exchange: &str, error: &ChannelError) -> Finding {
     let remedy = match error.code {
         DENIED => {
-            "give the broker's user the configure permission on the exchange, or declare the exchange yourself"
+            "give the broker's user the configure permission on the exchange, \
+             or declare the exchange yourself"
         }
         _ => "see the broker's log, or declare the exchange yourself",
     };

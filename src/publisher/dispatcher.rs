@@ -220,6 +220,7 @@ impl Dispatcher {
         let is_named =
             |job: &Job| error.is_about(&job.message.exchange) || error.denies_topic_of(&job.message);
         let names_a_destination = in_flight.iter().any(is_named);
+
         let mut suspects = Vec::new();
         for job in in_flight {
             if !self.outstanding.contains(&job.id) {
@@ -261,15 +262,15 @@ impl Dispatcher {
     /// Reports every job without an outcome as unknown. An ack that still arrives for one of them is reported as a
     /// late confirm. Returns a claim number: the workers must no longer publish jobs of claims below that number.
     pub(super) fn abandon(&mut self, reason: &str) -> u64 {
-        let last = self.outstanding.iter().map(|id| id.claim).max();
+        let last_claim = self.outstanding.iter().map(|id| id.claim).max();
         for id in std::mem::take(&mut self.outstanding) {
             if !self.is_probing(id) {
                 self.late.insert(id);
             }
-            self.results
-                .push_back(JobResult::Attempt(id, Attempt::unknown(&Doubt::Abandoned(reason.into()))));
+            let attempt = Attempt::unknown(&Doubt::Abandoned(reason.into()));
+            self.results.push_back(JobResult::Attempt(id, attempt));
         }
-        last.map_or(0, |last| last.saturating_add(1))
+        last_claim.map_or(0, |claim| claim.saturating_add(1))
     }
 
     /// Reports every job without an outcome as unknown, because the connection has ended. No late confirm can come

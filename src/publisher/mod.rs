@@ -11,7 +11,7 @@
 //! |---|---|
 //! | `dispatcher.rs` | tracks where each job is, so that the job gets exactly one outcome |
 //! | `window.rs` | decides how many messages may be unconfirmed on a channel |
-//! | `preflight.rs` | checks before sending that the exchange exists, that the user may write there, and that the headers fit a frame |
+//! | `preflight.rs` | checks before sending that the exchange exists and is writable, and that headers fit a frame |
 //! | `declare.rs` | declares a missing exchange, if a route asks for that |
 //! | `non_latin.rs` | asks about a name that some brokers cannot put into an error |
 //! | `queue_counts.rs` | asks for the numbers of queues' messages and consumers |

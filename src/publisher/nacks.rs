@@ -76,6 +76,7 @@ impl Nacks {
         if is_second {
             self.holds_paused_until = Some(now + HOLD_PAUSE);
         }
+
         let may_retry = match self.retried.get(&destination) {
             Some(last_replaced) => worker <= *last_replaced,
             None => self.holds_paused_until.is_none_or(|until| now >= until),
@@ -84,10 +85,11 @@ impl Nacks {
         if !holds && self.streaks.len() >= DESTINATIONS_MAX {
             return Some(job);
         }
+
         let due = now + if holds { HOLD } else { HOLD_PAUSE };
         let streak = self.streaks.entry((worker, destination)).or_insert(Streak { due, held: Vec::new() });
         streak.due = streak.due.min(due);
-        self.due = Some(self.due.map_or(due, |it| it.min(due)));
+        self.due = Some(self.due.map_or(due, |earliest| earliest.min(due)));
         if !holds {
             return Some(job);
         }
@@ -104,20 +106,21 @@ impl Nacks {
         }
         let destination = self.destination(job);
         self.retried.remove(&destination);
-        self.streaks.remove(&(worker, destination)).map(|it| it.held).unwrap_or_default()
+        self.streaks.remove(&(worker, destination)).map(|streak| streak.held).unwrap_or_default()
     }
 
     /// Checks whether a channel has sent only nacks for some destination for too long. If so, returns the nacked jobs
     /// to publish again, and the caller must replace the channels. `last_worker` is the number of the newest worker.
     fn take_due(&mut self, last_worker: u64, now: Instant) -> Option<Vec<Job>> {
         self.due.filter(|due| *due <= now)?;
-        self.due = self.streaks.values().map(|it| it.due).min();
+        self.due = self.streaks.values().map(|streak| streak.due).min();
         self.due.take_if(|due| *due <= now)?;
+
         if self.retried.len() > DESTINATIONS_MAX {
             self.retried.clear();
         }
         let mut jobs = Vec::new();
-        for ((_, destination), streak) in self.streaks.drain().filter(|(_, it)| !it.held.is_empty()) {
+        for ((_, destination), streak) in self.streaks.drain().filter(|(_, streak)| !streak.held.is_empty()) {
             self.retried.entry(destination).or_insert(last_worker);
             jobs.extend(streak.held);
         }
@@ -128,7 +131,7 @@ impl Nacks {
     /// Removes and returns the nacked jobs that wait to be published again. Further nacks are reported at once.
     pub(super) fn cancel_held(&mut self) -> Vec<Job> {
         self.is_cancelled = true;
-        self.streaks.values_mut().flat_map(|it| it.held.drain(..)).collect()
+        self.streaks.values_mut().flat_map(|streak| streak.held.drain(..)).collect()
     }
 }
 
@@ -159,9 +162,11 @@ impl Session {
         self.job_sender = Some(job_sender);
         self.job_receiver = job_receiver;
         self.last_update = Instant::now();
+
         // The worker that resends suspects (possibly faulty messages) has a job queue of its own. Its waiting jobs are
         // taken back, so that they get a new channel too.
-        self.dispatcher.accept(self.suspect_queue.iter().flat_map(|it| it.try_iter()).collect());
+        let unsent_suspects = self.suspect_queue.iter().flat_map(|queue| queue.try_iter()).collect();
+        self.dispatcher.accept(unsent_suspects);
         // The broker nacked these jobs without closing the channel or the connection. They are therefore harmless to
         // other messages, and can be published on the ordinary channels.
         let cleared = |job: Job| Job { is_suspect: false, risky: false, ..job.into_resend() };

@@ -106,9 +106,11 @@ impl Nodes {
         began: Instant,
         open_timeout: Duration,
     ) -> Self {
-        let (mut hosts, random) = (hosts.to_vec(), RandomState::new());
+        let mut hosts = hosts.to_vec();
+        let random = RandomState::new();
         let is_first = |host: &Host| matches!(&order, NodeOrder::First(first) if first.host == *host);
         hosts.sort_by_key(|host| (!is_first(host), random.hash_one(host)));
+
         let untried = hosts.into_iter().map(Node::from).collect();
         let deadline = began + open_timeout;
         let remedy = format!("is it running? check host and port in {url_name}");
@@ -145,7 +147,8 @@ impl Nodes {
     }
 
     fn share(&self) -> TimeShare {
-        let (now, count) = (Instant::now(), u32::try_from(self.untried.len() + 1).unwrap_or(u32::MAX));
+        let now = Instant::now();
+        let count = u32::try_from(self.untried.len() + 1).unwrap_or(u32::MAX);
         let until = now + self.deadline.saturating_duration_since(now) / count;
         let is_only_node = count == 1 && self.failed.is_empty() && self.reached.is_empty();
         TimeShare { until, deadline: self.deadline, open_timeout: self.open_timeout, is_only_node }
@@ -154,11 +157,16 @@ impl Nodes {
     /// Queues the resolved addresses of a host. Addresses of the family (IPv4 or IPv6) that the resolver prefers come
     /// first.
     fn add(&mut self, host: &Host, mut addresses: Vec<SocketAddr>) {
-        let (random, family) = (RandomState::new(), addresses.first().map(SocketAddr::is_ipv4));
+        let random = RandomState::new();
+        let prefers_ipv4 = addresses.first().map(SocketAddr::is_ipv4);
         let is_first =
             |at: &SocketAddr| matches!(&self.order, NodeOrder::First(first) if first.address == Some(*at));
-        addresses.sort_by_key(|it| (!is_first(it), Some(it.is_ipv4()) != family, random.hash_one(it)));
+        addresses.sort_by_key(|address| {
+            let is_other_family = Some(address.is_ipv4()) != prefers_ipv4;
+            (!is_first(address), is_other_family, random.hash_one(address))
+        });
         addresses.dedup();
+
         for address in addresses.iter().rev() {
             let node =
                 Node { host: host.clone(), address: Some(*address), has_siblings: addresses.len() > 1 };
@@ -167,7 +175,7 @@ impl Nodes {
                 // The previous connection went to another address of this host, and was lost. Both addresses may lead
                 // to the same machine, so other hosts are tried first.
                 NodeOrder::Last(lost) if lost.host == *host => {
-                    let place = self.untried.iter().take_while(|it| it.host != *host).count();
+                    let place = self.untried.iter().take_while(|other| other.host != *host).count();
                     self.untried.insert(place, node);
                 }
                 _ => self.untried.push_front(node),
@@ -178,7 +186,7 @@ impl Nodes {
     /// Returns the nodes that failed, sorted so that the same outage always gives the same error text. A host need
     /// not listen on both IPv4 and IPv6, so if it was reached on one family, its failures on the other are left out.
     pub(super) fn failures(mut self) -> Vec<(Node, Error)> {
-        let family = |node: &Node| node.address.map(|it| it.is_ipv4());
+        let family = |node: &Node| node.address.map(|address| address.is_ipv4());
         self.failed.retain(|(node, _)| {
             let families: Vec<_> =
                 self.reached.iter().filter(|reached| reached.host == node.host).map(family).collect();
@@ -196,6 +204,7 @@ impl Nodes {
         if failures.iter().any(is_denied) {
             failures.retain(is_denied);
         }
+
         let what = match failures.as_slice() {
             [(_, only)] => only.what().into(),
             all => {
@@ -204,7 +213,8 @@ impl Nodes {
                 format!("failed: {}", each.join("; "))
             }
         };
-        let decisive = failures.iter().map(|(_, error)| error).min_by_key(|it| !it.is_transient());
+
+        let decisive = failures.iter().map(|(_, error)| error).min_by_key(|error| !error.is_transient());
         let kind = decisive.map_or(Kind::Internal, Error::kind);
         let error = Error::new(kind, format!("connecting to broker {broker} {what}"));
         decisive.and_then(Error::remedy).into_iter().fold(error, Error::with_remedy)

@@ -66,13 +66,15 @@ impl Session {
 
     pub(crate) fn open_in(config: &Settings, order: NodeOrder) -> Result<Self> {
         // An error such as an untrusted certificate has a kind that names no server.
-        Ok(Self::open_first(config, order).map_err(|error| error.of_server(Server::Broker))?.0)
+        let (session, ..) =
+            Self::open_first(config, order).map_err(|error| error.of_server(Server::Broker))?;
+        Ok(session)
     }
 
     /// Opens a connection as [`Session::open`] does, and also tests whether each of the other nodes accepts one.
     pub(crate) fn survey(config: &Settings) -> Result<NodeSurvey> {
         let (session, mut nodes, handshake) = Self::open_first(config, NodeOrder::Random)?;
-        let look = |node: &Node, socket, share: TimeShare| {
+        let test_node = |node: &Node, socket, share: TimeShare| {
             let other = Self::open_on(config, &handshake, node, socket, share)?;
             let connected_to = other.connected_to.clone();
             other.close(share.left());
@@ -80,7 +82,7 @@ impl Session {
         };
         let usable = [session.connected_to.clone()]
             .into_iter()
-            .chain(std::iter::from_fn(|| nodes.next(look)))
+            .chain(std::iter::from_fn(|| nodes.next(test_node)))
             .collect();
         Ok(NodeSurvey { session, usable, failed: nodes.failures() })
     }
@@ -92,6 +94,7 @@ impl Session {
         let login = config.amqp_url.login(Server::Broker, config.open_timeout)?;
         let mut address = BrokerAddress::parse(&login.url).map_err(|reason| login.invalid(&reason))?;
         address.password = login.password.clone().unwrap_or(address.password);
+
         let mut nodes = Nodes::new(&address.hosts, login.names().url, order, began, config.open_timeout);
         let handshake = Handshake::new(address, login.names())?;
         match nodes.next(|node, socket, share| Self::open_on(config, &handshake, node, socket, share)) {
@@ -120,6 +123,7 @@ impl Session {
             cluster,
             vhost: address.vhost.clone(),
         };
+
         // The pool has a thread for each ordinary worker, and one more for the worker that resends possibly faulty
         // messages on a separate channel.
         let pool = ThreadPoolBuilder::new()
@@ -130,7 +134,7 @@ impl Session {
             .build()
             .map_err(no_thread)?;
         let (job_sender, job_receiver) = unbounded();
-        let (sender, updates) = unbounded();
+        let (update_sender, updates) = unbounded();
         let mut session = Self {
             config: config.clone(),
             connected_to,
@@ -145,7 +149,7 @@ impl Session {
             last_probe: 0,
             nacks: Nacks::default(),
             window: Window::new(config),
-            shared: Arc::new(WorkerShared::new(sender, config.window)),
+            shared: Arc::new(WorkerShared::new(update_sender, config.window)),
             job_sender: Some(job_sender),
             job_receiver,
             suspect_queue: None,
@@ -153,10 +157,10 @@ impl Session {
             last_update: Instant::now(),
             answers: Vec::new(),
         };
+
         for _ in 0..config.workers {
-            if let Err(error) =
-                session.start_worker(WorkerRole::Ordinary, session.job_receiver.clone(), share.left())
-            {
+            let job_queue = session.job_receiver.clone();
+            if let Err(error) = session.start_worker(WorkerRole::Ordinary, job_queue, share.left()) {
                 if share.left().is_zero() {
                     return Err(share.timed_out("a channel to open"));
                 }
@@ -185,6 +189,7 @@ impl Session {
         if self.dispatcher.has_outstanding() || self.dispatcher.awaits_late() {
             self.job_sender = None;
         }
+
         let deadline = Instant::now() + limit / 2;
         while self.job_sender.is_none() && self.running_workers > 0 && self.state == State::Open {
             match self.updates.recv_deadline(deadline) {

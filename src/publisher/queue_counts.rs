@@ -1,5 +1,6 @@
-//! Asks the broker how many ready messages and consumers each of a list of queues has. The questions are passive declares,
-//! which take no message. A queue that does not answer delays the others only briefly, and does not end the connection.
+//! Asks the broker how many ready messages and consumers each of a list of queues has. The questions are passive
+//! declares, which take no message. A queue that does not answer delays the others only briefly, and does not
+//! end the connection.
 
 use std::time::{Duration, Instant};
 
@@ -42,8 +43,8 @@ enum Question {
 }
 
 impl Session {
-    /// Returns the state of each queue, in the given order. Call it before publishing, because during an alarm the broker
-    /// stops answering a connection that has published.
+    /// Returns the state of each queue, in the given order. Call it before publishing, because during an alarm the
+    /// broker stops answering a connection that has published.
     pub(crate) fn count_queues(&mut self, queues: &[String]) -> Vec<QueueState> {
         let began = Instant::now();
         let mut questions = Vec::new();
@@ -55,6 +56,7 @@ impl Session {
                 ))),
             });
         }
+
         let deadline = Instant::now() + LATE_ANSWER_MAX;
         let state = |question| match question {
             Question::Ended(state) => state,

@@ -113,6 +113,7 @@ impl Session {
                 self.dispatcher.end_isolated_resend(unsent_suspects.collect(), window);
             }
         }
+
         match (cause, role) {
             _ if matches!(self.state, State::Lost(_)) => {}
             (ExitCause::Finished, WorkerRole::IsolatedResend(_) | WorkerRole::Probe(_)) => {}
@@ -122,6 +123,7 @@ impl Session {
                 if error.is_truncated_denial() && !self.auth_backend_works() {
                     return; // The connection is lost, and every job has its outcome.
                 }
+
                 let deleted = self.deleted_exchange(&in_flight, &error);
                 // A message whose exchange is about to be declared again gets a second try, even if it was alone in
                 // flight. A suspect has had that try, so it cannot close channels for ever.
@@ -191,6 +193,7 @@ impl Session {
                 Err(_) => return, // The connection is lost, and every job has its outcome.
             }
         }
+
         if job_receiver.is_empty() {
             return self.dispatcher.end_isolated_resend(Vec::new(), SuspectWindow::default());
         }
@@ -228,6 +231,7 @@ impl Session {
         self.state = State::Lost(doubt.cause());
         self.dispatcher.set_open(false);
         self.job_sender = None;
+
         let deadline = Instant::now() + EXIT_LIMIT;
         while self.running_workers > 0 {
             let Ok(update) = self.updates.recv_deadline(deadline) else { break };

@@ -43,6 +43,7 @@ fn similarity(returned: &Return, message: &Message) -> u8 {
     if properties.type_().as_ref() != Some(&message.event_type) || returned.content != message.body {
         return 2;
     }
+
     let mut returned_headers = properties.headers().clone().unwrap_or_default();
     let mut sent_headers = convert::table(message.plain_headers());
     returned_headers.remove(BCC);
@@ -58,7 +59,10 @@ pub(super) fn isolate_duplicate_ids(jobs: &mut [Job]) {
     if !jobs.iter().any(has_bcc) {
         return;
     }
-    let key = |it: &Message| [it.message_id.clone(), it.exchange.clone(), it.routing_key.clone()];
+
+    let key = |message: &Message| {
+        [message.message_id.clone(), message.exchange.clone(), message.routing_key.clone()]
+    };
     let mut groups: HashMap<_, Vec<&mut Job>> = HashMap::new();
     for job in jobs {
         groups.entry(key(&job.message)).or_default().push(job);
@@ -77,8 +81,9 @@ pub(super) fn refusal(message: &Message, reply: &str) -> Attempt {
         // An exchange of type `x-delayed-message` returns a message as unroutable, and still delivers it later. AMQP
         // offers no way to ask for an exchange's type, so the error says that a queue may get this message after all.
         last_error::in_doubt(&format!(
-            "{reply}: it has an x-delay header; set unroutable = \"accept\" on its route if exchange \"{exchange}\" \
-             is of type x-delayed-message, else bind a queue for routing key \"{routing_key}\""
+            "{reply}: it has an x-delay header; set unroutable = \"accept\" on its route if \
+             exchange \"{exchange}\" is of type x-delayed-message, \
+             else bind a queue for routing key \"{routing_key}\""
         ))
     } else {
         format!(

@@ -136,12 +136,14 @@ impl Session {
                     return None; // Returning here is cheaper than a `select` with a zero timeout.
                 }
             }
+
             let wake_at = self.nacks.due.map_or(deadline, |due| due.min(deadline));
             let stuck_at = self.stuck_at().filter(|at| *at <= wake_at);
+            let wait_until = stuck_at.unwrap_or(wake_at);
             select_biased! {
                 recv(self.updates) -> update => self.apply(update.ok()?),
                 recv(self.client.alarms) -> alarm => self.on_alarm(alarm.ok()),
-                default(stuck_at.unwrap_or(wake_at).saturating_duration_since(Instant::now())) => if stuck_at.is_some() {
+                default(wait_until.saturating_duration_since(Instant::now())) => if stuck_at.is_some() {
                     self.kill_connection(&Doubt::WorkersStuck);
                 },
             }
@@ -168,6 +170,7 @@ impl Session {
                 self.shared.window.store(self.window.size, Ordering::Relaxed);
                 let room = ANSWERS_MAX.saturating_sub(self.answers.len());
                 self.answers.extend(times.into_iter().take(room));
+
                 let outcome = |(job, verdict): (Job, _)| {
                     self.exchanges.remember_permitted(&job.message);
                     self.unless_held(worker, job, &verdict).map(|job| (job.id, attempt(&job, verdict)))

@@ -130,9 +130,10 @@ impl Session {
             // otherwise.
             message.headers.insert("CC".into(), "outboxd tests its write permission".into());
         }
+
         self.answer_to(message)?;
         let refusal = self.exchanges.known.get(exchange).and_then(Presence::refusal);
-        Ok(refusal.filter(|it| it.reason == Some(Reason::Denied)).map(Attempt::into_text))
+        Ok(refusal.filter(|attempt| attempt.reason == Some(Reason::Denied)).map(Attempt::into_text))
     }
 
     /// Publishes a message that belongs to no event, and returns its outcome if that comes within [`PROBE_MAX`].
@@ -141,7 +142,9 @@ impl Session {
         self.last_probe += 1;
         let id = JobId { claim: 0, row: self.last_probe };
         self.send(vec![Job::new(id, message)]);
-        let (deadline, latencies) = (Instant::now() + PROBE_MAX, self.answers.len());
+
+        let deadline = Instant::now() + PROBE_MAX;
+        let latencies_before = self.answers.len();
         let mut others = Vec::new();
         let answer = loop {
             match self.receive(deadline) {
@@ -151,7 +154,8 @@ impl Session {
             }
         };
         self.dispatcher.restore_results(others);
-        self.answers.truncate(latencies);
+        self.answers.truncate(latencies_before);
+
         match self.state() {
             State::Open => Ok(answer),
             State::Blocked { reason, .. } => Err(blocked(reason)),
@@ -169,6 +173,7 @@ impl Session {
             (Some(Blocked(reason)), _) => State::Blocked { since: Instant::now(), reason },
         };
         self.last_update = Instant::now(); // Workers that waited for an alarm to end are not stuck.
+
         let blocked = self.state != State::Open;
         self.shared.blocked.store(blocked, Ordering::Relaxed);
         self.dispatcher.set_open(!blocked);

@@ -181,6 +181,7 @@ impl Session {
                 slow_nack_time: Duration::ZERO,
             })
         })?;
+
         if let WorkerRole::Probe(_) = role {
             // A probe may wait for a minute, so it must not occupy one of the pool's few threads.
             let thread = thread::Builder::new().name("outboxd-probe".into());
@@ -206,6 +207,7 @@ impl ChannelWorker {
             cause
         }));
         let mut cause = worked.unwrap_or(ExitCause::Panicked);
+
         // So far it looks as if the whole connection has ended, but the broker may have closed only this channel. The
         // client library gives the real reason to just one call. If no publish has received it, `close` returns it now.
         if let ExitCause::Closed(closed @ Closed::Connection(_)) = &mut cause {
@@ -218,6 +220,7 @@ impl ChannelWorker {
             // The channel is closed before its replacement is opened, to stay within the broker's limit on channels.
             let _ = catch_unwind(AssertUnwindSafe(|| self.channel.close()));
         }
+
         // The exit is reported before the channel is dropped, because dropping an open channel waits for the broker.
         let exit =
             WorkerExit { role: self.role, cause, in_flight: self.ledger.abandon(), next_job: self.next_job };
@@ -237,6 +240,7 @@ impl ChannelWorker {
             if self.slow_nack_time > ANSWER_LIMIT {
                 return ExitCause::SlowNacks;
             }
+
             let job_queue = if self.can_take_job() { &self.job_queue } else { &nothing };
             select! {
                 recv(job_queue) -> job => match job {
@@ -261,6 +265,7 @@ impl ChannelWorker {
         if self.shared.blocked.load(Ordering::Relaxed) {
             self.waiting_since = Instant::now();
         }
+
         // On a slow network, the oldest message waits behind the messages of other workers, which the client may send
         // in any order. So the timeout starts again when any worker gets a confirm for a message that had waited at
         // least half as long as this one. A quicker confirm does not show that the waiting messages are moving.
@@ -288,6 +293,7 @@ impl ChannelWorker {
                     Err(TryRecvError::Disconnected) => self.is_queue_closed = true,
                 }
             }
+
             let fits = |job: &mut Job| {
                 let has_room = self.ledger.is_empty()
                     || self.unconfirmed_bytes + job.message.body.len() <= self.window_bytes;
@@ -300,6 +306,7 @@ impl ChannelWorker {
                 let _ = self.shared.updates.send(WorkerUpdate::Skipped(job.id));
                 continue;
             }
+
             if self.ledger.is_empty() {
                 self.waiting_since = Instant::now();
             }
@@ -324,18 +331,21 @@ impl ChannelWorker {
     /// Processes the confirm `first` and all confirms that are queued behind it, and reports their verdicts to the
     /// session.
     fn confirm(&mut self, first: Confirm) {
-        // A slow nack does not show that the queue works (see `is_slow_nack`), but no confirm can follow it. So the probe
-        // times out now, and the next probe shows whether the queue is back.
+        // A slow nack does not show that the queue works (see `is_slow_nack`), but no confirm can follow it. So the
+        // probe times out now, and the next probe shows whether the queue is back.
         let is_probe = matches!(self.role, WorkerRole::Probe(_));
         if is_probe && matches!(first, Confirm::Nack(_)) && self.oldest().is_some_and(is_slow_nack) {
             self.timeout = Duration::ZERO;
             return;
         }
-        let (mut answered, mut times) = (Vec::new(), Vec::new());
+
+        let mut answered = Vec::new();
+        let mut times = Vec::new();
         if self.is_queue_closed && matches!(first, Confirm::Nack(_)) {
             self.slow_nack_time += self.waiting_since.elapsed();
         }
-        let (received_at, oldest) = (Instant::now(), self.oldest().map(|job| job.id));
+        let received_at = Instant::now();
+        let oldest_before = self.oldest().map(|job| job.id);
         for confirm in std::iter::once(first).chain(self.confirms.try_iter()) {
             // The broker returns an unroutable message before it acks that message, so any return has arrived by now.
             for returned in self.returns.try_iter() {
@@ -351,7 +361,8 @@ impl ChannelWorker {
                 answered.push((job, verdict));
             }
         }
-        if self.oldest().map(|job| job.id) != oldest {
+
+        if self.oldest().map(|job| job.id) != oldest_before {
             self.waiting_since = received_at;
         }
         if let Some(sent_at) = answered.iter().filter_map(|(job, _)| job.sent_at).min() {
@@ -379,8 +390,8 @@ pub(super) fn attempt(job: &Job, verdict: Verdict) -> Attempt {
     }
 }
 
-/// Returns whether a nack for this job would be slow if it came now. A full queue nacks at once. A quorum queue without a
-/// leader blocks the whole channel for seconds before its nack, so it has to be avoided like a silent queue.
+/// Returns whether a nack for this job would be slow if it came now. A full queue nacks at once. A quorum queue without
+/// a leader blocks the whole channel for seconds before its nack, so it has to be avoided like a silent queue.
 fn is_slow_nack(job: &Job) -> bool {
     job.sent_at.is_some_and(|sent_at| sent_at.elapsed() > ANSWER_LIMIT)
 }

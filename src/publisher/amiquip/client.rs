@@ -131,8 +131,8 @@ impl Client {
         })
     }
 
-    /// Works like [`Client::declare_queue_passively`], but does not wait. The answer comes through the returned channel, or
-    /// never if the queue is silent.
+    /// Works like [`Client::declare_queue_passively`], but does not wait. The answer comes through the returned
+    /// channel, or never if the queue is silent.
     pub(in crate::publisher) fn count_queue(&mut self, queue: &str) -> Result<Receiver<Counted>, Closed> {
         let channel = self.on_new_channel(ANSWER_LIMIT, Ok).map_err(|error| Closed::of(&error))?;
         let queue = queue.to_owned();
@@ -160,6 +160,7 @@ impl Client {
         };
         let answer = spawn_with_result("outboxd-broker-ask", ask)
             .map_err(|source| Closed::of(&amiquip::Error::ForkFailed { source }))?;
+
         let Ok(found) = answer.recv_timeout(MISSING_QUEUE_LIMIT) else {
             self.late_answers.insert(queue.into(), answer);
             return Ok(false);

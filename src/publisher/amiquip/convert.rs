@@ -67,7 +67,7 @@ pub(crate) fn table<'a>(object: impl IntoIterator<Item = (&'a String, &'a Value)
 fn field(value: &Value) -> AmqpValue {
     match value {
         Value::Null => AmqpValue::Void,
-        Value::Bool(it) => AmqpValue::Boolean(*it),
+        Value::Bool(flag) => AmqpValue::Boolean(*flag),
         Value::Number(number) => match number.as_i64() {
             Some(integer) => AmqpValue::LongLongInt(integer),
             None => AmqpValue::Double(number.as_f64().unwrap_or(f64::NAN)),
@@ -180,8 +180,11 @@ pub(in crate::publisher) fn opening_failed(
     use amiquip::Error::*;
     const TLS_PORT: &str =
         "check that RabbitMQ is running, and that this port uses TLS, as 5671 does by default";
-    const AT_LIMIT: &str = "raise that limit in RabbitMQ; a relay needs one connection, and two channels more than its setting workers";
-    let (denied, unavailable) = (Kind::Denied(Server::Broker), Kind::Unavailable(Server::Broker));
+    const AT_LIMIT: &str = "raise that limit in RabbitMQ; a relay needs one connection, \
+                            and two channels more than its setting workers";
+
+    let denied = Kind::Denied(Server::Broker);
+    let unavailable = Kind::Unavailable(Server::Broker);
     let failed = |kind, why: &str| Error::new(kind, format!("failed: {why}"));
     let LoginNames { url, check_credentials } = names;
     let vhost = &address.vhost;
@@ -210,25 +213,23 @@ pub(in crate::publisher) fn opening_failed(
                 .with_remedy(format!("check the broker's certificate, and cacertfile in {url}"))
         }
         #[cfg(feature = "tls")]
-        TlsHandshake { source } => failed(unavailable, &format!("the TLS handshake: {source}")).with_remedy(
-            format!("{TLS_PORT}; a port without TLS, such as 5672, needs amqp:// in {url}"),
-        ),
+        TlsHandshake { source } => failed(unavailable, &format!("the TLS handshake: {source}"))
+            .with_remedy(format!("{TLS_PORT}; a port without TLS, such as 5672, needs amqp:// in {url}")),
         // With TLS 1.3 the broker rejects a client certificate only after the handshake, so the alert arrives as a
         // read error.
-        IoErrorReadingSocket { source } if source.to_string().contains("alert") => failed(
-            Kind::Configuration,
-            &source.to_string(),
-        )
-        .with_remedy(
-            format!("if the broker requires a client certificate, check certfile and keyfile in {url}"),
-        ),
+        IoErrorReadingSocket { source } if source.to_string().contains("alert") => {
+            failed(Kind::Configuration, &source.to_string()).with_remedy(format!(
+                "if the broker requires a client certificate, check certfile and keyfile in {url}"
+            ))
+        }
         // A TLS listener answers plain AMQP with an alert, which is not an AMQP frame, or it closes or resets the
         // connection.
         UnexpectedSocketClose | MalformedFrame | IoErrorReadingSocket { .. } => {
             failed(unavailable, &describe(error)).with_remedy(match address.tls {
-                None => {
-                    format!("check that RabbitMQ is running, and that this is its AMQP port (5672 by default); a TLS port needs amqps:// in {url}")
-                }
+                None => format!(
+                    "check that RabbitMQ is running, and that this is its AMQP port (5672 by default); \
+                     a TLS port needs amqps:// in {url}"
+                ),
                 Some(_) => TLS_PORT.into(),
             })
         }

@@ -138,6 +138,7 @@ impl FrameFilter {
             if let [METHOD, _, _, _, _, _, _, 0, 10, 0, 10, ..] = rest {
                 self.progress.checks_login.store(true, Ordering::Relaxed);
             }
+
             let length = head.frame_length();
             match rest.get_mut(FrameHead::LENGTH..length) {
                 Some(payload) if head.kind == METHOD => self.patch(payload),
@@ -195,6 +196,7 @@ impl Read for FrameFilter {
                 return Ok(0);
             }
             before.iter_mut().zip(&self.buffered).for_each(|(to, from)| *to = *from);
+
             let filled = before.len() + count;
             let bytes = buffer.get_mut(..filled).unwrap_or_default();
             let passed = self.filter(bytes)?;
@@ -253,9 +255,10 @@ impl LoginWriter {
     fn write(&mut self, bytes: &[u8], stream: &mut impl Write) -> io::Result<Option<usize>> {
         let Some((head, _)) = FrameHead::read(bytes) else { return Ok(None) };
         let method = bytes.get(FrameHead::LENGTH..head.frame_length() - 1);
-        let Some(method) = method.and_then(|it| password::put_into(it, &self.password)) else {
+        let Some(method) = method.and_then(|method| password::put_into(method, &self.password)) else {
             return Ok(None);
         };
+
         let frame = build_frame(METHOD, head.channel, &method);
         while let Some(rest) = frame.get(self.written..).filter(|rest| !rest.is_empty()) {
             match stream.write(rest)? {
@@ -329,10 +332,8 @@ impl MessageCompleter {
                     self.set_unwritten(head.channel, UnwrittenPart::Body(size));
                 }
                 (BODY, _, Some(UnwrittenPart::Body(left))) => {
-                    self.set_unwritten(
-                        head.channel,
-                        UnwrittenPart::Body(left.saturating_sub(head.size.into())),
-                    );
+                    let left = left.saturating_sub(head.size.into());
+                    self.set_unwritten(head.channel, UnwrittenPart::Body(left));
                 }
                 _ => {}
             }

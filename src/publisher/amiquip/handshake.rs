@@ -75,11 +75,15 @@ impl Handshake {
         let kill = Arc::new(KillSwitch::new(&socket).map_err(broken)?);
         let progress = Arc::new(HandshakeProgress::new());
         let work = {
-            let (this, host, share) = (self.clone(), host.clone(), *share);
-            let (kill, progress) = (Arc::clone(&kill), Arc::clone(&progress));
+            let this = self.clone();
+            let host = host.clone();
+            let share = *share;
+            let kill = Arc::clone(&kill);
+            let progress = Arc::clone(&progress);
             move || this.log_in(&host, socket, kill, &progress, share)
         };
         let connected = spawn_with_result("outboxd-broker-open", work).map_err(no_thread)?;
+
         let mut result = connected.recv_deadline(share.until);
         // RabbitMQ waits three seconds before it refuses a login. With many nodes, the time allowed for each can be
         // shorter than that, so the wait is extended. Otherwise a wrong password would look like a hanging node, and
@@ -102,23 +106,27 @@ impl Handshake {
         progress: &Arc<HandshakeProgress>,
         share: TimeShare,
     ) -> Result<Client> {
-        let (address, began) = (&self.address, Instant::now());
+        let address = &self.address;
+        let began = Instant::now();
         let stream: Box<dyn ByteStream> = Box::new(socket.try_clone().map_err(broken)?);
         // We do the TLS handshake ourselves, because our `FrameFilter` has to see the AMQP frames unencrypted. The
         // socket is still in blocking mode here, so the handshake completes in one call.
         #[cfg(feature = "tls")]
         let stream = match &self.connector {
             Some(connector) => {
-                let name = address.tls.as_ref().and_then(|it| it.server_name.as_ref()).unwrap_or(&host.name);
+                let name =
+                    address.tls.as_ref().and_then(|tls| tls.server_name.as_ref()).unwrap_or(&host.name);
                 tls::shake_hands(connector, name, stream)
                     .map_err(|error| opening_failed(address, &self.names, &error))?
             }
             None => stream,
         };
+
         // This conversion makes the socket non-blocking.
         let socket = mio::net::TcpStream::from_stream(socket).map_err(broken)?;
         let password = (!address.external).then(|| address.password.clone());
         let filter = FrameFilter::new(stream, socket, address.heartbeat_s, password, Arc::clone(progress));
+
         let options = ConnectionOptions::default()
             .auth(auth(address))
             .virtual_host(address.vhost.clone())

@@ -14,8 +14,8 @@ const TRIES: usize = 20;
 /// The round trip is the shortest of this many.
 const ROUND_TRIPS: usize = 5;
 
-/// Returns the numbers of a queue's ready messages and of its consumers, or `None` if the broker only ever gives up waiting
-/// for the queue.
+/// Returns the numbers of a queue's ready messages and of its consumers, or `None` if the broker only ever gives up
+/// waiting for the queue.
 pub(super) fn believable(channel: &Channel, queue: &str) -> amiquip::Result<Option<(u32, u32)>> {
     let mut round_trip = Duration::ZERO;
     for attempt in 0..TRIES {

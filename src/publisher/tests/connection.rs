@@ -309,7 +309,8 @@ impl ModelledConnection {
         }
     }
 
-    /// Returns a worker by its number. The ordinary workers come first, then the one for suspects, and then the probes'.
+    /// Returns a worker by its number. The ordinary workers come first, then the one for suspects, and
+    /// then the probes'.
     fn worker(&mut self, number: usize) -> Option<&mut ModelledWorker> {
         match number.checked_sub(self.workers.len()) {
             None => self.workers.get_mut(number),
@@ -408,8 +409,8 @@ impl ModelledConnection {
         self.dispatch(broker, now);
     }
 
-    /// Turns the pending confirms of a queue into nacks. As in `worker.rs`, a slow nack does not answer a probe, but ends
-    /// its wait.
+    /// Turns the pending confirms of a queue into nacks. As in `worker.rs`, a slow nack does not answer a probe, but
+    /// ends its wait.
     pub(super) fn nack_unconfirmed(&mut self, queue: &str, now: u64) {
         let is_of_queue = |confirm: &PendingConfirm| queue_of(&confirm.routing_key) == queue;
         for probe in self.probes.iter_mut().filter(|it| it.verdicts.iter().any(is_of_queue)) {

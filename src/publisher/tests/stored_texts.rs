@@ -1,5 +1,5 @@
-//! `list --cause` and `status` read a failure's reason and cause back from `last_error`. These tests fail if a text of the
-//! publisher loses the words that they look for.
+//! `list --cause` and `status` read a failure's reason and cause back from `last_error`. These tests fail if a text of
+//! the publisher loses the words that they look for.
 
 use crate::event::{Reason, last_error};
 use crate::message::Message;
