@@ -29,27 +29,28 @@ impl TableName {
             return None;
         }
         let (first, rest) = name_part(text)?;
-        let (schema, (name, rest)) = match rest.strip_prefix('.') {
-            None => (None, (first, rest)),
-            Some(rest) => (Some(first), name_part(rest)?),
+        let Some(rest) = rest.strip_prefix('.') else {
+            return rest.is_empty().then_some(Self { schema: None, name: first });
         };
-        rest.is_empty().then_some(Self { schema, name })
+        let (name, rest) = name_part(rest)?;
+        rest.is_empty().then_some(Self { schema: Some(first), name })
     }
 }
 
 /// Parses the first part of a dotted name, and returns that part with the remaining text.
 fn name_part(text: &str) -> Option<(String, &str)> {
-    let (part, rest) = match text.strip_prefix('"') {
-        Some(_) => unquoted(text, '"')?,
-        None => {
-            let (part, rest) = text.split_at_checked(text.find('.').unwrap_or(text.len()))?;
-            (part.to_owned(), rest)
-        }
+    let is_quoted = text.starts_with('"');
+    let (part, rest) = if is_quoted {
+        unquoted(text, '"')?
+    } else {
+        let (part, rest) = text.split_at_checked(text.find('.').unwrap_or(text.len()))?;
+        (part.to_owned(), rest)
     };
-    let valid = (1..=NAME_MAX).contains(&part.len()) && !part.contains('\0');
+
+    let is_identifier = (1..=NAME_MAX).contains(&part.len()) && !part.contains('\0');
     // A quote within an unquoted part is rejected, because the user probably mistyped a quoted name.
-    let valid = valid && (text.starts_with('"') || !part.contains('"'));
-    valid.then_some((part, rest))
+    let has_stray_quote = !is_quoted && part.contains('"');
+    (is_identifier && !has_stray_quote).then_some((part, rest))
 }
 
 impl fmt::Display for TableName {

@@ -29,10 +29,10 @@ impl TlsFile<'_> {
         if roots.is_empty() {
             return Err(self.unusable("holds no certificate in PEM format"));
         }
-        roots
-            .into_iter()
-            .fold(builder, TlsConnectorBuilder::add_root_certificate)
-            .disable_built_in_roots(true);
+        for root in roots {
+            builder.add_root_certificate(root);
+        }
+        builder.disable_built_in_roots(true);
         Ok(())
     }
 
@@ -40,9 +40,12 @@ impl TlsFile<'_> {
     /// PEM or DER.
     #[cfg(not(target_vendor = "apple"))]
     pub(crate) fn identity(&self, key_file: &TlsFile<'_>) -> Result<Identity> {
-        let (chain, key) = (self.read()?, key_file.read()?);
-        let public = X509::from_pem(&chain).and_then(|it| it.public_key());
-        let public = public.map_err(|_| self.unusable("holds no certificate in PEM format"))?;
+        let chain = self.read()?;
+        let key = key_file.read()?;
+        let public = X509::from_pem(&chain)
+            .and_then(|certificate| certificate.public_key())
+            .map_err(|_| self.unusable("holds no certificate in PEM format"))?;
+
         // Pass an empty passphrase; otherwise OpenSSL would prompt on the terminal for an encrypted key's passphrase.
         let key =
             PKey::private_key_from_pem_passphrase(&key, b"").or_else(|_| PKey::private_key_from_der(&key));
@@ -56,12 +59,13 @@ impl TlsFile<'_> {
                 key_file.unusable(format!("is not the key of the first certificate in {}", self.path))
             );
         }
+
         let key = key.private_key_to_pem_pkcs8().map_err(|error| key_file.unusable(error))?;
         Identity::from_pkcs8(&chain, &key).map_err(|error| self.unusable(error))
     }
 
-    /// Loads the client certificate in this file together with its private key. macOS has no OpenSSL to convert the key,
-    /// so it must be PKCS#8 in PEM.
+    /// Loads the client certificate in this file together with its private key. macOS has no OpenSSL to convert the
+    /// key, so it must be PKCS#8 in PEM.
     #[cfg(target_vendor = "apple")]
     pub(crate) fn identity(&self, key_file: &TlsFile<'_>) -> Result<Identity> {
         Identity::from_pkcs8(&self.read()?, &key_file.read()?).map_err(|error| {

@@ -1,5 +1,5 @@
-//! The builder with which a Rust application makes its settings. Each typed setter writes its value as the configuration
-//! file would have it, so that all values go through the same validation.
+//! The builder with which a Rust application makes its settings. Each typed setter writes its value as the
+//! configuration file would have it, so that all values go through the same validation.
 
 use std::time::Duration;
 
@@ -45,8 +45,8 @@ impl std::fmt::Debug for Builder {
 }
 
 impl Settings {
-    /// Returns a builder with these two URLs and the default of every other option. [`Builder::build`] validates the URLs.
-    /// They override any URLs in the text of [`Builder::toml`].
+    /// Returns a builder with these two URLs and the default of every other option. [`Builder::build`] validates the
+    /// URLs. They override any URLs in the text of [`Builder::toml`].
     pub fn builder(database_url: &str, amqp_url: &str) -> Builder {
         Builder::new(Self::defaults()).set("database_url", database_url).set("amqp_url", amqp_url)
     }
@@ -57,8 +57,8 @@ impl Builder {
         Self { base, input: Input::default() }
     }
 
-    /// Sets the age at which a new event is due for the relay. The default of 30 s leaves time for a first stage. Without
-    /// one, set it to zero.
+    /// Sets the age at which a new event is due for the relay. The default of 30 s leaves time for a first stage.
+    /// Without one, set it to zero.
     pub fn min_age(self, min_age: Duration) -> Self {
         self.set("min_age", format_duration(min_age))
     }
@@ -68,8 +68,8 @@ impl Builder {
         self.set("interval", format_duration(interval))
     }
 
-    /// Makes commits wake the relay, also those of other processes. `min_age` then defaults to zero. The table needs the
-    /// trigger of `outboxd init --notify`. This is off by default.
+    /// Makes commits wake the relay, also those of other processes. `min_age` then defaults to zero. The table needs
+    /// the trigger of `outboxd init --notify`. This is off by default.
     pub fn listen(self, listen: bool) -> Self {
         self.set("listen", listen)
     }
@@ -80,8 +80,8 @@ impl Builder {
         self.set("table", table)
     }
 
-    /// Sets the exchange for events that match no route. The default is the default exchange, which delivers a message to
-    /// the queue that its routing key names.
+    /// Sets the exchange for events that match no route. The default is the default exchange, which delivers a message
+    /// to the queue that its routing key names.
     pub fn exchange(self, exchange: &str) -> Self {
         self.set("exchange", exchange)
     }
@@ -126,8 +126,8 @@ impl Builder {
         self.set("max_age", format_duration(max_age))
     }
 
-    /// Sets the age at which the relay deletes finished events. By default they are kept. With zero, an event is deleted
-    /// as soon as it is confirmed.
+    /// Sets the age at which the relay deletes finished events. By default they are kept. With zero, an event is
+    /// deleted as soon as it is confirmed.
     pub fn retention(self, retention: Duration) -> Self {
         self.set("retention", format_duration(retention))
     }
@@ -155,7 +155,8 @@ impl Builder {
     /// # Errors
     /// The text is not valid TOML. The values in the text are validated later, by [`Builder::build`].
     pub fn toml(mut self, text: &str) -> Result<Self, Problems> {
-        self.input.add_toml(text, "the TOML text").map(|()| self)
+        self.input.add_toml(text, "the TOML text")?;
+        Ok(self)
     }
 
     /// Validates the values that were given to this builder, and returns the settings.

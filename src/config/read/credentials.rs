@@ -10,12 +10,16 @@ use crate::config::settings::given::{Given, Origin, effective};
 /// Moves the password commands into the URLs that they belong to, and gives each URL its name, file and password
 /// lifetime.
 pub(super) fn attach(settings: &mut Settings, given: &[Given]) {
-    let database = (settings.database_password_command.take(), settings.database_password_lifetime);
-    let amqp = (settings.amqp_password_command.take(), settings.amqp_password_lifetime);
-    attach_to_url(&mut settings.database.url, "database", database, given);
-    attach_to_url(&mut settings.amqp_url, "amqp", amqp, given);
+    let command = settings.database_password_command.take();
+    let lifetime = settings.database_password_lifetime;
+    attach_to_url(&mut settings.database.url, "database", command, lifetime, given);
+
+    let command = settings.amqp_password_command.take();
+    let lifetime = settings.amqp_password_lifetime;
+    attach_to_url(&mut settings.amqp_url, "amqp", command, lifetime, given);
+
     if let Some(url) = &mut settings.listen_url {
-        attach_to_url(url, "listen", (settings.listen_password_command.take(), None), given);
+        attach_to_url(url, "listen", settings.listen_password_command.take(), None, given);
     }
 }
 
@@ -24,10 +28,10 @@ pub(super) fn attach(settings: &mut Settings, given: &[Given]) {
 fn attach_to_url(
     url: &mut Secret,
     prefix: &str,
-    password: (Option<Secret>, Option<Duration>),
+    command: Option<Secret>,
+    lifetime: Option<Duration>,
     given: &[Given],
 ) {
-    let (command, lifetime) = password;
     let mut secret = url.clone();
     if let Some(value) = effective(given, &format!("{prefix}_url")) {
         secret = secret.named(&value.source(given));
@@ -35,7 +39,8 @@ fn attach_to_url(
             secret = secret.with_file(path.into());
         }
     }
-    if let Some((command, value)) = command.zip(effective(given, &format!("{prefix}_password_command"))) {
+    let given_command = effective(given, &format!("{prefix}_password_command"));
+    if let (Some(command), Some(value)) = (command, given_command) {
         secret = secret.with_named_command(command.expose().into(), value.source(given));
     }
     if let Some(lifetime) = lifetime {
@@ -64,9 +69,10 @@ impl Given {
 
     /// Returns the path of the file from which this value was read, if `given` records one.
     pub(crate) fn path<'a>(&self, given: &'a [Self]) -> Option<&'a str> {
-        let is_own_path =
-            |it: &&Self| it.origin == self.origin && it.name.strip_prefix(PATH_OF) == Some(&self.name);
-        given.iter().filter(|it| it.is_path()).rfind(is_own_path).map(|it| it.value.as_str())
+        let is_own_path = |entry: &&Self| {
+            entry.origin == self.origin && entry.name.strip_prefix(PATH_OF) == Some(&self.name)
+        };
+        given.iter().filter(|entry| entry.is_path()).rfind(is_own_path).map(|entry| entry.value.as_str())
     }
 
     /// Formats the value's origin with its file for a message, such as `AMQP_URL_FILE (/run/secrets/amqp)`.

@@ -30,10 +30,10 @@ pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>
     let (mut given, routes, sources) = parse(text, path)?;
     // `Config` has no field for sources. Pass each source on as the unknown setting `source`, so that
     // `Config::from_given` rejects it instead of ignoring it.
-    given.extend(sources.into_iter().map(|it| Given {
+    given.extend(sources.into_iter().map(|source| Given {
         name: "source".into(),
         value: String::new(),
-        origin: it.origin,
+        origin: source.origin,
     }));
     Ok((given, routes))
 }
@@ -48,6 +48,7 @@ pub(super) fn parse(text: &str, path: &str) -> Result<FileEntries, Problems> {
         let why = format!("has more than {KEYS_MAX} top-level keys; is it outboxd's configuration?");
         return Err(Problems(vec![Problem::new(path.escape_debug(), why)]));
     }
+
     let line_ends = text.match_indices('\n').map(|(at, _)| at).collect();
     let mut file = FileReader { line_ends, path, problems: Vec::new() };
     let (mut given, mut routes, mut sources) = FileEntries::default();
@@ -63,6 +64,7 @@ pub(super) fn parse(text: &str, path: &str) -> Result<FileEntries, Problems> {
         let is_known = Setting::named(key.get_ref()).is_some();
         given.extend(file.entry(key, value, is_known, str::to_owned));
     }
+
     if file.problems.is_empty() {
         Ok((given, routes, sources))
     } else {
@@ -79,6 +81,7 @@ fn syntax_problem(text: &str, path: &str, error: &toml::de::Error) -> Problem {
     let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
     let line = before.matches('\n').count() + 1;
     let subject = format!("{} line {line} column {column}", path.escape_debug());
+
     // Check the character at the error's position first, because a valid string earlier in the line may hold another
     // unusual character.
     let at_error = text.get(span.start..).unwrap_or_default().chars().take(1);
@@ -131,18 +134,22 @@ fn to_json(value: &DeValue<'_>) -> String {
     match value {
         DeValue::String(text) => quoted(text),
         DeValue::Datetime(time) => quoted(&time.to_string()),
-        DeValue::Integer(it) => {
-            i64::from_str_radix(it.as_str(), it.radix()).map_or("inf".into(), |it| it.to_string())
-        }
+        DeValue::Integer(number) => match i64::from_str_radix(number.as_str(), number.radix()) {
+            Ok(number) => number.to_string(),
+            Err(_) => "inf".into(),
+        },
         DeValue::Float(number) => number.as_str().trim_start_matches('+').into(),
         DeValue::Boolean(truth) => truth.to_string(),
         DeValue::Array(items) => {
-            format!("[{}]", Vec::from_iter(items.iter().map(|it| to_json(it.get_ref()))).join(", "))
+            let items: Vec<_> = items.iter().map(|item| to_json(item.get_ref())).collect();
+            format!("[{}]", items.join(", "))
         }
         DeValue::Table(table) => {
-            let entries =
-                table.iter().map(|(key, it)| format!("{}: {}", quoted(key.get_ref()), to_json(it.get_ref())));
-            format!("{{{}}}", Vec::from_iter(entries).join(", "))
+            let entries: Vec<_> = table
+                .iter()
+                .map(|(key, value)| format!("{}: {}", quoted(key.get_ref()), to_json(value.get_ref())))
+                .collect();
+            format!("{{{}}}", entries.join(", "))
         }
     }
 }
@@ -171,8 +178,8 @@ impl<'d> FileReader<'d> {
         Origin::File { path: self.path.into(), line: Some(line) }
     }
 
-    /// Converts one key and its value. A list or a table under a known key that takes none is a problem. Under an unknown key it
-    /// is none, so that the unknown name is reported later.
+    /// Converts one key and its value. A list or a table under a known key that takes none is a problem. Under an
+    /// unknown key it is none, so that the unknown name is reported later.
     fn entry(
         &mut self,
         key: &SpannedKey<'d>,
@@ -217,44 +224,57 @@ impl<'d> FileReader<'d> {
     }
 
     fn route(&mut self, index: usize, span: &Range<usize>, table: &DeTable<'d>) -> GivenRoute {
-        let entries = self.in_file_order(table).into_iter().filter_map(|(key, value)| {
-            let is_known = RouteKey::named(key.get_ref()).is_some();
+        let mut entries = Vec::new();
+        for (key, value) in self.in_file_order(table) {
+            let name: &str = key.get_ref();
+            let origin = self.origin(&key.span());
+            let is_known = RouteKey::named(name).is_some();
             // Report a misplaced setting here, and not with the route's problems. Commands that use no routes ignore
             // those problems, and would run with the setting's default.
-            if !is_known && Setting::named(key.get_ref()).is_some() {
-                let why = format!("this setting is below a [[route]] line, so TOML reads it as part of route {index}; {MOVE_ABOVE_ROUTES}");
-                self.problems.push(Problem::new(self.origin(&key.span()).place(key.get_ref()), why));
-                return None;
+            if !is_known && Setting::named(name).is_some() {
+                let why = format!(
+                    "this setting is below a [[route]] line, so TOML reads it as part of route {index}; \
+                     {MOVE_ABOVE_ROUTES}"
+                );
+                self.problems.push(Problem::new(origin.place(name), why));
+                continue;
             }
-            if let ("headers", table @ DeValue::Table(_)) = (&**key.get_ref(), value.get_ref()) {
-                return Some(Given {
-                    name: "headers".into(),
-                    value: to_json(table),
-                    origin: self.origin(&key.span()),
-                });
+
+            match (name, value.get_ref()) {
+                ("headers", headers @ DeValue::Table(_)) => {
+                    entries.push(Given { name: "headers".into(), value: to_json(headers), origin });
+                }
+                ("event_type", DeValue::Array(_)) => {
+                    let subject = origin.place(&format!("event_type of route {index}"));
+                    self.problems.push(Problem::new(subject, ONE_PATTERN));
+                }
+                _ => {
+                    let describe_key = |name: &str| format!("{name} of route {index}");
+                    entries.extend(self.entry(key, value, is_known, describe_key));
+                }
             }
-            if let ("event_type", DeValue::Array(_)) = (&**key.get_ref(), value.get_ref()) {
-                let subject = self.origin(&key.span()).place(&format!("event_type of route {index}"));
-                self.problems.push(Problem::new(subject, ONE_PATTERN));
-                return None;
-            }
-            self.entry(key, value, is_known, |name| format!("{name} of route {index}"))
-        });
-        GivenRoute { entries: entries.collect(), index, origin: self.origin(span) }
+        }
+        GivenRoute { entries, index, origin: self.origin(span) }
     }
 
     fn sources(&mut self, value: &SpannedValue<'d>) -> Vec<Source> {
-        let source = |table: &SpannedValue<'d>| {
-            let entries = self.in_file_order(table.get_ref().as_table()?).into_iter();
-            let entries =
-                entries.filter_map(|(key, value)| self.entry(key, value, true, str::to_owned)).collect();
-            Some(Source { entries, origin: self.origin(&table.span()) })
-        };
-        let sources = value.get_ref().as_array().and_then(|tables| tables.iter().map(source).collect());
-        sources.unwrap_or_else(|| {
+        let DeValue::Array(tables) = value.get_ref() else {
             self.report_not_a_table("source", value);
-            Vec::new()
-        })
+            return Vec::new();
+        };
+        let mut sources = Vec::new();
+        for table in tables.iter() {
+            let DeValue::Table(keys) = table.get_ref() else {
+                self.report_not_a_table("source", value);
+                return Vec::new();
+            };
+            let mut entries = Vec::new();
+            for (key, value) in self.in_file_order(keys) {
+                entries.extend(self.entry(key, value, true, str::to_owned));
+            }
+            sources.push(Source { entries, origin: self.origin(&table.span()) });
+        }
+        sources
     }
 
     fn report_not_a_table(&mut self, name: &str, value: &SpannedValue<'d>) {
@@ -334,8 +354,8 @@ mod tests {
         let text = "batch_rows = [1]\nroute = [1, {event_type = [], exchange = {}, other = []}]\n[interval]\nx = 1\n";
         let expected = "batch_rows in o.toml line 1: expected a single value, not a list or a table\n\
                         route in o.toml line 2: expected a table, headed [[route]]\n\
-                        event_type of route 2 in o.toml line 2: expected one pattern, not a list; write a [[route]] for each \
-                        type, or match several with *\n\
+                        event_type of route 2 in o.toml line 2: expected one pattern, not a list; write a \
+                        [[route]] for each type, or match several with *\n\
                         exchange of route 2 in o.toml line 2: expected a single value, not a list or a table\n\
                         interval in o.toml line 3: expected a single value, not a list or a table";
         assert_eq!(shown(&parse_toml(text, "o.toml").unwrap_err()), expected);

@@ -85,13 +85,13 @@ impl Input {
     /// password may hold any text and a password command runs in a shell. Routes have their own warnings.
     fn unexpanded_variables(&self) -> Vec<Finding> {
         let warning = |setting: &Setting| {
-            let given = effective(&self.given, setting.name).filter(|it| holds_variable(&it.value))?;
+            let given = effective(&self.given, setting.name).filter(|given| holds_variable(&given.value))?;
             let text = format!("{} is {}", given.origin.place(&given.name), display_value(&given.value));
             Some(Finding::warning("configuration", text, NOT_EXPANDED))
         };
         SETTINGS
             .iter()
-            .filter(|it| !it.secret && RouteKey::named(it.name).is_none())
+            .filter(|setting| !setting.secret && RouteKey::named(setting.name).is_none())
             .filter_map(warning)
             .collect()
     }
@@ -120,25 +120,33 @@ impl Input {
 
     /// Parses the input on top of `settings`. A setting that the input does not give keeps its value from `settings`.
     fn read_over(&self, mut settings: Settings) -> ParsedSettings {
-        let (mut reader, mut route_problems) = (Reader::new(&self.given), Vec::new());
-        reader.problems.extend(self.given.iter().filter_map(unknown_name).map(|it| (NO_SETTING, it)));
+        let mut reader = Reader::new(&self.given);
+        for problem in self.given.iter().filter_map(unknown_name) {
+            reader.problems.push((NO_SETTING, problem));
+        }
         settings.database.fallbacks.extend_from_slice(&reader.fallbacks);
         reader.require_urls(&mut settings);
         read_rows(&mut reader, &mut settings);
+
         for (source, number) in self.sources.iter().zip(1..) {
             let problems = source_problems(source, number);
-            settings.sources.extend(problems.is_empty().then(|| source.clone()));
-            reader.problems.extend(problems.into_iter().map(|it| (NO_SETTING, it)));
+            if problems.is_empty() {
+                settings.sources.push(source.clone());
+            }
+            reader.problems.extend(problems.into_iter().map(|problem| (NO_SETTING, problem)));
         }
+
         reader.apply_cross_rules(&mut settings);
         credentials::attach(&mut settings, &self.given);
+
+        let mut route_problems = Vec::new();
         let mut exchange_types = HashMap::new();
         for given in &self.routes {
             let Some(route) = read_route(given, &mut route_problems) else { continue };
             route_problems.extend(type_conflict(&route, given, &mut exchange_types));
             settings.routing.routes.push(route);
         }
-        reader.problems.extend(route_problems.into_iter().map(|it| ("route", it)));
+        reader.problems.extend(route_problems.into_iter().map(|problem| ("route", problem)));
         ParsedSettings { settings, problems: reader.problems }
     }
 }
@@ -155,7 +163,7 @@ impl ParsedSettings {
 
     /// Returns the settings, or the problems if there are any.
     pub(crate) fn all(self) -> Result<Settings, Problems> {
-        let problems = Vec::from_iter(self.problems.into_iter().map(|(_, it)| it));
+        let problems: Vec<_> = self.problems.into_iter().map(|(_, problem)| problem).collect();
         if problems.is_empty() { Ok(self.settings) } else { Err(Problems::truncated(problems)) }
     }
 
@@ -178,21 +186,27 @@ impl Lookup for Reader<'_> {
     /// Parses the value that takes effect for the setting. Returns `None` if no value was given, or if the value is
     /// invalid; an invalid value is recorded as a problem.
     fn setting<T>(&mut self, name: &'static str, parse: Parse<T>) -> Option<T> {
-        let (setting, text) = (Setting::named(name)?, &effective(self.given, name)?.value);
-        parse(text, &self.fallbacks)
-            .and_then(|value| if setting.secret { Ok(value) } else { reject_password(text, value) })
-            .map_err(|why| {
-                self.problems.push((name, malformed(self.describe(setting), text, why, setting.form)))
-            })
-            .ok()
+        let setting = Setting::named(name)?;
+        let text = &effective(self.given, name)?.value;
+        let parsed = parse(text, &self.fallbacks)
+            .and_then(|value| if setting.secret { Ok(value) } else { reject_password(text, value) });
+        match parsed {
+            Ok(value) => Some(value),
+            Err(why) => {
+                self.problems.push((name, malformed(self.describe(setting), text, why, setting.form)));
+                None
+            }
+        }
     }
 }
 
 impl<'a> Reader<'a> {
     fn new(given: &'a [Given]) -> Self {
         // An empty variable counts as unset, because systemd unit files unset a variable by making it empty.
-        let variables = given.iter().filter(|it| is_fallback(it) && !it.value.is_empty());
-        let fallbacks = variables.filter_map(|it| Fallback::new(&it.name, Secret::new(&it.value))).collect();
+        let variables = given.iter().filter(|entry| is_fallback(entry) && !entry.value.is_empty());
+        let fallbacks = variables
+            .filter_map(|variable| Fallback::new(&variable.name, Secret::new(&variable.value)))
+            .collect();
         Self { given, fallbacks, problems: Vec::new() }
     }
 
@@ -206,7 +220,7 @@ impl<'a> Reader<'a> {
         if !self.is_given("database_url") && database.url.expose().is_empty() {
             database.url = database.url.clone().named("the PG* variables");
             // As with psql, the database's URL is optional if PGHOST is set.
-            if !database.fallbacks.iter().any(|it| it.keyword() == "host") {
+            if !database.fallbacks.iter().any(|fallback| fallback.keyword() == "host") {
                 self.missing("database_url", ", or name the server with PGHOST");
             } else if let Err(why) = DatabaseAddress::parse("", &database.fallbacks) {
                 self.problems.push(("database_url", Problem::new("PGHOST, in place of database_url", why)));
@@ -218,9 +232,9 @@ impl<'a> Reader<'a> {
     }
 
     fn missing(&mut self, name: &'static str, also: &str) {
-        let Some((flag, variable)) = Setting::named(name).map(|it| (it.flag(), it.variable())) else {
-            return;
-        };
+        let Some(setting) = Setting::named(name) else { return };
+        let flag = setting.flag();
+        let variable = setting.variable();
         let why = format!("missing; give it as {flag} or {variable}, or in the configuration file{also}");
         self.problems.push((name, Problem::missing(name, why)));
     }
@@ -238,6 +252,7 @@ impl<'a> Reader<'a> {
         {
             settings.min_age = Duration::ZERO;
         }
+
         settings.is_window_given |= self.is_given("window");
         if settings.max_age.is_some_and(|max_age| max_age <= settings.min_age) {
             self.problems.extend(self.conflict("max_age", "must be more than", "min_age"));
@@ -250,11 +265,12 @@ impl<'a> Reader<'a> {
     /// Returns the problem that two settings contradict each other. Returns `None` if either setting is invalid by
     /// itself, because that is already reported.
     fn conflict(&self, name: &'static str, rule: &str, other: &str) -> Option<(&'static str, Problem)> {
-        let valid = |name| Setting::named(name).filter(|_| self.problems.iter().all(|it| it.0 != name));
-        Some((
-            name,
-            Problem::new(self.describe(valid(name)?), format!("{rule} {}", self.describe(valid(other)?))),
-        ))
+        if self.problems.iter().any(|(invalid, _)| *invalid == name || *invalid == other) {
+            return None;
+        }
+        let subject = self.describe(Setting::named(name)?);
+        let why = format!("{rule} {}", self.describe(Setting::named(other)?));
+        Some((name, Problem::new(subject, why)))
     }
 
     /// Formats a setting's origin and value for a problem. The value of a secret setting is left out.
@@ -275,6 +291,7 @@ fn read_route(route: &GivenRoute, problems: &mut Vec<Problem>) -> Option<RouteEn
     for entry in route.entries.iter().filter(|entry| RouteKey::named(&entry.name).is_none()) {
         problems.push(Problem::new(route.place(&entry.name, &entry.origin), unknown::route_key(&entry.name)));
     }
+
     let event_type = read_key(route, "event_type", PATTERN.parse, problems);
     let exchange = read_key(route, "exchange", EXCHANGE.parse, problems);
     let routing_key = read_key(route, "routing_key", ROUTING_KEY.parse, problems);
@@ -304,13 +321,14 @@ fn type_conflict(
 ) -> Option<Problem> {
     let (exchange, kind) = route.declared()?;
     let earlier = *types.entry(exchange.into()).or_insert(kind);
-    (earlier != kind).then(|| {
-        let why = format!(
-            "an earlier route declares this exchange with the type {}; declare the same type in both routes",
-            earlier.name()
-        );
-        Problem::new(given.place("declare", &given.origin), why)
-    })
+    if earlier == kind {
+        return None;
+    }
+    let why = format!(
+        "an earlier route declares this exchange with the type {}; declare the same type in both routes",
+        earlier.name()
+    );
+    Some(Problem::new(given.place("declare", &given.origin), why))
 }
 
 fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut Vec<Problem>) -> Option<T> {
@@ -322,16 +340,19 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
         problems.push(Problem::missing(place, format!("missing; expected {}{or_empty}", key.form)));
         return None;
     };
+
     // Check each string of a JSON value separately for a password. Otherwise a URL in one string and an `@` in a later
     // string would look like a URL with credentials.
     let mut strings = text.split(|c| c == '"' && key.is_json());
-    let parsed =
-        parse(text, &[]).and_then(|value| strings.try_fold(value, |value, it| reject_password(it, value)));
-    parsed
-        .map_err(|why| {
-            problems.push(malformed(format!("{place} {}", display_value(text)), text, why, key.form))
-        })
-        .ok()
+    let parsed = parse(text, &[])
+        .and_then(|value| strings.try_fold(value, |value, string| reject_password(string, value)));
+    match parsed {
+        Ok(value) => Some(value),
+        Err(why) => {
+            problems.push(malformed(format!("{place} {}", display_value(text)), text, why, key.form));
+            None
+        }
+    }
 }
 
 /// Checks a source for unknown, missing and empty keys, and for an invalid table name. Only the server can validate the
@@ -350,6 +371,7 @@ fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
         };
         Some(Problem::new(place(name, origin), why))
     };
+
     let missing = Source::REQUIRED.into_iter().filter(|key| source.get(key).is_none());
     let missing = missing.map(|key| Problem::new(place(key, &source.origin), "missing"));
     source.entries.iter().filter_map(entry_problem).chain(missing).collect()

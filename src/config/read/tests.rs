@@ -133,7 +133,8 @@ fn the_highest_ranking_origin_wins_and_only_its_value_is_parsed() {
 #[test]
 fn a_problem_names_the_origin_the_value_and_the_accepted_values() {
     let rows = "expected a whole number from 1 to 10000";
-    let template = "(accepted: text in which {event_type}, {ordering_key} and {event_id} are replaced by the event's values)";
+    let template = "(accepted: text in which {event_type}, {ordering_key} and {event_id} are replaced \
+        by the event's values)";
     let cases = [
         (Origin::Flag, "--batch-rows", "0", format!("--batch-rows \"0\": {rows}")),
         (Origin::Environment, "OUTBOXD_BATCH_ROWS", "", format!("OUTBOXD_BATCH_ROWS \"\": {rows}")),
@@ -180,8 +181,8 @@ fn all_problems_are_reported_at_once() {
         (file(4), "tabel", "x"),
     ];
     let expected = "tabel in o.toml line 4: unknown; did you mean table?\n\
-                    table in o.toml line 3 \"a.b.c\": expected [schema.]table, each part 1 to 63 bytes long, and in double \
-                    quotes if it contains a dot or a quote\n\
+                    table in o.toml line 3 \"a.b.c\": expected [schema.]table, each part 1 to 63 bytes long, \
+                    and in double quotes if it contains a dot or a quote\n\
                     --workers \"33\": expected a whole number from 1 to 32\n\
                     OUTBOXD_WINDOW \"none\": expected a whole number from 1 to 10000";
     assert_eq!(problems(&many), expected);
@@ -308,7 +309,8 @@ fn operator_commands_need_no_broker_url() {
 
 #[test]
 fn routes_are_parsed_with_defaults_for_omitted_keys() {
-    let text = "[[route]]\nevent_type = 'order.*'\nexchange = 'orders'\n\n[[route]]\nevent_type = 'ping'\nexchange = ''\n\
+    let text = "[[route]]\nevent_type = 'order.*'\nexchange = 'orders'\n\n\
+                [[route]]\nevent_type = 'ping'\nexchange = ''\n\
                 routing_key = '{ordering_key}.pings'\ncontent_type = 'text/plain'\nunroutable = 'accept'\n";
     let (_, routes) = parse_toml(text, "o.toml").unwrap();
     let config = Config::from_given(&with(&[]), &routes).unwrap();
@@ -342,7 +344,8 @@ fn a_problem_in_a_route_names_the_key_the_route_and_the_line() {
         exchange of route 2 in o.toml line 4: missing; expected the name of an exchange, at most 200 bytes, \
         or \"\" for the default exchange\n\
         routing_key of route 2 in o.toml line 6 \"{key}\": unknown placeholder {key}: expected one of {event_type}, \
-        {ordering_key}, {event_id} (accepted: text in which {event_type}, {ordering_key} and {event_id} are replaced by the event's values)\n\
+        {ordering_key}, {event_id} (accepted: text in which {event_type}, {ordering_key} and {event_id} are replaced \
+        by the event's values)\n\
         unroutable of route 2 in o.toml line 8 \"true\": expected fail or accept\n\
         declare of route 2 in o.toml line 7 \"queue\": expected none, topic, direct, fanout or headers\n\
         event_type of route 3 in o.toml line 10: missing; expected an event type, in which * matches any characters\n\

@@ -40,20 +40,30 @@ pub(super) fn setting(given: &Given) -> String {
     if let Some(stray) = given.name.chars().find_map(lookalike) {
         return format!("unknown; the name contains {stray}");
     }
+
     let name = normalized(&given.name);
-    let did_you_mean =
-        |name: &str| Setting::named(name).map(|it| format!("did you mean {}?", it.name_at(&given.origin)));
+    let did_you_mean = |name: &str| {
+        Setting::named(name).map(|setting| format!("did you mean {}?", setting.name_at(&given.origin)))
+    };
     // The parser passes on a `[section]` as a name without a value.
     let is_section = matches!(given.origin, Origin::File { .. }) && given.value.is_empty();
     let is_list = given.value.starts_with('[');
-    let header =
-        most_similar(&name, HEADERS.into_iter()).filter(|it| (is_section || is_list) && *it != given.name);
+    let header = if is_section || is_list {
+        most_similar(&name, HEADERS.into_iter()).filter(|header| *header != given.name)
+    } else {
+        None
+    };
+
     let advice = if let Some(header) = header {
         Some(format!("write [[{header}]] above each {header}"))
     } else if let Some(headers) = headers_of(&name) {
         Some(format!("in the configuration file, this key belongs below {headers}"))
     } else if is_section && !HEADERS.contains(&name.as_str()) {
-        Some("write settings at the top of the file, without a header; the only headers are [[route]] and [[source]]".into())
+        Some(
+            "write settings at the top of the file, without a header; the only headers are [[route]] and \
+             [[source]]"
+                .into(),
+        )
     } else if is_among(&name, QUEUE) {
         Some("to send to one queue, set routing_key to its name, and set no exchange".into())
     } else if is_among(&name, "url host port user username password vhost") {
@@ -67,7 +77,8 @@ pub(super) fn setting(given: &Given) -> String {
         did_you_mean("max_age")
     } else {
         // Names such as `max_delay` resemble `max_age`, but that setting would make events expire.
-        let similar = || most_similar(&name, SETTINGS.iter().map(|it| it.name)).filter(|it| *it != "max_age");
+        let setting_names = SETTINGS.iter().map(|setting| setting.name);
+        let similar = || most_similar(&name, setting_names).filter(|known| *known != "max_age");
         synonym(&name, &SETTING_SYNONYMS).or_else(similar).and_then(did_you_mean)
     };
     unknown(advice)
@@ -108,8 +119,12 @@ fn unknown(advice: Option<String>) -> String {
 
 /// Returns the headers below which a key belongs. Returns `None` for a key that is a setting too.
 fn headers_of(name: &str) -> Option<&'static str> {
-    match (RouteKey::named(name).is_some(), Source::keys().any(|key| key == name)) {
-        _ if Setting::named(name).is_some() => None,
+    if Setting::named(name).is_some() {
+        return None;
+    }
+    let is_route_key = RouteKey::named(name).is_some();
+    let is_source_key = Source::keys().any(|key| key == name);
+    match (is_route_key, is_source_key) {
         (true, true) => Some("[[route]] or [[source]]"),
         (true, false) => Some("[[route]]"),
         (false, true) => Some("[[source]]"),

@@ -55,20 +55,28 @@ impl PasswordCommand {
     ) -> Result<Password> {
         let requested_at = Instant::now();
         let mut last = lock_until(&self.last, deadline).ok_or_else(|| self.timed_out(server, ""))?;
-        if let Some(password) = last.as_ref().filter(|it| requested_at < it.shared_until) {
+        if let Some(password) = last.as_ref().filter(|password| requested_at < password.shared_until) {
             return Ok(password.clone());
         }
+
         let output = shell::run(&self.script, deadline).map_err(|error| {
             self.error(Kind::Unavailable, server, &format!("could not be run with {SHELL}: {error}"))
         })?;
-        let text = self.extract_password(server, &output, last.as_ref().map_or("", |it| &it.text))?;
-        let (now, expires) = (Instant::now(), expiry(&text, requested_at, lifetime));
+        let previous = last.as_ref().map_or("", |password| &password.text);
+        let text = self.extract_password(server, &output, previous)?;
+
+        let now = Instant::now();
+        let expires = expiry(&text, requested_at, lifetime);
         // Only database passwords are cached, because database sessions are replaced twice a minute. A broker
         // connection stays open for long, so it should start with a new token.
         let is_cached = server == Server::Database && lifetime.is_some();
-        let left =
-            expires.filter(|_| is_cached).map_or(Duration::ZERO, |it| it.saturating_duration_since(now));
-        Ok(last.insert(Password { text, expires, shared_until: now + left / 2 }).clone())
+        let shared_for = match expires {
+            Some(expires) if is_cached => expires.saturating_duration_since(now) / 2,
+            _ => Duration::ZERO,
+        };
+        let password = Password { text, expires, shared_until: now + shared_for };
+        *last = Some(password.clone());
+        Ok(password)
     }
 
     /// Discards the cached password, so that the next login runs the command again.
@@ -94,6 +102,7 @@ impl PasswordCommand {
                 "to find the cause, run the command by hand as the system user that runs outboxd",
             )
         };
+
         match output.end {
             CommandEnd::TimedOut => Err(self.timed_out(server, &stderr())),
             CommandEnd::TooMuchOutput => Err(unusable(&format!("printed more than {OUTPUT_MAX} bytes"))),
@@ -129,7 +138,8 @@ impl PasswordCommand {
 /// Returns when a password expires: at the end of its configured lifetime or at its JWT expiry, whichever is earlier.
 /// Returns `None` if neither is known.
 pub(super) fn expiry(password: &str, issued: Instant, lifetime: Option<Duration>) -> Option<Instant> {
-    lifetime.and_then(|it| issued.checked_add(it)).into_iter().chain(jwt::expires(password)).min()
+    let end_of_lifetime = lifetime.and_then(|lifetime| issued.checked_add(lifetime));
+    end_of_lifetime.into_iter().chain(jwt::expires(password)).min()
 }
 
 /// Returns the first line of the output as the password. Spaces are not trimmed, because they may belong to the
@@ -154,7 +164,7 @@ fn redacted_stderr(stderr: &str, secrets: &str) -> String {
     let is_secret = |word: &str| {
         word.len() > STDERR_CHARS_MAX
             || looks_secret(word)
-            || secrets.split_whitespace().any(|it| word.contains(it))
+            || secrets.split_whitespace().any(|secret| word.contains(secret))
     };
     let words = last.iter().rev().flat_map(|line| line.split_whitespace());
     let words = words.map(|word| if is_secret(word) { "(hidden)" } else { word });
@@ -164,10 +174,11 @@ fn redacted_stderr(stderr: &str, secrets: &str) -> String {
 
 /// Returns whether a word looks like a key, a `name=value` pair, a secret in JSON, or a URL with credentials.
 fn looks_secret(word: &str) -> bool {
+    let json_keys = ["password\":\"", "secret\":\"", "token\":\""];
     let mut runs = word.split(|c: char| !c.is_ascii_alphanumeric() && !"+-_%~".contains(c));
     runs.any(|run| run.len() >= KEY_CHARS_MIN && run.contains(|c: char| c.is_ascii_digit()))
         || word.trim_matches('=').contains('=')
-        || ["password\":\"", "secret\":\"", "token\":\""].iter().any(|it| word.to_lowercase().contains(it))
+        || json_keys.iter().any(|key| word.to_lowercase().contains(key))
         || (word.contains("://") && word.contains('@'))
 }
 

@@ -44,10 +44,11 @@ impl UrlFile {
     /// Reads the file again. The read runs on its own thread, which is abandoned if it has not finished by the
     /// deadline.
     pub(super) fn refresh(self: &Arc<Self>, deadline: Instant) -> io::Result<()> {
-        let (file, (sender, done)) = (Arc::clone(self), bounded(1));
-        thread::Builder::new()
-            .name("outboxd-secret".into())
-            .spawn(move || drop(sender.send(file.read(deadline))))?;
+        let file = Arc::clone(self);
+        let (sender, done) = bounded(1);
+        thread::Builder::new().name("outboxd-secret".into()).spawn(move || {
+            let _ = sender.send(file.read(deadline));
+        })?;
         done.recv_deadline(deadline).map_err(|_| ErrorKind::TimedOut)?
     }
 

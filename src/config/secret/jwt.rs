@@ -10,12 +10,15 @@ use serde_json::Value;
 /// Returns when the token expires, or `None` if the text is not a JWT with an expiry. An expiry in the past also gives
 /// `None`: if the server still accepts that token, its clock differs from ours.
 pub(super) fn expires(token: &str) -> Option<Instant> {
-    let left = exp_claim(token)?.checked_sub(SystemTime::now().duration_since(UNIX_EPOCH).ok()?)?;
+    let expiry = exp_claim(token)?;
+    let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
+    let left = expiry.checked_sub(now)?;
     Instant::now().checked_add(left)
 }
 
 fn exp_claim(token: &str) -> Option<Duration> {
-    let [_header, claims, _signature] = token.split('.').collect::<Vec<_>>()[..] else { return None };
+    let parts: Vec<_> = token.split('.').collect();
+    let [_header, claims, _signature] = parts[..] else { return None };
     let claims = URL_SAFE_NO_PAD.decode(claims.trim_end_matches('=')).ok()?;
     let claims: Value = serde_json::from_slice(&claims).ok()?;
     Duration::try_from_secs_f64(claims.get("exp")?.as_f64()?).ok()

@@ -48,8 +48,11 @@ impl Secret {
     pub(crate) fn login(&self, server: Server, limit: Duration) -> Result<Login> {
         let now = Instant::now();
         // The read gets only half of the limit, so that a hanging file system leaves time to connect with the last URL.
-        let read_error =
-            self.file.as_ref().and_then(|it| it.refresh(now + limit / 2).err()).map(|it| it.to_string());
+        let read_error = match &self.file {
+            Some(file) => file.refresh(now + limit / 2).err().map(|error| error.to_string()),
+            None => None,
+        };
+
         let url = self.current();
         let (password, expires) = match &self.command {
             Some(command) => {
@@ -57,7 +60,7 @@ impl Secret {
                 (Some(password.text), password.expires)
             }
             None => {
-                let changing = password_in(&url).filter(|_| self.file.is_some());
+                let changing = if self.file.is_some() { password_in(&url) } else { None };
                 (None, expiry(changing.unwrap_or_default(), now, self.lifetime))
             }
         };
@@ -80,16 +83,21 @@ impl Login {
         let mut login = format!("user and password in {name}");
         if let Some(command) = &self.source.command {
             login = format!("the user in {name}, and the password from {}", command.name);
-        } else if self.source.file.as_ref().is_some_and(|it| it.is_systemd_copy()) {
-            login.push_str("; if the credentials have changed, restart the service, because systemd loads them only at startup");
+        } else if self.source.file.as_ref().is_some_and(|file| file.is_systemd_copy()) {
+            login.push_str(
+                "; if the credentials have changed, restart the service, because systemd loads them only at \
+                 startup",
+            );
         }
+
         if self.password.is_none() {
             login.push_str(encoding_hint(&self.url).unwrap_or_default());
         }
         let bytes = self.password.as_deref().or(password_in(&self.url)).map_or(0, str::len);
         if self.server == Server::Broker && bytes > LONG_TOKEN_BYTES {
             login = format!(
-                "{login}; a token of {bytes} bytes may be too long for the broker (look for frame_too_large in its log)"
+                "{login}; a token of {bytes} bytes may be too long for the broker (look for frame_too_large \
+                 in its log)"
             );
         }
         LoginNames { url: name.into(), check_credentials: format!("check {login}") }
@@ -109,9 +117,11 @@ impl Login {
                 "{name} cannot be read now ({why}), so the login used the last URL that was read"
             ));
         }
+
         // A password may really hold `${NAME}`, so it is suspected only if the login was denied.
-        let password = password_in(&self.url).filter(|_| !matches!(error.kind(), Kind::Denied(_)));
-        if holds_variable(&self.url.replacen(password.unwrap_or_default(), "", 1)) {
+        let is_denied = matches!(error.kind(), Kind::Denied(_));
+        let exempt_password = if is_denied { None } else { password_in(&self.url) };
+        if holds_variable(&self.url.replacen(exempt_password.unwrap_or_default(), "", 1)) {
             error = error.and(&format!("{name} seems to contain an environment variable ({NOT_EXPANDED})"));
         }
         error
@@ -132,16 +142,17 @@ impl Login {
 /// Returns the password in a URL, which may list several hosts. The password is not percent-decoded, because a JWT
 /// contains no characters that need encoding.
 fn password_in(url: &str) -> Option<&str> {
-    let (login, _hosts) = url.split_once("://")?.1.split_once('@')?;
+    let (_scheme, rest) = url.split_once("://")?;
+    let (login, _hosts) = rest.split_once('@')?;
     login.split_once(':').map(|(_user, password)| password)
 }
 
-/// Returns advice if the server gets another password than the one that stands in the URL. A generated password that was
-/// not encoded is then wrong.
+/// Returns advice if the server gets another password than the one that stands in the URL. A generated password that
+/// was not encoded is then wrong.
 fn encoding_hint(url: &str) -> Option<&'static str> {
     let (scheme, rest) = url.split_once("://")?;
     let in_query = rest.split(['?', '&']).find_map(|pair| pair.strip_prefix("password="));
-    if scheme.split(':').next() == Some("jdbc") && in_query.is_some_and(|it| it.contains('+')) {
+    if scheme.split(':').next() == Some("jdbc") && in_query.is_some_and(|password| password.contains('+')) {
         return Some("; if the password itself has a + or a %, percent-encode it as %2B or %25");
     }
     let password = in_query.or(password_in(url))?;

@@ -47,6 +47,7 @@ pub(super) fn run(script: &str, deadline: Instant) -> io::Result<CommandOutput> 
         reap(child);
         output
     });
+
     // After a success, kill only the watcher, so that a background agent that the command started keeps running.
     if matches!(&output, Ok(CommandOutput { end: CommandEnd::Exited(status), .. }) if status.success()) {
         let _ = watcher.kill();
@@ -65,13 +66,16 @@ fn shell(script: &str, group: i32, output: fn() -> Stdio) -> Command {
 /// Collects the command's output until the command exits. It does not wait for the pipes to close, because a child of
 /// the command may keep them open.
 fn collect(child: &mut Child, deadline: Instant) -> io::Result<CommandOutput> {
-    let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
+    let mut stdout = Vec::new();
+    let mut stderr = Vec::new();
     let end = loop {
         let status = child.try_wait()?;
         read_available(child.stdout.as_mut(), &mut stdout)?;
         read_available(child.stderr.as_mut(), &mut stderr)?;
+        if stdout.len().max(stderr.len()) > OUTPUT_MAX {
+            break CommandEnd::TooMuchOutput;
+        }
         match status {
-            _ if stdout.len().max(stderr.len()) > OUTPUT_MAX => break CommandEnd::TooMuchOutput,
             Some(status) => break CommandEnd::Exited(status),
             None if Instant::now() >= deadline => break CommandEnd::TimedOut,
             None => thread::sleep(POLL_INTERVAL),
@@ -84,7 +88,8 @@ fn read_available(pipe: Option<impl Read + AsFd>, bytes: &mut Vec<u8>) -> io::Re
     let Some(pipe) = pipe else { return Ok(()) };
     // `set_nonblocking` calls `fcntl`, which works on a pipe as well as on a socket.
     SockRef::from(&pipe).set_nonblocking(true)?;
-    match pipe.take((OUTPUT_MAX + 1).saturating_sub(bytes.len()) as u64).read_to_end(bytes) {
+    let room = (OUTPUT_MAX + 1).saturating_sub(bytes.len());
+    match pipe.take(room as u64).read_to_end(bytes) {
         Err(error) if error.kind() != ErrorKind::WouldBlock => Err(error),
         _ => Ok(()),
     }

@@ -130,8 +130,9 @@ pub(crate) const TIME_ZONE: Form<Option<String>> =
     });
 
 pub(crate) const SWITCH: Form<bool> = Form::new("on|off", "on or off", |text, _| {
-    let (on, off) = (["on", "true", "yes", "1"], ["off", "false", "no", "0"]);
-    one_of(text, &[on.map(|it| (it, true)), off.map(|it| (it, false))].concat())
+    let on = ["on", "true", "yes", "1"].map(|word| (word, true));
+    let off = ["off", "false", "no", "0"].map(|word| (word, false));
+    one_of(text, &[on, off].concat())
 });
 
 pub(crate) const ON_DEAD: Form<OnDead> = Form::new("WHAT", "block or skip", |text, _| {
@@ -152,9 +153,11 @@ pub(crate) const SOCKET: Form<Option<SocketAddr>> =
 pub(crate) const FILE: Form<Option<PathBuf>> = Form::new(
     "FILE",
     "none, or the path of a file, such as /var/lib/prometheus/node-exporter/outboxd.prom",
-    |text, _| match is_file_content(text) {
-        true => Err(Some(PATH_EXPECTED.into())),
-        false => or_none(text, |text| parse_bare(text, file_path)),
+    |text, _| {
+        if is_file_content(text) {
+            return Err(Some(PATH_EXPECTED.into()));
+        }
+        or_none(text, |text| parse_bare(text, file_path))
     },
 );
 
@@ -245,7 +248,9 @@ pub(crate) fn or_none<T>(text: &str, parse: impl FnOnce(&str) -> Parsed<T>) -> P
 }
 
 fn one_of<T: Copy>(text: &str, choices: &[(&str, T)]) -> Parsed<T> {
-    parse_bare(text.trim(), |text| choices.iter().find(|it| it.0.eq_ignore_ascii_case(text)).map(|it| it.1))
+    parse_bare(text.trim(), |text| {
+        choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(text)).map(|(_, value)| *value)
+    })
 }
 
 /// Parses a whole number that consists only of decimal digits, without a sign or separators.
@@ -287,13 +292,15 @@ fn parse_url(text: &str, check: impl Fn(&str) -> Result<(), String>) -> Parsed<S
     if text.ends_with(['"', '\'']) && !text.contains('=') {
         return Err(describe_ends(text));
     }
+
     let checked = check(text);
     // A pasted key ends with a line end, but removing that line end would not help.
     if is_key_or_certificate(text) {
         checked.clone()?;
     }
     // Report stray characters in preference to the parser's error, because they are the cause of that error.
-    parse_bare(text, |text| checked.is_ok().then(|| Secret::new(text))).map_err(|why| why.or(checked.err()))
+    let parsed = parse_bare(text, |text| checked.is_ok().then(|| Secret::new(text)));
+    parsed.map_err(|stray_chars| stray_chars.or(checked.err()))
 }
 
 /// Parses the path of a file, and rejects a path that can only name a directory.

@@ -142,7 +142,8 @@ impl Problems {
 
 impl fmt::Display for Problems {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&Vec::from_iter(self.0.iter().map(Problem::to_string)).join("\n"))
+        let lines: Vec<_> = self.0.iter().map(Problem::to_string).collect();
+        f.write_str(&lines.join("\n"))
     }
 }
 
@@ -158,7 +159,10 @@ impl std::error::Error for Problems {}
 /// Returns the value that takes effect for the named setting: the last one from the origin with the highest rank.
 pub(crate) fn effective<'a>(given: &'a [Given], name: &str) -> Option<&'a Given> {
     let setting = Setting::named(name)?;
-    given.iter().filter(|it| setting.name_at(&it.origin) == it.name).max_by_key(|it| it.origin.rank())
+    given
+        .iter()
+        .filter(|entry| setting.name_at(&entry.origin) == entry.name)
+        .max_by_key(|entry| entry.origin.rank())
 }
 
 impl Setting {
@@ -212,7 +216,8 @@ pub(crate) fn holds_password(text: &str) -> bool {
 pub fn origins(given: &[Given]) -> Vec<String> {
     let in_effect = SETTINGS.iter().filter_map(|setting| effective(given, setting.name));
     // PGPASSFILE is left out, because the binary always sets it, whether or not the user did.
-    let is_set_fallback = |it: &&Given| is_fallback(it) && it.name != "PGPASSFILE" && !it.value.is_empty();
+    let is_set_fallback =
+        |entry: &&Given| is_fallback(entry) && entry.name != "PGPASSFILE" && !entry.value.is_empty();
     in_effect
         .chain(given.iter().filter(is_set_fallback))
         .map(|given| given.origin.place(&given.name))
@@ -222,7 +227,7 @@ pub fn origins(given: &[Given]) -> Vec<String> {
 /// Returns the URL settings that were given as flags with a password. Every user of the machine can read a process's
 /// command line.
 pub fn exposed_flags(given: &[Given]) -> Vec<&'static Setting> {
-    let flags = given.iter().filter(|it| it.origin == Origin::Flag && holds_password(&it.value));
+    let flags = given.iter().filter(|entry| entry.origin == Origin::Flag && holds_password(&entry.value));
     flags.filter_map(setting_of).filter(|setting| setting.is_url()).collect()
 }
 

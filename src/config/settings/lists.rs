@@ -1,5 +1,5 @@
-//! Defines the forms of the settings that hold a list of names. The configuration file gives such a list as an array. A flag
-//! or a variable separates the names with commas.
+//! Defines the forms of the settings that hold a list of names. The configuration file gives such a list as an array. A
+//! flag or a variable separates the names with commas.
 
 use super::form::{Form, Parsed};
 use super::stray_chars::parse_bare;
@@ -34,7 +34,11 @@ pub(super) const ALERTS: Form<Vec<String>> =
 fn queues(text: &str) -> Parsed<Vec<String>> {
     let queues = names(text)?;
     // For the broker, an empty name stands for the queue that the channel has last declared.
-    queues.iter().all(|name| (1..=SHORT_STRING_MAX).contains(&name.len())).then_some(queues).ok_or(None)
+    if queues.iter().all(|name| (1..=SHORT_STRING_MAX).contains(&name.len())) {
+        Ok(queues)
+    } else {
+        Err(None)
+    }
 }
 
 fn alerts(text: &str) -> Parsed<Vec<String>> {
@@ -52,6 +56,7 @@ fn names(text: &str) -> Parsed<Vec<String>> {
         text if text.starts_with('[') => serde_json::from_str(text).map_err(|_| None)?,
         text => text.split(',').map(|name| name.trim().into()).collect(),
     };
+
     let mut names = Vec::new();
     for name in written {
         parse_bare(&name, |_| Some(())).map_err(|why| why.map(|why| format!("a name {why}")))?;

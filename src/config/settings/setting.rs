@@ -86,7 +86,8 @@ impl Setting {
     /// Returns `None` for other settings.
     #[doc(hidden)]
     pub fn password_for(&self) -> Option<&'static Self> {
-        Self::named(&format!("{}_url", self.name.split_once("_password_")?.0))
+        let (prefix, _) = self.name.split_once("_password_")?;
+        Self::named(&format!("{prefix}_url"))
     }
 
     /// Returns the variable that names a file holding this URL, such as `DATABASE_URL_FILE`.
@@ -137,7 +138,9 @@ impl Lookup for Defaults {
 macro_rules! settings {
     (@default) => { None };
     (@default $default:literal) => { Some($default) };
-    (@limits (none or $min:literal to $max:literal, like $like:literal)) => { concat!("none, or ", $min, " to ", $max) };
+    (@limits (none or $min:literal to $max:literal, like $like:literal)) => {
+        concat!("none, or ", $min, " to ", $max)
+    };
     (@limits ($min:literal to $max:literal, like $like:literal)) => { concat!($min, " to ", $max) };
     (@limits (none or $min:literal to $max:literal)) => { concat!("none, or ", $min, " to ", $max) };
     (@limits ($type:ty, $min:literal to $max:literal)) => { concat!($min, " to ", $max) };
@@ -146,7 +149,8 @@ macro_rules! settings {
             $form:ident $(! $limits:tt)? $(=> $($place:ident).+)?;)+
     })+) => {
         /// The complete configuration of a relay, and of every other part of the library. Create it with
-        /// [`Settings::builder`]. It has no public fields, so that new settings can be added without breaking applications.
+        /// [`Settings::builder`]. It has no public fields, so that new settings can be added without breaking
+        /// applications.
         #[derive(Debug, Clone)]
         pub struct Settings {
             $(pub(crate) $other: $other_type,)*
@@ -156,8 +160,9 @@ macro_rules! settings {
         /// Describes every setting of outboxd, in the order of `outboxd run --help`.
         ///
         /// A setting's name is its key in the configuration file, and the name that
-        /// [`Builder::set`](crate::config::Builder::set) takes. The table gives the limits of durations, sizes and counts;
-        /// [`Setting::form`] describes the accepted values of every setting. `docs/reference.md` explains the settings.
+        /// [`Builder::set`](crate::config::Builder::set) takes. The table gives the limits of durations, sizes and
+        /// counts; [`Setting::form`] describes the accepted values of every setting. `docs/reference.md` explains the
+        /// settings.
         ///
         /// | name | default | limits | meaning |
         /// |---|---|---|---|

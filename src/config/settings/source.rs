@@ -59,15 +59,15 @@ impl Source {
 
     /// Returns the last value that was set for the key, trimmed.
     pub(crate) fn get(&self, key: &str) -> Option<&str> {
-        self.entries.iter().rfind(|it| it.name == key).map(|it| it.value.trim())
+        self.entries.iter().rfind(|entry| entry.name == key).map(|entry| entry.value.trim())
     }
 
     pub(crate) fn table(&self) -> Option<TableName> {
-        TableName::parse(self.get("table")?).filter(|it| !it.name.contains('*'))
+        TableName::parse(self.get("table")?).filter(|table| !table.name.contains('*'))
     }
 
     /// Returns whether moved rows are deleted from the source's table instead of being updated.
     pub(crate) fn deletes(&self) -> bool {
-        self.get("done").is_some_and(|it| it.eq_ignore_ascii_case("delete"))
+        self.get("done").is_some_and(|done| done.eq_ignore_ascii_case("delete"))
     }
 }

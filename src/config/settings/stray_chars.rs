@@ -5,12 +5,15 @@ const QUOTES: &[char] = &['"', '\'', '`', '´', '“', '”', '„', '‘', '’
 
 /// Returns an error text that names the stray characters at the ends of `text`, or `None` if there are none.
 pub(crate) fn describe_ends(text: &str) -> Option<String> {
-    let (first, last) = (text.chars().next()?, text.chars().next_back()?);
-    let (begins, mut ends) = (stray_name(first), stray_name(last));
+    let first = text.chars().next()?;
+    let last = text.chars().next_back()?;
+    let begins = stray_name(first);
+    let mut ends = stray_name(last);
     // A final quote that closes an earlier one, as in `password='a b'`, is not stray.
     if QUOTES.contains(&last) && begins != Some(QUOTE) && text.matches(last).count() > 1 {
         ends = None;
     }
+
     let what = match (begins, ends) {
         (Some(begins), Some(ends)) if begins == ends => format!("begins and ends with {begins}"),
         (Some(begins), Some(ends)) => format!("begins with {begins} and ends with {ends}"),
@@ -25,7 +28,7 @@ pub(crate) fn describe_ends(text: &str) -> Option<String> {
 /// part of a name.
 pub(crate) fn parse_bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -> Result<T, Option<String>> {
     let is_quoted = text.starts_with(QUOTES) && text.ends_with(QUOTES);
-    let is_blank = |c| stray_name(c).is_some_and(|it| it != QUOTE && it != BRACKET);
+    let is_blank = |c| stray_name(c).is_some_and(|name| name != QUOTE && name != BRACKET);
     match parse(text) {
         Some(value) if !is_quoted && !text.starts_with(is_blank) && !text.ends_with(is_blank) => Ok(value),
         _ => Err(describe_ends(text)),
@@ -34,9 +37,10 @@ pub(crate) fn parse_bare<T>(text: &str, parse: impl FnOnce(&str) -> Option<T>) -
 
 /// Returns the name of a non-ASCII stray character, which looks like an ASCII character or is invisible.
 pub(crate) fn lookalike(c: char) -> Option<&'static str> {
-    stray_name(c)
-        .filter(|_| !c.is_ascii())
-        .map(|name| if name == QUOTE { "a typographic quote" } else { name })
+    if c.is_ascii() {
+        return None;
+    }
+    stray_name(c).map(|name| if name == QUOTE { "a typographic quote" } else { name })
 }
 
 const QUOTE: &str = "a quote";

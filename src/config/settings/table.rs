@@ -178,7 +178,7 @@ pub const ROUTE_KEYS: &[RouteKey] = &[
 impl Settings {
     /// Returns whether a confirmed event is deleted in the transaction that would otherwise mark it PUBLISHED.
     pub(crate) fn deletes_confirmed(&self) -> bool {
-        self.retention.is_some_and(|it| it.is_zero())
+        self.retention.is_some_and(|retention| retention.is_zero())
     }
 
     /// Returns whether `alert_ignore` has switched off the alert with this `item`.
@@ -192,7 +192,8 @@ impl Setting {
         SETTINGS.iter().find(|setting| setting.name == name)
     }
 
-    /// Returns whether a message must leave out this value: the setting is secret, or has a file's content for its path.
+    /// Returns whether a message must leave out this value: the setting is secret, or has a file's content for its
+    /// path.
     pub(crate) fn hides(&self, value: &str) -> bool {
         self.secret || (self.placeholder == FILE.placeholder && is_file_content(value))
     }

@@ -21,7 +21,8 @@ const HINT_SEPARATORS: &str = "has a password in the wrong place: write amqp://u
 /// These parameters tune an application's own AMQP client, and are ignored. outboxd uses its own settings and the
 /// broker's limits instead.
 const IGNORED: &str = "connection_timeout channel_max frame_max connect_timeout socket_timeout read_timeout \
-    write_timeout blocked_connection_timeout connection_attempts retry_delay locale name connection_name auto_setup";
+    write_timeout blocked_connection_timeout connection_attempts retry_delay locale name connection_name \
+    auto_setup";
 
 /// RabbitMQ's default port for connections without TLS.
 const PORT: u16 = 5672;
@@ -73,7 +74,8 @@ pub(crate) struct BrokerAddress {
 impl std::fmt::Display for BrokerAddress {
     /// Writes the hosts, the ports and the virtual host, and never the credentials.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (hosts, vhost) = (Vec::from_iter(self.hosts.iter().map(Host::to_string)).join(","), &self.vhost);
+        let hosts = self.hosts.iter().map(Host::to_string).collect::<Vec<_>>().join(",");
+        let vhost = &self.vhost;
         let slash = if vhost.starts_with('/') { "" } else { "/" };
         write!(f, "{hosts}{slash}{vhost}")
     }
@@ -93,13 +95,14 @@ impl BrokerAddress {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        if text.split('?').next().is_some_and(|it| it.contains([',', ';']) && it.matches("://").count() > 1) {
+        let without_query = text.split('?').next().unwrap_or_default();
+        if without_query.contains([',', ';']) && without_query.matches("://").count() > 1 {
             return Err(format!("holds several URLs: {HINT_HOST_LIST}"));
         }
         // An unencoded @, / or # would split the password, and errors would then show the rest of the password as the
         // host.
-        let before_query =
-            text.split_once("://").map_or(text, |(_, rest)| rest).split('?').next().unwrap_or_default();
+        let after_scheme = text.split_once("://").map_or(text, |(_, rest)| rest);
+        let before_query = after_scheme.split('?').next().unwrap_or_default();
         let path = before_query.split_once('/').map_or("", |(_, path)| path);
         if before_query.matches('@').count() > 1 || path.contains('@') || text.contains('#') {
             return Err(HINT_ENCODE.into());
@@ -120,6 +123,7 @@ impl BrokerAddress {
                     .into(),
             );
         }
+
         let urls = url_per_host(text)?;
         let url = urls.first().ok_or(FORM)?;
         let mut tls = match url.scheme() {
@@ -132,9 +136,11 @@ impl BrokerAddress {
             }
             _ => return Err(format!("{FORM}, or amqps://")),
         };
+
         let mut hosts = Vec::new();
         for url in &urls {
-            let name = url.host_str().filter(|it| !it.is_empty()).ok_or(format!("names no host: {FORM}"))?;
+            let name =
+                url.host_str().filter(|name| !name.is_empty()).ok_or(format!("names no host: {FORM}"))?;
             let port = url.port().unwrap_or(if tls.is_some() { PORT_TLS } else { PORT });
             let host = Host { name: decoded("host", name.trim_matches(['[', ']']))?, port };
             if host.name.contains(['@', '=', ';']) {
@@ -144,6 +150,7 @@ impl BrokerAddress {
                 hosts.push(host);
             }
         }
+
         // The URL parser removes `.` and `..` from a path, but both are valid names for a virtual host.
         let dotted = path.to_ascii_lowercase().replace("%2e", ".");
         let vhost = match url.path() {
@@ -151,7 +158,9 @@ impl BrokerAddress {
             "" | "/" => "/".into(),
             path => decoded("virtual host", path.strip_prefix('/').unwrap_or(path))?,
         };
-        let (mut heartbeat_s, mut external) = (HEARTBEAT_S, false);
+
+        let mut heartbeat_s = HEARTBEAT_S;
+        let mut external = false;
         for (index, (name, value)) in url.query_pairs().enumerate() {
             if names_password(&value) || has_login(&value) {
                 return Err(HINT_SEPARATORS.into());
@@ -187,40 +196,45 @@ impl BrokerAddress {
                 }
                 name => {
                     let files = tls.as_mut();
-                    let file = match name {
-                        "cacertfile" => files.map(|it| &mut it.ca),
-                        "certfile" => files.map(|it| &mut it.certificate),
-                        "keyfile" => files.map(|it| &mut it.key),
-                        "server_name_indication" => files.map(|it| &mut it.server_name),
+                    let field = match name {
+                        "cacertfile" => files.map(|files| &mut files.ca),
+                        "certfile" => files.map(|files| &mut files.certificate),
+                        "keyfile" => files.map(|files| &mut files.key),
+                        "server_name_indication" => files.map(|files| &mut files.server_name),
                         _ => {
                             // If an `@` follows, the `?` may belong to a password, and this name may be the rest of
                             // that password.
-                            let name = describe_parameter(
-                                name,
-                                index,
-                                url.query().is_some_and(|it| it.contains('@')),
-                            );
+                            let may_be_password = url.query().is_some_and(|query| query.contains('@'));
+                            let name = describe_parameter(name, index, may_be_password);
                             return Err(format!(
-                                "{name} is not supported; for TLS use amqps:// with cacertfile, certfile and keyfile"
+                                "{name} is not supported; for TLS use amqps:// with cacertfile, certfile and \
+                                 keyfile"
                             ));
                         }
                     };
                     if is_file_content(&value) {
                         return Err(format!("{name}: {PATH_EXPECTED}"));
                     }
-                    *file.ok_or(format!("{name} needs a URL that begins with amqps://"))? =
-                        Some(value.into());
+                    let Some(field) = field else {
+                        return Err(format!("{name} needs a URL that begins with amqps://"));
+                    };
+                    *field = Some(value.into());
                 }
             }
         }
-        if tls.as_ref().is_some_and(|it| it.certificate.is_some() != it.key.is_some()) {
+
+        if tls.as_ref().is_some_and(|files| files.certificate.is_some() != files.key.is_some()) {
             return Err("certfile and keyfile go together: give both or neither".into());
         }
-        if external && tls.as_ref().is_none_or(|it| it.certificate.is_none()) {
+        if external && tls.as_ref().is_none_or(|files| files.certificate.is_none()) {
             return Err("auth_mechanism=external needs certfile and keyfile".into());
         }
+
         let user = if url.username().is_empty() { "guest".into() } else { decoded("user", url.username())? };
-        let password = url.password().map_or(Ok("guest".into()), |it| decoded("password", it))?;
+        let password = match url.password() {
+            Some(password) => decoded("password", password)?,
+            None => "guest".into(),
+        };
         Ok(Self { tls, external, hosts, user, password, vhost, heartbeat_s })
     }
 }
@@ -242,6 +256,7 @@ fn url_per_host(text: &str) -> Result<Vec<Url>, String> {
     if hosts.len() > 1 && (hosts.contains(&"") || list.contains(' ')) {
         return Err(format!("has a space or an empty entry among its hosts: {HINT_HOST_LIST}"));
     }
+
     let parse = |host| Url::parse(&format!("{scheme}{login}{host}{tail}"));
     hosts.into_iter().map(|host| parse(host).map_err(|error| format!("{FORM} ({error})"))).collect()
 }

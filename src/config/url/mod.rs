@@ -11,8 +11,8 @@ pub(crate) mod database;
 pub(crate) const PATH_EXPECTED: &str = "expected the path of a file, and not its content";
 
 /// The error text for a URL whose password seems to contain a character that separates the parts of a URL.
-const HINT_ENCODE: &str = "a password with @, /, :, ?, # or % in it must be percent-encoded (@ is %40, / is %2F, \
-    : is %3A, ? is %3F, # is %23, % is %25)";
+const HINT_ENCODE: &str = "a password with @, /, :, ?, # or % in it must be percent-encoded (@ is %40, / is \
+    %2F, : is %3A, ? is %3F, # is %23, % is %25)";
 
 /// A longer text that is no absolute path is taken for a file's content, so that a key is hidden in any encoding.
 const RELATIVE_PATH_MAX: usize = 127;
@@ -66,9 +66,11 @@ pub(crate) fn names_password(text: &str) -> bool {
 /// Returns whether `password=` follows a wrong separator or stands in place of the user name. `before_query` is the
 /// part of a URL between `://` and `?`.
 pub(crate) fn has_stray_password(before_query: &str) -> bool {
-    let after =
-        before_query.split_once(|c: char| "/;&,".contains(c) || c.is_whitespace()).map(|(_, rest)| rest);
-    after.into_iter().chain(before_query.split(':').next()).any(names_password)
+    let is_separator = |c: char| "/;&,".contains(c) || c.is_whitespace();
+    let follows_separator =
+        before_query.split_once(is_separator).is_some_and(|(_, rest)| names_password(rest));
+    let replaces_user = before_query.split(':').next().is_some_and(names_password);
+    follows_separator || replaces_user
 }
 
 /// Adds the advice to encode the password to the `reason` why a URL is invalid, if an `@` follows the URL's `?`. That
@@ -82,21 +84,22 @@ fn with_encoding_hint(reason: String, url: &str) -> String {
 /// spaces, `_` and `-`, so `sslmode`, `sslMode` and `SSL Mode` are equal.
 pub(crate) fn is_among(name: &str, list: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
-        name.bytes().filter(|it| !b" _-".contains(it)).map(|it| it.to_ascii_lowercase())
+        name.bytes().filter(|byte| !b" _-".contains(byte)).map(|byte| byte.to_ascii_lowercase())
     }
-    list.split([' ', '|']).any(|it| letters(it).eq(letters(name)))
+    list.split([' ', '|']).any(|entry| letters(entry).eq(letters(name)))
 }
 
 /// Describes a parameter for an error message: by its name, or by its position if the name may be a piece of a
 /// password.
 pub(crate) fn describe_parameter(name: &str, index: usize, may_be_password: bool) -> String {
     let is_name =
-        name.len() <= 40 && name.bytes().all(|it| it.is_ascii_alphabetic() || b" _-.[]".contains(&it));
+        name.len() <= 40 && name.bytes().all(|byte| byte.is_ascii_alphabetic() || b" _-.[]".contains(&byte));
     if is_name && !may_be_password {
         return format!("the parameter {name:?}");
     }
     format!(
-        "parameter number {} (its name is hidden, because it may be part of a password that needs quotes or percent-encoding)",
+        "parameter number {} (its name is hidden, because it may be part of a password that needs quotes or \
+         percent-encoding)",
         index + 1
     )
 }

@@ -12,11 +12,12 @@ use crate::text::quoted;
 pub(crate) type Parameters = BTreeMap<&'static str, String>;
 
 /// The supported keywords, each followed by its aliases after `|`. All are libpq's keywords, except the last three.
-const KEYWORDS: &str = "host|server hostaddr port dbname|database|db user|username|user_id|uid password|pwd|psw \
-    passfile connect_timeout|timeout|login_timeout application_name options sslmode sslrootcert|root_certificate \
-    sslcert|ssl_certificate sslkey sslsni sslnegotiation channel_binding load_balance_hosts tcp_user_timeout \
-    target_session_attrs|target_session_attributes|target_server_type keepalives keepalives_idle \
-    keepalives_interval keepalives_retries|keepalives_count ssl search_path|current_schema";
+const KEYWORDS: &str = "host|server hostaddr port dbname|database|db user|username|user_id|uid \
+    password|pwd|psw passfile connect_timeout|timeout|login_timeout application_name options sslmode \
+    sslrootcert|root_certificate sslcert|ssl_certificate sslkey sslsni sslnegotiation channel_binding \
+    load_balance_hosts tcp_user_timeout target_session_attrs|target_session_attributes|target_server_type \
+    keepalives keepalives_idle keepalives_interval keepalives_retries|keepalives_count ssl \
+    search_path|current_schema";
 
 /// These parameters tune an application's own driver or pool, and are ignored. None of them affects the server, the
 /// schema, the login or TLS.
@@ -24,20 +25,21 @@ const IGNORED: [&str; 6] = [
     // These size the pool, and limit the lifetime of its connections.
     "pool pooling pool_size pool_count pool_timeout pool_recycle pool_pre_ping pool_max_conns pool_min_conns \
      pool_min_idle_conns pool_max_conn_lifetime pool_max_conn_lifetime_jitter pool_max_conn_idle_time \
-     pool_health_check_period pool_ping_timeout connection_limit min_pool_size max_pool_size minimum_pool_size \
-     maximum_pool_size min_connections max_connections min_size max_size max_overflow connection_lifetime \
-     connection_idle_lifetime connection_pruning_interval max_connection_lifetime max_idle_connection_lifetime \
-     max_lifetime idle_timeout checkout_timeout reaping_frequency queue_target queue_interval conn_max_age \
-     max idle_timeout_millis connection_timeout_millis max_inactive_connection_lifetime max_queries pool_mode \
-     pool_use_lifo initial_size initial_pool_size max_idle_pool_size max_idle_time conn_health_checks no_reset_on_close multiplexing enlist",
+     pool_health_check_period pool_ping_timeout connection_limit min_pool_size max_pool_size \
+     minimum_pool_size maximum_pool_size min_connections max_connections min_size max_size max_overflow \
+     connection_lifetime connection_idle_lifetime connection_pruning_interval max_connection_lifetime \
+     max_idle_connection_lifetime max_lifetime idle_timeout checkout_timeout reaping_frequency queue_target \
+     queue_interval conn_max_age max idle_timeout_millis connection_timeout_millis \
+     max_inactive_connection_lifetime max_queries pool_mode pool_use_lifo initial_size initial_pool_size \
+     max_idle_pool_size max_idle_time conn_health_checks no_reset_on_close multiplexing enlist",
     // These say how the driver prepares and caches statements.
-    "statement_cache_size statement_cache_capacity statement_cache_mode statement_limit description_cache_capacity \
-     default_query_exec_mode prefer_simple_protocol prefer_query_mode prepared_statement_cache_size \
-     prepared_statement_cache_queries prepared_statement_cache_size_mib prepared_statements prepare prepare_threshold \
-     max_auto_prepare auto_prepare_min_usages",
+    "statement_cache_size statement_cache_capacity statement_cache_mode statement_limit \
+     description_cache_capacity default_query_exec_mode prefer_simple_protocol prefer_query_mode \
+     prepared_statement_cache_size prepared_statement_cache_queries prepared_statement_cache_size_mib \
+     prepared_statements prepare prepare_threshold max_auto_prepare auto_prepare_min_usages",
     // These limit how long the application waits. The relay sets its own timeouts.
-    "socket_timeout command_timeout query_timeout statement_timeout lock_timeout idle_in_transaction_session_timeout \
-     cancellation_timeout keepalive tcp_keepalive",
+    "socket_timeout command_timeout query_timeout statement_timeout lock_timeout \
+     idle_in_transaction_session_timeout cancellation_timeout keepalive tcp_keepalive",
     // These say how the driver encodes and transfers values.
     "charset client_encoding encoding stringtype binary_parameters binary_transfer rewrite_batched_inserts \
      default_row_fetch_size min_read_buffer_size",
@@ -52,9 +54,9 @@ const ACCEPTED_DEFAULTS: &str = "gssencmode=disable gssencmode=prefer sslcompres
     trust_server_certificate=true integrated_security=false";
 
 /// These TLS parameters are not supported. Their error explains how to configure TLS instead.
-const UNSUPPORTED_TLS: &str = "sslaccept sslidentity sslfactory sslfactoryarg sslhostnameverifier sslcrl sslcrldir \
-    sslpassword sslcompression sslcertmode ssl_min_protocol_version ssl_max_protocol_version requiressl \
-    trust_server_certificate check_certificate_revocation gssencmode";
+const UNSUPPORTED_TLS: &str = "sslaccept sslidentity sslfactory sslfactoryarg sslhostnameverifier sslcrl \
+    sslcrldir sslpassword sslcompression sslcertmode ssl_min_protocol_version ssl_max_protocol_version \
+    requiressl trust_server_certificate check_certificate_revocation gssencmode";
 
 /// These parameters are not supported. They are well-known names and not pieces of a password, so an error may always
 /// quote them.
@@ -92,29 +94,28 @@ pub(super) fn add(
 
 /// Translates another driver's spelling of a value into libpq's, such as `VerifyFull` into `verify-full`.
 pub(super) fn as_libpq(keyword: &str, value: String) -> String {
-    if !is_among(
-        keyword,
-        "ssl sslmode sslnegotiation channel_binding target_session_attrs load_balance_hosts",
-    ) {
+    let keywords = "ssl sslmode sslnegotiation channel_binding target_session_attrs load_balance_hosts";
+    if !is_among(keyword, keywords) {
         return value;
     }
-    let mut words =
-        "verify-full verify-ca require|no-verify disable|false|0 read-write read-only primary|master"
-            .split(' ');
-    let word = words.find(|names| is_among(&value, names)).and_then(|names| names.split('|').next());
+
+    let words = "verify-full verify-ca require|no-verify disable|false|0 read-write read-only primary|master";
+    let spellings = words.split(' ').find(|spellings| is_among(&value, spellings));
+    let word = spellings.and_then(|spellings| spellings.split('|').next());
     word.map_or_else(|| value.to_ascii_lowercase(), Into::into)
 }
 
 fn as_identifier(name: String) -> String {
-    if name.bytes().all(|it| it.is_ascii_lowercase()) { name } else { quoted(&name) }
+    if name.bytes().all(|byte| byte.is_ascii_lowercase()) { name } else { quoted(&name) }
 }
 
 fn unsupported(name: &str, index: usize, may_be_password: bool) -> String {
-    let (may_be_password, instead) = match is_among(name, UNSUPPORTED_TLS) {
-        true => {
-            (false, ": ask for TLS with sslmode=verify-full, sslrootcert, sslcert and an unencrypted sslkey")
-        }
-        false => (may_be_password && !is_among(name, UNSUPPORTED_OTHER), ""),
+    let is_tls = is_among(name, UNSUPPORTED_TLS);
+    let may_be_password = may_be_password && !is_tls && !is_among(name, UNSUPPORTED_OTHER);
+    let instead = if is_tls {
+        ": ask for TLS with sslmode=verify-full, sslrootcert, sslcert and an unencrypted sslkey"
+    } else {
+        ""
     };
     format!("{} is not supported{instead}", describe_parameter(name, index, may_be_password))
 }
@@ -129,7 +130,9 @@ pub(super) fn resolve_ssl(found: &mut Parameters, is_jdbc: bool) -> Result<(), S
         ("true", None) if is_jdbc => "verify-full",
         ("disable", None) if is_jdbc => "prefer",
         ("true" | "1", None) | (_, Some(_)) => {
-            return Err("the parameter ssl means different things in different drivers: instead write sslmode=verify-full, or sslmode=require to encrypt without verifying the server".into());
+            return Err("the parameter ssl means different things in different drivers: instead write \
+                sslmode=verify-full, or sslmode=require to encrypt without verifying the server"
+                .into());
         }
         (mode, None) => mode,
     };

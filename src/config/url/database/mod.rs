@@ -116,15 +116,16 @@ impl DatabaseAddress {
     pub(crate) fn for_login(login: &Login, fallbacks: &[Fallback]) -> Result<Self> {
         let mut address = Self::parse(&login.url, fallbacks).map_err(|reason| login.invalid(reason))?;
         address.names = login.names();
-        Ok(match login.password.clone() {
-            Some(password) => Self { password: Some(password), password_variable: None, ..address },
-            None => address,
-        })
+        if let Some(password) = &login.password {
+            address.password = Some(password.clone());
+            address.password_variable = None;
+        }
+        Ok(address)
     }
 
     /// Returns whether the URL itself contains a password.
     pub(crate) fn has_password(url: &str) -> bool {
-        parameters::parse(url).is_ok_and(|it| it.contains_key("password"))
+        parameters::parse(url).is_ok_and(|parameters| parameters.contains_key("password"))
     }
 
     /// Parses a database URL or a `keyword=value` string. The fallbacks supply the parameters that the text omits.
@@ -133,10 +134,14 @@ impl DatabaseAddress {
     /// The error says what is wrong with the text, and quotes no value from it.
     pub(crate) fn parse(url: &str, fallbacks: &[Fallback]) -> std::result::Result<Self, String> {
         // A pasted key has spaces and `=`, which the parser would blame.
-        let mut parameters = parameters::parse(url).map_err(|reason| match is_key_or_certificate(url) {
-            true => format!("sslrootcert, sslcert or sslkey: {PATH_EXPECTED}"),
-            false => with_encoding_hint(reason, url),
+        let mut parameters = parameters::parse(url).map_err(|reason| {
+            if is_key_or_certificate(url) {
+                format!("sslrootcert, sslcert or sslkey: {PATH_EXPECTED}")
+            } else {
+                with_encoding_hint(reason, url)
+            }
         })?;
+
         let mut used = Vec::new();
         for fallback in fallbacks {
             if !parameters.contains_key(fallback.keyword()) {
@@ -145,14 +150,19 @@ impl DatabaseAddress {
                 used.push((fallback.keyword(), fallback.variable()));
             }
         }
+
         let mut address = Self::read(parameters).map_err(|reason| {
             // Name the variables that may have caused the error. PGPASSWORD and PGPASSFILE never make an address
             // invalid, so they are left out.
-            let suspects = used.iter().filter(|(keyword, _)| !matches!(*keyword, "password" | "passfile"));
-            match suspects.map(|(_, variable)| *variable).collect::<Vec<_>>().as_slice() {
-                [] => reason,
-                named => format!("{reason} (these environment variables also apply: {})", named.join(", ")),
+            let suspects: Vec<_> = used
+                .iter()
+                .filter(|(keyword, _)| !matches!(*keyword, "password" | "passfile"))
+                .map(|(_, variable)| *variable)
+                .collect();
+            if suspects.is_empty() {
+                return reason;
             }
+            format!("{reason} (these environment variables also apply: {})", suspects.join(", "))
         })?;
         address.password_variable =
             used.iter().find(|(keyword, _)| *keyword == "password").map(|(_, variable)| *variable);
@@ -163,6 +173,7 @@ impl DatabaseAddress {
         parameters::reject_misplaced_password(&parameters)?;
         let servers = take_servers(&mut parameters)?;
         let search_path = parameters.remove("search_path");
+
         // PostgreSQL does not support TLS on Unix sockets.
         let may_use_tls = !servers.iter().all(DatabaseServer::is_socket);
         if may_use_tls {
@@ -172,14 +183,20 @@ impl DatabaseAddress {
         if !may_use_tls {
             tls.mode = TlsMode::Disable;
         }
+
         let password = parameters.remove("password");
         let password_file = parameters.remove("passfile").map(PathBuf::from);
-        if parameters.remove("load_balance_hosts").is_some_and(|it| it != "disable") {
-            return Err("load_balance_hosts: expected disable, because outboxd always tries the hosts in the listed order".into());
+        if parameters.remove("load_balance_hosts").is_some_and(|value| value != "disable") {
+            return Err(
+                "load_balance_hosts: expected disable, because outboxd always tries the hosts in the \
+                listed order"
+                    .into(),
+            );
         }
         let target =
             SessionAttrs::parse(parameters.remove("target_session_attrs").as_deref(), servers.len())?;
         let socket = SocketOptions::take(&mut parameters)?;
+
         let mut options = postgres::Config::from_str(&client_text(&parameters)).map_err(|error| {
             // The client's underlying error is safe to show: it names the parameter, and never its value.
             error.source().map_or_else(|| FORM.into(), ToString::to_string)
@@ -192,6 +209,7 @@ impl DatabaseAddress {
         // Discard the server's notices. The client would log them, and a trigger's RAISE NOTICE may contain a payload.
         options.notice_callback(drop);
         socket.apply(&mut options);
+
         Ok(Self {
             servers,
             connect_timeout: socket.connect_timeout,
@@ -238,12 +256,14 @@ pub(crate) fn describe(database: &Database) -> String {
 
 /// Removes `host`, `hostaddr` and `port` from the parameters, and combines them into the list of servers.
 fn take_servers(parameters: &mut Parameters) -> std::result::Result<Vec<DatabaseServer>, String> {
-    let mut list = |name: &str| {
-        let text = parameters.remove(name);
-        text.map(|text| text.split(',').map(|it| it.trim().to_owned()).collect::<Vec<_>>())
-            .unwrap_or_default()
+    let mut take_list = |name: &str| match parameters.remove(name) {
+        Some(text) => text.split(',').map(|entry| entry.trim().to_owned()).collect(),
+        None => Vec::new(),
     };
-    let (hosts, addresses, ports) = (list("host"), list("hostaddr"), list("port"));
+    let hosts = take_list("host");
+    let addresses = take_list("hostaddr");
+    let ports = take_list("port");
+
     let count = hosts.len().max(addresses.len());
     // Without a host, libpq would connect to the local server. outboxd does not guess, and requires a host.
     if count == 0 {
@@ -251,8 +271,8 @@ fn take_servers(parameters: &mut Parameters) -> std::result::Result<Vec<Database
     }
     // A host with these characters is probably credentials or several parameters. Reject it, because host names appear
     // in logs.
-    let is_no_name = |it: &String| it.contains(['@', '=', ';', ' ']) || it.matches(':').count() == 1;
-    if hosts.iter().any(|it| !it.starts_with('/') && is_no_name(it)) {
+    let is_no_name = |host: &String| host.contains(['@', '=', ';', ' ']) || host.matches(':').count() == 1;
+    if hosts.iter().any(|host| !host.starts_with('/') && is_no_name(host)) {
         return Err("host: expected only a host name, an IP address or the directory of a Unix socket".into());
     }
     if !(addresses.is_empty() || hosts.is_empty() || addresses.len() == hosts.len()) {
@@ -265,32 +285,34 @@ fn take_servers(parameters: &mut Parameters) -> std::result::Result<Vec<Database
             "host and port have different numbers of entries; give one port, or one for each host".into()
         );
     }
-    (0..count)
-        .map(|n| {
-            let address = addresses.get(n).filter(|it| !it.is_empty());
-            let host = hosts.get(n).filter(|it| !it.is_empty()).or(address);
-            let port = ports.get(n).or(ports.first()).filter(|it| !it.is_empty());
-            Ok(DatabaseServer {
-                host: host.ok_or_else(|| format!("names an empty host: {FORM}"))?.clone(),
-                address: address
-                    .map(|it| it.parse())
-                    .transpose()
-                    .map_err(|_| "hostaddr: expected an IP address")?,
-                port: port
-                    .map_or(Ok(DEFAULT_PORT), |it| it.parse())
-                    .map_err(|_| "port: expected a number up to 65535")?,
-            })
-        })
-        .collect()
+
+    let mut servers = Vec::new();
+    for index in 0..count {
+        let address = addresses.get(index).filter(|address| !address.is_empty());
+        let Some(host) = hosts.get(index).filter(|host| !host.is_empty()).or(address) else {
+            return Err(format!("names an empty host: {FORM}"));
+        };
+        let address = match address {
+            Some(address) => Some(address.parse().map_err(|_| "hostaddr: expected an IP address")?),
+            None => None,
+        };
+        let port = match ports.get(index).or(ports.first()).filter(|port| !port.is_empty()) {
+            Some(port) => port.parse().map_err(|_| "port: expected a number up to 65535")?,
+            None => DEFAULT_PORT,
+        };
+        servers.push(DatabaseServer { host: host.clone(), address, port });
+    }
+    Ok(servers)
 }
 
 /// Formats the parameters as a `keyword='value'` string for the `postgres` client. The defaults come first, because a
 /// later value overrides an earlier one.
 fn client_text(parameters: &Parameters) -> String {
-    let pair = |(name, value): (&&str, &String)| {
-        format!("{name}='{}'", value.replace('\\', r"\\").replace('\'', r"\'"))
-    };
-    [DEFAULTS.into()].into_iter().chain(parameters.iter().map(pair)).collect::<Vec<_>>().join(" ")
+    let mut pairs = vec![DEFAULTS.to_owned()];
+    for (name, value) in parameters {
+        pairs.push(format!("{name}='{}'", value.replace('\\', r"\\").replace('\'', r"\'")));
+    }
+    pairs.join(" ")
 }
 
 #[cfg(test)]

@@ -15,7 +15,8 @@ use crate::text::{unescaped, unquoted};
 /// The error text for a string that has none of the accepted forms.
 pub(crate) const FORM: &str = "expected postgres://user:password@host:port/database";
 
-const HINT_SEPARATORS: &str = "in a URL, write parameters as ?a=1&b=2; in key=value text, separate them with spaces or with semicolons, but not both";
+const HINT_SEPARATORS: &str = "in a URL, write parameters as ?a=1&b=2; in key=value text, separate them with \
+    spaces or with semicolons, but not both";
 
 /// Splits a connection string in any of the accepted forms into its parameters.
 ///
@@ -23,7 +24,10 @@ const HINT_SEPARATORS: &str = "in a URL, write parameters as ?a=1&b=2; in key=va
 /// The error says what is wrong with the text, and quotes no value from it.
 pub(crate) fn parse(text: &str) -> Result<Parameters, String> {
     let text = text.trim();
-    let (is_jdbc, text) = text.strip_prefix("jdbc:").map_or((false, text), |rest| (true, rest));
+    let (is_jdbc, text) = match text.strip_prefix("jdbc:") {
+        Some(rest) => (true, rest),
+        None => (false, text),
+    };
     let mut found = match text.split_once("://").filter(|(scheme, _)| !scheme.contains('=')) {
         Some((scheme, rest)) if is_postgres(scheme) => parse_url(rest, is_jdbc)?,
         Some(_) => return Err(FORM.into()),
@@ -37,19 +41,23 @@ pub(crate) fn parse(text: &str) -> Result<Parameters, String> {
 /// Rejects a password inside another parameter's value, where it ends up if the user wrote a wrong separator. The
 /// values of other parameters appear in logs and errors.
 pub(super) fn reject_misplaced_password(parameters: &Parameters) -> Result<(), String> {
-    let may_be_password = |(keyword, value): &(&&str, &String)| match **keyword {
-        "password" => false,
-        "application_name" => names_password(value),
-        // An option with a dot in its name, such as `-c app.password=...`, is the application's own setting and is
-        // allowed.
-        "options" => value
-            .split(" -")
-            .any(|it| names_password(it) && !it.split('=').next().unwrap_or(it).contains('.')),
-        _ => names_password(value) || has_login(value),
-    };
-    let suspect = parameters.iter().find(may_be_password);
-    suspect
-        .map_or(Ok(()), |(keyword, _)| Err(format!("{keyword} seems to hold a password: {HINT_SEPARATORS}")))
+    for (keyword, value) in parameters {
+        let may_be_password = match *keyword {
+            "password" => false,
+            "application_name" => names_password(value),
+            // An option with a dot in its name, such as `-c app.password=...`, is the application's own setting and is
+            // allowed.
+            "options" => value.split(" -").any(|option| {
+                let name = option.split('=').next().unwrap_or(option);
+                names_password(option) && !name.contains('.')
+            }),
+            _ => names_password(value) || has_login(value),
+        };
+        if may_be_password {
+            return Err(format!("{keyword} seems to hold a password: {HINT_SEPARATORS}"));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether a URL scheme means PostgreSQL. SQLAlchemy appends its driver after a `+`, as in
@@ -69,20 +77,16 @@ fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {
     if before_query.matches('@').count() > 1 {
         return Err(HINT_ENCODE.into());
     }
-    let (credentials, before_query) = before_query
-        .split_once('@')
-        .map_or((None, before_query), |(credentials, before_query)| (Some(credentials), before_query));
-    let (hosts, database) =
-        before_query.split_once('/').map_or((before_query, None), |(hosts, name)| (hosts, Some(name)));
+
+    let (credentials, location) = before_query.split_once('@').unwrap_or(("", before_query));
+    let (user, password) = credentials.split_once(':').unwrap_or((credentials, ""));
+    let (hosts, database) = location.split_once('/').unwrap_or((location, ""));
     let mut found = Parameters::new();
-    if let Some(credentials) = credentials {
-        let (user, password) =
-            credentials.split_once(':').map_or((credentials, None), |(user, word)| (user, Some(word)));
-        insert(&mut found, "user", user)?;
-        insert(&mut found, "password", password.unwrap_or_default())?;
-    }
-    insert(&mut found, "dbname", database.unwrap_or_default())?;
+    insert(&mut found, "user", user)?;
+    insert(&mut found, "password", password)?;
+    insert(&mut found, "dbname", database)?;
     insert_hosts(&mut found, hosts)?;
+
     // If the query contains an `@`, the `?` may belong to a password, and the parameter names may be pieces of that
     // password.
     let may_be_password = query.contains('@');
@@ -92,6 +96,7 @@ fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {
             pair.split_once('=').ok_or_else(|| format!("has a parameter without a value: {HINT_ENCODE}"))?;
         pairs.push((name, decoded(&value.replace('+', if is_jdbc { " " } else { "+" }))?));
     }
+
     let [hosts, addresses, ports] = ["host", "hostaddr", "port"].map(|name| values_of(name, &pairs));
     keywords::add(&mut found, pairs, may_be_password)?;
     insert_repeated(&mut found, &hosts, &addresses, &ports);
@@ -111,13 +116,16 @@ fn insert_repeated(found: &mut Parameters, hosts: &[String], addresses: &[String
     }
     // With a single server, a repeated `hostaddr` or `port` is not a list: its last value counts, as for any other
     // parameter.
-    let has_several =
-        found.get("host").map_or_else(|| addresses.join(",").contains(','), |it| it.contains(','));
+    let has_several = match found.get("host") {
+        Some(list) => list.contains(','),
+        None => addresses.join(",").contains(','),
+    };
     for (keyword, values) in [("hostaddr", addresses), ("port", ports)] {
         if has_several && !values.is_empty() {
             found.insert(keyword, values.join(","));
         }
     }
+
     // For libpq, a colon in the path of a socket directory is part of the path and does not begin a port.
     if matches!(hosts, [only] if only.starts_with('/')) {
         return;
@@ -131,8 +139,13 @@ fn insert_repeated(found: &mut Parameters, hosts: &[String], addresses: &[String
 
 /// Parses `host:port,host:port` into the parameters `host` and `port`.
 fn insert_hosts(found: &mut Parameters, hosts: &str) -> Result<(), String> {
-    let (mut names, mut ports) = (Vec::new(), Vec::new());
-    for host in hosts.split(',').filter(|_| !hosts.is_empty()) {
+    if hosts.is_empty() {
+        return Ok(());
+    }
+
+    let mut names = Vec::new();
+    let mut ports = Vec::new();
+    for host in hosts.split(',') {
         let (name, port) = host_and_port(host)?;
         names.push(decoded(name)?);
         ports.push(port);
@@ -166,7 +179,7 @@ fn host_and_port(text: &str) -> Result<(&str, &str), String> {
     };
     match rest.strip_prefix(':') {
         None if rest.is_empty() => Ok((name, "")),
-        Some(port) if port.bytes().all(|it| it.is_ascii_digit()) => Ok((name, port)),
+        Some(port) if port.bytes().all(|byte| byte.is_ascii_digit()) => Ok((name, port)),
         _ => Err(HINT_ENCODE.into()),
     }
 }
@@ -191,20 +204,25 @@ fn parse_pairs(text: &str) -> Result<Parameters, String> {
     // only if splitting at them gives a `host=...` pair of its own.
     let is_host = |(name, value): (&str, &str)| keyword(name.trim()) == Some("host") && !value.contains('=');
     let has_semicolons =
-        text.contains(';') && text.split(';').filter_map(|it| it.split_once('=')).any(is_host);
+        text.contains(';') && text.split(';').filter_map(|pair| pair.split_once('=')).any(is_host);
     let read_value = if has_semicolons { semicolon_value } else { libpq_value };
-    let (mut pairs, mut rest) = (Vec::new(), text);
+
+    let mut pairs = Vec::new();
+    let mut rest = text;
     while !rest.is_empty() {
         let (name, value) = rest.split_once('=').ok_or(FORM)?;
         let (value, after) = read_value(value.trim_start())?;
         pairs.push((name.trim(), value));
         rest = after.trim_start_matches(|c: char| c.is_whitespace() || c == ';');
     }
+
     // A single pair may really be a Base64 password that ends with `=`, so an error must not quote its name.
-    let (mut found, may_be_password) = (Parameters::new(), pairs.len() == 1 || has_login(text));
+    let may_be_password = pairs.len() == 1 || has_login(text);
+    let mut found = Parameters::new();
     keywords::add(&mut found, pairs, may_be_password)?;
+
     let has_port =
-        |hosts: &&String| has_semicolons && hosts.split(',').any(|it| it.matches(':').count() == 1);
+        |hosts: &&String| has_semicolons && hosts.split(',').any(|host| host.matches(':').count() == 1);
     if let Some(hosts) = found.get("host").filter(has_port).cloned() {
         insert_hosts(&mut found, &hosts)?;
     }

@@ -30,7 +30,7 @@ impl SocketOptions {
     /// # Errors
     /// A value is not a whole number. The error names the parameter, and never its value.
     pub(super) fn take(parameters: &mut Parameters) -> Result<Self, String> {
-        let mut number = |keyword: &str, unit: &str, default: u32| {
+        let mut take_number = |keyword: &str, unit: &str, default: u32| {
             let number = match parameters.remove(keyword).map(|text| text.trim().parse::<i32>()) {
                 None => default,
                 // libpq treats a negative number as 0.
@@ -41,12 +41,14 @@ impl SocketOptions {
         };
         let seconds = |count: u32| Duration::from_secs(count.into());
         let milliseconds = |count: u32| Duration::from_millis(count.into());
+
         Ok(Self {
-            connect_timeout: number("connect_timeout", "seconds", 0)?.map(seconds),
-            keepalive_idle: number("keepalives_idle", "seconds", KEEPALIVE_IDLE_S)?.map(seconds),
-            keepalive_interval: number("keepalives_interval", "seconds", KEEPALIVE_INTERVAL_S)?.map(seconds),
-            keepalive_retries: number("keepalives_retries", "probes", KEEPALIVE_RETRIES)?,
-            user_timeout: number("tcp_user_timeout", "milliseconds", USER_TIMEOUT_MS)?.map(milliseconds),
+            connect_timeout: take_number("connect_timeout", "seconds", 0)?.map(seconds),
+            keepalive_idle: take_number("keepalives_idle", "seconds", KEEPALIVE_IDLE_S)?.map(seconds),
+            keepalive_interval: take_number("keepalives_interval", "seconds", KEEPALIVE_INTERVAL_S)?
+                .map(seconds),
+            keepalive_retries: take_number("keepalives_retries", "probes", KEEPALIVE_RETRIES)?,
+            user_timeout: take_number("tcp_user_timeout", "milliseconds", USER_TIMEOUT_MS)?.map(milliseconds),
         })
     }
 

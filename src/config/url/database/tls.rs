@@ -38,11 +38,11 @@ pub(crate) struct TlsOptions {
     pub(crate) sni: bool,
 }
 
-/// Rejects a key or a certificate that was given in place of its path, because errors quote the paths. Without TLS no file
-/// is read, so the variables may then hold whatever the application needs.
+/// Rejects a key or a certificate that was given in place of its path, because errors quote the paths. Without TLS no
+/// file is read, so the variables may then hold whatever the application needs.
 pub(super) fn reject_file_content(parameters: &Parameters) -> Result<(), String> {
     let is_pasted = |name: &&str| parameters.get(name).is_some_and(|value| is_file_content(value));
-    let names = Vec::from_iter(["sslrootcert", "sslcert", "sslkey"].into_iter().filter(is_pasted));
+    let names: Vec<_> = ["sslrootcert", "sslcert", "sslkey"].into_iter().filter(is_pasted).collect();
     if names.is_empty() || parameters.get("sslmode").is_some_and(|mode| mode == "disable") {
         return Ok(());
     }
@@ -70,6 +70,7 @@ impl TlsOptions {
                 );
             }
         };
+
         let root = parameters.remove("sslrootcert");
         let mode = match (asked, root.as_deref()) {
             (None | Some(TlsMode::VerifyFull), Some("system")) => TlsMode::VerifyFull,
@@ -78,7 +79,9 @@ impl TlsOptions {
             }
             (None | Some(TlsMode::Prefer), Some(_)) => {
                 return Err(
-                    "sslrootcert needs an sslmode that verifies the server: add sslmode=verify-full or verify-ca".into()
+                    "sslrootcert needs an sslmode that verifies the server: add sslmode=verify-full \
+                    or verify-ca"
+                        .into(),
                 );
             }
             // As in libpq, `require` with a root certificate verifies the server's certificate.
@@ -92,12 +95,15 @@ impl TlsOptions {
             Some(path) if path != "system" => RootCertificates::File(path),
             _ => RootCertificates::System,
         };
+
         let identity = match (parameters.remove("sslcert"), parameters.remove("sslkey")) {
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
             _ => {
                 return Err(
-                    "sslcert and sslkey go together: give both or neither; to name the server's CA, write sslrootcert instead".into()
+                    "sslcert and sslkey go together: give both or neither; to name the server's CA, \
+                    write sslrootcert instead"
+                        .into(),
                 );
             }
         };
@@ -106,6 +112,7 @@ impl TlsOptions {
             Some("0") => false,
             Some(_) => return Err("sslsni: expected 0 or 1".into()),
         };
+
         if cfg!(not(feature = "tls")) && mode > TlsMode::Prefer {
             return Err(
                 "asks for TLS, but outboxd was built without TLS: build it with the feature tls".into()
