@@ -9,8 +9,14 @@ pub use crate::error::finding::{Finding, State};
 
 /// Checks the parts of the configuration that are present in `parts`, and skips the others.
 pub fn check(parts: &Parts) -> Report {
-    let settings = parts.claim.iter().fold(Settings::defaults(), |settings, it| it.over(settings));
-    let settings = parts.broker.iter().fold(settings, |settings, it| it.over(settings));
+    let mut settings = Settings::defaults();
+    if let Some(claim) = &parts.claim {
+        settings = claim.over(settings);
+    }
+    if let Some(broker) = &parts.broker {
+        settings = broker.over(settings);
+    }
+
     diagnosis::check(&Subject {
         has_database: parts.database.is_some() && parts.claim.is_some(),
         has_table: parts.is_table_known,
@@ -55,9 +61,11 @@ impl crate::outbox::Inspector {
     /// # Errors
     /// The database cannot be reached, or rejects a query.
     pub fn suggestions(&mut self) -> Result<Vec<Suggestion>> {
-        let findings = self.flaws()?.into_iter();
-        Ok(findings
-            .map(|it| Suggestion { about: it.item, what: it.text, remedy: it.remedy.unwrap_or_default() })
-            .collect())
+        let suggestions = self.flaws()?.into_iter().map(|finding| Suggestion {
+            about: finding.item,
+            what: finding.text,
+            remedy: finding.remedy.unwrap_or_default(),
+        });
+        Ok(suggestions.collect())
     }
 }

@@ -84,8 +84,10 @@ impl Config {
     }
 
     fn of(settings: Settings) -> Self {
-        let (claim, broker) = (Claim::of(&settings), Broker::of(&settings));
-        let (retry, metrics) = (Retry::of(&settings), Metrics::of(&settings));
+        let claim = Claim::of(&settings);
+        let broker = Broker::of(&settings);
+        let retry = Retry::of(&settings);
+        let metrics = Metrics::of(&settings);
         let Settings { database, routing, interval, grace, listen, listen_url, retention, .. } = settings;
         Self {
             database,
@@ -106,7 +108,9 @@ impl Config {
 impl From<Config> for Settings {
     fn from(config: Config) -> Self {
         let Config { database, routing, interval, grace, listen, listen_url, retention, .. } = config;
-        let (mut claim, defaults) = (config.claim, Self::defaults());
+        let mut claim = config.claim;
+        let defaults = Self::defaults();
+
         // `Claim` holds copies of `max_failures` and `payload_max`. A copy is used only while the original has its
         // default value.
         if config.retry.max_failures != defaults.max_failures {
@@ -115,9 +119,13 @@ impl From<Config> for Settings {
         if routing.payload_max != defaults.payload_max {
             claim.payload_max = routing.payload_max;
         }
+
         let routing = RouteTable { payload_max: claim.payload_max, ..routing.into() };
         let settings = Self { database, routing, interval, grace, listen, listen_url, retention, ..defaults };
-        claim.over(config.retry.over(config.broker.over(config.metrics.over(settings))))
+        let settings = config.metrics.over(settings);
+        let settings = config.broker.over(settings);
+        let settings = config.retry.over(settings);
+        claim.over(settings)
     }
 }
 
@@ -172,13 +180,11 @@ impl Parts {
 
     fn of(reading: &ParsedSettings) -> Self {
         let config = Config::of(reading.settings.clone());
+        let claim =
+            if reading.is_valid(part::CLAIM) { config.claim } else { Claim::of(&Settings::defaults()) };
         Self {
             database: reading.is_valid(part::DATABASE).then_some(config.database),
-            claim: Some(if reading.is_valid(part::CLAIM) {
-                config.claim
-            } else {
-                Claim::of(&Settings::defaults())
-            }),
+            claim: Some(claim),
             broker: reading.is_valid(part::BROKER).then_some(config.broker),
             routing: reading.is_valid(part::ROUTING).then_some(config.routing),
             interval: reading.is_valid(&["interval"]).then_some(config.interval),

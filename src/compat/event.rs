@@ -92,7 +92,8 @@ pub struct LostClaim {
 
 /// Decides what is written to the event's row after an attempt with this outcome.
 pub fn settlement(event: &Event, outcome: Outcome, retry: &Retry) -> Settlement {
-    policy::decide(&Row::from(event.clone()), Attempt::new(outcome, None), &retry.over(Settings::defaults()))
+    let settings = retry.over(Settings::defaults());
+    policy::decide(&Row::from(event.clone()), Attempt::new(outcome, None), &settings)
 }
 
 /// Returns whether the event's last attempt ended without a confirm. An application that builds its own publishing jobs
@@ -121,7 +122,8 @@ impl Outbox {
     #[doc(hidden)]
     pub fn claim(&mut self, scope: &Scope, drain_age: Duration) -> Result<Look> {
         let began = Instant::now().checked_sub(drain_age).unwrap_or_else(Instant::now);
-        let (rows, mut barred) = (SPAN_MAX.max(self.config.batch_rows), Vec::new());
+        let rows = SPAN_MAX.max(self.config.batch_rows);
+        let mut barred = Vec::new();
         let scope = match scope.clone() {
             Scope::Walk { after, fresh, barred: keys } => {
                 barred = keys;
@@ -136,13 +138,19 @@ impl Outbox {
             Scope::Keys(keys) => ClaimScope::Keys(keys),
             Scope::Events(event_ids) => ClaimScope::Events(event_ids),
         };
+
         let (mut claim, batch) = self.claim_batch(ClaimRequest::new(scope, self.config.batch_rows, began))?;
         let Batch { mut events, mut chains, withheld, blocked_keys, overflow, left, more_after, .. } = batch;
-        let left_out: Vec<i64> =
-            chains.iter().filter(|it| barred.contains(&it.key)).flat_map(|it| it.ids.clone()).collect();
+
+        let left_out: Vec<i64> = chains
+            .iter()
+            .filter(|chain| barred.contains(&chain.key))
+            .flat_map(|chain| chain.ids.clone())
+            .collect();
         chains.retain(|chain| !barred.contains(&chain.key));
         events.retain(|row| !left_out.contains(&row.id));
         claim.take_if(|_| events.is_empty()).map_or(Ok(()), Claim::give_back)?;
+
         let withheld = withheld.into_iter().chain(left_out).min();
         let events = events.into_iter().map(|row| (row.event, row.payload)).collect();
         let claimed = claim.map(|claim| Claimed { claim, events, chains, withheld });
@@ -163,7 +171,8 @@ impl Outbox {
             since,
             version: Version { identity: 0, retried },
         };
-        outbox::write_confirms(self, &Vec::from_iter(confirmed.iter().cloned().map(late)))
+        let confirms: Vec<_> = confirmed.iter().cloned().map(late).collect();
+        outbox::write_confirms(self, &confirms)
     }
 
     /// Writes the settlements and commits. If the table rejects the update of some rows, the other rows are still

@@ -12,7 +12,10 @@ use crate::publisher::Alarms;
 impl Condition {
     /// Returns the broker's condition, given the result of a probe on an open connection.
     pub fn of_broker(probe: &Result<Alarms>) -> Self {
-        probe.as_ref().map_or_else(|error| Self::Blocked(error.to_string()), |_| Self::Usable)
+        match probe {
+            Ok(_) => Self::Usable,
+            Err(error) => Self::Blocked(error.to_string()),
+        }
     }
 
     fn problem(&self, server: Server) -> Option<Problem> {
@@ -85,22 +88,23 @@ impl Observed<'_> {
         let database = self.database.problem(Server::Database);
         let are_usable = broker.is_none() && database.is_none();
         let backlog = self.backlog.cloned().unwrap_or_default();
-        let is_unattended = are_usable && self.interval.is_some_and(|it| backlog.is_left_lying(it));
-        let any = |count: u64| (count > 0).then_some(count);
+        let is_unattended =
+            are_usable && self.interval.is_some_and(|interval| backlog.is_left_lying(interval));
+
+        let tick_error = if are_usable { self.tick_error } else { None };
+        let oldest_unattended = if is_unattended { backlog.oldest_due } else { None };
+        let nonzero = |count: u64| (count > 0).then_some(count);
         let problems = [
             broker,
             database,
-            self.tick_error.filter(|_| are_usable).map(|it| Problem::TickFailed(it.into())),
+            tick_error.map(|error| Problem::TickFailed(error.into())),
             backlog.oldest_due.filter(|age| *age > WAIT_MAX).map(Problem::Overdue),
             backlog.oldest_refused.map(Problem::Refused),
-            any(self.unmarked).map(Problem::Unmarked),
-            any(self.dead).map(Problem::Dead),
-            any(backlog.backing_off).map(Problem::BackingOff),
-            any(self.blocked_keys).map(Problem::BlockedKeys),
-            backlog
-                .oldest_due
-                .filter(|_| is_unattended)
-                .map(|oldest| Problem::Unattended { due: backlog.due, oldest }),
+            nonzero(self.unmarked).map(Problem::Unmarked),
+            nonzero(self.dead).map(Problem::Dead),
+            nonzero(backlog.backing_off).map(Problem::BackingOff),
+            nonzero(self.blocked_keys).map(Problem::BlockedKeys),
+            oldest_unattended.map(|oldest| Problem::Unattended { due: backlog.due, oldest }),
         ];
         problems.into_iter().flatten().collect()
     }

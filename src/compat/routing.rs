@@ -9,19 +9,20 @@ use crate::route::{RouteEntry, RouteTable};
 
 impl From<config::Routing> for RouteTable {
     fn from(config::Routing { routes, fallback, payload_max }: config::Routing) -> Self {
-        let of = |it| {
-            let Destination { exchange, routing_key, content_type, unroutable } = it;
+        let to_entry = |destination| {
+            let Destination { exchange, routing_key, content_type, unroutable } = destination;
             RouteEntry { exchange, routing_key, content_type, unroutable, ..RouteEntry::default() }
         };
-        let routes =
-            routes.into_iter().map(|it| RouteEntry { event_type: it.event_type, ..of(it.destination) });
-        Self { routes: routes.collect(), fallback: of(fallback), payload_max }
+        let routes = routes
+            .into_iter()
+            .map(|route| RouteEntry { event_type: route.event_type, ..to_entry(route.destination) });
+        Self { routes: routes.collect(), fallback: to_entry(fallback), payload_max }
     }
 }
 
 impl From<RouteTable> for config::Routing {
     fn from(RouteTable { routes, fallback, payload_max }: RouteTable) -> Self {
-        let of = |entry| {
+        let to_route = |entry| {
             // Every field is named, so that a new key of a route cannot be dropped unnoticed. `Config::from_given` has
             // to refuse each key that is dropped here.
             let RouteEntry {
@@ -39,7 +40,11 @@ impl From<RouteTable> for config::Routing {
                 destination: Destination { exchange, routing_key, content_type, unroutable },
             }
         };
-        Self { routes: routes.into_iter().map(of).collect(), fallback: of(fallback).destination, payload_max }
+        Self {
+            routes: routes.into_iter().map(to_route).collect(),
+            fallback: to_route(fallback).destination,
+            payload_max,
+        }
     }
 }
 
