@@ -78,7 +78,7 @@ fn in_exchange(route: &RouteEntry) -> Option<Mistake> {
 }
 
 fn in_routing_key(route: &RouteEntry) -> Option<Mistake> {
-    let key = &route.routing_key.0;
+    let key = route.routing_key.as_str();
     let is_ignored = matches!(route.declare, Some(ExchangeType::Fanout | ExchangeType::Headers))
         || KEYLESS_EXCHANGES.contains(&route.exchange.as_str());
     let remedy = if holds_variable(key) {
@@ -95,16 +95,18 @@ fn in_routing_key(route: &RouteEntry) -> Option<Mistake> {
 fn dollar_sign(route: &RouteEntry) -> Option<Mistake> {
     let headers = serde_json::Value::from(route.headers.clone()).to_string();
     let body = route.body.as_deref().unwrap_or_default();
-    for (key, text) in [("routing_key", route.routing_key.0.as_str()), ("headers", &headers), ("body", body)]
-    {
+    let texts = [("routing_key", route.routing_key.as_str()), ("headers", &headers), ("body", body)];
+    for (key, text) in texts {
         for name in ["event_type", "ordering_key", "event_id"] {
             // A body such as {"$event_id": "{event_id}"} shows that its author knows the placeholder.
             let is_placeholder_too =
                 text.replace(&format!("${{{name}}}"), "").contains(&format!("{{{name}}}"));
+            if is_placeholder_too {
+                continue;
+            }
+
             let spellings = [format!("${{{name}}}"), format!("${name}")];
-            if let Some(typed) =
-                spellings.iter().find(|it| text.contains(*it)).filter(|_| !is_placeholder_too)
-            {
+            if let Some(typed) = spellings.iter().find(|spelling| text.contains(*spelling)) {
                 let what = format!("has {typed} in its {key}, so a literal $ is sent");
                 return Some((what, format!("if you meant the placeholder, write {{{name}}}")));
             }

@@ -97,9 +97,14 @@ impl Pattern {
     /// Returns whether the pattern matches the whole of `event_type`. The comparison is case-sensitive.
     pub fn matches(&self, event_type: &str) -> bool {
         let mut parts = self.0.split('*');
-        let Some(rest) = parts.next().and_then(|head| event_type.strip_prefix(head)) else { return false };
+        let head = parts.next().unwrap_or_default();
+        let Some(mut rest) = event_type.strip_prefix(head) else { return false };
         let Some(tail) = parts.next_back() else { return rest.is_empty() };
-        parts.try_fold(rest, |rest, part| Some(rest.split_once(part)?.1)).is_some_and(|it| it.ends_with(tail))
+        for part in parts {
+            let Some((_, after)) = rest.split_once(part) else { return false };
+            rest = after;
+        }
+        rest.ends_with(tail)
     }
 }
 
@@ -140,13 +145,13 @@ impl Template {
     pub(crate) fn fill_all(
         &self,
         event_type: &str,
-        key: Option<&str>,
-        id: Option<&str>,
+        ordering_key: Option<&str>,
+        event_id: Option<&str>,
     ) -> Result<String, &'static str> {
         let value = |name| match name {
             "event_type" => Ok(event_type.into()),
-            "event_id" => id.map(Into::into).ok_or("event_id"),
-            _ => key.map(Into::into).ok_or("ordering_key"),
+            "event_id" => event_id.map(Into::into).ok_or("event_id"),
+            _ => ordering_key.map(Into::into).ok_or("ordering_key"),
         };
         Ok(placeholders::expand(&self.0, value)?.concat())
     }

@@ -10,12 +10,13 @@ pub(crate) fn expand<'a, E>(
     value: impl Fn(&'a str) -> Result<Cow<'a, str>, E>,
 ) -> Result<Vec<Cow<'a, str>>, E> {
     let mut pieces = text.split('{');
-    let mut parts = Vec::from_iter(pieces.next().map(Cow::from));
+    let head = pieces.next().unwrap_or_default();
+    let mut parts = vec![Cow::from(head)];
     for piece in pieces {
-        parts.extend(match piece.split_once('}').filter(|(name, _)| is_word(name.trim())) {
-            Some((name, rest)) => [value(name)?, rest.into()],
-            None => ["{".into(), piece.into()],
-        });
+        match piece.split_once('}') {
+            Some((name, rest)) if is_word(name.trim()) => parts.extend([value(name)?, rest.into()]),
+            _ => parts.extend(["{".into(), piece.into()]),
+        }
     }
     Ok(parts)
 }
@@ -27,14 +28,17 @@ fn is_word(text: &str) -> bool {
 /// Returns the text with each placeholder replaced by a sample value from `stand_in`. The error names a placeholder
 /// that is not in `known` or that has no closing brace.
 pub(crate) fn sample(text: &str, known: &[&str], stand_in: fn(&str) -> &str) -> Result<String, String> {
-    let value = |name| match known.contains(&name) {
-        true => Ok(stand_in(name).into()),
-        false => Err(format!(
+    let value = |name| {
+        if known.contains(&name) {
+            return Ok(stand_in(name).into());
+        }
+        Err(format!(
             "unknown placeholder {{{}}}: expected one of {{{}}}",
             name.escape_debug(),
             known.join("}, {")
-        )),
+        ))
     };
+
     let sample = expand(text, value)?.concat();
     match known.iter().find(|name| sample.contains(&format!("{{{name}"))) {
         Some(name) => Err(format!("the placeholder {{{name} has no closing }} right after its name")),

@@ -71,7 +71,7 @@ impl ExchangeType {
 impl RouteTable {
     /// Returns the first route that matches the event type, or the fallback route if none matches.
     pub(crate) fn route(&self, event_type: &str) -> &RouteEntry {
-        self.routes.iter().find(|it| it.event_type.matches(event_type)).unwrap_or(&self.fallback)
+        self.routes.iter().find(|route| route.event_type.matches(event_type)).unwrap_or(&self.fallback)
     }
 
     /// Returns the exchanges that the relay declares when it connects. Several routes may name the same one.
@@ -84,8 +84,11 @@ impl RouteTable {
     /// The type comes from a route that declares this exchange by name, and otherwise from the route of `event_type`.
     /// This order keeps the type from depending on which event is published first.
     pub(crate) fn type_to_declare(&self, exchange: &str, event_type: &str) -> Option<ExchangeType> {
+        if !is_declarable(exchange) {
+            return None;
+        }
         let by_name = self.declared().find(|(name, _)| *name == exchange).map(|(_, kind)| kind);
-        by_name.or(self.route(event_type).declare).filter(|_| is_declarable(exchange))
+        by_name.or(self.route(event_type).declare)
     }
 }
 
@@ -99,7 +102,8 @@ fn is_declarable(exchange: &str) -> bool {
 impl RouteEntry {
     /// Returns the route's own exchange and its type, if the relay declares that exchange.
     pub(crate) fn declared(&self) -> Option<(&str, ExchangeType)> {
-        Some((self.exchange.as_str(), self.declare?)).filter(|(exchange, _)| is_declarable(exchange))
+        let kind = self.declare?;
+        is_declarable(&self.exchange).then_some((self.exchange.as_str(), kind))
     }
 
     pub(crate) fn has_envelope(&self) -> bool {
