@@ -41,11 +41,11 @@ pub(crate) fn parse_body(text: &str) -> Result<String, String> {
     let known = [&PLACEHOLDERS[..], &[PAYLOAD]].concat();
     // The sample for `{payload}` is valid JSON only in place of a value, and the sample for the other placeholders only
     // within a string. A misplaced placeholder therefore makes the JSON invalid.
-    if !is_json(&sample(text, &known, |name| if name == PAYLOAD { r#"["x"]"# } else { "x" })?) {
-        return Err(
-            "the template is not JSON, given that {payload} stands without quotes, and other placeholders within quotes"
-                .into(),
-        );
+    let filled = sample(text, &known, |name| if name == PAYLOAD { r#"["x"]"# } else { "x" })?;
+    if !is_json(&filled) {
+        return Err("the template is not JSON, given that {payload} stands without quotes, and other \
+            placeholders within quotes"
+            .into());
     }
     Ok(text.into())
 }
@@ -69,15 +69,17 @@ pub(super) fn add_headers(
 pub(super) fn body(template: &str, event: &Row, payload: &[u8], max: usize) -> Result<Vec<u8>, Attempt> {
     let parts = expand(template, |name| {
         if name == PAYLOAD {
-            let json = std::str::from_utf8(payload).ok().filter(|it| is_json(it)).map(Cow::from);
+            let json = std::str::from_utf8(payload).ok().filter(|text| is_json(text)).map(Cow::from);
             return json.ok_or_else(|| {
                 refused("the event's payload is not valid JSON, but its route's body template needs JSON")
             });
         }
         let quoted = Value::from(value(name, event)?).to_string();
-        Ok(quoted.get(1..quoted.len() - 1).unwrap_or_default().to_owned().into())
+        let escaped = quoted.get(1..quoted.len() - 1).unwrap_or_default();
+        Ok(escaped.to_owned().into())
     })?;
-    let length: usize = parts.iter().map(|it| it.len()).sum();
+
+    let length: usize = parts.iter().map(|part| part.len()).sum();
     if length > max {
         let why =
             format!("the event has {length} bytes with its route's body template, payload_max is {max}");
@@ -97,7 +99,9 @@ fn value<'a>(name: &str, event: &'a Row) -> Result<Cow<'a, str>, Attempt> {
             Some(key) if key.len() > SHORT_STRING_MAX => Err("the key has over 255 bytes"),
             key => key.map(Cow::from).ok_or("the event has none"),
         },
-        _ => (event.created_at_us.and_then(DateTime::from_timestamp_micros))
+        _ => event
+            .created_at_us
+            .and_then(DateTime::from_timestamp_micros)
             .map(|time| time.to_rfc3339_opts(SecondsFormat::Millis, true).into())
             .ok_or("the event has none"),
     };
@@ -109,16 +113,25 @@ fn uuid(id: &str) -> Option<Cow<'_, str>> {
         return Some(id.into());
     }
     // A text of 26 characters that begins with `8` or a later character needs more than 128 bits, and so is not a ULID.
-    let mut text = format!("{:032x}", u128::from(Ulid::from_string(id).ok().filter(|_| id < "8")?));
-    [20, 16, 12, 8].into_iter().for_each(|at| text.insert(at, '-'));
+    if id >= "8" {
+        return None;
+    }
+
+    let ulid = Ulid::from_string(id).ok()?;
+    let mut text = format!("{:032x}", u128::from(ulid));
+    for at in [20, 16, 12, 8] {
+        text.insert(at, '-');
+    }
     Some(text.into())
 }
 
 fn map_strings<E>(value: &Value, map: &impl Fn(&str) -> Result<String, E>) -> Result<Value, E> {
     match value {
         Value::String(text) => map(text).map(Value::from),
-        Value::Array(items) => items.iter().map(|it| map_strings(it, map)).collect(),
-        Value::Object(table) => table.iter().map(|(name, it)| Ok((name, map_strings(it, map)?))).collect(),
+        Value::Array(items) => items.iter().map(|item| map_strings(item, map)).collect(),
+        Value::Object(table) => {
+            table.iter().map(|(name, value)| Ok((name, map_strings(value, map)?))).collect()
+        }
         other => Ok(other.clone()),
     }
 }

@@ -45,12 +45,13 @@ pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {
     if count > VALUES_MAX {
         return Err(format!("headers hold {count} values, at most {VALUES_MAX} can be sent"));
     }
+
     // The broker treats `CC` and `BCC` as lists of further routing keys, and closes the channel if they hold anything
     // else.
     for name in ["CC", "BCC"] {
         let is_key = |key: &Value| key.as_str().is_some_and(|key| key.len() <= SHORT_STRING_MAX);
         let are_keys = |value: &Value| value.as_array().is_some_and(|keys| keys.iter().all(is_key));
-        if !headers.get(name).is_none_or(are_keys) {
+        if headers.get(name).is_some_and(|value| !are_keys(value)) {
             return Err(format!("header {name} is not an array of routing keys"));
         }
     }
@@ -66,12 +67,12 @@ fn count_table(table: &Map<String, Value>) -> Result<usize, String> {
 }
 
 fn count_value(value: &Value) -> Result<usize, String> {
-    let inner = match value {
-        Value::Array(items) => items.iter().map(count_value).sum(),
-        Value::Object(table) => count_table(table),
-        _ => Ok(0),
+    let nested = match value {
+        Value::Array(items) => items.iter().map(count_value).sum::<Result<usize, _>>()?,
+        Value::Object(table) => count_table(table)?,
+        _ => 0,
     };
-    Ok(1 + inner?)
+    Ok(1 + nested)
 }
 
 /// Checks that the message's properties and headers fit one frame of `frame_max` bytes. AMQP cannot split them.
@@ -94,13 +95,14 @@ fn content_header_size(message: &Message) -> usize {
     const FIXED: usize = 2 + 2 + 8 + 2; // These are the class, weight, body size and property flags.
     const TIMESTAMP_AND_DELIVERY_MODE: usize = 8 + 1;
     const EXPIRATION: usize = 1 + 10; // One byte holds the length, and a `u32` has up to 10 digits.
-    let shorts = [&message.content_type, &message.message_id, &message.event_type, APP_ID];
-    let shorts: usize = shorts.iter().map(|text| 1 + text.len()).sum();
+
+    let short_strings = [&message.content_type, &message.message_id, &message.event_type, APP_ID];
+    let strings_size: usize = short_strings.iter().map(|text| 1 + text.len()).sum();
     // Reserve space for the possible-duplicate header, so that a message that fits now still fits when it is sent
     // again.
     let is_marked = message.headers.get(POSSIBLE_DUPLICATE).is_some_and(Value::is_boolean);
     let reserved = if is_marked { 0 } else { 1 + POSSIBLE_DUPLICATE.len() + value_size(&Value::Bool(true)) };
-    FIXED + TIMESTAMP_AND_DELIVERY_MODE + EXPIRATION + shorts + table_size(&message.headers) + reserved
+    FIXED + TIMESTAMP_AND_DELIVERY_MODE + EXPIRATION + strings_size + table_size(&message.headers) + reserved
 }
 
 fn table_size(table: &Map<String, Value>) -> usize {

@@ -19,31 +19,33 @@ pub const EXCHANGE_MAX: usize = 200;
 
 /// Checks the lengths of the columns that are copied unchanged into the message.
 pub(super) fn check_texts(event: &Event) -> Result<(), Attempt> {
-    let short = |column: &str, text: &str, max: usize| match text.len() > max {
-        true => Err(Attempt::invalid(format!("{column} is over {max} bytes long"))),
-        false => Ok(()),
+    let check_length = |column: &str, text: &str, max: usize| {
+        if text.len() > max {
+            return Err(Attempt::invalid(format!("{column} is over {max} bytes long")));
+        }
+        Ok(())
     };
+
     for (column, text) in [("event_id", &event.event_id), ("event_type", &event.event_type)] {
         if text.is_empty() {
             return Err(Attempt::invalid(format!("{column} is empty")));
         }
-        short(column, text, SHORT_STRING_MAX)?;
+        check_length(column, text, SHORT_STRING_MAX)?;
     }
-    short("exchange", event.exchange.as_deref().unwrap_or_default(), EXCHANGE_MAX)?;
-    short("routing_key", event.routing_key.as_deref().unwrap_or_default(), SHORT_STRING_MAX)
+    check_length("exchange", event.exchange.as_deref().unwrap_or_default(), EXCHANGE_MAX)?;
+    check_length("routing_key", event.routing_key.as_deref().unwrap_or_default(), SHORT_STRING_MAX)
 }
 
 /// Returns the routing key that a route's template makes for the event.
 pub(super) fn routing_key(event: &Event, template: &Template) -> Result<String, Attempt> {
-    let why = match template.fill_all(&event.event_type, event.ordering_key.as_deref(), Some(&event.event_id))
-    {
+    let filled = template.fill_all(&event.event_type, event.ordering_key.as_deref(), Some(&event.event_id));
+    let why = match filled {
         Ok(key) if key.len() <= SHORT_STRING_MAX => return Ok(key),
-        Ok(key) => {
-            format!(
-                "the event gets a routing key of {} bytes from its route, but AMQP allows only {SHORT_STRING_MAX}",
-                key.len()
-            )
-        }
+        Ok(key) => format!(
+            "the event gets a routing key of {} bytes from its route, but AMQP allows only \
+             {SHORT_STRING_MAX}",
+            key.len()
+        ),
         Err(name) => format!("the event lacks a value: its route's routing key needs {{{name}}}"),
     };
     Err(Attempt::refused(Reason::Route, why))

@@ -55,7 +55,10 @@ pub struct Message {
 impl Message {
     /// Builds the message for an event. The error says why the event cannot be sent.
     pub(crate) fn of(event: &Row, payload: Payload, routing: &RouteTable) -> Result<Self, Attempt> {
-        event.unreadable.clone().map_or(Ok(()), |why| Err(Attempt::invalid(why)))?;
+        if let Some(why) = &event.unreadable {
+            return Err(Attempt::invalid(why.clone()));
+        }
+
         let route = routing.route(&event.event_type);
         limits::check_texts(event)?;
         let (exchange, routing_key) = route.address(event)?;
@@ -71,6 +74,7 @@ impl Message {
             headers: headers::parse(&event.headers).map_err(Attempt::invalid)?,
             body: limits::body(payload, routing.payload_max)?,
         };
+
         if !route.headers.is_empty() {
             envelope::add_headers(&mut message.headers, &route.headers, event)?;
         }
@@ -150,25 +154,29 @@ impl RouteEntry {
     /// because the value may be intended: a fanout exchange ignores the routing key.
     pub(crate) fn diverting_blank(&self, event: &Event) -> Option<&'static str> {
         let is_blank = |text: &str| text.trim().is_empty();
-        let is_routes_key = |key| limits::routing_key(event, &self.routing_key).is_ok_and(|it| it == key);
+        let is_routes_key =
+            |key| limits::routing_key(event, &self.routing_key).is_ok_and(|built| built == key);
         match self.overrides(event) {
             (Some(exchange), _) if is_blank(exchange) && exchange != self.exchange => Some("exchange"),
             (exchange, _) if self.ignores_routing_key(exchange.unwrap_or(&self.exchange)) => None,
             (_, Some(key)) if !is_blank(key) => None,
             (_, Some(key)) if !is_routes_key(key) => Some("routing_key"),
-            _ => [
-                ("ordering_key", event.ordering_key.as_deref()),
-                ("event_type", Some(&event.event_type)),
-                ("event_id", Some(&event.event_id)),
-            ]
-            .into_iter()
-            .find(|(column, value)| value.is_some_and(is_blank) && self.routing_key.uses(column))
-            .map(|(column, _)| column),
+            _ => {
+                let columns = [
+                    ("ordering_key", event.ordering_key.as_deref()),
+                    ("event_type", Some(&event.event_type)),
+                    ("event_id", Some(&event.event_id)),
+                ];
+                columns
+                    .into_iter()
+                    .find(|(column, value)| value.is_some_and(is_blank) && self.routing_key.uses(column))
+                    .map(|(column, _)| column)
+            }
         }
     }
 
-    /// Returns whether this route declares `exchange` with a type that ignores the routing key. An exchange that only a row
-    /// names may exist with any type.
+    /// Returns whether this route declares `exchange` with a type that ignores the routing key. An exchange that only a
+    /// row names may exist with any type.
     fn ignores_routing_key(&self, exchange: &str) -> bool {
         let is_own = !exchange.is_empty() && exchange == self.exchange;
         is_own && matches!(self.declare, Some(ExchangeType::Fanout | ExchangeType::Headers))

@@ -84,10 +84,12 @@ impl Message {
     /// Returns a warning if a header looks like a reserved one, but is not.
     pub(crate) fn misspelt_header(&self) -> Option<Finding> {
         let is_misspelt = |name: &&String| {
-            let is_known = RESERVED.iter().chain(&ORIGIN).chain(&[POSSIBLE_DUPLICATE]).any(|it| it == name);
+            let is_known =
+                RESERVED.iter().chain(&ORIGIN).chain(&[POSSIBLE_DUPLICATE]).any(|known| known == name);
             let has_prefix = |start: &str| start.replace('_', "-").eq_ignore_ascii_case(PREFIX);
             name.get(..PREFIX.len()).is_some_and(has_prefix) && !is_known
         };
+
         let name = self.headers.keys().find(is_misspelt)?;
         Some(Finding::warning(
             "events",
@@ -103,13 +105,13 @@ impl Message {
 /// Returns true for `application/json`, `application/cloudevents+json; charset=utf-8` and the like.
 pub(crate) fn is_json(content_type: &str) -> bool {
     let essence = content_type.split(';').next().unwrap_or_default().trim();
-    essence.rsplit(['/', '+']).next().is_some_and(|it| it.eq_ignore_ascii_case("json"))
+    essence.rsplit(['/', '+']).next().is_some_and(|suffix| suffix.eq_ignore_ascii_case("json"))
 }
 
 /// Rejects a reserved header whose value cannot be sent. `sql/schema/0015_append.sql` has the same rules.
 pub(super) fn check(headers: &Map<String, Value>) -> Result<(), String> {
     for (name, value) in headers.iter().filter(|(name, _)| RESERVED.contains(&name.as_str())) {
-        let is_priority = |it: f64| it.fract() == 0.0 && (0.0..=255.0).contains(&it);
+        let is_priority = |number: f64| number.fract() == 0.0 && (0.0..=255.0).contains(&number);
         let why = match (name.as_str(), value.as_str()) {
             _ if value.is_null() => continue,
             (PRIORITY, _) if value.as_f64().is_some_and(is_priority) => continue,
