@@ -41,26 +41,39 @@ pub(super) struct FailureGroup {
 /// The groups of recent failures, newest first. Events are grouped so that a thousand failures of one kind do not push
 /// out another kind.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Failures(VecDeque<FailureGroup>);
+pub(super) struct Failures {
+    groups: VecDeque<FailureGroup>,
+}
 
 impl Failures {
     pub(super) fn groups(&self) -> impl Iterator<Item = &FailureGroup> {
-        self.0.iter()
+        self.groups.iter()
     }
 
     /// Records a failure of an event, which replaces any earlier failure of the same event.
     pub(super) fn record(&mut self, id: i64, event_type: &str, became: Became, reason: &str) {
-        let (at, ids) = (SystemTime::now(), BTreeSet::from([id]));
-        let (event_type, reason) = (cut(event_type, REASON_MAX), cut(reason, REASON_MAX));
-        self.insert(id, FailureGroup { at, ids, has_more: false, event_type, became, reason });
+        let failed = FailureGroup {
+            at: SystemTime::now(),
+            ids: BTreeSet::from([id]),
+            has_more: false,
+            event_type: cut(event_type, REASON_MAX),
+            became,
+            reason: cut(reason, REASON_MAX),
+        };
+        self.insert(id, failed);
     }
 
     /// Shows a listed event as published, and keeps the time and the reason of its last failure.
     pub(super) fn published(&mut self, id: i64) {
         let Some(group) = self.groups().find(|group| group.ids.contains(&id)) else { return };
-        let (event_type, reason) = (group.event_type.clone(), group.reason.clone());
-        let (ids, became) = (BTreeSet::from([id]), Became::Published);
-        self.insert(id, FailureGroup { ids, event_type, became, reason, ..*group });
+        let published = FailureGroup {
+            ids: BTreeSet::from([id]),
+            event_type: group.event_type.clone(),
+            became: Became::Published,
+            reason: group.reason.clone(),
+            ..*group
+        };
+        self.insert(id, published);
     }
 
     /// Takes the event `id` out of its group, and adds `new`, which has only that event. Equal groups are merged.
@@ -68,7 +81,8 @@ impl Failures {
         let is_same = |group: &FailureGroup| {
             group.became == new.became && group.reason == new.reason && group.event_type == new.event_type
         };
-        if let Some(before) = self.0.iter().position(is_same).and_then(|place| self.0.remove(place)) {
+        let same = self.groups.iter().position(is_same);
+        if let Some(before) = same.and_then(|place| self.groups.remove(place)) {
             new.at = new.at.max(before.at);
             new.has_more |= before.has_more;
             new.ids = before.ids;
@@ -78,26 +92,30 @@ impl Failures {
             new.ids.pop_first();
             new.has_more = true;
         }
-        self.0.retain_mut(|group| {
+
+        self.groups.retain_mut(|group| {
             group.ids.remove(&id);
             !group.ids.is_empty()
         });
-        if self.0.len() >= GROUPS_MAX && !self.make_room_for(new.became) {
+
+        if self.groups.len() >= GROUPS_MAX && !self.make_room_for(new.became) {
             return;
         }
-        let place = self.0.iter().take_while(|group| group.at > new.at).count();
-        self.0.insert(place, new);
+        let place = self.groups.iter().take_while(|group| group.at > new.at).count();
+        self.groups.insert(place, new);
     }
 
     /// Drops the oldest of the least important groups, and returns whether it dropped one. Published events
     /// are the least important. DEAD events are the most important, because they need an operator.
     fn make_room_for(&mut self, became: Became) -> bool {
-        let place = match self.0.iter().rposition(|group| group.became == Became::Published) {
+        let place = match self.groups.iter().rposition(|group| group.became == Became::Published) {
             Some(place) => place,
             None if became == Became::Published => return false,
-            None => self.0.iter().rposition(|group| group.became != Became::Dead).unwrap_or(GROUPS_MAX - 1),
+            None => {
+                self.groups.iter().rposition(|group| group.became != Became::Dead).unwrap_or(GROUPS_MAX - 1)
+            }
         };
-        self.0.remove(place).is_some()
+        self.groups.remove(place).is_some()
     }
 }
 

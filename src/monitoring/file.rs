@@ -15,25 +15,31 @@ const READ_MAX: u64 = 256 * 1024;
 /// # Errors
 /// If writing fails, returns a message that names the file and the reason.
 pub(crate) fn write(path: &Path, text: &str) -> Result<(), String> {
-    let name = path.file_name().unwrap_or_default().to_string_lossy();
-    // The temporary name ends with the process id. The textfile collector reads only `*.prom` files, and other
-    // processes use a different id.
-    let beside = path.with_file_name(format!("{name}.{}", std::process::id()));
-    let written = may_replace(path).and_then(|()| {
-        let written = write_new(&beside, text).and_then(|()| fs::rename(&beside, path));
-        written.inspect_err(|_| drop(fs::remove_file(&beside)))
-    });
-    written.map_err(|error| {
+    replace(path, text).map_err(|error| {
         format!("writing metrics_file {} failed: {error}", path.display().to_string().escape_debug())
     })
 }
 
+fn replace(path: &Path, text: &str) -> io::Result<()> {
+    ensure_replaceable(path)?;
+
+    let name = path.file_name().unwrap_or_default().to_string_lossy();
+    // The temporary name ends with the process id. The textfile collector reads only `*.prom` files, and other
+    // processes use a different id.
+    let temporary = path.with_file_name(format!("{name}.{}", std::process::id()));
+    let written = write_new(&temporary, text).and_then(|()| fs::rename(&temporary, path));
+    if written.is_err() {
+        let _ = fs::remove_file(&temporary);
+    }
+    written
+}
+
 /// Fails if the path exists and is not a regular file. The rename would replace a link itself. Following the link is no
 /// better, because `/dev/stdout` may lead to a log file.
-fn may_replace(path: &Path) -> io::Result<()> {
+fn ensure_replaceable(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
-        Ok(there) if there.is_symlink() => Err(io::Error::other("the path is a symbolic link")),
-        Ok(there) if !there.is_file() => Err(io::Error::other("the path exists and is not a regular file")),
+        Ok(entry) if entry.is_symlink() => Err(io::Error::other("the path is a symbolic link")),
+        Ok(entry) if !entry.is_file() => Err(io::Error::other("the path exists and is not a regular file")),
         _ => Ok(()),
     }
 }
@@ -43,17 +49,18 @@ fn write_new(path: &Path, text: &str) -> io::Result<()> {
     let mut file = match open() {
         // The temporary file was left behind by a killed process that had the same process id.
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
-            fs::remove_file(path).and_then(|()| open())
+            fs::remove_file(path)?;
+            open()?
         }
-        opened => opened,
-    }?;
+        opened => opened?,
+    };
     file.write_all(text.as_bytes())?;
     file.set_permissions(Permissions::from_mode(0o644))
 }
 
 /// Returns the value of the unlabelled metric `name` in the existing metrics file, if it is there.
 pub(super) fn last_value(path: &Path, name: &str) -> Option<f64> {
-    may_replace(path).ok()?;
+    ensure_replaceable(path).ok()?;
     let mut text = String::new();
     fs::File::open(path).ok()?.take(READ_MAX).read_to_string(&mut text).ok()?;
     text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())

@@ -35,40 +35,43 @@ pub(super) fn illness(numbers: &Numbers, silence_max: Duration, now: Instant) ->
 
 /// Returns why the relay is not ready to publish, or `None` if it is ready.
 pub(super) fn unreadiness(numbers: &Numbers, table: &TableName) -> Option<String> {
-    let errors = ["table", "sources", "routes"]
-        .into_iter()
-        .flat_map(|about| numbers.errors(about))
-        .map(Finding::to_string);
-    let reason = outages(numbers, table).into_iter().map(|it| it.text).chain(errors).next();
+    if let Some(outage) = outages(numbers, table).into_iter().next() {
+        return Some(outage.text);
+    }
+    for subject in ["table", "sources", "routes"] {
+        if let Some(error) = numbers.errors(subject).next() {
+            return Some(error.to_string());
+        }
+    }
+
     // With a backlog the first poll may take a minute, but its first published event shows that it works.
     // A broken source is reported only after the first move, during which the other sources' events are published.
     let knows_sources = !numbers.has_sources || numbers.findings.contains_key("sources");
     let is_working = numbers.settled.published > 0 && knows_sources;
     let is_starting = numbers.last_tick.is_none() && !is_working;
-    reason.or_else(|| is_starting.then(|| "the first poll has not ended".into()))
+    is_starting.then(|| "the first poll has not ended".into())
 }
 
 /// Returns a finding for each unusable server. A failed poll gets its own finding only if no unusable server explains
 /// it.
 fn outages(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
-    let mut all = Vec::from_iter(numbers.broker.state.finding(Server::Broker, table));
+    let mut all = Vec::new();
+    all.extend(numbers.broker.state.finding(Server::Broker, table));
     all.extend(numbers.database.state.finding(Server::Database, table));
-    let failed = numbers.trouble.as_ref().filter(|_| all.is_empty());
-    all.extend(
-        failed.map(|why| events::see(format!("the last poll failed: {why}"), "check", table).fatal_if(true)),
-    );
+    if all.is_empty() {
+        if let Some(why) = &numbers.trouble {
+            all.push(events::see(format!("the last poll failed: {why}"), "check", table).fatal_if(true));
+        }
+    }
     all
 }
 
 /// Returns all problems of a relay that is alive, in the order in which an operator should look at them.
 pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
-    let because = |finding: Option<Finding>, cause: Option<&String>| match cause {
-        Some(cause) => finding.map(|it| Finding { text: format!("{}: {cause}", it.text), ..it }),
-        None => finding,
-    };
     let mut all = outages(numbers, table);
-    let figures = numbers.figures.as_ref().filter(|it| !it.is_stale());
-    let alerts = figures.map_or(&[][..], |it| &it.alerts);
+    let figures = numbers.figures.as_ref().filter(|figures| !figures.is_stale());
+    let alerts = figures.map_or(&[][..], |figures| &figures.alerts);
+
     for (subject, findings) in &numbers.findings {
         // The relay's own findings about the sources are newer than those in the figures.
         let mut findings = match *subject {
@@ -76,31 +79,46 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
             _ => findings.clone(),
         };
         findings.retain(|finding| alerts.iter().all(|alert| alert.text != finding.text));
-        findings.sort_by_key(|it| !it.is_error());
+        findings.sort_by_key(|finding| !finding.is_error());
         let more = findings.len().saturating_sub(SHOWN_MAX);
         all.extend(findings.into_iter().take(SHOWN_MAX));
-        all.extend((more > 0).then(|| events::see(format!("and at least {more} more"), "status", table)));
+        if more > 0 {
+            all.push(events::see(format!("and at least {more} more"), "status", table));
+        }
     }
-    all.extend(because(events::unmarked(numbers.unmarked, table), numbers.not_marked.as_ref()));
+    if let Some(unmarked) = events::unmarked(numbers.unmarked, table) {
+        all.push(with_cause(unmarked, numbers.not_marked.as_deref()));
+    }
+
     if let Some(figures) = figures {
         let sample = figures.sample.clone().unwrap_or_default();
         for alert in alerts.iter().cloned() {
-            all.extend(match alert.item {
+            all.push(match alert.item {
                 // The usual advice asks whether a relay is running.
-                alerts::DUE => Some(alert.with_remedy(format!("see: {}", shell::outboxd("status", table)))),
-                alerts::DEAD => because(Some(alert), numbers.dead_cause.as_ref()),
-                _ => Some(alert),
+                alerts::DUE => alert.with_remedy(format!("see: {}", shell::outboxd("status", table))),
+                alerts::DEAD => with_cause(alert, numbers.dead_cause.as_deref()),
+                _ => alert,
             });
         }
         if alerts.iter().all(|alert| alert.item != alerts::REFUSED) {
             all.extend(events::refused(&sample, table));
         }
-        all.extend(figures.blocked.as_ref().and_then(|it| events::blocked(it, table)));
+        all.extend(figures.blocked.as_ref().and_then(|keys| events::blocked(keys, table)));
     }
-    if let Some(why) = numbers.not_gathered.as_ref().filter(|_| !numbers.database.is_down()) {
-        all.push(events::see(format!("a part of the backlog could not be read: {why}"), "status", table));
+
+    if !numbers.database.is_down() {
+        if let Some(why) = &numbers.not_gathered {
+            all.push(events::see(format!("a part of the backlog could not be read: {why}"), "status", table));
+        }
     }
     all
+}
+
+fn with_cause(finding: Finding, cause: Option<&str>) -> Finding {
+    match cause {
+        Some(cause) => Finding { text: format!("{}: {cause}", finding.text), ..finding },
+        None => finding,
+    }
 }
 
 #[cfg(test)]

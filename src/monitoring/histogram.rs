@@ -21,11 +21,16 @@ pub(super) struct Histogram {
 
 impl Histogram {
     pub(super) fn new(bounds: &[f64]) -> Self {
-        Self { buckets: bounds.iter().chain(&[f64::INFINITY]).map(|it| (*it, 0)).collect(), sum: 0.0 }
+        let buckets = bounds.iter().chain(&[f64::INFINITY]).map(|&bound| (bound, 0)).collect();
+        Self { buckets, sum: 0.0 }
     }
 
     pub(super) fn observe(&mut self, value: f64) {
-        self.buckets.iter_mut().for_each(|(bound, count)| *count += u64::from(value <= *bound));
+        for (bound, count) in &mut self.buckets {
+            if value <= *bound {
+                *count += 1;
+            }
+        }
         self.sum += value;
     }
 

@@ -25,16 +25,20 @@ pub(super) struct Sample {
 
 /// The samples, the oldest first.
 #[derive(Debug, Clone, Default)]
-pub(super) struct History(VecDeque<Sample>);
+pub(super) struct History {
+    samples: VecDeque<Sample>,
+}
 
 impl History {
     pub(super) fn push(&mut self, mut sample: Sample) {
-        let seconds = |before: &Sample| (sample.at - before.at).as_secs_f64();
-        sample.rate = self.0.back().map(|it| (sample.published - it.published) as f64 / seconds(it));
-        if self.0.len() >= SAMPLES_MAX {
-            self.0.pop_front();
+        sample.rate = self.samples.back().map(|previous| {
+            let seconds = (sample.at - previous.at).as_secs_f64();
+            (sample.published - previous.published) as f64 / seconds
+        });
+        if self.samples.len() >= SAMPLES_MAX {
+            self.samples.pop_front();
         }
-        self.0.push_back(sample);
+        self.samples.push_back(sample);
     }
 
     /// Returns one point for each sample: the sample's age in seconds, and the value that `read` takes from it.
@@ -44,7 +48,7 @@ impl History {
         read: impl Fn(&Sample) -> Option<f64>,
     ) -> Vec<(f64, Option<f64>)> {
         let ago = |at: Instant| now.saturating_duration_since(at).as_secs_f64();
-        self.0.iter().map(|it| (ago(it.at), read(it))).collect()
+        self.samples.iter().map(|sample| (ago(sample.at), read(sample))).collect()
     }
 }
 

@@ -4,6 +4,7 @@
 //! relay only briefly, while another thread holds the lock on the numbers.
 
 mod failures;
+mod figures;
 pub(crate) mod file;
 mod gather;
 mod health;
@@ -22,7 +23,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use numbers::Numbers;
 
-pub(crate) use gather::Figures;
+pub(crate) use figures::Figures;
 pub(crate) use health::silence_max;
 pub use monitor::Monitor;
 pub(crate) use monitor::listen;
@@ -45,9 +46,10 @@ impl SharedNumbers {
 
 /// Writes the metrics file of `once`.
 pub(crate) fn write_last_run(path: &Path, run: &LastRun) -> Result<(), String> {
-    let last_success = match run.succeeded {
-        true => Some(text::unix(run.ended)),
-        false => file::last_value(path, "outboxd_last_success_timestamp_seconds"),
+    let last_success = if run.succeeded {
+        Some(text::unix(run.ended))
+    } else {
+        file::last_value(path, "outboxd_last_success_timestamp_seconds")
     };
     file::write(path, &text::of_once(run, last_success))
 }

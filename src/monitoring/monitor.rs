@@ -1,4 +1,5 @@
-//! The public handle on monitoring. It connects a relay to the numbers, and owns the threads that gather and serve them.
+//! The public handle on monitoring. It connects a relay to the numbers, and owns the threads that gather and serve
+//! them.
 
 use std::io::{self, ErrorKind};
 use std::net::{SocketAddr, TcpListener};
@@ -36,8 +37,8 @@ const HAS_ENDED: &str = "the relay has ended";
 /// ```
 ///
 /// A monitor has one thread and one database session, with which it reads the backlog about twice a minute. No method
-/// waits for the database. The monitor is cheap to clone. Its threads end, and its port closes, when the relay has ended
-/// and the last clone is dropped.
+/// waits for the database. The monitor is cheap to clone. Its threads end, and its port closes, when the relay has
+/// ended and the last clone is dropped.
 #[derive(Debug, Clone)]
 pub struct Monitor {
     view: Arc<View>,
@@ -83,6 +84,7 @@ impl Monitor {
         let numbers = SharedNumbers(Arc::new(Mutex::new(numbers)));
         let threads = Arc::new(Threads { gathering: Stop::new(), servers: Mutex::default() });
         gather::start(&numbers, settings, threads.gathering.clone()).map_err(no_thread)?;
+
         let observer = Arc::new(Observer { numbers: numbers.clone(), _threads: Arc::clone(&threads) });
         let view =
             View { numbers, deployment: Deployment::of(settings), observer: Arc::downgrade(&observer) };
@@ -93,7 +95,8 @@ impl Monitor {
     /// Returns the metrics in the text format of Prometheus, as `/metrics` does.
     ///
     /// The text includes the usual `process_*` metrics. If you append it to metrics that have those too, remove those
-    /// lines. Each monitor needs its own endpoint, because two relays have the same series, of which Prometheus keeps one.
+    /// lines. Each monitor needs its own endpoint, because two relays have the same series, of which Prometheus keeps
+    /// one.
     pub fn metrics(&self) -> String {
         self.view.metrics()
     }
@@ -107,8 +110,8 @@ impl Monitor {
         self.view.health()
     }
 
-    /// Checks that the relay can publish, as `/readyz` does. Your application can append events even while it cannot, so
-    /// do not turn requests away for this.
+    /// Checks that the relay can publish, as `/readyz` does. Your application can append events even while it cannot,
+    /// so do not turn requests away for this.
     ///
     /// # Errors
     /// The text gives the reason, such as an outage, a missing exchange, or that the first poll has not ended.
@@ -116,8 +119,8 @@ impl Monitor {
         self.view.readiness()
     }
 
-    /// Serves `/metrics`, `/healthz`, `/readyz` and the status page on a further thread, without a password. Returns the
-    /// address that was bound, which has a free port if you gave port 0.
+    /// Serves `/metrics`, `/healthz`, `/readyz` and the status page on a further thread, without a password. Returns
+    /// the address that was bound, which has a free port if you gave port 0.
     ///
     /// # Errors
     /// Fails if the address cannot be bound, or the operating system cannot start a thread.
@@ -125,7 +128,8 @@ impl Monitor {
         let failed = |error: io::Error| Error::new(Kind::Configuration, error.to_string());
         let listener = listen(addr, "the address").map_err(failed)?;
         let bound = listener.local_addr().map_err(failed)?;
-        self.serve_on(listener).map(|()| bound)
+        self.serve_on(listener)?;
+        Ok(bound)
     }
 
     pub(crate) fn serve_on(&self, listener: TcpListener) -> Result<()> {
@@ -154,7 +158,10 @@ impl View {
         if self.observer.strong_count() == 0 {
             return Err(HAS_ENDED.into());
         }
-        problem.map_or(Ok(()), |problem| Err(one_line(&problem)))
+        match problem {
+            Some(problem) => Err(one_line(&problem)),
+            None => Ok(()),
+        }
     }
 
     fn reply(&self, path: &str) -> Reply {
@@ -197,8 +204,7 @@ fn no_thread(error: io::Error) -> Error {
 
 /// Binds the address, and logs where the monitor can be reached. `name` stands before the address in messages.
 pub(crate) fn listen(addr: SocketAddr, name: &str) -> io::Result<TcpListener> {
-    let listener = serve::bind(addr).and_then(|it| it.local_addr().map(|addr| (it, addr)));
-    let (listener, bound) = listener.map_err(|error| {
+    let failed = |error: io::Error| {
         let hint = match error.kind() {
             ErrorKind::AddrInUse => ": another program, or another relay, already listens there",
             ErrorKind::AddrNotAvailable => ": this machine does not have that address",
@@ -206,11 +212,15 @@ pub(crate) fn listen(addr: SocketAddr, name: &str) -> io::Result<TcpListener> {
             _ => "",
         };
         io::Error::new(error.kind(), format!("listening on {name} {addr} failed: {error}{hint}"))
-    })?;
+    };
+    let listener = serve::bind(addr).map_err(failed)?;
+    let bound = listener.local_addr().map_err(failed)?;
+
     log::info!("metrics, health and the status page are at http://{bound}/");
     if !bound.ip().is_loopback() {
         log::warn!(
-            "{name} {bound} is open to others: anyone who can connect to it can read the metrics and the status page"
+            "{name} {bound} is open to others: anyone who can connect to it can read the metrics and the \
+             status page"
         );
     }
     Ok(listener)

@@ -7,7 +7,7 @@ use std::mem::discriminant;
 use std::time::{Duration, Instant, SystemTime};
 
 use super::failures::{Became, Failures};
-use super::gather::Figures;
+use super::figures::Figures;
 use super::histogram::{self, Histogram};
 use super::history::{History, Sample};
 use crate::diagnosis::ServerState;
@@ -155,7 +155,8 @@ impl Numbers {
                 self.settle.observe(took.as_secs_f64());
             }
             Happening::Unmarked { events, reason } => {
-                (self.unmarked, self.not_marked) = (events, reason.map(ToString::to_string));
+                self.unmarked = events;
+                self.not_marked = reason.map(ToString::to_string);
             }
             Happening::Ticked { took, trouble, .. } => self.record_tick(took, trouble),
             Happening::Contact { server: Server::Broker, contact } => self.broker.update(contact),
@@ -164,11 +165,15 @@ impl Numbers {
             Happening::OtherBroker { is_certain, reason } => {
                 let text =
                     format!("events {} split between two brokers", if is_certain { "are" } else { "may be" });
-                self.findings
-                    .insert("relays", vec![Finding::warning("relays", text, reason).fatal_if(is_certain)]);
+                let finding = Finding::warning("relays", text, reason).fatal_if(is_certain);
+                self.findings.insert("relays", vec![finding]);
             }
-            Happening::OtherBrokerGone => drop(self.findings.remove("relays")),
-            Happening::Findings { about, findings } => drop(self.findings.insert(about, findings.into())),
+            Happening::OtherBrokerGone => {
+                self.findings.remove("relays");
+            }
+            Happening::Findings { about, findings } => {
+                self.findings.insert(about, findings.into());
+            }
             Happening::SilentDestinations(addresses) => self.silent = addresses.into(),
             Happening::Woken => self.wakeups += 1,
             // This match has no wildcard, so a new notification does not compile until it is counted or listed here.
@@ -178,19 +183,19 @@ impl Numbers {
 
     /// Returns the findings on this subject that keep events from being sent.
     pub(super) fn errors(&self, about: &str) -> impl Iterator<Item = &Finding> + use<'_> {
-        self.findings.get(about).into_iter().flatten().filter(|it| it.is_error())
+        self.findings.get(about).into_iter().flatten().filter(|finding| finding.is_error())
     }
 
     /// Adds a sample of the current figures to the history that the plots show.
     pub(super) fn sample(&mut self) {
-        let figures = self.figures.as_ref().filter(|it| !it.is_stale());
-        let backlog = figures.and_then(|it| it.backlog());
+        let figures = self.figures.as_ref().filter(|figures| !figures.is_stale());
+        let backlog = figures.and_then(Figures::backlog);
         let sample = Sample {
             at: Instant::now(),
             published: self.settled.published,
             rate: None,
-            age: backlog.map(|it| it.oldest_due.unwrap_or_default()),
-            due: backlog.map(|it| it.due + it.held_back),
+            age: backlog.map(|backlog| backlog.oldest_due.unwrap_or_default()),
+            due: backlog.map(|backlog| backlog.due + backlog.held_back),
         };
         self.history.push(sample);
     }
@@ -227,7 +232,9 @@ impl Numbers {
 impl ServerRecord {
     fn update(&mut self, contact: Contact<'_>) {
         let state = contact.state();
-        self.reconnects += u64::from(self.is_down() && state == ServerState::Usable);
+        if self.is_down() && state == ServerState::Usable {
+            self.reconnects += 1;
+        }
         // `since` stays unchanged if only the reason of the state changes.
         if discriminant(&state) != discriminant(&self.state) {
             self.since = Some(SystemTime::now());

@@ -18,6 +18,7 @@ use crate::error::finding::{Finding, State};
 use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX, Refusals, with_new_causes};
 use crate::publisher;
 use crate::shell;
+use crate::source::Survey;
 use crate::text::{self, at_least};
 use plot::Plot;
 use words::{ago, clock, count, rate};
@@ -60,15 +61,21 @@ impl Deployment {
 pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
     let illness = health::illness(numbers, deployment.silence_max, Instant::now());
     let now = SystemTime::now();
-    let stuck = |why| Finding::warning("relay", format!("the relay is stuck: {why}"), "restart it");
-    let mut findings = Vec::from_iter(illness.map(|why| stuck(why).fatal_if(true)));
+    let mut findings = Vec::new();
+    if let Some(why) = illness {
+        let stuck = Finding::warning("relay", format!("the relay is stuck: {why}"), "restart it");
+        findings.push(stuck.fatal_if(true));
+    }
     findings.extend(health::findings(numbers, &deployment.table));
     if findings.is_empty() {
-        findings.push(Finding::ok(
-            "relay",
-            numbers.last_tick.map_or("the first poll has not ended yet", |_| "the relay is running"),
-        ));
+        let text = if numbers.last_tick.is_some() {
+            "the relay is running"
+        } else {
+            "the first poll has not ended yet"
+        };
+        findings.push(Finding::ok("relay", text));
     }
+
     // Replace control characters with their escape sequences. This is safe on finished HTML, because the escapes
     // contain no character that is special in HTML.
     let main = text::one_line(&Page { deployment, numbers, now }.main(&findings).into_string());
@@ -95,7 +102,8 @@ struct Page<'a> {
 impl Page<'_> {
     fn main(&self, findings: &[Finding]) -> Markup {
         let Deployment { table, database, amqp_url, .. } = self.deployment;
-        let (database, broker) = (&outbox::describe(database), &publisher::describe_url(&amqp_url.current()));
+        let database = &outbox::describe(database);
+        let broker = &publisher::describe_url(&amqp_url.current());
         html! { main {
             header {
                 h1 { "outboxd" }
@@ -104,8 +112,9 @@ impl Page<'_> {
                 span.now { (clock(self.now, self.now)) " UTC, reloads every " (REFRESH_S) "s" }
             }
             @for finding in findings { (banner(finding)) }
-            @if findings.iter().any(|it| it.state != State::Ok) { p.faint.note {
-                "If this relay reads its URLs from environment variables, the commands on this page need the same variables."
+            @if findings.iter().any(|finding| finding.state != State::Ok) { p.faint.note {
+                "If this relay reads its URLs from environment variables, the commands on this page need \
+                 the same variables."
             } }
             div.cards {
                 (self.server("Broker", broker, self.numbers.node.as_deref(), &self.numbers.broker))
@@ -142,7 +151,9 @@ impl Page<'_> {
         html! { section.card {
             h3 { (name) span.pill.(class) { (state) } }
             p { code { (place) } }
-            @if let Some(node) = node.filter(|_| !record.is_down()) { p { "on node " code { (node) } } }
+            @if !record.is_down() {
+                @if let Some(node) = node { p { "on node " code { (node) } } }
+            }
             p.faint {
                 @if let Some(at) = record.since { "for " (ago(at, self.now)) ", since " (clock(at, self.now)) " UTC" }
                 @if record.reconnects > 0 { "; reconnects: " (count(record.reconnects)) }
@@ -167,56 +178,57 @@ impl Page<'_> {
             return html! { h2 { "Backlog" } p.faint { "The table " (why) " read yet." } };
         };
         let age = figures.looked.elapsed();
-        let known = |it: Option<u64>| it.map_or("not known".into(), count);
-        let (states, counts) = (figures.backlog(), figures.unfinished);
-        let more = figures.sample.as_ref().is_some_and(|it| it.more);
-        let events = |of: fn(&Backlog) -> u64| states.map_or("not known".into(), |it| bounded(of(it), more));
-        let keys = figures.blocked.as_ref().map_or("not known".into(), |it| bounded(it.count, it.more));
-        let has_blocked_keys = figures.blocked.as_ref().is_some_and(|it| it.count > 0);
-        let oldest = |age: fn(&Backlog) -> Option<Duration>| match states.map(age) {
+        let counts = figures.unfinished;
+        let backlog = figures.backlog();
+        let blocked = figures.blocked.as_ref();
+        let more = figures.sample.as_ref().is_some_and(|sample| sample.more);
+        let keys = blocked.map_or("not known".into(), |keys| bounded(keys.count, keys.more));
+        let has_blocked_keys = blocked.is_some_and(|keys| keys.count > 0);
+        let events = |field: fn(&Backlog) -> u64| match backlog {
+            None => "not known".into(),
+            Some(backlog) => bounded(field(backlog), more),
+        };
+        let oldest = |field: fn(&Backlog) -> Option<Duration>| match backlog.map(field) {
             None => "not known".into(),
             Some(None) if more => "none found".into(),
             Some(None) => "none".into(),
             Some(Some(age)) => format!("{}{}", at_least(more), text::age(age)),
         };
-        let first = definitions(&[
+
+        let by_status = definitions(&[
             ("WAITING", count(counts.waiting), ""),
             ("FAILED", count(counts.failed), ""),
             ("DEAD", count(counts.dead), "alarm"),
             ("blocked keys", keys, if has_blocked_keys { "alarm" } else { "" }),
         ]);
-        let second = definitions(&[
-            ("due now", events(|it| it.due), ""),
-            ("longest wait since due", oldest(|it| it.oldest_due), ""),
-            ("held back by their key", events(|it| it.held_back), ""),
+        let due = definitions(&[
+            ("due now", events(|backlog| backlog.due), ""),
+            ("longest wait since due", oldest(|backlog| backlog.oldest_due), ""),
+            ("held back by their key", events(|backlog| backlog.held_back), ""),
         ]);
-        let third = definitions(&[
-            ("younger than min_age", events(|it| it.young), ""),
-            ("backing off", events(|it| it.backing_off), ""),
+        let not_due = definitions(&[
+            ("younger than min_age", events(|backlog| backlog.young), ""),
+            ("backing off", events(|backlog| backlog.backing_off), ""),
             ("the next is due at", self.numbers.backoff_end.map_or("-".into(), |at| clock(at, self.now)), ""),
-            ("oldest refused event's age", oldest(|it| it.oldest_refused), ""),
-            ("scheduled", events(|it| it.scheduled), ""),
+            ("oldest refused event's age", oldest(|backlog| backlog.oldest_refused), ""),
+            ("scheduled", events(|backlog| backlog.scheduled), ""),
         ]);
         html! {
             h2 { "Backlog " span { (text::age(age)) " ago " @if age > OLD { span.pill.warn { "old" } } } }
-            div.cards { @for list in [first, second, third] { section.card { (list) } } }
+            div.cards { @for list in [by_status, due, not_due] { section.card { (list) } } }
             @if !figures.sources.is_empty() {
                 h2 { "Sources" }
-                div.cards { @for it in &figures.sources { section.card {
-                    @let no_age = if it.pending.is_some() { "-" } else { "not known" };
-                    @let oldest = it.oldest.map_or(no_age.into(), text::age);
-                    h3 { code { (it.name) } }
-                    (definitions(&[("pending rows", known(it.pending), ""), ("age of the oldest", oldest, "")]))
-                } } }
+                div.cards { @for source in &figures.sources { (source_card(source)) } }
             }
         }
     }
 
     fn plots(&self) -> Markup {
-        let (history, now) = (&self.numbers.history, Instant::now());
-        let rates = history.points(now, |it| it.rate);
-        let ages = history.points(now, |it| it.age.map(|age| age.as_secs_f64()));
-        let due = history.points(now, |it| it.due.map(|due| due as f64));
+        let history = &self.numbers.history;
+        let now = Instant::now();
+        let rates = history.points(now, |sample| sample.rate);
+        let ages = history.points(now, |sample| sample.age.map(|age| age.as_secs_f64()));
+        let due = history.points(now, |sample| sample.due.map(|due| due as f64));
         let seconds = |value: f64| text::duration(Duration::try_from_secs_f64(value).unwrap_or_default());
         let plots = [
             Plot {
@@ -252,14 +264,17 @@ impl Page<'_> {
     }
 
     fn blocked_keys(&self) -> Markup {
-        let blocked = self.numbers.figures.as_ref().and_then(|it| it.blocked.as_ref());
-        let Some(blocked) = blocked.filter(|it| !it.heads.is_empty()) else { return html! {} };
+        let blocked = self.numbers.figures.as_ref().and_then(|figures| figures.blocked.as_ref());
+        let Some(blocked) = blocked.filter(|keys| !keys.heads.is_empty()) else { return html! {} };
         let left = blocked.count.saturating_sub(u64::try_from(blocked.heads.len()).unwrap_or(u64::MAX));
         html! {
             h2 { "Blocked keys" }
             ul.rows { @for (head, is_new) in with_new_causes(&blocked.heads) { (self.blocked_key(head, is_new)) } }
-            @if blocked.more { p.more { "The search stopped at its limit, so more keys may be blocked than are listed here." } }
-            @else if left > 0 { p.more { "And " (count(left)) " more." } }
+            @if blocked.more {
+                p.more { "The search stopped at its limit, so more keys may be blocked than are listed here." }
+            } @else if left > 0 {
+                p.more { "And " (count(left)) " more." }
+            }
         }
     }
 
@@ -274,8 +289,14 @@ impl Page<'_> {
         html! { li {
             div.row {
                 code { b { (head.key) } }
-                span.pill.(class) { (head.status) @if let Some(age) = head.time_in_status() { " for " (text::age(age)) } }
-                span.when { @if head.depth > DEPTH_MAX { "more than " } (count(head.depth.min(DEPTH_MAX))) " waiting" }
+                span.pill.(class) {
+                    (head.status)
+                    @if let Some(age) = head.time_in_status() { " for " (text::age(age)) }
+                }
+                span.when {
+                    @if head.depth > DEPTH_MAX { "more than " }
+                    (count(head.depth.min(DEPTH_MAX))) " waiting"
+                }
             }
             p.faint {
                 "event " (head.id) " (" code { (head.event_type) } ")"
@@ -290,11 +311,13 @@ impl Page<'_> {
     fn failures(&self) -> Markup {
         // One cause can have several groups, because some of its events are still FAILED while others are DEAD. Groups
         // with the same reason and event type share one row.
-        let (mut rest, mut rows) = (Vec::from_iter(self.numbers.failures.groups()), Vec::new());
+        let mut rest: Vec<_> = self.numbers.failures.groups().collect();
+        let mut rows = Vec::new();
         while let Some(FailureGroup { at, event_type, reason, .. }) = rest.first().copied() {
-            let groups: Vec<_>;
-            (groups, rest) =
-                rest.into_iter().partition(|it| it.reason == *reason && it.event_type == *event_type);
+            let (groups, others): (Vec<_>, Vec<_>) = rest
+                .into_iter()
+                .partition(|group| group.reason == *reason && group.event_type == *event_type);
+            rest = others;
             rows.push(html! {
                 div.row {
                     @for group in groups { (fate(group)) }
@@ -314,6 +337,16 @@ impl Page<'_> {
     }
 }
 
+fn source_card(source: &Survey) -> Markup {
+    let pending = source.pending.map_or("not known".into(), count);
+    let no_age = if source.pending.is_some() { "-" } else { "not known" };
+    let oldest = source.oldest.map_or(no_age.into(), text::age);
+    html! { section.card {
+        h3 { code { (source.name) } }
+        (definitions(&[("pending rows", pending, ""), ("age of the oldest", oldest, "")]))
+    } }
+}
+
 /// Formats a count, with "at least" before it if the count is a lower bound.
 fn bounded(number: u64, is_lower_bound: bool) -> String {
     format!("{}{}", at_least(is_lower_bound), count(number))
@@ -321,7 +354,8 @@ fn bounded(number: u64, is_lower_bound: bool) -> String {
 
 /// Renders the status of a failure group, and the number of its events.
 fn fate(FailureGroup { ids, has_more, became, .. }: &FailureGroup) -> Markup {
-    let (number, last) = (count(ids.len() as u64), ids.last().copied().unwrap_or_default());
+    let number = count(ids.len() as u64);
+    let last = ids.last().copied().unwrap_or_default();
     let which = match (ids.len(), has_more) {
         (1, false) => format!("event {last}"),
         (_, false) => format!("{number} events, last {last}"),
@@ -366,7 +400,7 @@ fn banner(Finding { state, text, remedy, .. }: &Finding) -> Markup {
     html! { section.verdict.(class) {
         b { (first.to_uppercase()) (rest) }
         @if !cause.is_empty() { p { (cause) } }
-        @for step in remedy.iter().flat_map(|it| it.split_inclusive("; ")) { div.commands {
+        @for step in remedy.iter().flat_map(|remedy| remedy.split_inclusive("; ")) { div.commands {
             @match step.trim_end_matches("; ").split_once(": outboxd ") {
                 Some((words, arguments)) => { (words) ":" code.command { "outboxd " (arguments) } }
                 None => (step),

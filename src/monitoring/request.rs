@@ -47,12 +47,13 @@ pub(super) fn read(bytes: &[u8], is_local: bool) -> HttpHead {
     let mut request = httparse::Request::new(&mut headers);
     let wrong = |status, text: &str| HttpHead::Wrong(Reply::plain(status, text));
     let too_large = || wrong(431, "the request's headers are over 16 KiB, or there are too many of them");
+
     match request.parse(bytes) {
         Ok(Status::Partial) if bytes.len() >= HEAD_MAX => too_large(),
         Ok(Status::Partial) => HttpHead::Partial,
         Ok(Status::Complete(_)) => {
-            let mut hosts = request.headers.iter().filter(|it| it.name.eq_ignore_ascii_case("host"));
-            if is_local && !hosts.all(|it| is_loopback(it.value)) {
+            let mut hosts = request.headers.iter().filter(|header| header.name.eq_ignore_ascii_case("host"));
+            if is_local && !hosts.all(|host| is_loopback(host.value)) {
                 return wrong(421, "the Host header must be localhost or a loopback address");
             }
             let path = path(request.path.unwrap_or_default()).to_owned();
@@ -81,8 +82,9 @@ fn is_loopback(host: &[u8]) -> bool {
 
 /// Returns the path of a request's target. The target may be an absolute URL (RFC 9112, 3.2.2), whose host is ignored.
 fn path(target: &str) -> &str {
+    let is_http = |scheme: &str| scheme.eq_ignore_ascii_case("http") || scheme.eq_ignore_ascii_case("https");
     let path = match target.split_once("://") {
-        Some((scheme, rest)) if ["http", "https"].iter().any(|it| scheme.eq_ignore_ascii_case(it)) => {
+        Some((scheme, rest)) if is_http(scheme) => {
             rest.find(['/', '?']).and_then(|at| rest.get(at..)).unwrap_or_default()
         }
         _ => target,
@@ -100,7 +102,8 @@ pub(super) fn response(reply: &Reply, head_only: bool) -> Vec<u8> {
     let _ = write!(head, "Content-Type: {content_type}\r\nContent-Length: {}\r\n", body.len());
     // These headers forbid the browser to cache the page, to show it in a frame, or to load other resources for it.
     head += "Cache-Control: no-store\r\nX-Content-Type-Options: nosniff\r\nReferrer-Policy: no-referrer\r\n\
-             Content-Security-Policy: default-src 'none'; style-src 'unsafe-inline'; img-src data:; frame-ancestors 'none'\r\n";
+             Content-Security-Policy: default-src 'none'; style-src 'unsafe-inline'; img-src data:; \
+             frame-ancestors 'none'\r\n";
     if *status == 405 {
         head += "Allow: GET, HEAD\r\n";
     }

@@ -102,17 +102,20 @@ pub(super) fn start(
     listener: TcpListener,
     answer: impl Fn(&str) -> Reply + Send + 'static,
 ) -> io::Result<HttpServer> {
-    let (addr, stop) = (listener.local_addr()?, Stop::new());
-    let (is_local, stopped) = (addr.ip().is_loopback(), stop.clone());
+    let addr = listener.local_addr()?;
+    let is_local = addr.ip().is_loopback();
+    let stop = Stop::new();
+    let thread_stop = stop.clone();
     let (has_closed, closed) = bounded(1);
     let respond = move |head: &[u8]| respond(head, is_local, &answer);
+
     thread::Builder::new().name("outboxd-http".into()).spawn(move || {
         let mut connections = Vec::new();
         let mut pause = PAUSE_MIN;
-        while !stopped.requested() {
+        while !thread_stop.requested() {
             let mut moved = accept(&listener, &mut connections);
-            connections.retain_mut(|it: &mut Visitor| {
-                let step = it.step(&respond);
+            connections.retain_mut(|connection: &mut Visitor| {
+                let step = connection.step(&respond);
                 moved |= step != Polled::Waits;
                 step != Polled::Done
             });

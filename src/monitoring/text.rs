@@ -7,14 +7,15 @@
 use std::fmt::Write;
 use std::time::{Duration, SystemTime};
 
-use super::gather::Figures;
+use super::figures::Figures;
 use super::histogram::Histogram;
 use super::numbers::{ByReason, Numbers};
 use crate::diagnosis::ServerState;
 use crate::error::finding::Finding;
 use crate::event::Reason;
 use crate::event::Tally;
-use crate::outbox::Audited;
+use crate::outbox::{Audited, Unfinished};
+use crate::source::Survey;
 
 /// One line for each metric: its name, type and help text.
 const METRICS: &str = include_str!("metrics.txt");
@@ -61,26 +62,26 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(&str, Option<f64>)]) -> Stri
     out.histogram("outboxd_settle_duration_seconds", &numbers.settle);
     out.histogram("outboxd_confirm_duration_seconds", &numbers.confirm);
 
-    let servers = [("database", &numbers.database), ("broker", &numbers.broker)];
-    let is_up = |it: &ServerState| matches!(it, ServerState::Usable | ServerState::Blocked(_));
-    let answers = match &numbers.database.state {
+    let is_up = |state: &ServerState| matches!(state, ServerState::Usable | ServerState::Blocked(_));
+    let database_answers = match &numbers.database.state {
         // A relay tries the broker first, so it does not know the database until it has reached the broker.
         ServerState::Unknown => numbers.answers_monitor,
         state => is_up(state),
     };
-    let database = answers && numbers.errors("table").next().is_none();
-    out.labelled(
-        "outboxd_up",
-        "server",
-        [("database", database.into()), ("broker", is_up(&numbers.broker.state).into())],
-    );
+    let database_up = database_answers && numbers.errors("table").next().is_none();
+    let broker_up = is_up(&numbers.broker.state);
+    out.labelled("outboxd_up", "server", [("database", database_up.into()), ("broker", broker_up.into())]);
     out.single("outboxd_broker_blocked", matches!(numbers.broker.state, ServerState::Blocked(_)).into());
     out.silent(&numbers.silent);
-    out.labelled("outboxd_reconnects_total", "server", servers.map(|(name, it)| (name, it.reconnects)));
+    let reconnects = [("database", numbers.database.reconnects), ("broker", numbers.broker.reconnects)];
+    out.labelled("outboxd_reconnects_total", "server", reconnects);
     out.single("outboxd_wakeups_total", numbers.wakeups as f64);
+
     out.figures(numbers.figures.as_ref());
     out.sources(numbers.figures.as_ref(), numbers.findings.get("sources"));
-    process.iter().for_each(|(metric, value)| out.optional(metric, *value));
+    for (metric, value) in process {
+        out.optional(metric, *value);
+    }
     out.0
 }
 
@@ -105,7 +106,7 @@ pub(super) fn of_once(run: &LastRun, last_success: Option<f64>) -> String {
 pub(crate) fn of_audit(consumer: &str, audited: Option<&Audited>) -> String {
     let mut out = Text::default();
     let mut gauge = |metric, value: u64| out.labelled(metric, "consumer", [(consumer, value)]);
-    gauge("outboxd_audit_success", audited.is_some_and(|it| it.new_keys == 0).into());
+    gauge("outboxd_audit_success", audited.is_some_and(|audited| audited.new_keys == 0).into());
     gauge("outboxd_audit_timestamp_seconds", unix(SystemTime::now()) as u64);
     if let Some(audited) = audited {
         gauge("outboxd_audit_missing_events", audited.missing);
@@ -124,7 +125,7 @@ struct Text(String);
 impl Text {
     fn family(&mut self, metric: &str) {
         let described =
-            METRICS.lines().find_map(|it| it.strip_prefix(metric)?.strip_prefix(' ')?.split_once(' '));
+            METRICS.lines().find_map(|line| line.strip_prefix(metric)?.strip_prefix(' ')?.split_once(' '));
         let (kind, help) = described.unwrap_or(("untyped", ""));
         // Our help texts need no escaping.
         let _ = write!(self.0, "# HELP {metric} {help}\n# TYPE {metric} {kind}\n");
@@ -157,14 +158,17 @@ impl Text {
     /// Writes a metric that may have no value. Its HELP and TYPE lines are written in either case.
     fn optional(&mut self, metric: &str, value: Option<f64>) {
         self.family(metric);
-        value.into_iter().for_each(|value| self.line(metric, "", &[], value));
+        if let Some(value) = value {
+            self.line(metric, "", &[], value);
+        }
     }
 
     /// Writes a counter with one sample for each failure reason. If `in_doubt` is true, it lists the reasons after
     /// which the message may still have arrived; otherwise it lists the remaining reasons.
     fn by_reason(&mut self, metric: &str, counts: &ByReason, in_doubt: bool) {
-        let reasons = Reason::ALL.into_iter().filter(|it| it.leaves_doubt() == in_doubt);
-        self.labelled(metric, "reason", reasons.map(|it| (it.as_str(), *counts.get(&it).unwrap_or(&0))));
+        let reasons = Reason::ALL.into_iter().filter(|reason| reason.leaves_doubt() == in_doubt);
+        let samples = reasons.map(|reason| (reason.as_str(), *counts.get(&reason).unwrap_or(&0)));
+        self.labelled(metric, "reason", samples);
     }
 
     fn histogram(&mut self, metric: &str, histogram: &Histogram) {
@@ -194,58 +198,76 @@ impl Text {
     /// Writes the metrics of the sources. `found` holds the problems that the relay met while moving rows; they take
     /// precedence over those in `figures`, because they are newer.
     fn sources(&mut self, figures: Option<&Figures>, found: Option<&Vec<Finding>>) {
-        let sources = figures.filter(|it| !it.is_stale()).map_or(&[][..], |it| &it.sources);
-        self.labelled(
-            "outboxd_source_pending_rows",
-            "source",
-            sources.iter().filter_map(|it| Some((&*it.name, it.pending?))),
-        );
-        let dated = sources.iter().filter(|it| it.pending == Some(0) || it.oldest.is_some());
-        let ages = dated.map(|it| (&*it.name, it.oldest.unwrap_or_default().as_secs()));
+        let sources: &[Survey] = match figures {
+            Some(figures) if !figures.is_stale() => &figures.sources,
+            _ => &[],
+        };
+        let pending = sources.iter().filter_map(|source| Some((source.name.as_str(), source.pending?)));
+        self.labelled("outboxd_source_pending_rows", "source", pending);
+        let dated = sources.iter().filter(|source| source.pending == Some(0) || source.oldest.is_some());
+        let ages = dated.map(|source| (source.name.as_str(), source.oldest.unwrap_or_default().as_secs()));
         self.labelled("outboxd_source_oldest_pending_age_seconds", "source", ages);
-        let late = sources.iter().filter_map(|it| Some((&*it.name, it.late?)));
+        let late = sources.iter().filter_map(|source| Some((source.name.as_str(), source.late?)));
         self.labelled("outboxd_source_late_rows", "source", late);
-        let surveyed = (!sources.is_empty())
-            .then(|| sources.iter().flat_map(|it| &it.findings).map(|it| it.finding.clone()).collect());
+
+        let findings: Option<Vec<&Finding>> = match found {
+            Some(found) => Some(found.iter().collect()),
+            None if sources.is_empty() => None,
+            None => {
+                let problems = sources.iter().flat_map(|source| &source.findings);
+                Some(problems.map(|problem| &problem.finding).collect())
+            }
+        };
         for (metric, is_error) in [("outboxd_source_outages", true), ("outboxd_source_warnings", false)] {
-            let count = |all: &Vec<Finding>| all.iter().filter(|it| it.is_error() == is_error).count() as f64;
-            self.optional(metric, found.or(surveyed.as_ref()).map(count));
+            let count = findings
+                .as_ref()
+                .map(|all| all.iter().filter(|finding| finding.is_error() == is_error).count() as f64);
+            self.optional(metric, count);
         }
     }
 
     /// Writes the gauges that come from reading the table. If the figures are stale, the gauges get no samples.
     fn figures(&mut self, figures: Option<&Figures>) {
-        let figures = figures.filter(|it| !it.is_stale());
-        let counts = figures.map(|it| it.unfinished);
-        let counts = counts.map(|it| [("waiting", it.waiting), ("failed", it.failed), ("dead", it.dead)]);
+        let figures = figures.filter(|figures| !figures.is_stale());
+        let counts = figures.map(|figures| {
+            let Unfinished { waiting, failed, dead } = figures.unfinished;
+            [("waiting", waiting), ("failed", failed), ("dead", dead)]
+        });
         self.labelled("outboxd_events", "status", counts.into_iter().flatten());
+
         let backlog = figures.and_then(Figures::backlog);
-        let states = backlog.map(|it| {
+        let states = backlog.map(|backlog| {
             [
-                ("due", it.due),
-                ("young", it.young),
-                ("backing_off", it.backing_off),
-                ("scheduled", it.scheduled),
-                ("held_back", it.held_back),
+                ("due", backlog.due),
+                ("young", backlog.young),
+                ("backing_off", backlog.backing_off),
+                ("scheduled", backlog.scheduled),
+                ("held_back", backlog.held_back),
             ]
         });
         self.labelled("outboxd_backlog_events", "state", states.into_iter().flatten());
         let seconds = |age: Option<Duration>| age.unwrap_or_default().as_secs_f64();
-        self.optional("outboxd_oldest_due_age_seconds", backlog.map(|it| seconds(it.oldest_due)));
-        self.optional("outboxd_oldest_refused_age_seconds", backlog.map(|it| seconds(it.oldest_refused)));
-        let snapshots = figures.and_then(|it| it.snapshots.as_ref());
-        let oldest = snapshots.map(|all| seconds(all.iter().filter_map(|it| it.age).max()));
+        let oldest_due = backlog.map(|backlog| seconds(backlog.oldest_due));
+        self.optional("outboxd_oldest_due_age_seconds", oldest_due);
+        let oldest_refused = backlog.map(|backlog| seconds(backlog.oldest_refused));
+        self.optional("outboxd_oldest_refused_age_seconds", oldest_refused);
+
+        let snapshots = figures.and_then(|figures| figures.snapshots.as_ref());
+        let oldest = snapshots.map(|all| seconds(all.iter().filter_map(|snapshot| snapshot.age).max()));
         self.optional("outboxd_oldest_snapshot_age_seconds", oldest);
-        let oldest = snapshots.map(|all| all.iter().map(|it| it.transactions).max().unwrap_or(0) as f64);
+        let oldest =
+            snapshots.map(|all| all.iter().map(|snapshot| snapshot.transactions).max().unwrap_or(0) as f64);
         self.optional("outboxd_oldest_snapshot_age_transactions", oldest);
-        let blocked = figures.and_then(|it| it.blocked.as_ref());
-        self.optional("outboxd_blocked_keys", blocked.map(|it| it.count as f64));
+
+        let blocked = figures.and_then(|figures| figures.blocked.as_ref());
+        self.optional("outboxd_blocked_keys", blocked.map(|keys| keys.count as f64));
+        let sample = figures.and_then(|figures| figures.sample.as_ref());
         let bounds = [
-            figures.and_then(|it| it.sample.as_ref()).map(|it| ("backlog", it.more.into())),
-            blocked.map(|it| ("blocked_keys", it.more.into())),
+            sample.map(|sample| ("backlog", sample.more.into())),
+            blocked.map(|keys| ("blocked_keys", keys.more.into())),
         ];
         self.labelled("outboxd_lower_bound", "of", bounds.into_iter().flatten());
-        self.optional("outboxd_backlog_timestamp_seconds", figures.map(|it| unix(it.at)));
+        self.optional("outboxd_backlog_timestamp_seconds", figures.map(|figures| unix(figures.at)));
     }
 }
 

@@ -27,25 +27,27 @@ impl Plot<'_> {
     /// Renders the plot as an HTML figure, labelled with its latest and its largest value.
     pub(super) fn html(&self) -> Markup {
         let Self { title, points, form, class } = self;
-        let known = || points.iter().filter_map(|(_, value)| *value);
-        let last = points.last().and_then(|(_, value)| *value).map_or("not known".into(), form);
-        let most = known().reduce(f64::max);
+        let latest = points.last().and_then(|(_, value)| *value).map_or("not known".into(), form);
+        let most = points.iter().filter_map(|(_, value)| *value).reduce(f64::max);
         let top = nice(most.unwrap_or(0.0));
         let oldest = points.first().map_or(0.0, |(ago, _)| *ago);
         let minutes = REACHES.into_iter().find(|minutes| oldest <= minutes * 60.0).unwrap_or(60.0);
         let place = |ago: f64, value: Option<f64>| {
-            let (x, y) = (1.0 - ago / 60.0 / minutes, 1.0 - value.unwrap_or_default() / top);
+            let x = 1.0 - ago / 60.0 / minutes;
+            let y = 1.0 - value.unwrap_or_default() / top;
             format!("{:.1} {:.1}", WIDTH * x, HEIGHT * y)
         };
+
         html! { figure.plot.(class) {
-            figcaption { span { (title) } b { (last) } }
+            figcaption { span { (title) } b { (latest) } }
             svg viewBox={ "0 0 " (WIDTH) " " (HEIGHT) } preserveAspectRatio="none"
-                role="img" aria-label={ (title) ": " (last) } {
+                role="img" aria-label={ (title) ": " (latest) } {
                 @for y in [0.0, HEIGHT / 2.0, HEIGHT] { line.grid x1="0" x2=(WIDTH) y1=(y) y2=(y) {} }
                 // A value that is not known leaves a gap in the line.
                 @for run in points.split(|(_, value)| value.is_none()) {
                     @if let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) {
-                        @let line = Vec::from_iter(run.iter().map(|it| place(it.0, it.1))).join("L");
+                        @let places = run.iter().map(|&(ago, value)| place(ago, value));
+                        @let line = places.collect::<Vec<_>>().join("L");
                         path.area d={ "M" (line) "L" (place(*last, None)) "L" (place(*first, None)) "Z" } {}
                         path.line d={ "M" (line) } {}
                     }

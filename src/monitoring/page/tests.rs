@@ -1,6 +1,6 @@
 //! Tests of the whole status page: what it shows, and that text from events is never interpreted as HTML.
 
-use super::super::gather::Figures;
+use super::super::figures::Figures;
 use super::*;
 use crate::config::Settings;
 use crate::config::TableName;

@@ -9,7 +9,8 @@ use crate::text;
 /// Formats a number with thousands separators, such as `12,345`.
 pub(super) fn count(number: u64) -> String {
     let digits = number.to_string();
-    Vec::from_iter(digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy)).join(",")
+    let groups: Vec<_> = digits.as_bytes().rchunks(3).rev().map(String::from_utf8_lossy).collect();
+    groups.join(",")
 }
 
 /// Formats the time from `at` until `now`, without fractions of a second.
@@ -19,21 +20,23 @@ pub(super) fn ago(at: SystemTime, now: SystemTime) -> String {
 
 /// Formats a time in UTC, such as `19:52:06`. The date is included if it is not the date of `now`.
 pub(super) fn clock(at: SystemTime, now: SystemTime) -> String {
-    let (at, now) = (DateTime::<Utc>::from(at), DateTime::<Utc>::from(now));
+    let at = DateTime::<Utc>::from(at);
+    let now = DateTime::<Utc>::from(now);
     let form = if at.date_naive() == now.date_naive() { "%H:%M:%S" } else { "%Y-%m-%d %H:%M:%S" };
     at.format(form).to_string()
 }
 
 /// Formats a rate with one decimal at most, and with none from 100 up: `0`, `0.4`, `12.5`, `812`, `1,204`.
 pub(super) fn rate(per_second: f64) -> String {
-    match per_second {
-        it if it <= 0.0 => "0".into(),
-        it if it < 0.1 => "under 0.1".into(),
-        it if it < 100.0 => {
-            let text = format!("{it:.1}");
-            text.strip_suffix(".0").map(str::to_owned).unwrap_or(text)
-        }
-        it => count(it.round() as u64),
+    if per_second <= 0.0 {
+        "0".into()
+    } else if per_second < 0.1 {
+        "under 0.1".into()
+    } else if per_second < 100.0 {
+        let text = format!("{per_second:.1}");
+        text.strip_suffix(".0").map(str::to_owned).unwrap_or(text)
+    } else {
+        count(per_second.round() as u64)
     }
 }
 
