@@ -1,8 +1,8 @@
 //! Decides what is urgent: the problems with the events and the sources that need a person now. `outboxd alerts`,
 //! `status`, `check` and the status page all show these findings. This file does no I/O.
 //!
-//! People switch off an alarm that is often wrong. So a state that passes by itself, such as a first back-off, raises no
-//! alert. The findings are errors, and their items are listed in the man page of `outboxd alerts`.
+//! People switch off an alarm that is often wrong. So a state that passes by itself, such as a first back-off, raises
+//! no alert. The findings are errors, and their items are listed in the man page of `outboxd alerts`.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ const SOURCE_LATE: &str = "source_late";
 pub(super) const RETRY_FAILED: &str = "retry --status failed";
 
 /// The reasons why a running relay may leave an event due.
-pub(super) const OTHER_CAUSES: &str = "the cause may be a backlog, a lock on the row, a trigger that rejects the update, or the database's full disk";
+pub(super) const OTHER_CAUSES: &str = "the cause may be a backlog, a lock on the row, a trigger that \
+    rejects the update, or the database's full disk";
 
 /// Returns the time after which a waiting event or a pending row is late.
 pub(crate) fn late_after(wait_max: Duration, interval: Duration) -> Duration {
@@ -70,7 +71,9 @@ pub(crate) fn of_source(findings: &[Finding], table: &TableName) -> Vec<Finding>
 
 /// Returns an alert if rows of a source have been pending for too long.
 pub(crate) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableName) -> Option<Finding> {
-    survey.late.filter(|count| *count > 0)?;
+    if survey.late? == 0 {
+        return None;
+    }
     let text =
         format!("source {} has rows that have been pending for over {}", survey.name, text::age(late_after));
     let remedy = format!(
@@ -87,14 +90,18 @@ pub(super) fn read_only(scope: &str) -> Finding {
         "the {scope} is read-only by default (default_transaction_read_only), so the application may be writing its \
          events elsewhere"
     );
-    let remedy = "if the database has moved, give the relay and this command its new URL; otherwise reset that parameter";
+    let remedy = "if the database has moved, give the relay and this command its new URL; otherwise reset \
+        that parameter";
     Finding::warning("read_only", text, remedy)
 }
 
 /// Returns the finding of `check` that names the alerts which are switched off, if there are any.
 pub(super) fn switched_off(settings: &Settings) -> Option<Finding> {
+    if settings.alert_ignore.is_empty() {
+        return None;
+    }
     let text = format!("alert_ignore switches off these alerts: {}", settings.alert_ignore.join(", "));
-    (!settings.alert_ignore.is_empty()).then(|| Finding::ok("alerts", text))
+    Some(Finding::ok("alerts", text))
 }
 
 /// Replaces the advice of the alerts that suspect the relay. Call it if a server is not usable.
@@ -142,7 +149,8 @@ fn refused(wait: Wait, table: &TableName) -> Finding {
 pub(super) fn refused_since(age: Duration, is_lower_bound: bool, table: &TableName) -> Finding {
     let age = format!("{}{}", at_least(is_lower_bound), text::age(age));
     let text = format!("events were refused and will be tried again; the oldest is {age} old");
-    let [list, retry] = ["list --status failed", RETRY_FAILED].map(|it| shell::outboxd(it, table));
+    let list = shell::outboxd("list --status failed", table);
+    let retry = shell::outboxd(RETRY_FAILED, table);
     Finding::warning(REFUSED, text, format!("see: {list}; to try those again now, run: {retry}"))
 }
 
@@ -169,6 +177,9 @@ fn held_back(wait: Wait, table: &TableName) -> Finding {
 /// An event with a short deadline expires before it is late or DEAD, so no other alert shows that its queue is gone.
 fn expired_after_refusal(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let count = facts.expired_after_refusal;
+    if count < EXPIRED_MIN {
+        return None;
+    }
     let text =
         format!("{count} events have expired within the last hour, after a failed attempt to send them");
     let remedy = format!(
@@ -176,11 +187,15 @@ fn expired_after_refusal(facts: &AlertFacts, table: &TableName) -> Option<Findin
          events expire on purpose, add expired to the setting alert_ignore; see: {}",
         shell::outboxd("list --status expired --newest", table)
     );
-    (count >= EXPIRED_MIN).then(|| alert("expired", text, remedy))
+    Some(alert("expired", text, remedy))
 }
 
 fn expired(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let AlertFacts { recent, expired, has_expiry_ended, .. } = *facts;
+    let is_mostly_expired = expired >= EXPIRED_MIN && expired > recent / 2;
+    if !is_mostly_expired || has_expiry_ended {
+        return None;
+    }
     let text = format!("{expired} of the last {recent} events have expired unsent");
     let remedy = format!(
         "an outage has outlasted their deadline or max_age, or the application sets a wrong deadline; this alert ends \
@@ -188,25 +203,26 @@ fn expired(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
          the setting alert_ignore; see: {}",
         shell::outboxd("list --status expired --newest", table)
     );
-    let is_alert = expired >= EXPIRED_MIN && expired > recent / 2 && !has_expiry_ended;
-    is_alert.then(|| alert("expired", text, remedy))
+    Some(alert("expired", text, remedy))
 }
 
 fn without_status(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let Strays { count, first } = facts.without_status;
+    let first = first?;
     let text = format!("events that are never sent, because their status is null or unknown: {count}");
     let remedy = format!(
         "set their status to WAITING, or to SKIPPED if they are not to be sent; see: {}",
-        show(first?, table)
+        show(first, table)
     );
     Some(alert("unknown_status", text, remedy))
 }
 
 fn future(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let Strays { count, first } = facts.future;
+    let first = first?;
     let remedy = format!(
         "check the clocks of the application and the database, and the setting time_zone; see: {}",
-        show(first?, table)
+        show(first, table)
     );
     Some(alert("future", format!("events dated in the future: {count}"), remedy))
 }

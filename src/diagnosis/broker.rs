@@ -32,7 +32,8 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
         None => ("with heartbeat=0 the broker never closes".into(), "take heartbeat=0 out of AMQP_URL"),
     };
     let text = format!(
-        "{cause} a connection that has stopped responding, so a relay that freezes and resumes may publish events that another relay has already sent"
+        "{cause} a connection that has stopped responding, so a relay that freezes and resumes may \
+         publish events that another relay has already sent"
     );
     Some(Finding::warning("claim_max_idle", text, remedy))
 }
@@ -40,17 +41,19 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
 /// Returns the findings about the broker, and records in each route's `there` whether its destination exists.
 pub(super) fn look(subject: &Subject, routes: &mut [Routed], has_table: bool) -> Vec<Finding> {
     let settings = &subject.settings;
-    let (asked, url) = (Instant::now(), settings.amqp_url.expose());
+    let url = settings.amqp_url.expose();
+    let began = Instant::now();
     // The survey opens a channel for every worker, so that it fails if the broker's channel limit is too low.
     let survey = match Session::survey(settings) {
         Ok(survey) => survey,
         Err(error) => return vec![Finding::of("broker", &error)],
     };
-    let mut findings = vec![reached(url, asked.elapsed())];
+    let mut findings = vec![reached(url, began.elapsed())];
     findings.extend(nodes(&survey));
     if has_table {
         findings.extend(relays(subject, &survey.session.connected_to));
     }
+
     let mut session = survey.session;
     findings.push(version(&session.broker()));
     // The exchanges and queues are looked up before the probe is published, because during an alarm the broker stops
@@ -86,11 +89,9 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
     if usable.len() + failed.len() < 2 {
         return Vec::new();
     }
-    let good = usable.iter().map(|it| {
-        Finding::ok(
-            "broker_node",
-            format!("{} accepts the login, and is in cluster {:?}", it.node, it.cluster),
-        )
+    let good = usable.iter().map(|connected| {
+        let text = format!("{} accepts the login, and is in cluster {:?}", connected.node, connected.cluster);
+        Finding::ok("broker_node", text)
     });
     let bad = failed.iter().map(|(node, error)| {
         let remedy =
@@ -99,7 +100,9 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
     });
     let mut findings: Vec<_> = good.chain(bad).collect();
     findings.sort_by(|a, b| a.text.cmp(&b.text));
-    let names: BTreeSet<_> = usable.iter().filter(|it| split::is_named(it)).map(|it| &it.cluster).collect();
+
+    let names: BTreeSet<_> =
+        usable.iter().filter(|node| split::is_named(node)).map(|node| &node.cluster).collect();
     if names.len() > 1 {
         let text =
             "the broker's hosts belong to different clusters, so each cluster gets only a part of the events";
@@ -123,7 +126,8 @@ fn relays(subject: &Subject, connected_to: &ConnectedNode) -> Vec<Finding> {
             )];
         }
     };
-    let none = "found no relay on this table that uses another broker; relays behind a connection pooler cannot be detected";
+    let none = "found no relay on this table that uses another broker; relays behind a connection pooler \
+        cannot be detected";
     let of_brokers = split::find(connected_to, &peers).unwrap_or_else(|| Finding::ok("relays", none));
     [of_brokers].into_iter().chain(split::other_routes(&peers)).collect()
 }
@@ -131,7 +135,8 @@ fn relays(subject: &Subject, connected_to: &ConnectedNode) -> Vec<Finding> {
 /// Returns the finding that the broker's alarms are unknown, because the user may not publish the probe to the default
 /// exchange. The remedy is not a command, because `rabbitmqctl` can only replace permissions, and we cannot read them.
 fn default_exchange_denied(uses_default: bool) -> Finding {
-    let text = "not known: the test for alarms needs the default exchange, but the user has no permission to publish to that exchange";
+    let text = "not known: the test for alarms needs the default exchange, but the user has no permission \
+        to publish to that exchange";
     let remedy = "add amq.default to the user's write permission";
     if !uses_default {
         return Finding::warning(
@@ -168,17 +173,23 @@ type Target = (Option<String>, Finding);
 /// Asks the broker whether each exchange in `routes` exists, and each queue that events reach through the default
 /// exchange. Records the answers in the routes, and returns the findings.
 fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -> Result<Vec<Target>> {
-    let exchange_of = |it: &Routed| it.to().map(|(name, _)| name.to_owned()).filter(|it| !it.is_empty());
+    let exchange_of = |route: &Routed| match route.to() {
+        Some(("", _)) | None => None,
+        Some((exchange, _)) => Some(exchange.to_owned()),
+    };
     let mut findings = Vec::new();
-    for exchange in routes.iter().filter_map(exchange_of).collect::<BTreeSet<_>>() {
+    let exchanges: BTreeSet<_> = routes.iter().filter_map(exchange_of).collect();
+    for exchange in exchanges {
         let presence = session.find_exchange(&exchange)?;
         let mut its_routes: Vec<_> =
-            routes.iter_mut().filter(|it| exchange_of(it).as_ref() == Some(&exchange)).collect();
+            routes.iter_mut().filter(|route| exchange_of(route).as_ref() == Some(&exchange)).collect();
         let kind = its_routes.iter().find_map(|route| type_to_declare(routing, route));
-        if let Some(kind) = kind.filter(|_| presence.is_missing()) {
-            let needs_binding = its_routes.iter().any(|route| !route.accepts_unroutable);
-            findings.push((None, to_be_declared(session, &exchange, kind, needs_binding)?));
-            continue;
+        if presence.is_missing() {
+            if let Some(kind) = kind {
+                let needs_binding = its_routes.iter().any(|route| !route.accepts_unroutable);
+                findings.push((None, to_be_declared(session, &exchange, kind, needs_binding)?));
+                continue;
+            }
         }
         for route in &mut its_routes {
             route.there = there(&presence);
@@ -196,7 +207,9 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
             Presence::Unusable(_, why) | Presence::NotDeclared(why) => (None, why),
         });
     }
-    for queue in routes.iter().filter_map(Routed::queue).map(str::to_owned).collect::<BTreeSet<_>>() {
+
+    let queues: BTreeSet<_> = routes.iter().filter_map(Routed::queue).map(str::to_owned).collect();
+    for queue in queues {
         let Some(presence) = session.find_queue(&queue)? else {
             let text = format!("it is not known whether queue {queue:?} works: it has not answered in time");
             let remedy = "look at the queue's state with rabbitmqctl list_queues";
@@ -204,7 +217,7 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
             findings.push((None, finding.with_remedy(remedy)));
             continue;
         };
-        for route in routes.iter_mut().filter(|it| it.queue() == Some(&queue)) {
+        for route in routes.iter_mut().filter(|route| route.queue() == Some(&queue)) {
             route.there = there(&presence);
         }
         if presence == Presence::Hidden {
@@ -217,13 +230,14 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
 /// Tests the write permission on each exchange, and replaces the exchange's finding with an error if it is missing.
 fn with_write_denials(session: &mut Session, mut targets: Vec<Target>) -> Vec<Target> {
     for (exchange, finding) in &mut targets {
-        match exchange.as_ref().map(|exchange| session.write_denial(exchange)) {
-            Some(Ok(Some(why))) => *finding = denied(&why),
-            Some(Err(error)) => {
+        let Some(exchange) = exchange else { continue };
+        match session.write_denial(exchange) {
+            Ok(Some(why)) => *finding = denied(&why),
+            Err(error) => {
                 *finding = Finding::of("exchange", &error);
                 break;
             }
-            Some(Ok(None)) | None => {}
+            Ok(None) => {}
         }
     }
     targets
@@ -265,13 +279,16 @@ pub(crate) fn rejected_destinations(
     let routes = routing::destinations(settings, &[]);
     let mut destinations = BTreeMap::new();
     for routed in &routes {
-        let queue = routed.queue().filter(|_| !routed.accepts_unroutable);
-        destinations.extend(routed.to().map(|(exchange, _)| ((exchange, queue), Some(routed))));
+        let queue = if routed.accepts_unroutable { None } else { routed.queue() };
+        if let Some((exchange, _)) = routed.to() {
+            destinations.insert((exchange, queue), Some(routed));
+        }
     }
     if routes.is_empty() && routing::uses_default_exchange(settings, &routes) {
         // Every event goes through the default exchange, to a queue whose name depends on the event.
         destinations.insert(("", None), None);
     }
+
     let mut rejected = Vec::new();
     for ((exchange, queue), routed) in destinations {
         let whole = |finding| RejectedDestination { exchange: exchange.into(), queue: None, finding };
@@ -293,8 +310,10 @@ pub(crate) fn rejected_destinations(
 
 /// Returns the error of a route that leads to one queue, if that queue is missing.
 fn missing_queue(session: &mut Session, routed: Option<&Routed>) -> Result<Option<Finding>> {
-    let Some((routed, queue)) = routed.and_then(|it| Some((it, it.queue()?))) else { return Ok(None) };
-    Ok(session.find_queue(queue)?.and_then(|it| Routed { there: there(&it), ..routed.clone() }.finding()))
+    let Some(routed) = routed else { return Ok(None) };
+    let Some(queue) = routed.queue() else { return Ok(None) };
+    let Some(presence) = session.find_queue(queue)? else { return Ok(None) };
+    Ok(Routed { there: there(&presence), ..routed.clone() }.finding())
 }
 
 /// A destination that accepts messages but does not confirm them.
@@ -315,23 +334,26 @@ impl Silence {
             "" => format!("queue {routing_key:?}"),
             _ => format!("a queue behind exchange {exchange:?} and routing key {routing_key:?}"),
         };
-        let (cause, others, first_step) = match self.is_queue_at_fault {
-            true => (queue, "other events are still sent", ""),
-            false => (
+        let (cause, others, first_step) = if self.is_queue_at_fault {
+            (queue, "other events are still sent", "")
+        } else {
+            (
                 format!("either the broker node or {queue}"),
                 "the relay keeps trying new connections",
                 "check the nodes with \"rabbitmqctl cluster_status\"; ",
-            ),
+            )
         };
-        let waiting = match self.is_group {
-            true => "the events with such a routing key wait, possibly also those for queues that work",
-            false => "the events for that queue wait",
+        let waiting = if self.is_group {
+            "the events with such a routing key wait, possibly also those for queues that work"
+        } else {
+            "the events for that queue wait"
         };
         Finding::warning(
             "destination",
             format!("{cause} confirms nothing that the relay sends, so {waiting}; {others}"),
             format!(
-                "{first_step}check the queue with \"rabbitmqctl list_queues name state\"; for a quorum queue, also run \"rabbitmq-queues quorum_status QUEUE\""
+                "{first_step}check the queue with \"rabbitmqctl list_queues name state\"; for a quorum \
+                 queue, also run \"rabbitmq-queues quorum_status QUEUE\""
             ),
         )
     }
@@ -404,10 +426,12 @@ fn hidden(item: &'static str, kind: &str, name: &str) -> Finding {
     Finding::warning(
         item,
         format!(
-            "it is not known whether {kind} {name:?} exists: the broker's user has no permission to check that (403)"
+            "it is not known whether {kind} {name:?} exists: the broker's user has no permission to check \
+             that (403)"
         ),
         format!(
-            "look for the {kind} with rabbitmqctl list_{kind}s, or run check as a user with the configure permission on the {kind}"
+            "look for the {kind} with rabbitmqctl list_{kind}s, or run check as a user with the configure \
+             permission on the {kind}"
         ),
     )
 }

@@ -26,8 +26,15 @@ pub(super) fn look(
     inspector: &mut Inspector,
     findings: &mut Vec<Finding>,
 ) -> Option<String> {
-    let server = inspector.server().map_err(|error| findings.push(failed("database", &error))).ok()?;
+    let server = match inspector.server() {
+        Ok(server) => server,
+        Err(error) => {
+            findings.push(failed("database", &error));
+            return None;
+        }
+    };
     findings.extend([reached(&outbox::describe(database), &server), version(&server)]);
+
     let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
     findings.push(match writable.and_then(|()| inspector.read_only_scope()) {
         Ok(None) => Finding::ok("writable", "the database takes writes"),
@@ -35,17 +42,25 @@ pub(super) fn look(
         Err(error) => unchecked("writable", &error),
     });
     findings.push(clock(&server));
+
     let zone = inspector.zone().map(|(zone, offset)| match database.time_zone {
         Some(_) => format!(
-            "timestamps without a time zone are read as {zone}, as time_zone specifies; that zone is now UTC{offset}"
+            "timestamps without a time zone are read as {zone}, as time_zone specifies; that zone is now \
+             UTC{offset}"
         ),
         None => format!("the session's zone is {zone}, which is now UTC{offset}"),
     });
-    let pooler = inspector.is_direct().map(|is_direct| match is_direct {
-        true => "none: outboxd is connected to the server directly",
-        false => "outboxd is connected through a connection pooler; if the pooler is in transaction mode, do not use outboxd init, but run the SQL from outboxd init --print yourself; to test the mode, add --listen",
+    let pooler = inspector.is_direct().map(|is_direct| {
+        if is_direct {
+            "none: outboxd is connected to the server directly"
+        } else {
+            "outboxd is connected through a connection pooler; if the pooler is in transaction mode, do \
+             not use outboxd init, but run the SQL from outboxd init --print yourself; to test the mode, \
+             add --listen"
+        }
     });
     findings.extend([Finding::tried("time_zone", zone), Finding::tried("pooler", pooler)]);
+
     match inspector.snapshot_holders(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS) {
         Ok(old) if old.is_empty() => {
             findings.push(Finding::ok("snapshots", "no old snapshot holds up vacuum"))
@@ -60,14 +75,15 @@ pub(super) fn look(
     Some(server.role)
 }
 
-/// Returns the finding for a check whose query failed. The usual remedy for a missing privilege (SQLSTATE 42501) is to run
-/// `check`, which is of no use in the output of `check` itself.
+/// Returns the finding for a check whose query failed. The usual remedy for a missing privilege (SQLSTATE 42501) is to
+/// run `check`, which is of no use in the output of `check` itself.
 pub(super) fn failed(item: &'static str, error: &Error) -> Finding {
     let finding = Finding::of(item, error);
     if error.sqlstate() == Some("42501") { finding.with_remedy(GRANT_PRIVILEGE) } else { finding }
 }
 
-/// Works like [`failed`]. A missing privilege is only a warning here, because the relay itself does not need that query.
+/// Works like [`failed`]. A missing privilege is only a warning here, because the relay itself does not need that
+/// query.
 pub(super) fn unchecked(item: &'static str, error: &Error) -> Finding {
     let finding = failed(item, error);
     if error.kind() != Kind::Denied(Server::Database) {
@@ -88,14 +104,14 @@ fn reached(address: &str, server: &ServerFacts) -> Finding {
 fn version(server: &ServerFacts) -> Finding {
     let ServerFacts { version, major, .. } = server;
     let text = format!("PostgreSQL {version}");
-    match *major {
-        OLDEST.. => Finding::ok("database_version", format!("{text}; outboxd is tested on {TESTED}")),
-        _ => Finding::warning(
-            "database_version",
-            format!("{text} is too old: outboxd init needs version {OLDEST} or later"),
-            format!("upgrade the server; outboxd is tested on PostgreSQL {TESTED}"),
-        ),
+    if *major >= OLDEST {
+        return Finding::ok("database_version", format!("{text}; outboxd is tested on {TESTED}"));
     }
+    Finding::warning(
+        "database_version",
+        format!("{text} is too old: outboxd init needs version {OLDEST} or later"),
+        format!("upgrade the server; outboxd is tested on PostgreSQL {TESTED}"),
+    )
 }
 
 fn clock(server: &ServerFacts) -> Finding {

@@ -30,12 +30,13 @@ pub(crate) fn findings(durability: &Durability) -> Vec<Finding> {
             ITEM,
             "full_page_writes is off, so a crash of the database's machine can corrupt the pages that hold \
              committed events",
-            "turn full_page_writes on in the server's configuration, unless its storage is known not to need it",
+            "turn full_page_writes on in the server's configuration, unless its storage is known not to \
+             need it",
         ));
     }
     if findings.is_empty() {
-        findings
-            .push(Finding::ok(ITEM, "found no unlogged table or setting with which a crash loses commits"));
+        let text = "found no unlogged table or setting with which a crash loses commits";
+        findings.push(Finding::ok(ITEM, text));
     }
     findings
 }
@@ -51,7 +52,8 @@ fn unlogged(tables: &[String]) -> Option<Finding> {
         ITEM,
         format!("{subject} UNLOGGED, so a crash or a failover loses the committed events that wait there"),
         format!(
-            "choose a quiet time, because readers and writers wait while a table is rewritten, and run: {statements}"
+            "choose a quiet time, because readers and writers wait while a table is rewritten, and run: \
+             {statements}"
         ),
     ))
 }
@@ -76,7 +78,8 @@ fn own_session(durability: &Durability) -> Option<Finding> {
         // This is the state after our own advice for a role that the application and the relay share.
         ("client" | "session" | "user" | "database user", true) => Some(Finding::ok(
             ITEM,
-            "synchronous_commit is on for the relay's role or connection; a writer that connects otherwise gets the server's value",
+            "synchronous_commit is on for the relay's role or connection; a writer that connects \
+             otherwise gets the server's value",
         )),
         ("user" | "database user", false) => Some(Finding::warning(
             ITEM,
@@ -101,12 +104,15 @@ fn asynchronous(scope: &str, fix: &str) -> Finding {
 
 fn listed(names: &[String]) -> String {
     match names.split_at_checked(NAMED_MAX) {
-        Some((named, others @ [_, ..])) => format!("{} and {} more", named.join(", "), others.len()),
+        Some((named, others)) if !others.is_empty() => {
+            format!("{} and {} more", named.join(", "), others.len())
+        }
         _ => names.join(", "),
     }
 }
 
 /// Returns a statement for each of the names that [`listed`] shows.
 fn statements(names: &[String], statement: impl Fn(&String) -> String) -> String {
-    Vec::from_iter(names.iter().take(NAMED_MAX).map(statement)).join("; ")
+    let statements: Vec<_> = names.iter().take(NAMED_MAX).map(statement).collect();
+    statements.join("; ")
 }

@@ -36,7 +36,8 @@ pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
 
 fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Result<Vec<Finding>> {
     let table = &settings.database.table;
-    let (sample, keys) = (sample_backlog(outbox)?, outbox.blocked_keys()?);
+    let sample = sample_backlog(outbox)?;
+    let keys = outbox.blocked_keys()?;
     // `check` runs seldom, so it can afford an exact count and a longer search.
     let facts = AlertFacts {
         dead: outbox.unfinished()?.dead,
@@ -46,14 +47,16 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
         ..AlertFacts::read_with_history(outbox)?.corrected_by(&sample)
     };
     let alerts = alerts::of_events(&facts, alerts::usually_late_after(settings), settings);
-    let (overdue, mut findings): (Vec<_>, Vec<_>) = alerts.into_iter().partition(|it| it.item == alerts::DUE);
+    let (overdue, mut findings): (Vec<_>, Vec<_>) =
+        alerts.into_iter().partition(|alert| alert.item == alerts::DUE);
 
-    if !findings.iter().any(|it| it.item == alerts::REFUSED) {
+    if !findings.iter().any(|finding| finding.item == alerts::REFUSED) {
         findings.extend(refused(&sample, table));
     }
-    if let Some(finding) = findings.iter_mut().find(|it| it.item == alerts::REFUSED) {
-        let end = backoff_end(outbox, &sample.backlog).unwrap_or_default();
-        finding.text.extend(end.map(|end| format!("; the next is due {}", end.first)));
+    if let Some(finding) = findings.iter_mut().find(|finding| finding.item == alerts::REFUSED) {
+        if let Ok(Some(end)) = backoff_end(outbox, &sample.backlog) {
+            finding.text += &format!("; the next is due {}", end.first);
+        }
     }
     findings.extend(blocked(&keys, table));
     if findings.is_empty() {
@@ -71,9 +74,15 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
 /// An error of the query is ignored, because the caller's other queries report its cause.
 pub(crate) fn outlived_retention(outbox: &mut Outbox, settings: &Settings) -> Option<Finding> {
     // With a retention of 0s, `once` deletes what it publishes, so the table does not grow.
-    let retention = settings.retention.filter(|_| !settings.deletes_confirmed())?;
+    if settings.deletes_confirmed() {
+        return None;
+    }
+    let retention = settings.retention?;
     let age = retention.saturating_add(retention.max(2 * DAY));
-    has_finished_before(outbox, age).ok().filter(|has_old| *has_old)?;
+    if !has_finished_before(outbox, age).unwrap_or(false) {
+        return None;
+    }
+
     let text = format!(
         "events that were finished over {} ago are still in the table, although the retention is {}",
         text::in_words(age),
@@ -97,7 +106,8 @@ fn in_one_unit(time: Duration) -> String {
 /// Returns a finding that spells out a retention of less than a day, because the user may have meant `6m` as six
 /// months.
 pub(super) fn short_retention(settings: &Settings) -> Option<Finding> {
-    let age = text::in_words(settings.retention.filter(|it| *it < DAY)?);
+    let retention = settings.retention.filter(|retention| *retention < DAY)?;
+    let age = text::in_words(retention);
     Some(Finding::ok("retention", format!("finished events are deleted after {age}")))
 }
 

@@ -19,23 +19,26 @@ const TEST: &str = "outboxd check";
 
 pub(super) fn look(Settings { database, listen_url, sources, .. }: &Settings) -> Vec<Finding> {
     let mut listener = Listener::new(database, listen_url.as_ref());
-    let told = match listener.open() {
-        Ok(told) => told,
+    let has_trigger = match listener.open() {
+        Ok(has_trigger) => has_trigger,
         Err(error) => return vec![Finding::of("notify", &error)],
     };
-    let trigger = match told {
-        true => Finding::ok("trigger", "sends a NOTIFY for each statement that writes events"),
-        false => Finding::warning(
+    let trigger = if has_trigger {
+        Finding::ok("trigger", "sends a NOTIFY for each statement that writes events")
+    } else {
+        Finding::warning(
             "trigger",
-            "the table has no NOTIFY trigger: events wait for the next poll, unless the application sends a NOTIFY itself",
+            "the table has no NOTIFY trigger: events wait for the next poll, unless the application sends \
+             a NOTIFY itself",
             format!(
                 "unless the application uses two-phase commit, create the trigger with: {}",
                 shell::outboxd("init --notify", &database.table)
             ),
-        ),
+        )
     };
     let heard = hear(&mut listener).unwrap_or_else(|error| Finding::of("notify", &error));
     listener.close();
+
     let mut findings = vec![trigger, heard];
     if !sources.is_empty() {
         findings.push(Finding::ok(
@@ -48,10 +51,11 @@ pub(super) fn look(Settings { database, listen_url, sources, .. }: &Settings) ->
 }
 
 fn hear(listener: &mut Listener) -> Result<Finding> {
-    let (began, message) = (Instant::now(), format!("a test notification on {}", listener.channel()));
+    let began = Instant::now();
+    let message = format!("a test notification on {}", listener.channel());
     listener.tell(TEST)?;
     while let Some(left) = HEARD_WITHIN.checked_sub(began.elapsed()) {
-        if listener.wait(left)?.iter().any(|it| it == TEST) {
+        if listener.wait(left)?.iter().any(|payload| payload == TEST) {
             let took = text::duration(began.elapsed());
             return Ok(Finding::ok("notify", format!("{message} arrived after {took}")));
         }
@@ -59,6 +63,7 @@ fn hear(listener: &mut Listener) -> Result<Finding> {
     Ok(Finding::warning(
         "notify",
         format!("{message} did not arrive within {HEARD_WITHIN:?}: events wait for the next poll"),
-        "a connection pooler in transaction mode may be the cause; set listen_url to PostgreSQL's direct address",
+        "a connection pooler in transaction mode may be the cause; set listen_url to PostgreSQL's direct \
+         address",
     ))
 }

@@ -70,13 +70,18 @@ pub struct Report {
 /// connection, and 20 s for each answer.
 pub(crate) fn check(subject: &Subject) -> Report {
     let Subject { settings, has_database, has_broker, .. } = subject;
-    let routing = subject.has_routing.then_some(&settings.routing);
-    let mut findings = routing.map(route::mistakes).unwrap_or_default();
-    findings.extend(routing.map(routing::unreachable).unwrap_or_default());
-    findings.extend(broker::short_claim(settings).filter(|_| *has_database && *has_broker));
+    let mut findings = Vec::new();
+    if subject.has_routing {
+        findings.extend(route::mistakes(&settings.routing));
+        findings.extend(routing::unreachable(&settings.routing));
+    }
+    if *has_database && *has_broker {
+        findings.extend(broker::short_claim(settings));
+    }
     findings.extend(events::short_retention(settings));
     findings.extend(alerts::switched_off(settings));
     findings.extend(queues::needless_max(settings));
+
     let mut kinds = None;
     if *has_database {
         let mut inspector = Inspector::with(settings);
@@ -94,6 +99,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
     if let Some(kinds) = &mut kinds {
         findings.extend(table::or_failure("source", sources::look(settings, kinds)));
     }
+
     let mut routes = Vec::new();
     if subject.has_routing {
         let kinds = kinds.as_deref().unwrap_or_default();
@@ -104,6 +110,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
         findings.extend(broker::look(subject, &mut routes, kinds.is_some()));
     }
     findings.extend(routes.iter().filter_map(Routed::finding));
+
     if kinds.is_some() {
         // The warning that no relay seems to run is left out if an error already explains why events wait.
         let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);

@@ -1,5 +1,5 @@
-//! Judges the queues that the setting `alert_queues` names. Only `alerts` and `check` look at them, and the running relay
-//! never does.
+//! Judges the queues that the setting `alert_queues` names. Only `alerts` and `check` look at them, and the running
+//! relay never does.
 
 use super::Alert;
 use crate::config::Settings;
@@ -60,7 +60,8 @@ fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<(u32, u
         QueueState::Forbidden => (
             "cannot be counted, because the broker's user has no permission on it".into(),
             format!(
-                "add the queue to the user's write permission, or on RabbitMQ 4.2.6 and 4.3.0 to its configure permission; see: {}",
+                "add the queue to the user's write permission, or on RabbitMQ 4.2.6 and 4.3.0 to its \
+                 configure permission; see: {}",
                 rabbitmqctl("list_permissions", "", settings)
             ),
         ),
@@ -79,12 +80,16 @@ fn backlog(queue: &str, ready: u32, consumers: u32, settings: &Settings) -> Opti
     // A site that has switched off the first alert still wants the second one for such a queue.
     if ready > 0 && consumers == 0 && !settings.ignores_alert(NO_CONSUMER) {
         let remedy = format!(
-            "start its consumer; if it is a dead-letter queue, fix the cause, and move the messages back or delete them \
-             (docs/consumers.md); see: {list}"
+            "start its consumer; if it is a dead-letter queue, fix the cause, and move the messages back \
+             or delete them (docs/consumers.md); see: {list}"
         );
         return Some(Finding::warning(NO_CONSUMER, text, remedy));
     }
-    let max = settings.alert_queue_max.filter(|max| ready > *max && !settings.ignores_alert(QUEUE_LENGTH))?;
+
+    let max = settings.alert_queue_max?;
+    if ready <= max || settings.ignores_alert(QUEUE_LENGTH) {
+        return None;
+    }
     let remedy = format!("restart its consumers if they hang, or add more if they are too slow; see: {list}");
     Some(Finding::warning(QUEUE_LENGTH, format!("{text}, and alert_queue_max is {max}"), remedy))
 }

@@ -77,7 +77,7 @@ pub(super) fn destinations(settings: &Settings, kinds: &[EventKind]) -> Vec<Rout
 
 /// Returns whether one of the `destinations` is the default exchange, or nothing names another exchange.
 pub(super) fn uses_default_exchange(settings: &Settings, destinations: &[Routed]) -> bool {
-    let is_default = |it: &Routed| it.to().is_some_and(|(exchange, _)| exchange.is_empty());
+    let is_default = |routed: &Routed| routed.to().is_some_and(|(exchange, _)| exchange.is_empty());
     destinations.iter().any(is_default) || (destinations.is_empty() && !rows_name_exchanges(settings))
 }
 
@@ -87,23 +87,17 @@ fn rows_name_exchanges(settings: &Settings) -> bool {
 
 /// Returns the destinations of the event types in the table, of each route, and of events that match no route.
 fn routes(routing: &RouteTable, kinds: &[EventKind]) -> Vec<Routed> {
-    let of_table = kinds.iter().map(|it| of_kind(routing, it));
-    let of_routes = routing
-        .routes
-        .iter()
-        .zip(1..)
-        .map(|(route, number)| named(routing, route, Some(name(route, number))));
-    let rest = named(routing, &routing.fallback, None);
+    let numbered = routing.routes.iter().zip(1..);
+    let of_routes = numbered.map(|(route, number)| of_route(routing, route, Some(name(route, number))));
+    let rest = of_route(routing, &routing.fallback, None);
     // The entry for events that match no route is left out if they go to a queue whose name depends on the event.
     let rest = (rest.queue().is_some() || !routing.fallback.exchange.is_empty()).then_some(rest);
-    let mut all: Vec<Routed> = of_table.collect();
+
+    let mut all: Vec<Routed> = kinds.iter().map(|kind| of_kind(routing, kind)).collect();
     for routed in of_routes.chain(rest) {
         // The entry is skipped if the same type and destination are already listed, for example from the table.
-        if !all
-            .iter()
-            .take(kinds.len() + COMPARED_MAX)
-            .any(|it| it.event_type == routed.event_type && it.to == routed.to)
-        {
+        let is_same = |listed: &Routed| listed.event_type == routed.event_type && listed.to == routed.to;
+        if !all.iter().take(kinds.len() + COMPARED_MAX).any(is_same) {
             all.push(routed);
         }
     }
@@ -114,23 +108,31 @@ fn of_kind(routing: &RouteTable, kind: &EventKind) -> Routed {
     let found = routing.routes.iter().zip(1..).find(|(route, _)| route.event_type.matches(&kind.event_type));
     let by = found.map(|(route, number)| name(route, number));
     let route = routing.route(&kind.event_type);
-    let sample = |key| {
-        let (exchange, routing_key) = (kind.exchange.clone(), kind.routing_key.clone());
-        Event { exchange, routing_key, ..event(&kind.event_type, key) }
+    let sample = |key| Event {
+        exchange: kind.exchange.clone(),
+        routing_key: kind.routing_key.clone(),
+        ..sample_event(&kind.event_type, key)
     };
-    let goes = |key| way(sample(key), route, routing);
-    let accepts_unroutable = route.accepts_unroutable(&sample(Some(KEY)));
-    let to = goes(Some(KEY).filter(|_| kind.keyless < kind.count));
-    let without_key = if to.is_ok() && goes(None).is_err() { kind.keyless } else { 0 };
-    let (event_type, seen) = (kind.event_type.clone(), Seen::Table(kind.count));
-    Routed { event_type, seen, to, accepts_unroutable, without_key, ..named(routing, route, by) }
+
+    let has_keys = kind.keyless < kind.count;
+    let to = destination(sample(has_keys.then_some(KEY)), route, routing);
+    let needs_key = to.is_ok() && destination(sample(None), route, routing).is_err();
+    Routed {
+        event_type: kind.event_type.clone(),
+        seen: Seen::Table(kind.count),
+        to,
+        accepts_unroutable: route.accepts_unroutable(&sample(Some(KEY))),
+        without_key: if needs_key { kind.keyless } else { 0 },
+        ..of_route(routing, route, by)
+    }
 }
 
 /// Returns the destination of the events that match a route's pattern.
-fn named(routing: &RouteTable, route: &RouteEntry, by: Option<String>) -> Routed {
+fn of_route(routing: &RouteTable, route: &RouteEntry, by: Option<String>) -> Routed {
     let pattern = route.event_type.to_string();
+    let sample_type = if pattern.contains(ANY) { TYPE } else { &pattern };
     Routed {
-        to: way(event(if pattern.contains(ANY) { TYPE } else { &pattern }, Some(KEY)), route, routing),
+        to: destination(sample_event(sample_type, Some(KEY)), route, routing),
         event_type: pattern,
         seen: Seen::Route,
         by,
@@ -144,14 +146,15 @@ fn name(route: &RouteEntry, number: usize) -> String {
     format!("route {number}, {}", route.event_type)
 }
 
-fn event(event_type: &str, key: Option<&str>) -> Event {
+fn sample_event(event_type: &str, key: Option<&str>) -> Event {
     Event { ordering_key: key.map(Into::into), created_at: Some(0), ..Event::new(0, SAMPLE_ID, event_type) }
 }
 
-fn way(event: Event, route: &RouteEntry, routing: &RouteTable) -> Result<(String, String), String> {
+fn destination(event: Event, route: &RouteEntry, routing: &RouteTable) -> Result<(String, String), String> {
     let alone = RouteTable { routes: Vec::new(), fallback: route.clone(), ..*routing };
-    let message = Message::of(&event.into(), Payload::Stored("0".into()), &alone);
-    message.map(|it| (it.exchange, it.routing_key.replace(SAMPLE_ID, ID))).map_err(Attempt::into_text)
+    let message =
+        Message::of(&event.into(), Payload::Stored("0".into()), &alone).map_err(Attempt::into_text)?;
+    Ok((message.exchange, message.routing_key.replace(SAMPLE_ID, ID)))
 }
 
 impl Routed {
@@ -168,24 +171,26 @@ impl Routed {
     /// Returns the queue that these events reach through the default exchange. Returns `None` if they go to another
     /// exchange, or if the queue's name depends on the event.
     pub(super) fn queue(&self) -> Option<&str> {
-        let known = |key: &&str| ![KEY, TYPE, ID].iter().any(|it| key.contains(it));
-        self.to().filter(|(exchange, _)| exchange.is_empty()).map(|(_, key)| key).filter(known)
+        let (exchange, key) = self.to()?;
+        let depends_on_event = [KEY, TYPE, ID].iter().any(|placeholder| key.contains(placeholder));
+        (exchange.is_empty() && !depends_on_event).then_some(key)
     }
 
-    /// Returns true for a route with neither an exchange nor a routing key. It has no destination that could be checked,
-    /// and only gives an empty routing key to rows that name their own exchange.
+    /// Returns true for a route with neither an exchange nor a routing key. It has no destination that could be
+    /// checked, and only gives an empty routing key to rows that name their own exchange.
     fn leaves_exchange_to_rows(&self) -> bool {
         self.seen == Seen::Route && self.to() == Some(("", ""))
     }
 
     /// Returns `State::Ok` if these events can be sent, and otherwise the severity of their problem.
     pub fn state(&self) -> State {
-        self.finding().map_or(State::Ok, |it| it.state)
+        self.finding().map_or(State::Ok, |finding| finding.state)
     }
 
     /// Returns a warning or an error if some or all of these events cannot be sent.
     pub(super) fn finding(&self) -> Option<Finding> {
-        let (event_type, by) = (&self.event_type, self.by());
+        let event_type = &self.event_type;
+        let by = self.by();
         let error = |what: String| {
             Finding::error(
                 "route",
@@ -205,7 +210,8 @@ impl Routed {
             _ if self.without_key > 0 => Some(Finding::warning(
                 "route",
                 format!(
-                    "events of type {event_type:?} ({by}) are refused if they have no ordering key, because the route uses {{ordering_key}}; events affected: {}",
+                    "events of type {event_type:?} ({by}) are refused if they have no ordering key, \
+                     because the route uses {{ordering_key}}; events affected: {}",
                     self.without_key
                 ),
                 "give the events an ordering key, or take {ordering_key} out of the route",
@@ -223,8 +229,8 @@ impl Routed {
 /// could bind later: an event is unroutable there only if its queue is missing, and the event is then dropped.
 ///
 /// A route gets no warning if its events may name their own exchange, because those may need `accept`.
-pub(super) fn dropping(Settings { routing, sources, .. }: &Settings, kinds: &[EventKind]) -> Vec<Finding> {
-    if sources.iter().any(|source| source.get("exchange").is_some()) {
+pub(super) fn dropping(settings: &Settings, kinds: &[EventKind]) -> Vec<Finding> {
+    if rows_name_exchanges(settings) {
         return Vec::new();
     }
     let names_exchange = |kind: &&EventKind| kind.exchange.as_ref().is_some_and(|name| !name.is_empty());
@@ -247,7 +253,7 @@ pub(super) fn dropping(Settings { routing, sources, .. }: &Settings, kinds: &[Ev
              route an exchange",
         )
     };
-    routing.routes.iter().zip(1..).filter(|(route, _)| drops(route)).map(warning).collect()
+    settings.routing.routes.iter().zip(1..).filter(|(route, _)| drops(route)).map(warning).collect()
 }
 
 /// Warns of routes that never match, because an earlier route matches all their types.
@@ -262,7 +268,7 @@ pub(super) fn unreachable(routing: &RouteTable) -> Vec<Finding> {
             .iter()
             .take(at.min(COMPARED_MAX))
             .zip(1..)
-            .find(|(it, _)| it.event_type.matches(&pattern));
+            .find(|(earlier, _)| earlier.event_type.matches(&pattern));
         if let Some((earlier, number)) = taker {
             findings.push(Finding::warning(
                 "routes",

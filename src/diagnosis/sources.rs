@@ -18,10 +18,11 @@ pub(crate) fn survey(outbox: &mut Outbox, counting: Counting) -> Result<Vec<Surv
     let mut all = source::survey(outbox, &outbox.config.sources.clone(), counting)?;
     all.sort_by(|a, b| a.name.cmp(&b.name));
     all.dedup_by(|next, first| {
-        if next.name == first.name {
+        let is_same_table = next.name == first.name;
+        if is_same_table {
             first.merge(next);
         }
-        next.name == first.name
+        is_same_table
     });
     Ok(all)
 }
@@ -32,22 +33,24 @@ pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Ve
     let mut outbox = Outbox::with(settings);
     source::preview(&mut outbox, &settings.sources, ROUTED_MAX, |row| {
         let Event { event_type, exchange, routing_key, ordering_key, .. } = row.event;
-        let (way, keyless) = ((&event_type, &exchange, &routing_key), u64::from(ordering_key.is_none()));
-        match kinds.iter_mut().find(|it| (&it.event_type, &it.exchange, &it.routing_key) == way) {
-            Some(kind) => (kind.count, kind.keyless) = (kind.count + 1, kind.keyless + keyless),
+        let keyless = u64::from(ordering_key.is_none());
+        let known = kinds.iter_mut().find(|kind| {
+            kind.event_type == event_type && kind.exchange == exchange && kind.routing_key == routing_key
+        });
+        match known {
+            Some(kind) => {
+                kind.count += 1;
+                kind.keyless += keyless;
+            }
             None => kinds.push(EventKind { event_type, exchange, routing_key, count: 1, keyless }),
         }
     })?;
+
     let late_after = alerts::usually_late_after(settings);
     let mut findings = Vec::new();
     for survey in source::check(&mut outbox, &settings.sources, Counting::PendingAndLate(late_after))? {
-        if let Some(pending) = survey.pending.filter(|_| survey.error().is_none()) {
-            let limit = if survey.late.is_none() {
-                "; the age of its rows is not known, so no alert is raised if they are late"
-            } else {
-                ""
-            };
-            findings.push(Finding::ok("source", format!("source {}: {pending} pending{limit}", survey.name)));
+        if survey.error().is_none() {
+            findings.extend(pending_rows(&survey));
         }
         findings.extend(grouped(&survey.findings));
         // An alert is only a warning here, because it does not show that the set-up is wrong.
@@ -58,6 +61,17 @@ pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Ve
         findings.extend(settings.sources.iter().filter_map(uncounted_wait));
     }
     Ok(findings)
+}
+
+/// Returns the finding that gives the number of a source's pending rows, if that is known.
+fn pending_rows(survey: &Survey) -> Option<Finding> {
+    let pending = survey.pending?;
+    let caveat = if survey.late.is_none() {
+        "; the age of its rows is not known, so no alert is raised if they are late"
+    } else {
+        ""
+    };
+    Some(Finding::ok("source", format!("source {}: {pending} pending{caveat}", survey.name)))
 }
 
 /// Returns a warning if the age of a source's events begins only at their move. The remedy proposes no value, because a

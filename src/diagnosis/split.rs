@@ -21,13 +21,14 @@ pub(crate) fn is_named(connected_to: &ConnectedNode) -> bool {
     !connected_to.cluster.is_empty() && !connected_to.cluster.contains('@')
 }
 
-/// Returns the text by which relays compare their routes. Other versions of outboxd compare it too, so its form must not
-/// change. Headers are left out, because they may name the relay's own host, or hold a secret.
+/// Returns the text by which relays compare their routes. Other versions of outboxd compare it too, so its form must
+/// not change. Headers are left out, because they may name the relay's own host, or hold a secret.
 pub(crate) fn routes_fact(routing: &RouteTable) -> String {
     let describe = |route: &RouteEntry| {
         json!([route.event_type.to_string(), route.exchange, route.routing_key.as_str(), route.body])
     };
-    Value::from_iter(routing.routes.iter().chain([&routing.fallback]).map(describe)).to_string()
+    let routes = routing.routes.iter().chain([&routing.fallback]).map(describe).collect();
+    Value::Array(routes).to_string()
 }
 
 /// Returns the facts that a relay shows to the other relays. `relay` is the relay's random id, and `routes` comes from
@@ -37,12 +38,12 @@ pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str, routes: Option<&s
     hosts.sort();
     // `localhost` means a different broker on each machine. The relay's id replaces it, so that two relays never seem
     // to share that host.
-    let is_local = |name: &str| name == "localhost" || name.parse().is_ok_and(|it: IpAddr| it.is_loopback());
-    let hosts = if matches!(&connected_to.hosts[..], [only] if is_local(&only.name)) {
-        relay.into()
-    } else {
-        hosts.join(",")
+    let is_local = |name: &str| name == "localhost" || name.parse().is_ok_and(|ip: IpAddr| ip.is_loopback());
+    let hosts = match &connected_to.hosts[..] {
+        [only] if is_local(&only.name) => relay.into(),
+        _ => hosts.join(","),
     };
+
     let mut facts = vec![
         relay.into(),
         connected_to.vhost.clone(),
@@ -57,35 +58,38 @@ pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str, routes: Option<&s
 /// Returns the most serious finding about the other relays: an error if one certainly uses a different broker, and a
 /// warning if one may. Each entry of `peers` describes a relay's session, and says which of its [`facts`] equal ours.
 pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) -> Option<Finding> {
-    let judge = |(who, same): &(String, Vec<bool>)| {
-        let [same_relay, same_vhost, same_cluster, same_naming, same_hosts, ..] = same[..] else {
-            return None;
-        };
-        let (is_certain, what, ours) = if same_relay {
-            return None;
-        } else if !same_vhost {
-            (true, "virtual host", &connected_to.vhost)
-        } else {
-            let are_named = is_named(connected_to) && same_naming;
-            if same_cluster || (same_hosts && !are_named) {
-                return None;
-            }
-            (are_named, "cluster", &connected_to.cluster)
-        };
-        let (publishes, gets) = if is_certain { ("publishes", "gets") } else { ("may publish", "would get") };
-        let text = format!(
-            "another relay on this table (database {who}) {publishes} to a {what} other than {ours:?}, so each {what} {gets} only a part of the events"
-        );
-        Some(
-            Finding::warning("relays", text, if is_certain { ONE_BROKER } else { NAME_IT })
-                .fatal_if(is_certain),
-        )
-    };
-    peers.iter().filter_map(judge).max_by_key(Finding::is_error)
+    peers.iter().filter_map(|(who, same)| other_broker(connected_to, who, same)).max_by_key(Finding::is_error)
 }
 
-/// Returns a warning if another relay has different routes. It is no error, because each rollout of a route causes it for
-/// a short time. A relay that does not show its routes, such as an older one, is not judged.
+/// Returns a finding if the relay with the session `who` uses a different broker, or may use one.
+fn other_broker(connected_to: &ConnectedNode, who: &str, same: &[bool]) -> Option<Finding> {
+    let [same_relay, same_vhost, same_cluster, same_naming, same_hosts, ..] = same[..] else {
+        return None;
+    };
+    if same_relay {
+        return None;
+    }
+    let (is_certain, what, ours) = if !same_vhost {
+        (true, "virtual host", &connected_to.vhost)
+    } else {
+        let are_named = is_named(connected_to) && same_naming;
+        if same_cluster || (same_hosts && !are_named) {
+            return None;
+        }
+        (are_named, "cluster", &connected_to.cluster)
+    };
+
+    let (publishes, gets) = if is_certain { ("publishes", "gets") } else { ("may publish", "would get") };
+    let text = format!(
+        "another relay on this table (database {who}) {publishes} to a {what} other than {ours:?}, so \
+         each {what} {gets} only a part of the events"
+    );
+    let remedy = if is_certain { ONE_BROKER } else { NAME_IT };
+    Some(Finding::warning("relays", text, remedy).fatal_if(is_certain))
+}
+
+/// Returns a warning if another relay has different routes. It is no error, because each rollout of a route causes it
+/// for a short time. A relay that does not show its routes, such as an older one, is not judged.
 pub(crate) fn other_routes(peers: &[(String, Vec<bool>)]) -> Option<Finding> {
     let (who, _) = peers.iter().find(|(_, same)| {
         matches!(same[..], [_relay, _vhost, _cluster, _naming, _hosts, same_routes] if !same_routes)
@@ -94,15 +98,16 @@ pub(crate) fn other_routes(peers: &[(String, Vec<bool>)]) -> Option<Finding> {
         "a running relay on this table (database {who}) has different routes than this configuration, and each relay \
          applies its own routes to any event of the table"
     );
-    let remedy = "if you have just changed the routes, restart the other relays; otherwise put all sources and routes into \
-        one configuration, or give each relay its own outbox with the setting table";
+    let remedy = "if you have just changed the routes, restart the other relays; otherwise put all \
+        sources and routes into one configuration, or give each relay its own outbox with the setting \
+        table";
     Some(Finding::warning("routes", text, remedy))
 }
 
 const ONE_BROKER: &str =
     "connect all relays of a table to the same broker; to publish to two brokers, see docs/scaling.md";
-const NAME_IT: &str = "connect all relays of a table to the same broker; if these are nodes of one cluster, give the cluster a name with \
-    rabbitmqctl set_cluster_name NAME and restart the relays";
+const NAME_IT: &str = "connect all relays of a table to the same broker; if these are nodes of one \
+    cluster, give the cluster a name with rabbitmqctl set_cluster_name NAME and restart the relays";
 
 #[cfg(test)]
 mod tests {

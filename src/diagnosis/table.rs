@@ -27,16 +27,25 @@ pub(super) fn look(
     findings: &mut Vec<Finding>,
 ) -> Option<Vec<EventKind>> {
     let table = &settings.database.table;
-    let grants =
-        inspector.rights(role).map_err(|it| findings.push(unchecked("grants", &it))).unwrap_or_default();
-    let (mut may_look, mut bytes) = (true, 0);
-    if let Some((it, names)) = grants.iter().find(|(it, _)| it.is_meant) {
-        (may_look, bytes) = (it.missing.is_empty() && !matches!(it.sees, Sees::None(_)), it.bytes);
-        findings.extend(rights(it, names, role, settings.retention.is_some()));
+    let all_grants = match inspector.rights(role) {
+        Ok(grants) => grants,
+        Err(error) => {
+            findings.push(unchecked("grants", &error));
+            Vec::new()
+        }
+    };
+    let mut may_look = true;
+    let mut bytes = 0;
+    if let Some((grants, names)) = all_grants.iter().find(|(grants, _)| grants.is_meant) {
+        may_look = grants.missing.is_empty() && !matches!(grants.sees, Sees::None(_));
+        bytes = grants.bytes;
+        findings.extend(rights(grants, names, role, settings.retention.is_some()));
         if !may_look {
-            findings.extend(or_unchecked("grants", further_grants(settings, inspector, role, &it.schema)));
+            let further = further_grants(settings, inspector, role, &grants.schema);
+            findings.extend(or_unchecked("grants", further));
         }
     }
+
     match inspector.payload_type() {
         Ok(payload) => findings.push(columns(table, payload)),
         Err(error) => {
@@ -48,20 +57,28 @@ pub(super) fn look(
         }
     }
     findings.extend(or_unchecked("indexes", flaws(inspector)));
+
     // The write probe is skipped after one of these errors, because it would fail for the same reason.
-    let known = |it: &Finding| it.is_error() && ["writable", "grants", "replica_identity"].contains(&it.item);
-    let probed = if findings.iter().any(known) { Ok(()) } else { inspector.probe() };
-    let onlookers = or_unchecked("settle", settle(inspector, settings.deletes_confirmed()));
-    findings.extend(probed.as_ref().err().map(|it| Finding::of("settle", it)));
-    findings.extend(onlookers.into_iter().filter(|it| probed.is_ok() || it.state != State::Ok));
+    let prevents_writes = |finding: &Finding| {
+        finding.is_error() && ["writable", "grants", "replica_identity"].contains(&finding.item)
+    };
+    let probed = if findings.iter().any(prevents_writes) { Ok(()) } else { inspector.probe() };
+    let mut onlookers = or_unchecked("settle", settle(inspector, settings.deletes_confirmed()));
+    if let Err(error) = &probed {
+        findings.push(Finding::of("settle", error));
+        onlookers.retain(|finding| finding.state != State::Ok);
+    }
+    findings.extend(onlookers);
+
     if !may_look {
         return None;
     }
     findings.extend(or_unchecked("sequence", sequence(table, role, inspector)));
     findings.extend(or_unchecked("plan", inspector.plan().map(|plan| vec![planned(table, &plan, bytes)])));
     let unreadable = or_failure("rows", unreadable(table, inspector));
-    let are_readable = unreadable.iter().all(|it| it.state == State::Ok);
+    let are_readable = unreadable.iter().all(|finding| finding.state == State::Ok);
     findings.extend(unreadable);
+
     let mut kinds = match inspector.kinds(KINDS_MAX + 1) {
         Ok(kinds) => kinds,
         Err(error) if are_readable => {
@@ -95,7 +112,8 @@ fn or_unchecked(item: &'static str, findings: Result<Vec<Finding>>) -> Vec<Findi
 /// could not be read.
 pub(super) fn unknown(default: &TableName) -> Finding {
     let text = format!(
-        "not checked: a part of the configuration could not be read, and it may name a table other than {default}"
+        "not checked: a part of the configuration could not be read, and it may name a table other than \
+         {default}"
     );
     Finding::warning("table", text, "fix that part, or name the table with --table")
 }
@@ -107,8 +125,9 @@ fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Fi
     };
     let mut findings: Vec<_> =
         names.iter().zip(&grants.missing).map(|(right, grant)| lacks(right, grant)).collect();
-    findings
-        .extend(grants.missing_to_purge.iter().filter(|_| purges).map(|it| lacks("delete on the table", it)));
+    if purges {
+        findings.extend(grants.missing_to_purge.iter().map(|grant| lacks("delete on the table", grant)));
+    }
     if findings.is_empty() {
         let purge = if purges { " and delete from" } else { "" };
         findings.push(Finding::ok("grants", format!("role {role} may select, update{purge} the table")));
@@ -116,8 +135,8 @@ fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Fi
     findings
 }
 
-/// Returns the missing privileges on the sequence and for the sources. Their usual checks need a readable outbox, so the
-/// user would have to ask the owner a second time.
+/// Returns the missing privileges on the sequence and for the sources. Their usual checks need a readable outbox, so
+/// the user would have to ask the owner a second time.
 fn further_grants(
     settings: &Settings,
     inspector: &mut Inspector,
@@ -152,7 +171,7 @@ fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
         ),
         ("indexes", "all required indexes exist and are usable"),
     ] {
-        if !findings.iter().any(|it| it.item == item) {
+        if !findings.iter().any(|finding| finding.item == item) {
             findings.push(Finding::ok(item, text));
         }
     }
@@ -184,7 +203,7 @@ fn unreadable_sequence(name: &str, role: &str) -> Finding {
 fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Finding>> {
     let found = inspector.unreadable()?;
     let named = |(row, event_id): &(i64, Option<String>)| {
-        let event = event_id.as_ref().map(|it| format!(" (event {it:?})")).unwrap_or_default();
+        let event = event_id.as_ref().map(|id| format!(" (event {id:?})")).unwrap_or_default();
         let show = shell::outboxd(&format!("show row:{row}"), table);
         Finding::warning(
             "rows",
@@ -218,8 +237,8 @@ fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
             "no trigger, rule or policy affects the relay's status updates",
         )]);
     }
-    let warnings = found.iter().map(|it| {
-        let what = match it {
+    let warnings = found.iter().map(|onlooker| {
+        let what = match onlooker {
             Onlooker::Trigger(name) => format!("trigger {name} runs at"),
             Onlooker::Rule(name) => format!("rule {name} changes"),
             Onlooker::Policy(name) => format!("policy {name} applies to"),
@@ -240,18 +259,19 @@ fn settle(inspector: &mut Inspector, deletes: bool) -> Result<Vec<Finding>> {
 fn planned(table: &TableName, plan: &Plan, bytes: u64) -> Finding {
     let Plan { index, uses_index } = plan;
     let mebibytes = bytes >> 20;
-    match uses_index {
-        true => Finding::ok("plan", format!("the claim query uses the index {index}")),
-        false if bytes < SMALL => {
-            Finding::ok("plan", format!("the claim query does not use the index {index}; the table is small"))
-        }
-        false => Finding::warning(
+    if *uses_index {
+        Finding::ok("plan", format!("the claim query uses the index {index}"))
+    } else if bytes < SMALL {
+        Finding::ok("plan", format!("the claim query does not use the index {index}; the table is small"))
+    } else {
+        Finding::warning(
             "plan",
             format!(
-                "the claim query does not use the index {index}, and may read all {mebibytes} MiB of the table"
+                "the claim query does not use the index {index}, and may read all {mebibytes} MiB of the \
+                 table"
             ),
             format!("run {}, which creates the index if it is missing", shell::outboxd("init", table)),
-        ),
+        )
     }
 }
 

@@ -30,10 +30,13 @@ pub(crate) struct Verdict {
 
 impl Verdict {
     pub(crate) fn of(settings: &Settings, wait_max: Duration) -> Self {
-        let (mut findings, mut of_queues, table) = (Vec::new(), Vec::new(), &settings.database.table);
-        let database =
-            look_at_database(settings, alerts::late_after(wait_max, settings.interval), &mut findings);
-        let broker = look_at_broker(settings, &mut findings, &mut of_queues);
+        let table = &settings.database.table;
+        let late_after = alerts::late_after(wait_max, settings.interval);
+        let mut findings = Vec::new();
+        let mut queue_alerts = Vec::new();
+        let database = look_at_database(settings, late_after, &mut findings);
+        let broker = look_at_broker(settings, &mut findings, &mut queue_alerts);
+
         let mut failures = Vec::new();
         for (server, error) in [("broker", broker.err()), ("database", database.err())] {
             let Some(error) = error else { continue };
@@ -44,15 +47,17 @@ impl Verdict {
         if findings.iter().any(|alert| ["broker", "database"].contains(&alert.item)) {
             alerts::blame_the_outage(&mut findings, table);
         }
-        let mut alerts = Vec::from_iter(findings.into_iter().map(|finding| Alert { finding, queue: None }));
-        alerts.extend(of_queues);
+
+        let mut alerts: Vec<_> = findings.into_iter().map(|finding| Alert { finding, queue: None }).collect();
+        alerts.extend(queue_alerts);
         alerts.retain(|alert| !settings.ignores_alert(alert.finding.item));
         Self { alerts, failures }
     }
 }
 
 fn look_at_database(settings: &Settings, late_after: Duration, findings: &mut Vec<Finding>) -> Result<()> {
-    let (mut outbox, table) = (Outbox::with(settings), &settings.database.table);
+    let mut outbox = Outbox::with(settings);
+    let table = &settings.database.table;
     if outbox.server()?.read_only {
         let text = "the database is a standby, so no event can be marked as published";
         let finding = Finding::warning("database", text, "connect to the primary");
@@ -60,9 +65,12 @@ fn look_at_database(settings: &Settings, late_after: Duration, findings: &mut Ve
     } else if let Some(scope) = outbox.read_only_scope()? {
         findings.push(alerts::pointing_to_check("read_only", alerts::read_only(&scope), table));
     }
+
     let facts = AlertFacts::read_with_cheap_history(&mut outbox)?;
     // If row security hides all rows, the table only looks empty.
-    facts.hidden.iter().find_map(Finding::to_error).map_or(Ok(()), Err)?;
+    if let Some(error) = facts.hidden.as_ref().and_then(Finding::to_error) {
+        return Err(error);
+    }
     findings.extend(alerts::of_hidden_rows(&facts, table));
     findings.extend(alerts::of_events(&facts, late_after, settings));
     for survey in sources::survey(&mut outbox, Counting::Late(late_after))? {
@@ -75,10 +83,11 @@ fn look_at_database(settings: &Settings, late_after: Duration, findings: &mut Ve
 fn look_at_broker(
     settings: &Settings,
     findings: &mut Vec<Finding>,
-    of_queues: &mut Vec<Alert>,
+    queue_alerts: &mut Vec<Alert>,
 ) -> Result<()> {
     let mut session = Session::with(settings)?;
-    *of_queues = queues::alerts(&mut session, settings);
+    *queue_alerts = queues::alerts(&mut session, settings);
+
     let mut answer = session.probe();
     for _ in 1..PROBES_MAX {
         if answer.is_err() && matches!(session.state(), State::Open) {
@@ -87,9 +96,11 @@ fn look_at_broker(
     }
     let state = ServerState::from(session.state());
     session.close(CLOSE_MAX);
+
     if let ServerState::Blocked(_) = state {
-        let finding = state.finding(Server::Broker, &settings.database.table);
-        findings.splice(0..0, finding.map(|finding| Finding { item: "broker", ..finding }));
+        if let Some(finding) = state.finding(Server::Broker, &settings.database.table) {
+            findings.insert(0, Finding { item: "broker", ..finding });
+        }
         return Ok(());
     }
     answer.map(drop)
