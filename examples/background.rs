@@ -37,7 +37,8 @@ fn main() -> Result<(), Box<dyn Error>> {
         Happening::TroubleEnded => println!("all is well again"),
         _ => {}
     });
-    // An application with an HTTP server of its own would answer with `monitor.metrics()` and `monitor.health()` instead.
+    // An application with an HTTP server of its own would answer with `monitor.metrics()` and `monitor.health()`
+    // instead.
     let monitor = Monitor::start(&mut relay)?;
     println!("The status page and the metrics are at http://{}/", monitor.serve("127.0.0.1:0".parse()?)?);
     // `spawn` returns at once, even while a server is down. The relay then reports an outage, and keeps trying.

@@ -89,7 +89,8 @@ impl Demo {
         // The configuration file lies in a folder that is removed with its server, however this process ends.
         env::set_current_dir(rabbit.folder()).expect("the folder is there");
         fs::write("outboxd.toml", CONFIG).expect("the folder is ours");
-        let (database, amqp) = (postgres.url("shop"), rabbit.url());
+        let database = postgres.url("shop");
+        let amqp = rabbit.url();
         Demo {
             database: connect(&database),
             broker: servers.broker(),
@@ -108,7 +109,8 @@ impl Demo {
         self.outboxd.run("init");
         self.sql("create table orders (id int primary key, total text not null);");
         println!(
-            "\nThe billing service asks for paid orders. Consumers declare their queues, the relay never does:\n"
+            "\nThe billing service asks for paid orders. Consumers declare their queues, the relay never \
+             does:\n"
         );
         typed("amqp>", "exchange.declare shop (topic, durable)");
         self.broker.declare_exchange("shop", ExchangeType::Topic);
@@ -139,7 +141,8 @@ impl Demo {
 
         title("6. The relay runs");
         println!(
-            "It looks every second and takes events of any age; both are 30s by default. For the demo, an event"
+            "It looks every second and takes events of any age; both are 30s by default. For the demo, an \
+             event"
         );
         println!(
             "is DEAD after two refusals instead of three, and a refused one is due again within a second.\n"
@@ -221,11 +224,11 @@ impl Demo {
     fn query(&mut self, query: &str) -> Vec<Vec<String>> {
         typed("sql>", query);
         let answer = self.database.simple_query(query);
-        let (mut names, mut rows) = (Vec::new(), Vec::new());
+        let mut names = Vec::new();
+        let mut rows = Vec::new();
         for message in answer.unwrap_or_else(|error| panic!("{}", describe(&error))) {
             if let SimpleQueryMessage::Row(row) = message {
-                let columns = row.columns().iter();
-                names = columns.map(|column| column.name().to_owned()).collect();
+                names = row.columns().iter().map(|column| column.name().to_owned()).collect();
                 let cells = (0..row.len()).map(|column| row.get(column).unwrap_or(""));
                 rows.push(cells.map(str::to_owned).collect());
             }

@@ -53,8 +53,7 @@ impl Outboxd {
         // A shell would take the quotes away.
         let line = line.replace('\'', "");
         let arguments: Vec<_> = line.split(' ').collect();
-        let [database, amqp] = &self.environment;
-        let environment = [(database.0, &*database.1), (amqp.0, &*amqp.1)];
+        let environment = self.environment.each_ref().map(|(name, value)| (*name, value.as_str()));
         Proc::spawn(&self.binary, &arguments, &environment)
     }
 }

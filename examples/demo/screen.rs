@@ -27,11 +27,13 @@ pub(crate) fn typed(prompt: &str, text: &str) {
 /// What came back, broken between words where it would be too wide.
 pub(crate) fn output(text: &str) {
     for line in text.lines() {
-        let (mut shown, mut width) = (String::new(), INDENT.len());
+        let mut shown = String::new();
+        let mut width = INDENT.len();
         for word in line.split_inclusive(' ') {
             if width + word.trim_end().len() > WIDTH && !shown.is_empty() {
                 println!("{INDENT}{}", shown.trim_end());
-                (shown, width) = (INDENT.into(), 2 * INDENT.len());
+                shown = INDENT.into();
+                width = 2 * INDENT.len();
             }
             shown += word;
             width += word.len();

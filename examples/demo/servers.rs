@@ -34,12 +34,15 @@ pub(crate) fn run() -> ExitCode {
 fn prepare(servers: &Servers) {
     let postgres = servers.postgres().expect("the server is our own");
     execute(&mut connect(&postgres.url("postgres")), "create database shop");
-    let (database, amqp) = (postgres.url("shop"), servers.amqp_url());
+    let database = postgres.url("shop");
+    let amqp = servers.amqp_url();
     let settings = Settings::builder(&database, amqp).build().expect("both are URLs");
     outbox::init_with(&settings).unwrap_or_else(|error| panic!("{error}"));
     inbox::init_with(&settings).unwrap_or_else(|error| panic!("{error}"));
     let broker = servers.broker();
-    QUEUES.iter().for_each(|name| broker.declare_queue(name, &[]));
+    for name in QUEUES {
+        broker.declare_queue(name, &[]);
+    }
 
     title("They are ready, with the tables event_outbox and event_inbox. In another terminal:");
     println!("export DATABASE_URL={database} AMQP_URL={amqp}");

@@ -45,15 +45,18 @@ fn main() -> ExitCode {
         return ExitCode::FAILURE;
     };
     let servers = Servers::start(PostgresOptions::default(), RabbitOptions::default());
-    let (store, bus) = (servers.postgres().expect("our own"), servers.rabbit().expect("our own"));
+    let postgres = servers.postgres().expect("our own");
+    let rabbit = servers.rabbit().expect("our own");
     let folder = env::temp_dir().join(harness::unique("outboxd-page"));
     fs::create_dir_all(&folder).expect("a folder for the pictures");
+
     let database = servers.database();
     let config = folder.join("outboxd.toml");
     fs::write(&config, CONFIG).expect("the folder is ours");
     let environment = [("DATABASE_URL", database.url.as_str()), ("AMQP_URL", servers.amqp_url())];
     let made = Proc::run(&binary, &["init"], &environment, DEADLINE);
     assert_eq!(made.code, Some(0), "{made:?}");
+
     let broker = servers.broker();
     broker.declare_exchange("shop", ExchangeType::Topic);
     for (queue, key) in [("billing", "order.paid"), ("stock", "order.placed")] {
@@ -80,19 +83,19 @@ fn main() -> ExitCode {
     let line = relay.wait_for_line(" are at http://", DEADLINE);
     let (_, rest) = line.split_once("http://").expect("an address");
     let url = format!("http://{}/", rest.split('/').next().unwrap_or_default());
-    let mut client = Client::connect(&store.url(&database.name), NoTls).expect("a session");
+    let mut client = Client::connect(&postgres.url(&database.name), NoTls).expect("a session");
     println!("making {TRAFFIC:?} of traffic at {url}");
     traffic(&mut client);
     pictures(&url, &folder, "needs-a-look");
 
-    bus.memory_alarm(true);
+    rabbit.memory_alarm(true);
     insert(&mut client, "order.paid", 300, None);
     harness::wait_until("the page says that the broker blocks", DEADLINE, || {
         read(&url).contains("The broker blocks publishers").then_some(())
     });
     thread::sleep(Duration::from_secs(20));
     pictures(&url, &folder, "trouble");
-    bus.memory_alarm(false);
+    rabbit.memory_alarm(false);
     ExitCode::SUCCESS
 }
 
@@ -103,10 +106,13 @@ fn traffic(client: &mut Client) {
         insert(client, "price.changed", 1, Some(&format!("article-{number}")));
         insert(client, "price.changed", 3 + number, Some(&format!("article-{number}")));
     }
-    client.batch_execute(
-        "insert into event_outbox (event_id, event_type, payload, available_at)
-            select 'later' || n, 'order.paid', '{}', now() + interval '3 hours' from generate_series(1, 7) as n",
-    ).expect("the table is there");
+    client
+        .batch_execute(
+            "insert into event_outbox (event_id, event_type, payload, available_at)
+            select 'later' || n, 'order.paid', '{}', now() + interval '3 hours' \
+            from generate_series(1, 7) as n",
+        )
+        .expect("the table is there");
     let start = Instant::now();
     while start.elapsed() < TRAFFIC {
         let wave = (start.elapsed().as_secs_f64() / 25.0).sin() + 1.2;
@@ -136,17 +142,22 @@ fn read(url: &str) -> String {
     stream.write_all(b"GET / HTTP/1.1\r\n\r\n").expect("it reads");
     let mut text = String::new();
     stream.read_to_string(&mut text).expect("it is text");
-    text.split_once("\r\n\r\n").expect("a response").1.to_owned()
+    let (_head, body) = text.split_once("\r\n\r\n").expect("a response");
+    body.to_owned()
 }
 
 /// Four pictures of the page as it is now.
 fn pictures(url: &str, folder: &Path, name: &str) {
-    // The browser's window cannot be as narrow as a phone, so use a frame. The server forbids framing, so frame a saved copy.
-    let (page, phone) = (folder.join("page.html"), folder.join("phone.html"));
+    // The browser's window cannot be as narrow as a phone, so use a frame. The server forbids framing, so frame a saved
+    // copy.
+    let page = folder.join("page.html");
+    let phone = folder.join("phone.html");
     fs::write(&page, read(url)).expect("the folder is ours");
-    let frame = "<body style=\"margin:0;background:#888\"><iframe src=\"page.html\" style=\"width:390px;height:3000px;border:0\">";
+    let frame = "<body style=\"margin:0;background:#888\">\
+        <iframe src=\"page.html\" style=\"width:390px;height:3000px;border:0\">";
     fs::write(&phone, frame).expect("the folder is ours");
     let phone = format!("file://{}", phone.display());
+
     for (scheme, preferred) in [("light", "1"), ("dark", "0")] {
         for (form, size, url) in [("wide", "1200,1900", url), ("phone", "500,3000", &phone)] {
             let picture = folder.join(format!("{name}-{form}-{scheme}.png"));
