@@ -96,9 +96,13 @@ impl Connector for RabbitMq {
     }
 
     fn open_in_background(&self, config: &Settings, order: NodeOrder) -> Option<Receiver<Result<Session>>> {
-        let (config, (sender, opened)) = (config.clone(), bounded(1));
-        let open = move || drop(sender.send(Self.open_in(&config, order)));
-        thread::Builder::new().name("outboxd-broker-open".into()).spawn(open).ok().map(|_| opened)
+        let config = config.clone();
+        let (sender, opened) = bounded(1);
+        let open = move || {
+            let _ = sender.send(Self.open_in(&config, order));
+        };
+        thread::Builder::new().name("outboxd-broker-open".into()).spawn(open).ok()?;
+        Some(opened)
     }
 }
 

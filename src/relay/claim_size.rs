@@ -80,6 +80,7 @@ impl ClaimSize {
         if !timing.was_full {
             return;
         }
+
         let rows_within = |limit: Duration, took: Duration| {
             let rows = u128::from(tally.claimed) * limit.as_micros() / took.as_micros().max(1);
             usize::try_from(rows).unwrap_or(usize::MAX)

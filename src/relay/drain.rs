@@ -149,18 +149,22 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             id,
             routes_fact,
         } = engine;
+
         let broker = link.usable(config, stop)?;
         report.connected_to(broker.node());
         // Stage 1 sends only its own application's events, so it need not have the routes of the others.
         let routes = (mode != DrainMode::OnRequest).then_some(routes_fact.as_str());
-        table.show_to_peers(broker.node().map(|node| split::facts(node, id, routes)).unwrap_or_default());
+        let facts = broker.node().map(|node| split::facts(node, id, routes));
+        table.show_to_peers(facts.unwrap_or_default());
         report.broker_is(broker.state());
+
         receive_late_confirms(broker, pending, destinations, LATE_CONFIRMS_MAX);
         pending.write(table, report, stop)?;
         // Another alarm may have cut that wait short. A claim would then take events whose confirms are still to come.
         if let State::Blocked { reason, .. } = broker.state() {
             return Err(blocked(reason));
         }
+
         Ok(Self {
             config,
             table,
@@ -199,6 +203,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if self.limits.is_overdue_by(grace / 2) {
             self.wind_down(grace / 4, None);
         }
+
         self.keep_claims_alive();
         self.check_broker();
         for claim in self.claims.iter_mut().filter(|claim| claim.is_publishing()) {
@@ -207,6 +212,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
                 claim.key_queues.release();
             }
         }
+
         let has_work =
             !self.claims.is_empty() || (self.rows_for_next_claim().is_some() && !self.cursor.is_over());
         if has_work { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
@@ -225,6 +231,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if let Err(error) = self.pending.check_limits() {
             return self.claim_failed(scope, error);
         }
+
         let mut request = ClaimRequest::new(scope.clone(), rows_max, self.began);
         request.write_probe = self.pending.write_probe();
         request.excluded = self.pending.excluded();
@@ -238,6 +245,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             request.paused = self.destinations.paused();
         }
         request.excluded.rows.extend(self.destinations.rows_in_probes());
+
         let task = self.table.begin_claim(request);
         self.claims.push(OpenClaim::new(*self.last_claim_number + 1, scope, task));
     }
@@ -324,6 +332,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if self.is_publishing() && clock::now() < self.next_claim_at {
             return;
         }
+
         let mut deadline = self.next_claim_at;
         let mut place = 0;
         while let Some(claim) = self.claims.get_mut(place) {
@@ -355,6 +364,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         if let Some(error) = self.phase.error() {
             return Err(error.clone());
         }
+
         let forgotten = self.destinations.drained(is_over);
         if !forgotten.is_empty() {
             self.report.forgot_silences(|silence| self.destinations.has_forgotten(silence, &forgotten));
@@ -380,11 +390,13 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
             let is_open = |row| self.claims.iter().any(|other| other.rows.versions.contains_key(&row));
             self.pending.leave_out_sent(&mut batch, is_open);
         }
+
         self.cursor.claimed(&claim.scope, &batch, clock::since(claim.requested_at));
         self.destinations.claimed(&batch.events);
         self.report.claimed(batch.events.len(), claim.requested_at);
         let is_exhausted = transaction.is_none() && batch.more_after.is_none();
         self.next_claim_at = if is_exhausted { self.wake_up_deadline() } else { clock::now() };
+
         let Some(transaction) = transaction else { return };
         *self.last_claim_number = claim.number;
         self.limits.claimed(rows.versions.len());
@@ -459,6 +471,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
                 return self.fail(error);
             }
         };
+
         let tally = Tally { claimed: rows.decided as u64, ..settled.tally };
         self.claim_size.adapt(&tally, claim.timing, took, self.broker.windows());
         self.report.settled(&tally, &settled.refused, took);
@@ -490,6 +503,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         {
             return None;
         }
+
         let rows_open = self.claims.iter().map(|claim| claim.rows.versions.len()).sum();
         let size = match self.mode {
             DrainMode::OnRequest => self.claim_size.rows_max,
@@ -546,6 +560,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
         if state.has_met_channel_limit() {
             self.destinations.use_few_channels();
         }
+
         let error = match state {
             State::Lost(reason) => Some(lost(reason)),
             State::Blocked { since, reason } if clock::since(*since) > self.config.publish_timeout => {

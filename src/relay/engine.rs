@@ -52,7 +52,9 @@ pub(super) struct Engine<T: Store = Outbox, B: Connector = RabbitMq> {
 impl Engine {
     /// Creates an engine for the real servers, without connecting to them.
     pub(super) fn new(config: Settings) -> Self {
-        crate::route::mistakes(&config.routing).iter().for_each(|it| it.log());
+        for mistake in crate::route::mistakes(&config.routing) {
+            mistake.log();
+        }
         Self::on(Outbox::with(&config), RabbitMq, config)
     }
 
@@ -147,6 +149,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
             self.receive_late();
             self.link.renew(&self.config);
         }
+
         let Some(connection) = &self.link.connection else { return true };
         self.report.connected_to(connection.node());
         self.report_broker_state()
@@ -179,14 +182,15 @@ pub(super) fn receive_late_confirms(
             JobResult::Attempt(..) => {}
         }
     }
+
     if !broker.awaits_late() {
         pending.confirms.expect_no_more();
     }
     destinations.keep_probes(|job| broker.is_probing(job));
 }
 
-/// Records the outcome of a probe whose claim has stopped waiting for it. If the broker confirmed the probe, the confirm
-/// is stored in `pending`, and the relay marks the event as PUBLISHED later.
+/// Records the outcome of a probe whose claim has stopped waiting for it. If the broker confirmed the probe, the
+/// confirm is stored in `pending`, and the relay marks the event as PUBLISHED later.
 pub(super) fn end_probe(
     job: JobId,
     attempt: Attempt,

@@ -46,6 +46,7 @@ impl FirstConfirm {
         if self.state != State::Asking || !self.throttle.is_due() {
             return Ok(());
         }
+
         engine.receive_late();
         let session = engine.link.usable(&engine.config, stop)?;
         let mut rejected = rejected_destinations(session, &engine.config);
@@ -54,14 +55,17 @@ impl FirstConfirm {
         // relay from sending for ever.
         if matches!(session.state(), publisher::State::Lost(_)) {
             engine.receive_late();
-            rejected = rejected_destinations(engine.link.usable(&engine.config, stop)?, &engine.config);
+            let session = engine.link.usable(&engine.config, stop)?;
+            rejected = rejected_destinations(session, &engine.config);
         }
         let rejected = rejected?;
+
         self.throttle.ran(Duration::ZERO);
         if rejected.is_empty() {
             self.state = State::Usable;
         }
-        engine.report.found("routes", rejected.iter().map(|it| it.finding.clone()).collect());
+        let findings = rejected.iter().map(|destination| destination.finding.clone()).collect();
+        engine.report.found("routes", findings);
         engine.destinations.reject(rejected);
         Ok(())
     }

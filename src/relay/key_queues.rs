@@ -55,16 +55,21 @@ pub(super) struct KeysLeft {
 impl KeyQueues {
     /// Returns the events that may be sent at once, and the queues of the events that must wait for them.
     pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, withheld: Vec<String>) -> (EventQueue, Self) {
-        let (mut keys, mut places) = (Vec::new(), HashMap::new());
+        let mut keys = Vec::new();
+        let mut places = HashMap::new();
         for Chain { key, ids, more } in chains {
             places.extend(ids.into_iter().map(|id| (id, keys.len())));
             let state = if more { KeyState::HasMore } else { KeyState::Finished };
             keys.push(KeyQueue { name: key, waiting: EventQueue::new(), state });
         }
+
         let mut ready = EventQueue::with_capacity(events.len());
         for event in events {
-            let key = places.get(&event.id).and_then(|place| keys.get_mut(*place));
-            key.map_or(&mut ready, |key| &mut key.waiting).push_back(Box::new(event));
+            let queue = match places.get(&event.id).and_then(|place| keys.get_mut(*place)) {
+                Some(key) => &mut key.waiting,
+                None => &mut ready,
+            };
+            queue.push_back(Box::new(event));
         }
         ready.extend(keys.iter_mut().filter_map(|key| key.waiting.pop_front()));
         (ready, Self { keys, places, withheld, is_released: false })
@@ -78,7 +83,8 @@ impl KeyQueues {
         settlement: &Settlement,
         on_dead: OnDead,
     ) -> Option<Box<Row>> {
-        let key = self.keys.get_mut(*self.places.get(&row)?)?;
+        let place = *self.places.get(&row)?;
+        let key = self.keys.get_mut(place)?;
         if !policy::frees_key(settlement) {
             key.release();
         }
@@ -91,7 +97,9 @@ impl KeyQueues {
     /// Drops all waiting events from the claim. Their rows stay unchanged, and a later claim takes them.
     pub(super) fn release(&mut self) {
         if !self.is_released {
-            self.keys.iter_mut().for_each(KeyQueue::release);
+            for key in &mut self.keys {
+                key.release();
+            }
             self.is_released = true;
         }
     }

@@ -7,7 +7,7 @@ use crossbeam_channel::{Receiver, RecvTimeoutError};
 use crate::clock;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
-use crate::publisher::{CLOSE_MAX, NodeOrder, State, TokenExpiry, blocked};
+use crate::publisher::{CLOSE_MAX, NodeOrder, State, blocked};
 
 use super::Stop;
 use super::broker::{Connection, Connector};
@@ -43,18 +43,27 @@ impl<B: Connector> BrokerLink<B> {
             let is_valid = old.token_expiry().is_some_and(|token_expiry| clock::now() < token_expiry.ends);
             if !old.awaits_late() {
                 if is_valid && self.successor.is_none() {
-                    let order = old.node().map_or(NodeOrder::Random, |it| NodeOrder::First(it.node.clone()));
+                    let order = match old.node() {
+                        Some(connected) => NodeOrder::First(connected.node.clone()),
+                        None => NodeOrder::Random,
+                    };
                     self.successor = self.connector.open_in_background(config, order);
                 }
                 self.connection = self.take_successor();
             }
+
             if self.connection.is_none() && is_valid {
-                let wait =
-                    if self.successor.is_some() { TokenExpiry::check_again } else { TokenExpiry::postpone };
-                old.token_expiry().into_iter().for_each(|token_expiry| wait(token_expiry, clock::now()));
+                if let Some(token_expiry) = old.token_expiry() {
+                    if self.successor.is_some() {
+                        token_expiry.check_again(clock::now());
+                    } else {
+                        token_expiry.postpone(clock::now());
+                    }
+                }
                 self.connection = Some(old);
                 return;
             }
+
             log::debug!(
                 "closing the broker connection because its password has expired or is about to expire"
             );
@@ -64,12 +73,17 @@ impl<B: Connector> BrokerLink<B> {
     }
 
     fn take_successor(&mut self) -> Option<B::Connection> {
-        let opened = self.successor.take_if(|it| !it.is_empty())?.try_recv().ok()?;
-        opened
-            .inspect_err(|error| {
-                log::warn!("renewing the broker connection failed; keeping the old one until its password expires: {error}")
-            })
-            .ok()
+        let successor = self.successor.take_if(|successor| !successor.is_empty())?;
+        match successor.try_recv().ok()? {
+            Ok(connection) => Some(connection),
+            Err(error) => {
+                log::warn!(
+                    "renewing the broker connection failed; \
+                     keeping the old one until its password expires: {error}"
+                );
+                None
+            }
+        }
     }
 
     /// Returns the open connection, or opens a new one. Fails if a broker alarm has blocked the connection. That
@@ -79,12 +93,13 @@ impl<B: Connector> BrokerLink<B> {
             Some(State::Blocked { reason, .. }) => return Err(blocked(reason)),
             Some(State::Lost(reason)) => {
                 log::debug!("the broker's connection was lost: {reason}");
-                let node = self.connection.take().and_then(|it| Some(it.node()?.node.clone()));
+                let node = self.connection.take().and_then(|lost| Some(lost.node()?.node.clone()));
                 self.order = node.map_or(NodeOrder::Random, NodeOrder::Last);
                 self.successor = None;
             }
             Some(State::Open) | None => {}
         }
+
         match &mut self.connection {
             Some(connection) => Ok(connection),
             slot => Ok(slot.insert(open(&self.connector, config, &self.order, stop)?)),

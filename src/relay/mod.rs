@@ -72,11 +72,12 @@ use crate::source::Mover;
 
 pub use crate::error::finding::{Finding, State};
 pub use crate::event::reason::Reason;
+pub use host::answer::Answer;
 pub use host::background::{RelayHandle, Stopped};
 pub(crate) use host::preview::{DryRun, Sample, preview_each, sample};
 pub use host::preview::{Plan, Preview, Previewed, preview, preview_with};
 pub use host::progress::Status;
-pub use host::stage1::{Answer, Stage1};
+pub use host::stage1::Stage1;
 pub use host::wake::WakeUp;
 pub use report::happening::Contact;
 pub use report::happening::Happening;
@@ -102,14 +103,15 @@ const NUDGE_PAUSE_AFTER_ERROR: Duration = Duration::from_secs(5);
 const IDLE_WAKE_UP: Duration = Duration::from_secs(1);
 
 /// The relay checks the table for problems, such as a missing index, once in this many poll intervals, but within the
-/// two limits below. The check is rare because it costs as much as dozens of idle polls. It still has to run about once a
-/// minute, because nothing else tells the relay that row security has begun to hide its events.
+/// two limits below. The check is rare because it costs as much as dozens of idle polls. It still has to run about once
+/// a minute, because nothing else tells the relay that row security has begun to hide its events.
 const INSPECT_POLLS: u32 = 50;
 const INSPECT_MIN: Duration = Duration::from_secs(15);
 const INSPECT_MAX: Duration = Duration::from_secs(50);
 
-/// A tick waits for the first probe after a timeout, so that a broker which is slow but well gets its events in the same
-/// tick. A process that exits afterwards also waits for the other probes, unless their queue is known to be silent.
+/// A tick waits for the first probe after a timeout, so that a broker which is slow but well gets its events in the
+/// same tick. A process that exits afterwards also waits for the other probes, unless their queue is known to be
+/// silent.
 const AWAITED_BY_TICK: [DestinationState; 1] = [DestinationState::Doubted];
 const AWAITED_BEFORE_EXIT: [DestinationState; 3] =
     [DestinationState::Doubted, DestinationState::Untried, DestinationState::Undecided];
@@ -177,7 +179,7 @@ impl Relay {
 
     /// Returns the object that moves rows from source tables into the outbox, or `None` if no source is configured.
     pub(crate) fn mover(&self) -> Option<&Mover> {
-        Some(&self.sources.mover).filter(|_| !self.engine.config.sources.is_empty())
+        if self.engine.config.sources.is_empty() { None } else { Some(&self.sources.mover) }
     }
 
     /// Registers an observer: a callback that receives every [`Happening`] of the relay, on the relay's thread. A relay
@@ -244,6 +246,7 @@ impl Relay {
         self.engine.report.logs = LogScope::Summaries;
         self.engine.limits = RunLimits::default();
         self.walk.is_thorough = false;
+
         while !stop.requested() {
             let mut tick = match self.first_confirm.before_tick(&mut self.engine, stop) {
                 Ok(()) => self.sources.tick(&mut self.engine, &mut self.walk, stop),
@@ -252,11 +255,13 @@ impl Relay {
             tick.more |= self.first_confirm.after_tick(&mut self.engine, &tick.tally);
             total += tick.tally;
             on_tick(self, &tick);
+
             if !has_checked_setup && tick.trouble.is_none() && !stop.requested() {
                 setup::log_warnings(&mut self.engine, stop);
                 has_checked_setup = true;
             }
             self.inspect(&tick, stop);
+
             let next = self.engine.next_tick(&self.walk, &tick, &mut next_poll);
             let put_off = self.walk.put_off_until().filter(|at| *at < next && tick.trouble.is_none());
             let is_woken = self.idle(&tick, put_off.unwrap_or(next), stop);
@@ -269,15 +274,17 @@ impl Relay {
     /// for example by dropping an index. Also looks for the cause of slow searches.
     fn inspect(&mut self, tick: &Tick, stop: &Stop) {
         let pause = (INSPECT_POLLS * self.engine.config.interval).clamp(INSPECT_MIN, INSPECT_MAX);
-        let is_down = tick.trouble.as_ref().is_some_and(|it| !it.error.may_be_of_table());
+        let is_down = tick.trouble.as_ref().is_some_and(|trouble| !trouble.error.may_be_of_table());
         if is_down || stop.requested() || self.inspected.is_some_and(|at| at.elapsed() < pause) {
             return;
         }
+
         // An error is ignored here, because the next tick meets and reports the same error.
         if let Some(Ok(findings)) = self.outbox().interruptible(Outbox::findings, || stop.requested()) {
             self.engine.report.found("table", findings);
         }
-        self.snapshot_log.update(&mut self.engine, std::mem::take(&mut self.walk.was_slow), stop);
+        let was_search_slow = std::mem::take(&mut self.walk.was_slow);
+        self.snapshot_log.update(&mut self.engine, was_search_slow, stop);
         self.inspected = Some(Instant::now());
     }
 
@@ -293,6 +300,7 @@ impl Relay {
             let alive = || self.engine.report.emit(Happening::Alive);
             self.retention.purge(&mut self.engine.table, retention, stop, next, alive);
         }
+
         let is_woken = self.wait_in_steps(stop, next, |until| stop.wait_for_nudge(until));
         if is_woken {
             self.walk.nudged();
@@ -321,12 +329,16 @@ impl Relay {
 
     /// If `listen` is set, starts a listener that wakes the relay when new events are committed.
     fn wake_up(&self, stop: &Stop) -> Option<WakeUp> {
-        let config = Some(&self.engine.config).filter(|it| it.listen)?;
-        WakeUp::start_calling(config, stop, Stop::nudge_alone)
-            .inspect_err(|error| {
-                log::error!("cannot listen for commits: {error}; the relay continues by polling")
-            })
-            .ok()
+        if !self.engine.config.listen {
+            return None;
+        }
+        match WakeUp::start_calling(&self.engine.config, stop, Stop::nudge_alone) {
+            Ok(wake_up) => Some(wake_up),
+            Err(error) => {
+                log::error!("cannot listen for commits: {error}; the relay continues by polling");
+                None
+            }
+        }
     }
 
     /// Publishes due events until none is left, a server fails, or `stop` is requested. This is for an application that
@@ -335,8 +347,8 @@ impl Relay {
     /// A tick has no other limit, so fast writers can keep it busy. The application has to wait between ticks, and to
     /// log the [error](Tick::trouble) itself.
     ///
-    /// Each tick searches the whole table, as `outboxd once` does. So it reads all events that wait behind a blocked key,
-    /// while [`Relay::run`] skips those at most polls.
+    /// Each tick searches the whole table, as `outboxd once` does. So it reads all events that wait behind a blocked
+    /// key, while [`Relay::run`] skips those at most polls.
     pub fn tick(&mut self, stop: &Stop) -> Tick {
         self.tick_within(stop, None, None)
     }
@@ -384,8 +396,11 @@ impl Relay {
         again: impl Fn(&Tick, &mut Engine) -> bool,
     ) -> Tick {
         self.engine.pending.confirms.begin_run();
-        (self.walk.is_thorough, self.walk.is_between_polls) = (true, false);
-        let (mut total, probes_ended_before) = (Tally::default(), self.engine.destinations.probes_ended_late);
+        self.walk.is_thorough = true;
+        self.walk.is_between_polls = false;
+
+        let mut total = Tally::default();
+        let probes_ended_before = self.engine.destinations.probes_ended_late;
         let mut may_reconnect = true;
         let tick = loop {
             let tick = self.sources.tick(&mut self.engine, &mut self.walk, stop);
@@ -402,10 +417,12 @@ impl Relay {
             // If no connection has confirmed anything, another node may do better. One more try is enough,
             // because a queue that is silent would make each try take another `publish_timeout`.
             let has_sent_nothing = total.published == 0 && self.engine.is_connection_lost();
-            if !(has_sent_nothing && std::mem::take(&mut may_reconnect)) {
+            if !has_sent_nothing || !may_reconnect {
                 break tick;
             }
+            may_reconnect = false;
         };
+
         let mut tally = self.engine.pending.confirms.end_run(total);
         // The event of a probe that ended late is counted as unconfirmed, and again when it is published. Remove the
         // first count, except for the events that are still in the table.

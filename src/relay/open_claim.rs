@@ -57,8 +57,8 @@ pub(super) struct OpenClaim<T: Store> {
     sent: HashMap<i64, Box<Row>>,
     /// These events have an outcome that the drain has not yet reported to the cursor and the observers.
     pub(super) unreported: Vec<(Box<Row>, Settlement, Option<Reason>)>,
-    /// These events were dropped because their destination is paused, or has missed its turn for a probe. The drain has not
-    /// yet reported them to the cursor.
+    /// These events were dropped because their destination is paused, or has missed its turn for a probe. The drain has
+    /// not yet reported them to the cursor.
     pub(super) paused: EventQueue,
     /// The decision on each event, such as "published" or "failed", with the id of its row. The decisions are written
     /// to the table together, just before the commit.
@@ -197,11 +197,13 @@ impl<T: Store> OpenClaim<T> {
         if !may_send || !destinations.keeps_waiting(self.rows.locked_at) {
             self.ready.append(&mut self.behind_probe);
         }
+
         let mut jobs = Vec::with_capacity(self.ready.len());
         let mut decisions = destinations.decisions(self.ready.make_contiguous(), self.rows.locked_at);
         destinations.sort(self.ready.make_contiguous());
         while let Some(mut row) = self.ready.pop_front() {
-            let (expires_in, waited) = (row.expires_in, clock::since(self.rows.locked_at));
+            let expires_in = row.expires_in;
+            let waited = clock::since(self.rows.locked_at);
             row.event.expires_in = expires_in.map(|left| left.saturating_sub(waited));
             if let Some(settlement) = policy::end_unsent(&row, config) {
                 let reason = Reason::of(&settlement);
@@ -212,11 +214,13 @@ impl<T: Store> OpenClaim<T> {
                 self.decide(row, Attempt::UNSENT, config);
                 continue;
             }
+
             match destinations.admit(&row, &mut decisions) {
                 Admission::Send => jobs.extend(self.job_of(row, config)),
                 Admission::Probe => {
                     let id = JobId { claim: self.number, row: row.id };
-                    if let Some((job, row)) = self.job_of(row, config).zip(self.sent.get(&id.row)) {
+                    let job = self.job_of(row, config);
+                    if let Some((job, row)) = job.zip(self.sent.get(&id.row)) {
                         let wait = destinations.begin_probe(id, row);
                         jobs.push(job.into_probe(wait));
                     }

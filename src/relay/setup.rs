@@ -7,7 +7,7 @@ use super::Stop;
 use super::engine::Engine;
 use crate::diagnosis::{broker, durability};
 use crate::error::Result;
-use crate::error::finding::{Finding, State};
+use crate::error::finding::State;
 use crate::outbox::Outbox;
 
 /// Asks both servers, on the relay's own connections. A check that fails is not repeated, so that it cannot slow every
@@ -25,15 +25,22 @@ pub(super) fn log_warnings(engine: &mut Engine, stop: &Stop) {
 
 fn check_exchanges(engine: &mut Engine) -> Result<()> {
     let Some(session) = &mut engine.link.connection else { return Ok(()) };
-    for (exchange, kind) in BTreeMap::from_iter(engine.config.routing.declared()) {
-        broker::declared_otherwise(session, exchange, kind)?.inspect(Finding::log);
+    let declared: BTreeMap<_, _> = engine.config.routing.declared().collect();
+    for (exchange, kind) in declared {
+        if let Some(warning) = broker::declared_otherwise(session, exchange, kind)? {
+            warning.log();
+        }
     }
     Ok(())
 }
 
 fn check_durability(engine: &mut Engine, stop: &Stop) -> Result<()> {
     if let Some(facts) = engine.table.interruptible(Outbox::durability, || stop.requested()) {
-        durability::findings(&facts?).iter().filter(|it| it.state != State::Ok).for_each(Finding::log);
+        for finding in durability::findings(&facts?) {
+            if finding.state != State::Ok {
+                finding.log();
+            }
+        }
     }
     Ok(())
 }

@@ -21,18 +21,22 @@ impl SnapshotLog {
         if !was_search_slow && self.named.is_none() {
             return;
         }
+
         // A younger snapshot may be that of another relay's claim, which waits for its confirms.
         let age_min = engine.config.publish_timeout;
         let look = move |outbox: &mut Outbox| outbox.snapshot_holders(age_min, TRANSACTIONS_MIN);
         // An error is ignored, because the relay works without this query, and `outboxd check` reports the error.
         let Some(Ok(holders)) = engine.table.interruptible(look, || stop.requested()) else { return };
-        let is_gone = |named: &mut String| !holders.iter().any(|it| it.snapshot.owner() == *named);
+
+        let is_gone = |named: &mut String| !holders.iter().any(|holder| holder.snapshot.owner() == *named);
         if let Some(owner) = self.named.take_if(is_gone) {
             log::info!("{owner} no longer keeps vacuum from removing dead rows");
         }
-        if let Some(oldest) = holders.first().filter(|_| was_search_slow && self.named.is_none()) {
-            oldest.finding().log();
-            self.named = Some(oldest.snapshot.owner());
+        if was_search_slow && self.named.is_none() {
+            if let Some(oldest) = holders.first() {
+                oldest.finding().log();
+                self.named = Some(oldest.snapshot.owner());
+            }
         }
     }
 }

@@ -43,7 +43,8 @@ impl Sources {
             self.move_and_drain(engine, walk, &unsettled, stop)
         });
         if tick.trouble.is_none() && !tick.more && self.mover.has_more() {
-            (tick.stopped, tick.more) = (stop.requested(), !stop.requested());
+            tick.stopped = stop.requested();
+            tick.more = !stop.requested();
             engine.limits.outbox_is_drained();
         }
         tick
@@ -60,6 +61,7 @@ impl Sources {
         if rows_max == 0 || stop.requested() {
             return drain(engine, walk, DrainMode::Poll, stop);
         }
+
         // Connect to the broker first, so that no row is moved into the outbox while it could not be published.
         Drain::begin(engine, walk, DrainMode::Poll, stop)?;
         let mut publish = |engine: &mut Engine, mode| {
@@ -69,15 +71,20 @@ impl Sources {
             }
             end
         };
-        let (mut mover, halt) = (std::mem::take(&mut self.mover), Stop::new());
-        let (shared, halts) = (Arc::clone(unsettled), [stop.clone(), halt.clone()]);
+
+        let mut mover = std::mem::take(&mut self.mover);
+        let halt = Stop::new();
+        let shared = Arc::clone(unsettled);
+        let halts = [stop.clone(), halt.clone()];
         let mut borrowed = engine.table.split_off();
         let task = borrowed.start(move |outbox| {
             let is_halted = || halts.iter().any(Stop::requested);
             let moved = mover.move_rows(outbox, rows_max, &Flow::new(&shared, &is_halted));
             Ok((mover, moved))
         });
-        let (mut may_drain, mut end) = (true, Ok(DrainEnd::NothingDue));
+
+        let mut may_drain = true;
+        let mut end = Ok(DrainEnd::NothingDue);
         let mut idle_since = Instant::now();
         let finished = loop {
             if let Some(finished) = borrowed.finished(&task, Instant::now() + WAKE_UP) {
@@ -100,6 +107,7 @@ impl Sources {
                 }
             }
         };
+
         engine.table.rejoin(borrowed);
         let (mover, moved) = finished?;
         self.mover = mover;
@@ -111,14 +119,14 @@ impl Sources {
     }
 
     fn record(&self, engine: &mut Engine, moved: Moved) {
-        let findings = Vec::from_iter(self.mover.findings().map(|it| it.finding.clone()));
-        engine.report.emit(super::Happening::Findings { about: "sources", findings: &findings });
+        let findings: Vec<_> = self.mover.findings().map(|found| found.finding.clone()).collect();
+        engine.report.emit(Happening::Findings { about: "sources", findings: &findings });
         engine.report.log_new("sources", grouped(self.mover.findings()));
         if let Some(event_id) = &moved.repeated_id {
             let line = LogLine::new(
                 Level::Warn,
-                "some pending rows of a source table match events that the outbox already has; these events are \
-                 sent again with the same event ids",
+                "some pending rows of a source table match events that the outbox already has; \
+                 these events are sent again with the same event ids",
             );
             line.with("count", moved.repeats).with("event_id", event_id.as_str()).log();
         }

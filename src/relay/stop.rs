@@ -10,7 +10,8 @@ use std::time::Instant;
 #[derive(Debug, Default)]
 pub struct Stop {
     shared: Arc<(Mutex<StopFlags>, Condvar)>,
-    /// A nudge is pending for this clone while this count is below `StopFlags::nudges`. It changes only under the mutex.
+    /// A nudge is pending for this clone while this count is below `StopFlags::nudges`. It changes only under the
+    /// mutex.
     taken: Arc<AtomicI64>,
 }
 
@@ -38,7 +39,7 @@ impl Stop {
     /// Requests the stop, and wakes every thread that waits on this signal.
     pub fn request(&self) {
         self.flags().stop = true;
-        self.shared.1.notify_all();
+        self.condvar().notify_all();
     }
 
     /// Returns whether the stop has been requested.
@@ -56,14 +57,14 @@ impl Stop {
     /// current work.
     pub fn nudge(&self) {
         self.flags().nudges += 1;
-        self.shared.1.notify_all();
+        self.condvar().notify_all();
     }
 
     /// Nudges only this clone, so that a commit to one table does not make the relays of other tables poll.
     pub(super) fn nudge_alone(&self) {
         let _flags = self.flags();
         self.taken.fetch_sub(1, Relaxed);
-        self.shared.1.notify_all();
+        self.condvar().notify_all();
     }
 
     /// Returns a handle that counts as this same clone, for another thread of the same relay.
@@ -84,19 +85,30 @@ impl Stop {
 
     fn wait(&self, deadline: Instant, ends_on_nudge: bool) -> bool {
         let left = deadline.saturating_duration_since(Instant::now());
-        let waits =
-            |flags: &mut StopFlags| !(flags.stop || ends_on_nudge && flags.nudges > self.taken.load(Relaxed));
-        let waited = self.shared.1.wait_timeout_while(self.flags(), left, waits);
+        let waits = |flags: &mut StopFlags| {
+            let is_nudged = flags.nudges > self.taken.load(Relaxed);
+            let is_over = flags.stop || (ends_on_nudge && is_nudged);
+            !is_over
+        };
+        let waited = self.condvar().wait_timeout_while(self.flags(), left, waits);
         let (mut flags, _) = waited.unwrap_or_else(PoisonError::into_inner);
         if !ends_on_nudge {
             return false;
         }
+
         flags.taken = flags.nudges;
-        flags.nudges > self.taken.swap(flags.nudges, Relaxed)
+        let taken_before = self.taken.swap(flags.nudges, Relaxed);
+        flags.nudges > taken_before
     }
 
     fn flags(&self) -> MutexGuard<'_, StopFlags> {
-        self.shared.0.lock().unwrap_or_else(PoisonError::into_inner)
+        let (flags, _) = &*self.shared;
+        flags.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn condvar(&self) -> &Condvar {
+        let (_, condvar) = &*self.shared;
+        condvar
     }
 }
 

@@ -42,24 +42,29 @@ impl<T: Store, B: Connector> Engine<T, B> {
     ) -> Tick {
         let began = clock::now();
         let mut end = first_drain(self, cursor);
-        let (mut published, mut fruitless) = (0, 0);
+        let mut published = 0;
+        let mut fruitless = 0;
         for _ in 0..RECONNECTS_MAX {
             fruitless = if self.report.published() > published { 0 } else { fruitless + 1 };
             published = self.report.published();
             let may_reconnect = end.is_err() && fruitless <= FRUITLESS_RECONNECTS_MAX && !stop.requested();
             match self.link.connection.as_mut().map(Connection::state) {
                 Some(State::Lost(reason)) if may_reconnect => {
-                    self.limits.refund(self.report.reconnecting(reason))
+                    let to_claim_again = self.report.reconnecting(reason);
+                    self.limits.refund(to_claim_again);
                 }
                 _ => break,
             }
             end = drain(self, cursor, mode, stop);
         }
+
         if end.as_ref().is_err_and(|error| error.is_stop_at(Server::Broker)) {
             // A stop during the connection attempt does not count as an outage. But if an outage had already begun, the
             // tick still reports it.
-            end =
-                self.report.health.outage().map_or(Ok(DrainEnd::Stopped), |outage| Err(outage.error.clone()));
+            end = match self.report.health.outage() {
+                Some(outage) => Err(outage.error.clone()),
+                None => Ok(DrainEnd::Stopped),
+            };
         }
         let mut end = self.write_pending_after(end, stop);
         // If a paused destination has resumed during this tick, its events are still in the table, so report that more
@@ -68,11 +73,13 @@ impl<T: Store, B: Connector> Engine<T, B> {
         if end == Ok(DrainEnd::NothingDue) && has_resumed && mode != DrainMode::OnRequest {
             end = Ok(DrainEnd::LimitReached);
         }
+
         self.report.silent(self.destinations.silences());
         self.report_broker_state();
         if let Some(peers) = self.table.peers() {
             self.report.saw_peers(&peers);
         }
+
         let stopped = end == Ok(DrainEnd::Stopped);
         let more = end == Ok(DrainEnd::LimitReached);
         let has_connection = self.link.connection.is_some();
@@ -82,7 +89,8 @@ impl<T: Store, B: Connector> Engine<T, B> {
 
     /// Returns the time of the next tick: the next poll, or sooner if more events are due or a server has an outage.
     pub(super) fn next_tick(&self, walk: &Walk, tick: &Tick, next_poll: &mut Instant) -> Instant {
-        let (now, interval) = (clock::now(), self.config.interval);
+        let now = clock::now();
+        let interval = self.config.interval;
         // A tick between two polls only continues a paused search. If a poll became due during such a tick, that poll
         // must still run.
         while *next_poll <= now && !walk.is_between_polls {

@@ -70,7 +70,8 @@ const SWEEP_PAUSE_MAX: Duration = Duration::from_secs(10);
 const DUE_TIMES_PAUSE: Duration = Duration::from_millis(500);
 
 /// For this long after a nudge, the relay keeps asking for the keys that another relay is sending. The nudge may be for
-/// the next event of such a key, which the other relay has not seen. The limit spares the database if a row stays locked.
+/// the next event of such a key, which the other relay has not seen. The limit spares the database if a row stays
+/// locked.
 const NUDGE_LASTS: Duration = Duration::from_secs(5);
 
 /// Claims of the table's newest rows are at least a second apart. After a slow one, the pause is twenty times its
@@ -98,16 +99,16 @@ pub(super) struct Walk {
     /// True if a pass from the first row has to follow the running one. That one is not dropped, because a pass that
     /// kept starting over would never reach the events behind the paused ones.
     wants_revisit: bool,
-    /// The events that the next pass expects. Usually the last pass has read the whole table, and has found no row, or a
-    /// few that it could all send.
+    /// The events that the next pass expects. Usually the last pass has read the whole table, and has found no row, or
+    /// a few that it could all send.
     expected: Expected,
     new_ids: NewIds,
     due_times: Turn,
     /// The next search by due time covers the events that have become due since this moment.
     due_since: Instant,
     sweep: Option<Scan>,
-    /// The id at which the running sweep ends. It is fixed when the sweep begins, because blocked rows may arrive faster
-    /// than the sweep reads them. Higher ids are left to the passes and to the next sweep.
+    /// The id at which the running sweep ends. It is fixed when the sweep begins, because blocked rows may arrive
+    /// faster than the sweep reads them. Higher ids are left to the passes and to the next sweep.
     sweep_end: i64,
     sweeps: Turn,
     keys: WaitingKeys,
@@ -193,13 +194,9 @@ impl Walk {
         let sweep = (self.sweep.is_some() || self.sweeps.is_wanted).then_some(self.sweeps.not_before);
         let due_times = self.due_times.is_wanted.then_some(self.due_times.not_before);
         let missed_keys = self.follows_missed_keys().then(|| clock::after(DUE_TIMES_PAUSE));
-        sweep
-            .into_iter()
-            .chain(due_times)
-            .chain(missed_keys)
-            .chain(self.new_ids.skipped_until())
-            .min()
-            .filter(|_| !self.has_lost_writes)
+        let skipped_rows = self.new_ids.skipped_until();
+        let earliest = sweep.into_iter().chain(due_times).chain(missed_keys).chain(skipped_rows).min();
+        earliest.filter(|_| !self.has_lost_writes)
     }
 
     fn has_work(&self, place: Place) -> bool {
@@ -243,11 +240,16 @@ impl Walk {
         if self.is_thorough || self.unsettled.get() > 0 {
             self.expect_events();
         }
+
         let mut pass = Scan::new(ScanKind::Pass, START);
         pass.expected = self.expected;
-        (self.pass, self.wants_revisit) = (Some(pass), false);
+        self.pass = Some(pass);
+        self.wants_revisit = false;
+
         self.keys.forget_missed();
-        (self.sweep, self.sweeps.is_wanted, self.due_times.is_wanted) = (None, false, false);
+        self.sweep = None;
+        self.sweeps.is_wanted = false;
+        self.due_times.is_wanted = false;
     }
 
     /// Lets the next claim of the pass, or of the search by due time, read more rows if this one has found few events.
@@ -269,7 +271,9 @@ impl Walk {
             true => Expected::Few,
             false => Expected::Unknown,
         };
-        let Some(pass) = self.pass.take_if(|_| batch.more_after.is_none()) else { return };
+
+        let is_over = batch.more_after.is_none();
+        let Some(pass) = self.pass.take_if(|_| is_over) else { return };
         self.new_ids.advance(&pass, batch.span.last_id);
         if pass.start == START {
             self.passes_whole_table = pass.was_cheap();
@@ -300,6 +304,7 @@ impl Walk {
             }
         }
         self.sweep.take_if(|_| is_over);
+
         if is_sparse(batch) || self.sweep.is_none() {
             let for_rows = SWEEP_PAUSE_PER_ROW * u32::try_from(batch.rows_in_vain).unwrap_or(u32::MAX);
             let for_time = (SWEEP_PAUSE_FACTOR * batch.span.took).min(SWEEP_PAUSE_MAX);
@@ -327,12 +332,14 @@ impl Cursor for Walk {
             }
             return;
         }
+
         self.last_turn = Place::Sweep;
         if self.pass.is_none() && (self.passes_whole_table || self.wants_revisit) {
             return self.begin_whole_pass();
         }
         self.pass.get_or_insert_with(|| self.new_ids.begin_pass(self.is_thorough));
-        // The end of a search by due time asks for the missed heads, but they must not wait for one that takes many drains.
+        // The end of a search by due time asks for the missed heads, but they must not wait for one that takes many
+        // drains.
         if self.due_times.is_wanted && clock::since(self.due_times.not_before) > DUE_TIMES_PAUSE {
             self.keys.ask_for_missed();
         }
@@ -344,15 +351,17 @@ impl Cursor for Walk {
 
     fn revisit(&mut self) {
         self.wants_revisit = true;
-        // A claim's query seems slow while the drain opens the channels of probes, which would put off the next claim of the
-        // newest rows for many seconds. The running pass may be far from those rows.
+        // A claim's query seems slow while the drain opens the channels of probes, which would put off the next claim
+        // of the newest rows for many seconds. The running pass may be far from those rows.
         if self.pass.is_some() {
             self.newest = NEWEST_THROTTLE;
         }
     }
 
     fn rewind(&mut self) {
-        (self.pass, self.passes_whole_table, self.is_between_polls) = (None, true, false);
+        self.pass = None;
+        self.passes_whole_table = true;
+        self.is_between_polls = false;
         self.keys = WaitingKeys::new();
         self.expect_events();
     }
@@ -366,13 +375,14 @@ impl Cursor for Walk {
         if is_newest_due && !self.keys.is_full() && !self.has_lost_writes {
             return Some(ClaimScope::Newest);
         }
+
         self.last_turn = place;
         let rows = rows_max.saturating_mul(self.span_factor).min(SPAN_MAX).max(rows_max);
         Some(match place {
-            Place::Pass => self
-                .pass
-                .get_or_insert_with(|| self.new_ids.begin_pass(self.is_thorough))
-                .scope(rows, rows_max),
+            Place::Pass => {
+                let pass = self.pass.get_or_insert_with(|| self.new_ids.begin_pass(self.is_thorough));
+                pass.scope(rows, rows_max)
+            }
             Place::Keys => {
                 self.keys.take(rows_max, busy_keys()).or_else(|| self.next(rows_max, busy_keys))?
             }
@@ -383,9 +393,11 @@ impl Cursor for Walk {
                 if self.sweep.is_none() {
                     // A pass through a backlog may take minutes, and does not return to the rows that it has passed.
                     let passed = self.pass.map_or(START, |pass| pass.position);
-                    (self.sweeps.is_wanted, self.sweep_end) = (false, self.new_ids.after.max(passed));
+                    self.sweeps.is_wanted = false;
+                    self.sweep_end = self.new_ids.after.max(passed);
                 }
-                self.sweep.get_or_insert_with(|| Scan::new(ScanKind::Sweep, START)).scope(SPAN_MAX, rows_max)
+                let sweep = self.sweep.get_or_insert_with(|| Scan::new(ScanKind::Sweep, START));
+                sweep.scope(SPAN_MAX, rows_max)
             }
         })
     }

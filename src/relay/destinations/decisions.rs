@@ -37,8 +37,8 @@ impl Destinations {
         Decisions { locked_at, untried, made: HashMap::new() }
     }
 
-    /// Returns whether a claim's events go on waiting without a new decision. They do while any claim waits for a probe,
-    /// until their own claim is older than [`PATIENCE`].
+    /// Returns whether a claim's events go on waiting without a new decision. They do while any claim waits for a
+    /// probe, until their own claim is older than [`PATIENCE`].
     pub(in crate::relay) fn keeps_waiting(&self, locked_at: Instant) -> bool {
         clock::since(locked_at) <= PATIENCE && self.tracked.values().any(Tracked::is_awaited)
     }
@@ -49,6 +49,7 @@ impl Destinations {
         if let Some(admission) = made.get(key) {
             return *admission;
         }
+
         let admission = match self.admission(destination) {
             admission if clock::since(*locked_at) <= PATIENCE => admission,
             Admission::Probe | Admission::Wait if self.may_skip_probe(destination, *untried) => {
@@ -69,9 +70,10 @@ impl Destinations {
     }
 
     fn count_untried(&self, ready: &[Box<Row>]) -> usize {
-        let (mut untried, mut needs_probe) = (HashSet::new(), HashMap::new());
+        let mut untried = HashSet::new();
+        let mut needs_probe = HashMap::new();
         let destinations = ready.iter().map(|row| Destination::of(row, &self.routing));
-        for destination in destinations.filter(|it| !self.tracked.contains_key(&it.key)) {
+        for destination in destinations.filter(|destination| !self.tracked.contains_key(&destination.key)) {
             let known = needs_probe.entry(self.decided_as(&destination).to_owned());
             if *known.or_insert_with(|| self.needs_probe(&destination)) {
                 untried.insert(destination.key);
@@ -96,8 +98,8 @@ impl Destinations {
     /// Returns whether the destination is one of many `untried` ones, and nearly all tracked destinations of its group
     /// have confirmed. If the destination is a group of its own, the others of that kind count instead.
     ///
-    /// An event that reaches a silent queue without a probe holds up all others for `publish_timeout`. Saving only a few
-    /// probes is not worth that risk.
+    /// An event that reaches a silent queue without a probe holds up all others for `publish_timeout`. Saving only a
+    /// few probes is not worth that risk.
     fn may_skip_probe(&self, Destination { group, key }: &Destination, untried: usize) -> bool {
         if self.tracked.contains_key(key) {
             false
@@ -106,8 +108,8 @@ impl Destinations {
         } else {
             // Thousands of destinations may each be a group of their own, as the queues of the default exchange are.
             // Their threshold is higher, because dozens of new event types may all be bound to the silent queue.
-            let alone = self.tracked.iter().filter(|(key, it)| **key == it.group);
-            untried > PROBES_MAX && nearly_all_confirm(alone.map(|(_, it)| it))
+            let alone = self.tracked.iter().filter(|(key, tracked)| **key == tracked.group);
+            untried > PROBES_MAX && nearly_all_confirm(alone.map(|(_, tracked)| tracked))
         }
     }
 }
@@ -115,7 +117,8 @@ impl Destinations {
 /// Returns whether half of [`PROBES_MAX`] destinations have confirmed for each one that is unanswered. Keys that are
 /// hashed over a few queues hardly ever get that far, because too many of them lead to the silent queue.
 fn nearly_all_confirm<'t>(destinations: impl Iterator<Item = &'t Tracked>) -> bool {
-    let (mut confirming, mut unanswered) = (0, 0);
+    let mut confirming = 0;
+    let mut unanswered = 0;
     for destination in destinations {
         confirming += usize::from(destination.state() == State::Confirming);
         unanswered += usize::from(destination.is_unanswered());

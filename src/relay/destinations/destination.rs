@@ -37,17 +37,21 @@ pub(in crate::relay) struct Addresses {
 
 impl Destination {
     pub(super) fn of(event: &Event, routing: &RouteTable) -> Self {
-        let (text, route) = (DestinationText::of(event), routing.route(&event.event_type));
+        let text = DestinationText::of(event);
+        let route = routing.route(&event.event_type);
         let uses_ordering_key = route.routing_key.fill_all("", None, Some("")).is_err();
         if !text.has_own_routing_key && !uses_ordering_key {
             return Self { group: text.head.clone(), key: text.head };
         }
-        let exchange = route.overrides(event).0.unwrap_or(&route.exchange);
+
+        let (own_exchange, _) = route.overrides(event);
+        let exchange = own_exchange.unwrap_or(&route.exchange);
         let group = if exchange.is_empty() { text.whole() } else { text.up_to_stem() };
         Self { group, key: text.whole() }
     }
 
-    /// Returns a destination to which only the event in this row goes. Its key is the beginning of no [`DestinationText`].
+    /// Returns a destination to which only the event in this row goes. Its key is the beginning of no
+    /// [`DestinationText`].
     pub(super) fn of_row(id: i64) -> Self {
         let key = format!("row {id}\nalone");
         Self { group: key.clone(), key }

@@ -109,10 +109,10 @@ pub(super) struct Destinations {
     /// fail wait for that, with the exceptions in `has_room_for_probe`. On a distant broker such probes could use up
     /// `publish_timeout`, and the connection would be reset before a queue that works has had its turn.
     ///
-    /// This has a limit. A probe that times out on a connection that confirms nothing resets that connection, which ends
-    /// the drain and restarts the pass. If blocked rows make a pass take several timeouts, no drain sees all events. A
-    /// working queue in the group of a silent one may then get no probe until the silence ends, another probe is
-    /// answered, or the relay is restarted.
+    /// This has a limit. A probe that times out on a connection that confirms nothing resets that connection, which
+    /// ends the drain and restarts the pass. If blocked rows make a pass take several timeouts, no drain sees all
+    /// events. A working queue in the group of a silent one may then get no probe until the silence ends, another probe
+    /// is answered, or the relay is restarted.
     has_tried_others: bool,
     /// True if the next claimed event whose `last_error` names a timeout casts doubt on its destination. That is how a
     /// relay learns from another relay, or from the previous run of `once`. One such event is enough for a backlog, so
@@ -148,6 +148,7 @@ impl Destinations {
         if self.tracked.is_empty() {
             return;
         }
+
         let mostly_works =
             |group: &String| self.has_member(group, State::Confirming) && !self.is_reported_whole(group);
         let mut groups = HashMap::new();
@@ -156,7 +157,8 @@ impl Destinations {
             let state = self.state(&destination);
             let comes_last =
                 state == State::Untried && *groups.entry(destination.group).or_insert_with_key(mostly_works);
-            (state != State::Doubted, comes_last, last_error::unconfirmed_in_a_row(row.last_error.as_deref()))
+            let tries = last_error::unconfirmed_in_a_row(row.last_error.as_deref());
+            (state != State::Doubted, comes_last, tries)
         });
     }
 
@@ -182,7 +184,7 @@ impl Destinations {
     /// because the publisher has to single it out before it backs off.
     fn may_end_connections(&self, row: &Row, destination: &Destination) -> bool {
         // A row does not show that its probe was lost after the claim had stopped waiting.
-        let has_lost_probe = self.tracked.get(&destination.key).is_some_and(|it| it.has_lost_probe);
+        let has_lost_probe = self.tracked.get(&destination.key).is_some_and(|tracked| tracked.has_lost_probe);
         let tries = last_error::unconfirmed_in_a_row(row.last_error.as_deref());
         // Another probe could be written as a timeout, which would start the count of lost connections again.
         let has_lost_connection = tries > 0 && !last_error::timed_out(row.last_error.as_deref());
@@ -194,7 +196,8 @@ impl Destinations {
     /// Returns the destination whose state decides on the event. That is the event alone, if it has timed out although
     /// the other events of its destination are sent. A header may route it to a silent queue.
     fn destination_of(&self, event: &Event) -> Destination {
-        let (shared, alone) = (Destination::of(event, &self.routing), Destination::of_row(event.id));
+        let shared = Destination::of(event, &self.routing);
+        let alone = Destination::of_row(event.id);
         if self.tracked.contains_key(&alone.key) && self.admission(&shared) == Admission::Send {
             alone
         } else {
@@ -203,7 +206,7 @@ impl Destinations {
     }
 
     fn admission(&self, destination: &Destination) -> Admission {
-        if let Some(probed) = self.tracked.get(&destination.key).filter(|it| it.probe().is_some()) {
+        if let Some(probed) = self.tracked.get(&destination.key).filter(|tracked| tracked.probe().is_some()) {
             return if probed.is_awaited() { Admission::Wait } else { Admission::Pause };
         }
         if !self.needs_probe(destination) {
@@ -222,7 +225,7 @@ impl Destinations {
     /// Returns whether `admission` would pause the destination. Counting the running probes takes a scan of all
     /// destinations, so a caller that asks about each destination counts the probes once.
     fn is_paused(&self, destination: &Destination, running_probes: usize) -> bool {
-        match self.tracked.get(&destination.key).filter(|it| it.probe().is_some()) {
+        match self.tracked.get(&destination.key).filter(|tracked| tracked.probe().is_some()) {
             Some(probed) => !probed.is_awaited(),
             None => self.needs_probe(destination) && !self.has_room_for_probe(destination, running_probes),
         }
@@ -238,11 +241,13 @@ impl Destinations {
         }
     }
 
-    /// Returns whether the group has a silent destination that still counts. One that had been without a probe for a whole
-    /// timeout at the group's last answer does not: its queue may be back, and another relay may have sent its events.
+    /// Returns whether the group has a silent destination that still counts. One that had been without a probe for a
+    /// whole timeout at the group's last answer does not: its queue may be back, and another relay may have sent its
+    /// events.
     fn has_recent_silence(&self, group: &str) -> bool {
-        let idle_time_of =
-            |state| self.members(group).filter(|it| it.state() == state).map(Tracked::idle_time).min();
+        let idle_time_of = |state| {
+            self.members(group).filter(|member| member.state() == state).map(Tracked::idle_time).min()
+        };
         let since_answer = idle_time_of(State::Confirming).unwrap_or_default();
         idle_time_of(State::Silent).is_some_and(|idle| idle < since_answer + self.publish_timeout)
     }
@@ -250,7 +255,7 @@ impl Destinations {
     fn has_room_for_probe(&self, destination: &Destination, running_probes: usize) -> bool {
         // A destination that has found no room for a long time gets its turn, or its recovery would go unnoticed.
         let has_waited =
-            self.tracked.get(&destination.key).is_some_and(|it| it.idle_time() >= self.long_wait());
+            self.tracked.get(&destination.key).is_some_and(|tracked| tracked.idle_time() >= self.long_wait());
         let is_likely_to_fail = self.is_likely_to_fail(destination);
         // Such a destination goes before the untried ones if no probe is running; many probes could use up
         // `publish_timeout`. It also does if it has waited longest, or those with earlier rows would take every turn.
@@ -258,6 +263,7 @@ impl Destinations {
         if is_likely_to_fail && !self.has_tried_others && !goes_first() {
             return false;
         }
+
         let gives_way = is_likely_to_fail && !has_waited;
         let probes_max = if gives_way { self.probes_max / 2 } else { self.probes_max };
         let probes_of_group = self.members(&destination.group).filter_map(Tracked::probe).count();
@@ -265,8 +271,8 @@ impl Destinations {
     }
 
     fn has_waited_longest(&self, destination: &Destination) -> bool {
-        let failed = self.tracked.iter().filter(|(_, it)| it.has_failed_probe());
-        failed.min_by_key(|(_, it)| it.since).is_some_and(|(key, _)| *key == destination.key)
+        let failed = self.tracked.iter().filter(|(_, tracked)| tracked.has_failed_probe());
+        failed.min_by_key(|(_, tracked)| tracked.since).is_some_and(|(key, _)| *key == destination.key)
     }
 
     /// Returns whether a probe of the destination has failed before, or its group has had probes and no answer.
@@ -280,6 +286,7 @@ impl Destinations {
     pub(super) fn paused(&self) -> PausedDestinations {
         let mut paused = PausedDestinations::default();
         paused.beginnings.extend(self.rejected.groups.iter().cloned());
+
         let running_probes = self.probes().count();
         let is_paused = |destination| self.is_paused(&destination, running_probes);
         let mut of_untried = HashMap::new();
@@ -308,12 +315,13 @@ impl Destinations {
 
     /// Returns whether a probe is running for a destination whose state is one of `states`.
     pub(super) fn is_probing(&self, states: &[State]) -> bool {
-        self.tracked.values().any(|it| it.probe().is_some() && states.contains(&it.state()))
+        self.tracked.values().any(|tracked| tracked.probe().is_some() && states.contains(&tracked.state()))
     }
 
     /// Returns the number of destinations whose last probe has failed or is still running.
     pub(super) fn unanswered(&self) -> u64 {
-        self.tracked.values().filter(|it| it.probe().is_some() || it.has_failed_probe()).count() as u64
+        let lacks_answer = |tracked: &&Tracked| tracked.probe().is_some() || tracked.has_failed_probe();
+        self.tracked.values().filter(lacks_answer).count() as u64
     }
 
     fn state(&self, destination: &Destination) -> State {
@@ -322,11 +330,11 @@ impl Destinations {
 
     fn members(&self, group: &str) -> impl Iterator<Item = &Tracked> {
         let from_group = self.tracked.range::<str, _>((Bound::Included(group), Bound::Unbounded));
-        from_group.map(|(_, tracked)| tracked).take_while(move |it| it.group == group)
+        from_group.map(|(_, tracked)| tracked).take_while(move |tracked| tracked.group == group)
     }
 
     fn has_member(&self, group: &str, state: State) -> bool {
-        self.members(group).any(|it| it.state() == state)
+        self.members(group).any(|member| member.state() == state)
     }
 
     fn probes(&self) -> impl Iterator<Item = &Probe> {
@@ -354,8 +362,8 @@ impl Destinations {
     /// Doubts the untried destinations that differ from a silent one only in the type of their events. They lead to the
     /// same queue, however many other destinations confirm.
     fn doubt_other_types(&mut self, rows: &[Row]) {
-        let silent = self.tracked.values().filter(|it| it.state() == State::Silent);
-        let silent: HashSet<Addresses> = silent.map(|it| it.addresses.clone()).collect();
+        let silent = self.tracked.values().filter(|tracked| tracked.state() == State::Silent);
+        let silent: HashSet<Addresses> = silent.map(|tracked| tracked.addresses.clone()).collect();
         if silent.is_empty() {
             return;
         }
@@ -387,7 +395,7 @@ impl Destinations {
 
     /// Makes every destination need a probe again. After a timeout, more queues may be silent than before.
     fn forget_confirms(&mut self) {
-        self.tracked.retain(|_, it| it.state() != State::Confirming);
+        self.tracked.retain(|_, tracked| tracked.state() != State::Confirming);
     }
 
     fn doubt(&mut self, event: &Event) {
@@ -400,8 +408,9 @@ impl Destinations {
     /// Those whose probes have failed go last.
     fn track(&mut self, Destination { group, key }: Destination, event: &Event) -> &mut Tracked {
         if self.tracked.len() >= ENTRIES_MAX && !self.tracked.contains_key(&key) {
-            let without_probe = self.tracked.iter().filter(|(_, it)| it.probe().is_none());
-            let idlest = without_probe.max_by_key(|(_, it)| (!it.has_failed_probe(), it.idle_time()));
+            let without_probe = self.tracked.iter().filter(|(_, tracked)| tracked.probe().is_none());
+            let idlest =
+                without_probe.max_by_key(|(_, tracked)| (!tracked.has_failed_probe(), tracked.idle_time()));
             if let Some(idlest) = idlest.map(|(key, _)| key.clone()) {
                 self.tracked.remove(&idlest);
             }
@@ -431,11 +440,13 @@ impl Destinations {
             }
             is_kept
         });
-        if self.tracked.values().all(|it| it.state() == State::Confirming) {
+
+        if self.tracked.values().all(|tracked| tracked.state() == State::Confirming) {
             self.tracked.clear();
             self.trusts_last_error |= has_found_all;
         } else if has_found_all && !self.has_tried_others {
-            (self.has_tried_others, self.revisit) = (true, Some(Revisit::ToSend));
+            self.has_tried_others = true;
+            self.revisit = Some(Revisit::ToSend);
         }
         forgotten
     }
@@ -453,13 +464,14 @@ impl Destinations {
         let timeout = if waits_long { self.long_wait() } else { self.publish_timeout };
         let running = u32::try_from(self.probes().count()).unwrap_or(0);
         let patience = if is_likely_to_fail { Duration::ZERO } else { PATIENCE / (running + 1) };
-        let (awaited_until, overdue_at) = (Some(clock::after(patience)), clock::after(timeout));
-        self.track(destination, row).begin_probe(Probe {
+
+        let probe = Probe {
             job,
             version: row.version(),
-            awaited_until,
-            overdue_at,
-        });
+            awaited_until: Some(clock::after(patience)),
+            overdue_at: clock::after(timeout),
+        };
+        self.track(destination, row).begin_probe(probe);
         timeout
     }
 
@@ -480,8 +492,9 @@ impl Destinations {
     /// Ends a probe with its last outcome, and returns the version of its event.
     pub(super) fn end_probe(&mut self, job: JobId, attempt: &Attempt) -> Option<Version> {
         let group = self.probed_by(job)?.group.clone();
-        let failed_in_group = self.members(&group).filter(|it| it.has_failed_probe()).count();
+        let failed_in_group = self.members(&group).filter(|member| member.has_failed_probe()).count();
         let was_group_silent = failed_in_group > 1 && self.is_reported_whole(&group);
+
         let probed = self.probed_by(job)?;
         let version = probed.end_probe(attempt)?.version;
         if probed.state() != State::Confirming {
@@ -489,16 +502,19 @@ impl Destinations {
             self.revisit = self.revisit.max(Some(Revisit::ToProbe));
             return Some(version);
         }
+
         // The answer ends the doubts about its own event and about the other destinations of its group. A silent
         // destination has to answer for itself, unless it was only a sample of a silent group.
-        let (of_event, timeout) = (Destination::of_row(job.row).group, self.publish_timeout);
-        self.tracked.retain(|_, it| match it.state() {
-            _ if it.group != group && it.group != of_event => true,
+        let of_event = Destination::of_row(job.row).group;
+        let timeout = self.publish_timeout;
+        self.tracked.retain(|_, tracked| match tracked.state() {
+            _ if tracked.group != group && tracked.group != of_event => true,
             State::Confirming => true,
-            State::Silent => it.idle_time() < timeout || (it.group == group && !was_group_silent),
-            State::Untried | State::Doubted | State::Undecided => it.probe().is_some(),
+            State::Silent => tracked.idle_time() < timeout || (tracked.group == group && !was_group_silent),
+            State::Untried | State::Doubted | State::Undecided => tracked.probe().is_some(),
         });
-        (self.has_tried_others, self.revisit) = (true, Some(Revisit::ToSend));
+        self.has_tried_others = true;
+        self.revisit = Some(Revisit::ToSend);
         Some(version)
     }
 
@@ -528,7 +544,7 @@ impl Destinations {
     }
 
     fn probed_by(&mut self, job: JobId) -> Option<&mut Tracked> {
-        self.tracked.values_mut().find(|it| it.probe().is_some_and(|probe| probe.job == job))
+        self.tracked.values_mut().find(|tracked| tracked.probe().is_some_and(|probe| probe.job == job))
     }
 }
 

@@ -24,7 +24,8 @@ impl Rejected {
             return false;
         }
         self.destinations = destinations;
-        !std::mem::take(&mut self.groups).is_empty()
+        let resumed_groups = std::mem::take(&mut self.groups);
+        !resumed_groups.is_empty()
     }
 
     /// Returns whether the event goes to a rejected destination. If so, later claims leave its group out.

@@ -11,13 +11,14 @@ use super::{Admission, Destinations, PROBES_PER_GROUP};
 impl Destinations {
     /// Returns the destinations whose probes have timed out, without duplicates.
     pub(in crate::relay) fn silences(&self) -> Vec<Silence> {
-        let failed = || self.tracked.values().filter(|it| it.has_failed_probe());
-        let groups: BTreeSet<&String> = failed().map(|it| &it.group).collect();
+        let failed = self.tracked.values().filter(|tracked| tracked.has_failed_probe());
+        let groups: BTreeSet<&String> = failed.map(|tracked| &tracked.group).collect();
+
         let mut silences = BTreeSet::new();
         for group in groups {
             let is_group = self.is_reported_whole(group);
             let is_queue_at_fault = self.has_member(group, State::Silent);
-            for Tracked { addresses, .. } in self.members(group).filter(|it| it.has_failed_probe()) {
+            for Tracked { addresses, .. } in self.members(group).filter(|member| member.has_failed_probe()) {
                 let routing_key = if is_group { &addresses.pattern } else { &addresses.routing_key };
                 silences.insert(Silence {
                     exchange: addresses.exchange.clone(),
@@ -36,8 +37,8 @@ impl Destinations {
         let is_named = |Addresses { exchange, routing_key, pattern }: &Addresses| {
             *exchange == silence.exchange && [routing_key, pattern].contains(&&silence.routing_key)
         };
-        let mut failed = self.tracked.values().filter(|it| it.has_failed_probe()).map(|it| &it.addresses);
-        forgotten.iter().any(is_named) && !failed.any(is_named)
+        let mut failed = self.tracked.values().filter(|tracked| tracked.has_failed_probe());
+        forgotten.iter().any(is_named) && !failed.any(|tracked| is_named(&tracked.addresses))
     }
 
     /// Returns whether a group is reported under one pattern, such as `order.*`. That is so if its untried destinations
@@ -47,7 +48,7 @@ impl Destinations {
         if has_one_destination {
             return false;
         }
-        let unconfirmed = self.members(group).filter(|it| it.state() != State::Confirming).count();
+        let unconfirmed = self.members(group).filter(|member| member.state() != State::Confirming).count();
         let waits = unconfirmed >= PROBES_PER_GROUP
             || self.admission(&Destination::untried(group)) == Admission::Pause;
         waits || (unconfirmed > 1 && !self.has_member(group, State::Confirming))

@@ -8,9 +8,9 @@
 //!              └── a probe times out, and its connection confirms nothing ──► Undecided ─┘
 //! ```
 //!
-//! A timeout on an ordinary channel leads to `Doubted`. A destination is `Untried` again once the relay forgets it: after
-//! an answer in its group, after a long time without a probe, or to make room. A new timeout also makes the relay forget
-//! the destinations that were `Confirming`.
+//! A timeout on an ordinary channel leads to `Doubted`. A destination is `Untried` again once the relay forgets it:
+//! after an answer in its group, after a long time without a probe, or to make room. A new timeout also makes the relay
+//! forget the destinations that were `Confirming`.
 
 use std::time::{Duration, Instant};
 
@@ -77,7 +77,8 @@ impl Tracked {
     pub(super) fn doubt(&mut self) {
         self.has_lost_probe = false;
         if self.probe.is_none() && !self.has_failed_probe() {
-            (self.state, self.since) = (State::Doubted, clock::now());
+            self.state = State::Doubted;
+            self.since = clock::now();
         }
     }
 
@@ -101,6 +102,7 @@ impl Tracked {
     pub(super) fn end_probe(&mut self, attempt: &Attempt) -> Option<Probe> {
         debug_assert!(self.probe.is_some(), "a probe ends once");
         self.has_lost_probe = matches!(attempt.doubt, Some(Doubt::ConnectionLost(_)));
+
         let was_cut_short = self.probe.as_ref().is_some_and(|probe| clock::now() < probe.overdue_at);
         let shown = match (&attempt.outcome, &attempt.doubt) {
             (_, Some(Doubt::Overdue)) => Some(State::Silent),
@@ -114,7 +116,8 @@ impl Tracked {
             (Outcome::Unknown(_) | Outcome::Unsent | Outcome::Invalid(_), _) => None,
         };
         if let Some(state) = shown {
-            (self.state, self.since) = (state, clock::now());
+            self.state = state;
+            self.since = clock::now();
         }
         self.probe.take()
     }

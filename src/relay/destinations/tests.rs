@@ -73,7 +73,8 @@ impl Scene {
         admission
     }
 
-    /// Asserts that `is_paused` and `admission` agree on every tracked destination, and on the untried ones of its group.
+    /// Asserts that `is_paused` and `admission` agree on every tracked destination, and on the untried ones of its
+    /// group.
     fn assert_both_decisions_agree(&self) {
         let destinations = &self.destinations;
         let running_probes = destinations.probes().count();

@@ -70,7 +70,8 @@ impl Relay {
     /// [`RelayHandle::status`] reports it.
     pub fn spawn(self) -> Result<RelayHandle> {
         let shared = Arc::new(Shared::new(self.settings().clone()));
-        let (of_thread, of_panic) = (Arc::clone(&shared), Arc::clone(&shared));
+        let of_thread = Arc::clone(&shared);
+        let of_panic = Arc::clone(&shared);
         let thread = Thread::start(
             "outboxd-relay",
             move || work(self, &of_thread),
@@ -101,26 +102,26 @@ impl RelayHandle {
     /// attempt.
     ///
     /// The poll finds only events that are due. With `min_age` at its default of 30 s, an event that was just committed
-    /// is not due yet. If another relay is sending an earlier event of the same ordering key, this relay keeps asking for
-    /// that key for five seconds.
+    /// is not due yet. If another relay is sending an earlier event of the same ordering key, this relay keeps asking
+    /// for that key for five seconds.
     pub fn nudge(&self) {
         self.used().stop.nudge();
     }
 
-    /// Makes the relay poll now, and waits until every event that was due at the call has been tried, or for about `limit`.
-    /// Use it at the end of a short program, in a test, and before [`stop`](Self::stop). It opens a database session and
-    /// reads all unfinished rows, so it is too costly for each request.
+    /// Makes the relay poll now, and waits until every event that was due at the call has been tried, or for about
+    /// `limit`. Use it at the end of a short program, in a test, and before [`stop`](Self::stop). It opens a database
+    /// session and reads all unfinished rows, so it is too costly for each request.
     ///
-    /// `Ok` means that the events which were committed before the call, by any writer, are published, or have expired or
-    /// been skipped. The call ignores later events, scheduled ones and those behind them, and events that were DEAD
+    /// `Ok` means that the events which were committed before the call, by any writer, are published, or have expired
+    /// or been skipped. The call ignores later events, scheduled ones and those behind them, and events that were DEAD
     /// before this relay started. An event that waits behind a DEAD one always counts as left.
     ///
     /// Under row security, `Ok` covers only the events that the relay's role sees. Until this relay has published an
     /// event, the call fails if that role sees no row of a table that has been written to, even if it has no events.
     ///
     /// With a source, the call first waits until the relay has caught up with that table, so stop any writers that are
-    /// faster than the relay. `Ok` does not cover a source's rows that are locked or cannot be moved, nor the later rows of
-    /// their ordering keys. The log names the rows that cannot be moved.
+    /// faster than the relay. `Ok` does not cover a source's rows that are locked or cannot be moved, nor the later
+    /// rows of their ordering keys. The log names the rows that cannot be moved.
     ///
     /// A flush does not override `min_age`, and does not wait for it either. It reports a younger event as left, so set
     /// `min_age` to zero.
@@ -140,7 +141,8 @@ impl RelayHandle {
     }
 
     /// Stops the relay, and waits at most `limit` for it to end. The relay settles or releases its claimed events, and
-    /// closes its broker connection. It claims no further events, so call [`flush`](Self::flush) first to send the last ones.
+    /// closes its broker connection. It claims no further events, so call [`flush`](Self::flush) first to send the last
+    /// ones.
     ///
     /// An idle relay stops within milliseconds, or within a quarter of a second with the setting `listen`. A busy relay
     /// waits for the confirms of the messages that it has sent, for half of `grace` (10 s by default) or for
@@ -170,8 +172,8 @@ impl Drop for RelayHandle {
         self.shared.stop.request();
         if !self.was_used.load(Ordering::Relaxed) && self.shared.started.elapsed() < AT_ONCE {
             log::warn!(
-                "the relay stops, because its RelayHandle was dropped right after the start; if the relay was meant \
-                 to go on, keep that handle"
+                "the relay stops, because its RelayHandle was dropped right after the start; \
+                 if the relay was meant to go on, keep that handle"
             );
         }
         thread.ends_within(DROP_MAX.min(self.shared.settings.grace));

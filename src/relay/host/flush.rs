@@ -32,7 +32,8 @@ struct Flush<'a> {
 
 /// Implements [`RelayHandle::flush`](crate::relay::RelayHandle::flush).
 pub(super) fn flush(relay: &Shared, limit: Duration) -> Result<()> {
-    let (began, until) = (Instant::now(), clock::after(limit));
+    let began = Instant::now();
+    let until = clock::after(limit);
     let mut flush = Flush { relay, outbox: Outbox::with(&relay.settings), began, until, end: None };
     let mut reason = Error::new(Kind::Unpublished, "the outbox could not be read in time");
     loop {
@@ -40,7 +41,9 @@ pub(super) fn flush(relay: &Shared, limit: Duration) -> Result<()> {
         let asked = Instant::now();
         match flush.read() {
             Some(Ok(left)) if left.is_empty() => return Ok(()),
-            Some(Ok(left)) if left.iter().all(|it| it.cause != Cause::Due) => return Err(describe(&left)),
+            Some(Ok(left)) if left.iter().all(|group| group.cause != Cause::Due) => {
+                return Err(describe(&left));
+            }
             Some(Ok(left)) => reason = describe(&left),
             Some(Err(error)) if error.is_transient() || error.kind() == Kind::Unpublished => reason = error,
             Some(Err(error)) => return Err(error),
@@ -49,12 +52,13 @@ pub(super) fn flush(relay: &Shared, limit: Duration) -> Result<()> {
         if let Some(error) = flush.lasting_error() {
             return Err(error.after(reason.what()));
         }
-        let pause = READ_THROTTLE.pause_after(asked.elapsed()).max((began.elapsed() / 4).min(PAUSE_MAX));
+
+        let pause_min = (began.elapsed() / 4).min(PAUSE_MAX);
+        let pause = READ_THROTTLE.pause_after(asked.elapsed()).max(pause_min);
         thread::sleep(pause.min(until.saturating_duration_since(Instant::now())));
         if Instant::now() >= until {
-            return Err(flush
-                .explained(reason)
-                .after(&format!("the flush did not end within {}", text::duration(limit))));
+            let timed_out = format!("the flush did not end within {}", text::duration(limit));
+            return Err(flush.explained(reason).after(&timed_out));
         }
     }
 }
@@ -67,10 +71,16 @@ impl Flush<'_> {
         if !self.relay.settings.sources.is_empty() && !has_moved {
             return Some(Err(Error::new(Kind::Unpublished, "the sources may still have pending rows")));
         }
-        let (end, started, until) = (self.end, self.relay.started, self.until);
+
+        let end = self.end;
+        let started = self.relay.started;
+        let until = self.until;
         let has_published = Arc::clone(&self.relay.has_published);
         let read = move |outbox: &mut Outbox| {
-            let end = end.map_or_else(|| unpublished::table_end(outbox), Ok)?;
+            let end = match end {
+                Some(end) => end,
+                None => unpublished::table_end(outbox)?,
+            };
             let left = unpublished::before(outbox, end, started)?;
             // A published event shows that the role sees its events, even if none of them is left in the table.
             if left.is_empty() && !has_published.load(Ordering::SeqCst) {
@@ -78,11 +88,13 @@ impl Flush<'_> {
             }
             Ok((end, left))
         };
-        let result = self.outbox.interruptible(read, || Instant::now() >= until)?;
-        Some(result.map(|(end, left)| {
-            self.end = Some(end);
-            left
-        }))
+        match self.outbox.interruptible(read, || Instant::now() >= until)? {
+            Ok((end, left)) => {
+                self.end = Some(end);
+                Some(Ok(left))
+            }
+            Err(error) => Some(Err(error)),
+        }
     }
 
     /// Returns the relay's error if it will not go away by itself, such as a wrong password.
@@ -112,7 +124,7 @@ fn describe(left: &[Unpublished]) -> Error {
     let groups: Vec<String> = left.iter().map(describe_group).collect();
     let error =
         Error::new(Kind::Unpublished, format!("events are left in the outbox: {}", groups.join("; ")));
-    if left.iter().any(|it| it.cause == Cause::Young) {
+    if left.iter().any(|group| group.cause == Cause::Young) {
         return error
             .with_remedy("set min_age to zero, unless the application also publishes with its own client");
     }

@@ -8,12 +8,14 @@
 //! | the first event | stage 1 |
 //! |---|---|
 //! | is WAITING and due | sends it and the following ones, until the key has none left |
-//! | is locked, or has a type that no caller has handed over | asks again for a few seconds, since another process may be sending it |
+//! | is locked, or has a type that no caller has handed over | asks again for a few seconds |
 //! | is FAILED, DEAD, scheduled or paused | forgets the key until the next call for it |
 //!
-//! One rule comes before the table. Stage 1 forgets a key if many of its events are already due for the relay, or if one
-//! of those has a type that stage 1 may not send. If it took such a key between two claims of the relay and then stopped
-//! at another service's event, the relay would return to the key only at its next poll.
+//! Stage 1 asks again because another process may be sending that event.
+//!
+//! One rule comes before the table. Stage 1 forgets a key if many of its events are already due for the relay, or if
+//! one of those has a type that stage 1 may not send. If it took such a key between two claims of the relay and then
+//! stopped at another service's event, the relay would return to the key only at its next poll.
 //!
 //! Forgetting a key is always safe, because the relay sends every event that stage 1 leaves.
 
@@ -86,6 +88,7 @@ impl HeldKeys {
         // A key that is already due keeps its place in the queue.
         let claim_at = self.waiting.get(key).map_or(now, |waiting| waiting.claim_at.min(now));
         self.waiting.insert(key.into(), WaitingKey { since: now, claim_at });
+
         if self.waiting.len() > NAMES_MAX {
             let oldest = self.waiting.iter().min_by_key(|(_, waiting)| waiting.since);
             if let Some(key) = oldest.map(|(key, _)| key.clone()) {
@@ -101,7 +104,9 @@ impl HeldKeys {
 
     /// Queues again the keys of a claim that was lost in the previous drain.
     pub(super) fn begin_drain(&mut self) {
-        std::mem::take(&mut self.sending).keys().for_each(|key| self.add(key));
+        for key in std::mem::take(&mut self.sending).keys() {
+            self.add(key);
+        }
     }
 
     pub(super) fn is_sending(&self) -> bool {
@@ -128,12 +133,16 @@ impl HeldKeys {
         if !self.is_due() {
             return None;
         }
+
         let now = clock::now();
         let mut due: Vec<_> = self.waiting.iter().collect();
         due.retain(|(key, waiting)| waiting.claim_at <= now && !busy_keys.contains(*key));
         due.sort_by_key(|(_, waiting)| waiting.claim_at);
         let keys: Vec<String> = due.into_iter().take(FEW_EVENTS).map(|(key, _)| key.clone()).collect();
-        (!keys.is_empty()).then(|| ClaimScope::HeldKeys {
+        if keys.is_empty() {
+            return None;
+        }
+        Some(ClaimScope::HeldKeys {
             keys,
             event_types: self.event_types.iter().cloned().collect(),
             backlog_age: self.backlog_age,
@@ -146,6 +155,7 @@ impl HeldKeys {
         if batch.events.is_empty() {
             self.paused_until = clock::after((PAUSE_FACTOR * took).min(PAUSE_MAX));
         }
+
         for key in keys.iter().filter(|key| !batch.overflow.contains(key)) {
             let Some(WaitingKey { since, .. }) = self.waiting.remove(key) else { continue };
             let may_become_free =

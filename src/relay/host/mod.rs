@@ -4,6 +4,7 @@
 //! Two tasks that accompany the polls are here too: waking the relay by LISTEN/NOTIFY, and deleting finished events
 //! after `retention`.
 
+pub(super) mod answer;
 pub(super) mod background;
 mod flush;
 mod held_keys;

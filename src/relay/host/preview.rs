@@ -9,7 +9,7 @@ use crate::error::finding::Finding;
 use crate::event::Event;
 use crate::event::Row;
 use crate::message::Message;
-use crate::outbox::{Claim, ClaimRequest, ClaimScope, Expected, Outbox, SPAN_MAX, ScanKind};
+use crate::outbox::{ClaimRequest, ClaimScope, Expected, Outbox, SPAN_MAX, ScanKind};
 use crate::policy::{Settlement, decide, end_unsent};
 use crate::source;
 
@@ -119,13 +119,12 @@ pub(crate) fn sample(
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Sample>> {
     let found = source::sample(&mut Outbox::with(config), source, findings)?;
-    Ok(found.map(|(table, mut row)| {
-        // An old row may have expired since it was sent, but the sample should still show its message.
-        row.event.over_max_age = false;
-        row.event.expires_in = row.event.expires_in.filter(|left| !left.is_zero());
-        let (event, message) = previewed(row, config);
-        Sample { table, event, message }
-    }))
+    let Some((table, mut row)) = found else { return Ok(None) };
+    // An old row may have expired since it was sent, but the sample should still show its message.
+    row.event.over_max_age = false;
+    row.event.expires_in = row.event.expires_in.filter(|left| !left.is_zero());
+    let (event, message) = previewed(row, config);
+    Ok(Some(Sample { table, event, message }))
 }
 
 /// Runs [`preview_with`], and passes each listed event to `show`, with its message if it would be published. The
@@ -146,6 +145,7 @@ pub(crate) fn preview_each(
         }
         events.push(event);
     };
+
     for look in 0..LOOKS_MAX {
         let scope = ClaimScope::Span {
             scan: ScanKind::Pass,
@@ -154,10 +154,14 @@ pub(crate) fn preview_each(
             is_first: look == 0,
             expected: Expected::Unknown,
         };
-        let (claim, batch) =
-            outbox.claim_batch(ClaimRequest::new(scope, limit, std::time::Instant::now()))?;
-        claim.map_or(Ok(()), Claim::give_back)?;
-        batch.events.into_iter().for_each(|row| list(&mut seen.events, row));
+        let request = ClaimRequest::new(scope, limit, std::time::Instant::now());
+        let (claim, batch) = outbox.claim_batch(request)?;
+        if let Some(claim) = claim {
+            claim.give_back()?;
+        }
+        for row in batch.events {
+            list(&mut seen.events, row);
+        }
         match batch.more_after {
             Some(last) if seen.events.len() < limit => after = last,
             more => {
@@ -166,21 +170,25 @@ pub(crate) fn preview_each(
             }
         }
     }
+
     let room = limit.saturating_add(1).saturating_sub(seen.events.len());
-    let sources = source::preview(&mut outbox, &config.sources, room, |row| list(&mut seen.events, row))?;
+    let surveys = source::preview(&mut outbox, &config.sources, room, |row| list(&mut seen.events, row))?;
     seen.more |= seen.events.len() > limit;
     seen.events.truncate(limit);
     if seen.more {
-        let pending: Option<u64> = sources.iter().map(|it| it.pending).sum();
+        let pending: Option<u64> = surveys.iter().map(|survey| survey.pending).sum();
         seen.due = outbox.backlog().ok().zip(pending).map(|(backlog, pending)| backlog.due + pending);
     }
-    let idle =
-        config.sources.iter().zip(&sources).filter(|(_, it)| it.pending == Some(0) && it.error().is_none());
-    Ok(DryRun {
-        preview: seen,
-        findings: source::grouped(sources.iter().flat_map(|it| &it.findings)),
-        idle_sources: idle.map(|(source, _)| source.clone()).collect(),
-    })
+
+    let idle_sources = config
+        .sources
+        .iter()
+        .zip(&surveys)
+        .filter(|(_, survey)| survey.pending == Some(0) && survey.error().is_none())
+        .map(|(source, _)| source.clone())
+        .collect();
+    let findings = source::grouped(surveys.iter().flat_map(|survey| &survey.findings));
+    Ok(DryRun { preview: seen, findings, idle_sources })
 }
 
 fn previewed(mut row: Row, config: &Settings) -> (Previewed, Option<Message>) {
@@ -196,7 +204,8 @@ fn plan(event: &mut Row, config: &Settings) -> (Plan, Option<Message>) {
         (Some(ended), _) => ended,
         (None, Err(attempt)) => decide(event, attempt, config),
         (None, Ok(message)) => {
-            let (exchange, routing_key) = (message.exchange.clone(), message.routing_key.clone());
+            let exchange = message.exchange.clone();
+            let routing_key = message.routing_key.clone();
             return (Plan::Publish { exchange, routing_key }, Some(message));
         }
     };

@@ -77,6 +77,7 @@ impl Shared {
         if source_error.is_none() && tick.trouble.is_none() {
             progress.moved_all_before = relay.sources.mover.moved_all_before();
         }
-        progress.obstacle = source_error.or(paused.map(|it| Error::new(Kind::Unpublished, it.to_string())));
+        let pause_error = paused.map(|finding| Error::new(Kind::Unpublished, finding.to_string()));
+        progress.obstacle = source_error.or(pause_error);
     }
 }

@@ -12,8 +12,8 @@ use crate::event::{Event, Tally};
 use crate::outbox::{Batch, ClaimScope, Left, LeftEvent};
 use crate::policy::Settlement;
 
+use super::answer::Answer;
 use super::held_keys::HeldKeys;
-use super::stage1::Answer;
 use crate::relay::cursor::Cursor;
 use crate::relay::key_queues::{KeyState, KeysLeft};
 
@@ -60,8 +60,8 @@ pub(crate) struct Requests {
     /// claim is settled.
     waiting_for_key: Vec<String>,
     held_keys: HeldKeys,
-    /// True if the callers' events go before the held keys in the next claim. The two take turns, so that neither starves
-    /// the other.
+    /// True if the callers' events go before the held keys in the next claim. The two take turns, so that neither
+    /// starves the other.
     is_callers_turn: bool,
     began: Instant,
 }
@@ -88,7 +88,9 @@ impl Requests {
             let until_due =
                 self.held_keys.next_claim_at().map(|at| at.saturating_duration_since(clock::now()));
             let limit = until_due.map_or(limit, |time| time.min(limit));
-            self.inbox.recv_timeout(limit).into_iter().for_each(|request| self.accept(request));
+            if let Ok(request) = self.inbox.recv_timeout(limit) {
+                self.accept(request);
+            }
         }
         !self.to_claim.is_empty() || self.held_keys.is_due()
     }
@@ -104,7 +106,7 @@ impl Requests {
             if event_id.contains('\0') {
                 // No row can have this id, because PostgreSQL cannot store NUL in text. Sending the id would make the
                 // whole claim fail.
-                let _ = caller.0.send((index, Answer::NotFound));
+                let _ = request.answers.send((index, Answer::NotFound));
             } else if let Some(awaited) = self.awaited.get_mut(&event_id) {
                 awaited.callers.push(caller);
             } else {
@@ -119,13 +121,16 @@ impl Requests {
 
     /// Queues these events for another claim, except for those that have been answered meanwhile.
     fn queue_again(&mut self, event_ids: impl IntoIterator<Item = String>) {
-        let awaited = &self.awaited;
-        let numbered = event_ids.into_iter().filter_map(|id| Some((awaited.get(&id)?.number, id)));
-        self.to_claim.extend(numbered);
+        for event_id in event_ids {
+            if let Some(awaited) = self.awaited.get(&event_id) {
+                self.to_claim.insert(awaited.number, event_id);
+            }
+        }
     }
 
     fn answer(&mut self, event_id: &str, answer: &Answer) {
-        for (caller, index) in self.awaited.remove(event_id).map(|it| it.callers).unwrap_or_default() {
+        let Some(awaited) = self.awaited.remove(event_id) else { return };
+        for (caller, index) in awaited.callers {
             // The send fails if the caller has stopped waiting, which is harmless.
             let _ = caller.send((index, answer.clone()));
         }
@@ -152,11 +157,13 @@ impl Requests {
             // One of stage 1's own open claims holds this key, and may merely be waiting for its settle. Try the event
             // again after that settle.
             if self.busy_keys.contains(key) && !self.held_keys.has_backlog(key) {
-                return self.waiting_for_key.push(event_id.clone());
+                self.waiting_for_key.push(event_id.clone());
+                return;
             }
             // A locked event counts too, because a claim also locks the rows that it then finds held back.
             self.held_keys.add(key);
         }
+
         let answer = match reason {
             Left::NotFound => self.absent.clone(),
             Left::Finished(status) if status == "PUBLISHED" => Answer::AlreadyPublished,
@@ -176,11 +183,11 @@ impl Requests {
 impl Cursor for Requests {
     fn begin(&mut self) {
         // Queue every unanswered event again, since an earlier drain may have ended before it reached them.
-        let again = |(event_id, awaited): (&String, &mut AwaitedEvent)| {
+        self.to_claim.clear();
+        for (event_id, awaited) in &mut self.awaited {
             awaited.claimed_key = None;
-            (awaited.number, event_id.clone())
-        };
-        self.to_claim = self.awaited.iter_mut().map(again).collect();
+            self.to_claim.insert(awaited.number, event_id.clone());
+        }
         self.waiting_for_key.clear();
         self.held_keys.begin_drain();
         self.began = clock::now();
@@ -194,6 +201,7 @@ impl Cursor for Requests {
                 Err(_) => break,
             }
         }
+
         self.busy_keys = busy_keys();
         let callers_go_first = self.is_callers_turn && !self.to_claim.is_empty();
         if !callers_go_first && !self.is_time_up() {
@@ -202,6 +210,7 @@ impl Cursor for Requests {
                 return Some(scope);
             }
         }
+
         // While held keys are being sent, the callers keep their turn, since some of them may wait for those keys.
         self.is_callers_turn = self.held_keys.is_sending();
         let firsts = std::iter::from_fn(|| self.to_claim.pop_first());
@@ -214,14 +223,18 @@ impl Cursor for Requests {
             self.held_keys.claimed(keys, batch, took);
         } else {
             self.queue_again(batch.overflow.iter().cloned());
-            event_types(batch).for_each(|event_type| self.held_keys.allow_type(event_type));
+            for event_type in event_types(batch) {
+                self.held_keys.allow_type(event_type);
+            }
         }
         for event in &batch.events {
             if let Some(awaited) = self.awaited.get_mut(&event.event_id) {
                 awaited.claimed_key.clone_from(&event.ordering_key);
             }
         }
-        batch.left.iter().for_each(|event| self.answer_left(event));
+        for event in &batch.left {
+            self.answer_left(event);
+        }
     }
 
     fn claim_failed(&mut self, scope: ClaimScope) {
@@ -246,18 +259,15 @@ impl Cursor for Requests {
     }
 
     fn paused(&mut self, event: &Event) {
-        self.answer(
-            &event.event_id,
-            &Answer::Left(
-                "sending is paused until the broker confirms a message for the event's destination".into(),
-            ),
-        );
+        let reason = "sending is paused until the broker confirms a message for the event's destination";
+        self.answer(&event.event_id, &Answer::Left(reason.into()));
     }
 
     fn settled(&mut self, left: KeysLeft, tally: &Tally) {
         self.held_keys.settled(&left, tally);
         let waiting_for_key = std::mem::take(&mut self.waiting_for_key);
         self.queue_again(waiting_for_key);
+
         let key_states: HashMap<String, KeyState> = left.keys.into_iter().collect();
         let mut held_back = Vec::new();
         for (event_id, awaited) in &mut self.awaited {
@@ -272,7 +282,9 @@ impl Cursor for Requests {
                 Some(KeyState::Finished) | None => {}
             }
         }
-        held_back.iter().for_each(|event_id| self.answer(event_id, &Answer::HeldBack));
+        for event_id in &held_back {
+            self.answer(event_id, &Answer::HeldBack);
+        }
     }
 
     fn is_over(&self) -> bool {

@@ -63,6 +63,7 @@ impl Retention {
         if stop.requested() || self.paused_until.is_some_and(|until| now < until) {
             return;
         }
+
         let budget = (next.saturating_duration_since(now) / 2).max(BUDGET_MIN);
         let purge = Purge {
             filter: Filter::default(),
@@ -87,14 +88,17 @@ impl Retention {
             outbox::purge(outbox, &purge, scope, &mut goes_on)
         };
         let Some(result) = outbox.interruptible(work, gives_up) else { return };
-        if let (Ok(ChangeReport { why_kept: Some(why), .. }), false) = (&result, self.has_warned_of_kept) {
-            LogLine::new(Level::Warn, "retention: some events cannot be deleted")
-                .with("error", why.to_string())
-                .log();
-            self.has_warned_of_kept = true;
+
+        if let Ok(ChangeReport { why_kept: Some(why), .. }) = &result {
+            if !self.has_warned_of_kept {
+                LogLine::new(Level::Warn, "retention: some events cannot be deleted")
+                    .with("error", why.to_string())
+                    .log();
+                self.has_warned_of_kept = true;
+            }
         }
         self.took += now.elapsed();
-        self.record(result.map(|it| it.changes), retention, now);
+        self.record(result.map(|report| report.changes), retention, now);
     }
 
     fn record(&mut self, result: Result<Changes, Error>, retention: Duration, now: Instant) {
@@ -105,11 +109,10 @@ impl Retention {
                 self.kept += changes.kept;
                 self.after = changes.stopped_at;
                 if self.after.is_none() {
-                    let pause = match self.purged {
-                        0 => EMPTY_SCAN_THROTTLE
-                            .pause_after(self.took)
-                            .max(retention / EMPTY_SCANS_PER_RETENTION),
-                        _ => PAUSE,
+                    let pause = if self.purged == 0 {
+                        EMPTY_SCAN_THROTTLE.pause_after(self.took).max(retention / EMPTY_SCANS_PER_RETENTION)
+                    } else {
+                        PAUSE
                     };
                     // Pause one more second for each row that could not be deleted. Every scan tries those rows again,
                     // and each failed DELETE writes an error to PostgreSQL's log.

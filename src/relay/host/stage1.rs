@@ -19,6 +19,7 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::Store;
 
+use super::answer::Answer;
 use super::requests::{Request, Requests};
 use super::thread::Thread;
 use crate::relay::Stop;
@@ -40,61 +41,6 @@ const PENDING_WRITE_PAUSE: Duration = Duration::from_secs(1);
 
 /// Dropping the last handle waits at most this long for the thread to end.
 const DROP_MAX: Duration = Duration::from_secs(1);
-
-/// The result of [`Stage1::publish_now`] for one event.
-///
-/// Only [`Answer::Published`] and [`Answer::AlreadyPublished`] guarantee that the broker has the event. Whatever the
-/// answer is, the caller need not roll back or call again: a committed event stays in the outbox, and the relay sends
-/// it when it is due.
-///
-/// | Answer | What it means | What the caller should do |
-/// |---|---|---|
-/// | `Published`, `AlreadyPublished` | The broker has the event. | Nothing. |
-/// | `BeingSent` | Another transaction has locked the event's row. | Nothing; the event is sent later. |
-/// | `HeldBack` | An earlier event with the same key must go first. | Nothing; the event is sent later. |
-/// | `NotDue` | The event is scheduled for a later time. | Nothing; the event is sent then. |
-/// | `Left` | Stage 1 was busy or too slow, or the broker or a queue had an outage. | Nothing; the relay sends the event. |
-/// | `Unknown` | The event was sent, but no confirm came. | Nothing; the event is sent again. |
-/// | `Refused` | The event was rejected, and is FAILED or DEAD. | Alert the operator; a queue or a route may be missing. |
-/// | `Finished` | The event is DEAD, EXPIRED or SKIPPED. | Alert the operator if that is unexpected. |
-/// | `NotFound` | The outbox has no such event. | Check that the call follows the commit, and uses the right table. |
-/// | `PublishedOrNotFound` | The row is missing, and `retention` is zero. | Nothing, if the call followed the commit. |
-#[derive(Debug, Clone, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum Answer {
-    /// The broker has confirmed the event. Its row is marked PUBLISHED right after this answer; if the process dies in
-    /// between, the event is sent once more.
-    Published,
-    /// The event had been published before this call.
-    AlreadyPublished,
-    /// The broker or the event's route rejected the event, for the given reason. The event is FAILED or DEAD.
-    Refused(String),
-    /// The event was sent and no confirm came, for the given reason. It may have arrived, and will be sent again.
-    Unknown(String),
-    /// The event must wait, because an earlier event with the same ordering key has not been published yet. After
-    /// this answer, stage 1 sends the key's waiting events in their order, also those that no call has named.
-    ///
-    /// Stage 1 sends no event of a type that no caller has handed to it, because it may not know that type's route. It also
-    /// leaves the key to the relay at an event that has failed or is not due, in an outage, and when it is dropped.
-    ///
-    /// Events that are `min_age` old are due for the relay. Stage 1 leaves their key alone if they are 64 or more, or if
-    /// one has such an unknown type. So a key that is written in batches of 64 or more can stay late. With a `min_age` of
-    /// zero all events are that old, so give the relay a short `interval`.
-    HeldBack,
-    /// The event's `available_at` is in the future.
-    NotDue,
-    /// The event's row is locked by a relay, by another caller's claim, or by some other transaction.
-    BeingSent,
-    /// The event will not be sent. The text is its status: DEAD, EXPIRED or SKIPPED.
-    Finished(String),
-    /// The outbox holds no such event: its transaction is not committed, or was rolled back, or it was purged.
-    NotFound,
-    /// Stage 1 did not send the event, or not in time, for the given reason. The relay sends it.
-    Left(String),
-    /// The outbox has no row for the event, and `retention` is zero. With that setting, a row is deleted as soon as its
-    /// event is published. So the event was either published already or never committed, and stage 1 cannot know which.
-    PublishedOrNotFound,
-}
 
 /// A handle on stage 1. It is cheap to clone, and any number of threads may use it.
 ///
@@ -127,9 +73,11 @@ impl Stage1 {
     /// Starts the thread of stage 1, and returns at once. The thread connects at the first call of `publish_now`, so
     /// that call takes some milliseconds longer.
     ///
-    /// Give stage 1 the relay's settings. It does not wait for `min_age`, but learns from it which backlogs are the relay's.
+    /// Give stage 1 the relay's settings. It does not wait for `min_age`, but learns from it which backlogs are the
+    /// relay's.
     ///
-    /// During an outage it tries the server again after 0.2 to 5 s, and until then answers every call at once with [`Answer::Left`].
+    /// During an outage it tries the server again after 0.2 to 5 s, and until then answers every call at once with
+    /// [`Answer::Left`].
     ///
     /// # Errors
     /// Fails if the operating system cannot start a thread.
@@ -137,6 +85,7 @@ impl Stage1 {
         let (requests, inbox) = bounded(REQUESTS_MAX);
         let received = Requests::new(inbox, &settings);
         settings.min_age = Duration::ZERO;
+
         let stop = Stop::new();
         let stopped = stop.clone();
         let thread = Thread::start(
@@ -162,17 +111,19 @@ impl Stage1 {
         if event_ids.is_empty() {
             return Vec::new();
         }
+
         let until = clock::after(limit);
         let mut answers = HashMap::new();
         // Answers carry their index in `event_ids`, so an id that is named twice gets two answers.
-        let (answer, answered) = bounded(event_ids.len());
-        let ids = event_ids.iter().map(|it| it.as_ref().to_owned()).collect();
-        let request = Request { event_ids: ids, answers: answer, until };
-        let sent = self.shared.requests.as_ref().map(|it| it.try_send(request));
+        let (sender, receiver) = bounded(event_ids.len());
+        let ids = event_ids.iter().map(|id| id.as_ref().to_owned()).collect();
+        let request = Request { event_ids: ids, answers: sender, until };
+        let sent = self.shared.requests.as_ref().map(|requests| requests.try_send(request));
         if let Some(Ok(())) = sent {
-            let received = std::iter::from_fn(|| answered.recv_deadline(until).ok());
+            let received = std::iter::from_fn(|| receiver.recv_deadline(until).ok());
             answers.extend(received.take(event_ids.len()));
         }
+
         let why = match sent {
             Some(Err(TrySendError::Full(_))) => "stage 1 is busy".into(),
             Some(Ok(())) if Instant::now() >= until => format!("no answer within {limit:?}"),
@@ -196,7 +147,8 @@ impl Drop for Shared {
 fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
     let mut engine = Engine::new(config);
     engine.report.logs = LogScope::Outages;
-    let (mut try_at, mut write_at) = (Instant::now(), Instant::now());
+    let mut try_at = Instant::now();
+    let mut write_at = Instant::now();
     while !stop.requested() {
         if !requests.wait(WAKE_UP) {
             // Use the idle time to mark as PUBLISHED the confirmed events whose rows could not be updated earlier.
@@ -214,6 +166,7 @@ fn serve(config: Settings, mut requests: Requests, stop: &Stop) {
         }
         publish(&mut engine, &mut requests, &mut try_at, stop);
     }
+
     if let Err(error) = engine.write_pending(stop) {
         engine.report.record_result(Some(error));
     }
@@ -228,7 +181,8 @@ pub(in crate::relay) fn publish<T: Store, B: Connector>(
     stop: &Stop,
 ) {
     if clock::now() >= *try_at {
-        if engine.tick(requests, DrainMode::OnRequest, stop).more {
+        let tick = engine.tick(requests, DrainMode::OnRequest, stop);
+        if tick.more {
             return;
         }
         *try_at = next_try(engine);

@@ -32,23 +32,29 @@ impl Thread {
                 panicked(message(panic.as_ref()));
             }
         };
-        let thread = thread::Builder::new().name(name.into()).spawn(contained);
-        thread
-            .map(Self)
-            .map_err(|error| Error::new(Kind::Internal, format!("starting a thread failed: {error}")))
+        match thread::Builder::new().name(name.into()).spawn(contained) {
+            Ok(handle) => Ok(Self(handle)),
+            Err(error) => Err(Error::new(Kind::Internal, format!("starting a thread failed: {error}"))),
+        }
     }
 
     /// Waits at most `limit` for the thread to end, and returns whether it has ended.
     pub(crate) fn ends_within(&self, limit: Duration) -> bool {
+        let Self(handle) = self;
         let until = clock::after(limit);
-        while !self.0.is_finished() && Instant::now() < until {
+        while !handle.is_finished() && Instant::now() < until {
             thread::sleep(CHECK_EVERY);
         }
-        self.0.is_finished()
+        handle.is_finished()
     }
 }
 
 fn message(panic: &(dyn Any + Send)) -> String {
-    let text = panic.downcast_ref::<&str>().map(|text| (*text).to_owned());
-    text.or_else(|| panic.downcast_ref::<String>().cloned()).unwrap_or_else(|| "no message".into())
+    if let Some(text) = panic.downcast_ref::<&str>() {
+        (*text).to_owned()
+    } else if let Some(text) = panic.downcast_ref::<String>() {
+        text.clone()
+    } else {
+        "no message".into()
+    }
 }

@@ -162,13 +162,16 @@ impl ListenLoop {
     /// notification arrives.
     fn listen(&mut self, has_worked: &mut bool) -> Result<()> {
         let has_trigger = self.listener.open()?;
-        if !std::mem::replace(&mut self.trigger_checked, true) && !has_trigger {
-            let (channel, table) = (self.listener.channel(), self.listener.table());
-            let init = shell::outboxd("init --notify", table);
+        if !self.trigger_checked && !has_trigger {
+            let channel = self.listener.channel();
+            let init = shell::outboxd("init --notify", self.listener.table());
             log::warn!(
-                "listening on {channel}, but the table has no NOTIFY trigger: unless your writers notify or use two-phase commit, run {init}"
+                "listening on {channel}, but the table has no NOTIFY trigger: \
+                 unless your writers notify or use two-phase commit, run {init}"
             );
         }
+        self.trigger_checked = true;
+
         // Make the relay poll once now, because events may have been committed while no session was listening.
         (self.nudge)(&self.stop);
         let mut test: Option<(String, Instant)> = None;
@@ -180,12 +183,17 @@ impl ListenLoop {
                 test = Some((message, Instant::now()));
                 test_at = Instant::now() + TEST_EVERY;
             }
+
             let messages = self.listener.wait(STOP_CHECK_EVERY)?;
-            if messages.iter().any(|it| !it.starts_with(TEST)) {
+            if messages.iter().any(|message| !message.starts_with(TEST)) {
                 (self.nudge)(&self.stop);
             }
-            *has_worked |= test.take_if(|(message, _)| messages.contains(message)).is_some();
-            if *has_worked && self.logged.replace(ListenState::Working) != Some(ListenState::Working) {
+            if test.as_ref().is_some_and(|(message, _)| messages.contains(message)) {
+                test = None;
+                *has_worked = true;
+            }
+            if *has_worked && self.logged != Some(ListenState::Working) {
+                self.logged = Some(ListenState::Working);
                 log::info!("receiving commit notifications on {}", self.listener.channel());
             }
         }
@@ -201,24 +209,26 @@ impl ListenLoop {
         let channel = self.listener.channel();
         if has_worked {
             return format!(
-                "the session that listens on {channel} gets no notifications: a NOTIFY from another session did not arrive within \
-                 {TEST_MAX:?}; reconnecting"
+                "the session that listens on {channel} gets no notifications: \
+                 a NOTIFY from another session did not arrive within {TEST_MAX:?}; reconnecting"
             );
         }
+
         let advice = if self.listener.is_at_outbox() {
             "if database_url names a pooler, set listen_url to the database server's direct address"
         } else {
             "check that listen_url names the same database as database_url, and does not go through a pooler"
         };
         format!(
-            "listening on {channel} does not work: a NOTIFY from another session did not arrive within {TEST_MAX:?}; \
-             {advice}"
+            "listening on {channel} does not work: \
+             a NOTIFY from another session did not arrive within {TEST_MAX:?}; {advice}"
         )
     }
 
     /// Logs `warning` if `state` differs from the state that was logged last. A repeat is logged at debug level.
     fn warn_once(&mut self, state: ListenState, warning: &str) {
-        if self.logged.replace(state) != Some(state) {
+        if self.logged != Some(state) {
+            self.logged = Some(state);
             log::warn!("{warning}; polling every {} meanwhile", humantime::format_duration(self.interval));
         } else {
             log::debug!("still: {warning}");

@@ -49,13 +49,17 @@ impl PendingConfirms {
         self.kept
             .values()
             .filter(move |(_, reason)| (*reason >= PendingReason::Rejected) == were_rejected)
-            .map(|(it, _)| it)
+            .map(|(confirm, _)| confirm)
     }
 
     /// Remembers the events that a claim leaves unconfirmed, so that a late confirm can be tied to its event.
     pub(crate) fn expect_late(&mut self, claim: u64, rows: &ClaimedRows, settlements: &[(i64, Settlement)]) {
-        for (row, _) in settlements.iter().filter(|(_, it)| matches!(it, Settlement::Unconfirmed { .. })) {
-            self.expected.extend(rows.versions.get(row).map(|it| (JobId { claim, row: *row }, it.clone())));
+        for (row, settlement) in settlements {
+            if let Settlement::Unconfirmed { .. } = settlement {
+                if let Some(version) = rows.versions.get(row) {
+                    self.expected.insert(JobId { claim, row: *row }, version.clone());
+                }
+            }
         }
     }
 
@@ -67,7 +71,8 @@ impl PendingConfirms {
     /// Keeps a confirm that came after its event got the outcome "unknown". `open` holds the rows of the event's claim,
     /// if that claim is still open.
     pub(crate) fn keep_late(&mut self, job: JobId, receipt: Receipt, open: Option<&ClaimedRows>) {
-        if let Some(version) = self.expected.remove(&job).or_else(|| open?.versions.get(&job.row).cloned()) {
+        let expected = self.expected.remove(&job);
+        if let Some(version) = expected.or_else(|| open?.versions.get(&job.row).cloned()) {
             self.keep_after_claim(job.row, receipt, version);
         }
     }
@@ -94,12 +99,12 @@ impl PendingConfirms {
 
     /// Stores a confirm. If the same event has a pending confirm already, the two are merged.
     fn keep(&mut self, mut new: LateConfirm, mut reason: PendingReason) {
-        let before = self.kept.remove(&new.row);
-        if let Some((old, old_reason)) = before.filter(|(it, _)| it.version.identity == new.version.identity)
-        {
-            reason = reason.max(old_reason);
-            new.since = new.since.max(old.since);
-            new.version.retried = new.version.retried.or(old.version.retried);
+        if let Some((old, old_reason)) = self.kept.remove(&new.row) {
+            if old.version.identity == new.version.identity {
+                reason = reason.max(old_reason);
+                new.since = new.since.max(old.since);
+                new.version.retried = new.version.retried.or(old.version.retried);
+            }
         }
         self.kept.insert(new.row, (new, reason));
     }
@@ -113,10 +118,12 @@ impl PendingConfirms {
             tally.claimed += u64::from(*reason == PendingReason::ClaimEnded);
             self.recovered += u64::from(*reason == PendingReason::RejectedInThisRun);
         }
+
         let open: HashSet<&i64> = late.open.iter().collect();
-        for done in attempted.iter().filter(|it| !open.contains(&it.row)) {
+        for done in attempted.iter().filter(|confirm| !open.contains(&confirm.row)) {
             self.kept.remove(&done.row);
         }
+
         for refused in &late.refused {
             let Some((_, reason)) = self.kept.get_mut(&refused.row) else { continue };
             if *reason == PendingReason::ClaimEnded {
@@ -131,7 +138,9 @@ impl PendingConfirms {
     /// Resets the counting for a new run. A run is one call of `Relay::tick` or `Relay::drain`, which returns one
     /// tally.
     pub(crate) fn begin_run(&mut self) {
-        self.kept.values_mut().for_each(|(_, reason)| *reason = (*reason).min(PendingReason::Rejected));
+        for (_, reason) in self.kept.values_mut() {
+            *reason = (*reason).min(PendingReason::Rejected);
+        }
         self.recovered = 0;
     }
 

@@ -74,17 +74,21 @@ impl PendingWrites {
     /// The test runs until this relay has marked an event as PUBLISHED. Without it, a table that rejects updates would
     /// make every restarted relay send the same events again.
     pub(super) fn write_probe(&self) -> WriteProbe {
-        match self.rejected() {
-            _ if self.has_published => WriteProbe::None,
-            (count, _) if count >= FIRST_ROWS as u64 / 2 => WriteProbe::Strict,
-            _ => WriteProbe::Probe,
+        let (rejected, _) = self.rejected();
+        if self.has_published {
+            WriteProbe::None
+        } else if rejected >= FIRST_ROWS as u64 / 2 {
+            WriteProbe::Strict
+        } else {
+            WriteProbe::Probe
         }
     }
 
     /// Returns the rows that the next claim must skip: those whose confirm is not written yet, and those that back off
     /// because the table rejected their outcome.
     pub(super) fn excluded(&self) -> ExcludedRows {
-        let confirmed = self.confirms.kept.values().map(|(it, _)| (it.row, it.version.identity));
+        let confirmed =
+            self.confirms.kept.values().map(|(confirm, _)| (confirm.row, confirm.version.identity));
         let all = || confirmed.clone().chain(self.backing_off());
         ExcludedRows {
             rows: all().map(|(row, _)| row).collect(),
@@ -97,13 +101,16 @@ impl PendingWrites {
 
     fn backing_off(&self) -> impl Iterator<Item = (i64, Identity)> {
         let now = clock::now();
-        self.deferred.iter().filter(move |(_, it)| it.until > now).map(|(row, it)| (*row, it.identity))
+        self.deferred
+            .iter()
+            .filter(move |(_, deferred)| deferred.until > now)
+            .map(|(row, deferred)| (*row, deferred.identity))
     }
 
     /// Drops the pending writes of events that have been finished meanwhile, or whose row now holds another event.
     pub(super) fn forget(&mut self, stale: &HashMap<i64, Identity>) {
-        self.confirms.kept.retain(|row, (it, _)| stale.get(row) != Some(&it.version.identity));
-        self.deferred.retain(|row, it| stale.get(row) != Some(&it.identity));
+        self.confirms.kept.retain(|row, (confirm, _)| stale.get(row) != Some(&confirm.version.identity));
+        self.deferred.retain(|row, deferred| stale.get(row) != Some(&deferred.identity));
     }
 
     /// Removes the events that this relay must not send again: those that the broker has confirmed, and those in an
@@ -133,8 +140,9 @@ impl PendingWrites {
     /// Fails if too many writes are pending to take another claim.
     pub(super) fn keep_unwritten(&mut self, rows: &ClaimedRows, settled: Settled) -> Result<()> {
         self.has_published |= settled.tally.published > 0;
-        let refused: HashSet<i64> = settled.refused.iter().map(|it| it.row).collect();
+        let refused: HashSet<i64> = settled.refused.iter().map(|unsettled| unsettled.row).collect();
         self.deferred.retain(|row, _| refused.contains(row) || !rows.versions.contains_key(row));
+
         for (row, receipt) in settled.confirmed {
             self.confirms.keep_of(rows, row, receipt, PendingReason::RowLocked);
         }
@@ -154,13 +162,17 @@ impl PendingWrites {
     /// true if the table rejected this very row, and not just an update of several rows. Only then does the back-off
     /// grow.
     fn defer(&mut self, rows: &ClaimedRows, row: i64, alone: bool) {
-        let Some(identity) = rows.versions.get(&row).map(|it| it.identity) else { return };
+        let Some(identity) = rows.versions.get(&row).map(|version| version.identity) else { return };
         let now = clock::now();
         if self.deferred.len() >= PENDING_MAX {
-            self.deferred.retain(|_, it| it.until > now);
+            self.deferred.retain(|_, deferred| deferred.until > now);
         }
-        let before = self.deferred.get(&row).filter(|it| it.identity == identity).map_or(0, |it| it.times);
-        let times = before.saturating_add(u32::from(alone));
+
+        let times_before = match self.deferred.get(&row) {
+            Some(deferred) if deferred.identity == identity => deferred.times,
+            _ => 0,
+        };
+        let times = times_before.saturating_add(u32::from(alone));
         let until = clock::after(policy::backoff(times.max(1), &self.config));
         self.deferred.insert(row, DeferredRow { identity, times, until });
     }
@@ -170,15 +182,17 @@ impl PendingWrites {
     pub(super) fn write(&mut self, table: &mut impl Store, report: &mut Reporter, stop: &Stop) -> Result<()> {
         let until = clock::after(self.config.grace / 4);
         let gives_up = || stop.requested() && clock::now() >= until;
-        for (were_rejected, due) in [false, true].map(|it| (it, self.due(it))) {
+        for (were_rejected, due) in [(false, self.due(false)), (true, self.due(true))] {
             if due.is_empty() {
                 continue;
             }
             let began = clock::now();
             let late = table.write_late(due.clone(), &gives_up).ok_or_else(abandoned_at_stop)??;
-            report.settled(&self.confirms.record_write(&due, &late), &late.refused, clock::since(began));
-            self.last_rejection =
-                late.refused.last().map(|it| it.error.clone()).or(self.last_rejection.take());
+            let tally = self.confirms.record_write(&due, &late);
+            report.settled(&tally, &late.refused, clock::since(began));
+            if let Some(refused) = late.refused.last() {
+                self.last_rejection = Some(refused.error.clone());
+            }
             // A try that has marked as many events as a new relay's first claim was worth its time.
             if were_rejected && late.written.len() < FIRST_ROWS {
                 self.retries.ran(clock::since(began));
@@ -204,7 +218,8 @@ impl PendingWrites {
     /// Returns the number of confirms that the table rejects, and the error of the last rejection.
     pub(super) fn rejected(&self) -> (u64, Option<&Error>) {
         let count = self.confirms.select(true).count();
-        (count as u64, self.last_rejection.as_ref().filter(|_| count > 0))
+        let error = if count > 0 { self.last_rejection.as_ref() } else { None };
+        (count as u64, error)
     }
 
     /// Fails if too many writes are pending to take another claim.
@@ -212,14 +227,16 @@ impl PendingWrites {
         // Allow as many confirms as all open claims together can hold, because a network fault can end them all at
         // once. Those confirms cannot be written until PostgreSQL notices the lost sessions and unlocks their rows.
         let confirms_max = self.config.batch_rows.saturating_mul(CLAIMS_MAX).max(PENDING_MAX);
-        let what = match (self.confirms.len(), self.backing_off().count()) {
-            (confirms, _) if confirms > confirms_max || self.rejected().0 > PENDING_MAX as u64 => {
-                format!("the broker has confirmed {confirms} events that cannot be marked as PUBLISHED")
-            }
-            (_, deferred) if deferred > PENDING_MAX => {
-                format!("the new status of {deferred} events cannot be written")
-            }
-            _ => return Ok(()),
+        let confirms = self.confirms.len();
+        let deferred = self.backing_off().count();
+        let (rejected, _) = self.rejected();
+
+        let what = if confirms > confirms_max || rejected > PENDING_MAX as u64 {
+            format!("the broker has confirmed {confirms} events that cannot be marked as PUBLISHED")
+        } else if deferred > PENDING_MAX {
+            format!("the new status of {deferred} events cannot be written")
+        } else {
+            return Ok(());
         };
         let locked =
             || Error::new(Kind::Unavailable(Server::Database), "other transactions have locked their rows");
@@ -229,7 +246,8 @@ impl PendingWrites {
 
 /// Returns whether the row still holds the confirmed event, and no operator has retried that event since.
 fn applies_to(confirm: &LateConfirm, row: &Row) -> bool {
-    let (then, now) = (&confirm.version, row.version());
+    let then = &confirm.version;
+    let now = row.version();
     now.identity == then.identity && (now.retried.is_none() || now.retried == then.retried)
 }
 

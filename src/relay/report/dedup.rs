@@ -87,9 +87,9 @@ impl LogDedup {
         if !is_known && self.groups.iter().filter(|group| group.key.is_some()).count() >= GROUPS_MAX {
             key = None;
         }
-        if let Some(group) =
-            self.groups.iter_mut().find(|group| group.kind == failure.kind && group.key == key)
-        {
+
+        let group = self.groups.iter_mut().find(|group| group.kind == failure.kind && group.key == key);
+        if let Some(group) = group {
             group.add(failure.row);
             return false;
         }
@@ -107,9 +107,13 @@ impl LogDedup {
     /// Returns a line for each group whose repeats have been counted for a whole [`WINDOW`]. With `flush`, returns a
     /// line for every group that has repeats.
     pub(crate) fn lines(&mut self, now: Instant, flush: bool) -> Vec<LogLine> {
-        let due =
-            self.groups.iter_mut().filter(|group| group.count > 0 && (flush || group.since + WINDOW <= now));
-        due.map(|group| group.line(now, self.table.as_ref())).collect()
+        let mut lines = Vec::new();
+        for group in &mut self.groups {
+            if group.count > 0 && (flush || group.since + WINDOW <= now) {
+                lines.push(group.take_line(now, self.table.as_ref()));
+            }
+        }
+        lines
     }
 }
 
@@ -128,7 +132,7 @@ impl RepeatGroup {
     }
 
     /// Returns the line with the group's count, and starts a new count.
-    fn line(&mut self, now: Instant, table: Option<&TableName>) -> LogLine {
+    fn take_line(&mut self, now: Instant, table: Option<&TableName>) -> LogLine {
         let (event_type, reason) = match &self.key {
             Some((event_type, reason)) => (event_type.as_deref(), reason.as_str()),
             None => (None, "various other reasons"),
@@ -140,7 +144,8 @@ impl RepeatGroup {
             .with("count", self.count)
             .with("first_id", first)
             .with("last_id", last)
-            .with("see", self.kind.command().map(|it| shell::command(it, table)));
+            .with("see", self.kind.command().map(|arguments| shell::command(arguments, table)));
+
         self.count = 0;
         self.rows = None;
         self.since = now;
@@ -175,8 +180,8 @@ impl FailureKind {
                  tried again after a delay"
             }
             Self::RowsRejected => {
-                "an update of events' statuses has failed, and the relay does not know whether a row is the cause; \
-                 all of its rows are tried again"
+                "an update of events' statuses has failed, and the relay does not know whether a row is \
+                 the cause; all of its rows are tried again"
             }
         }
     }

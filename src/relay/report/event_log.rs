@@ -27,8 +27,9 @@ impl EventLog {
     /// unconfirmed event is logged at debug level.
     pub(crate) fn decided(&mut self, event: &Event, settlement: &Settlement) {
         let Event { id, event_id, event_type, .. } = event;
-        let named =
-            |line: LogLine| line.with("id", *id).with("event_id", &**event_id).with("type", &**event_type);
+        let named = |line: LogLine| {
+            line.with("id", *id).with("event_id", event_id.as_str()).with("type", event_type.as_str())
+        };
         let (kind, fail_count, backoff, reason) = match settlement {
             Settlement::Failed { fail_count, backoff, reason } => {
                 (FailureKind::Failed, Some(*fail_count), Some(*backoff), reason)
@@ -36,13 +37,15 @@ impl EventLog {
             Settlement::Dead { fail_count, reason } => (FailureKind::Dead, Some(*fail_count), None, reason),
             Settlement::Expired { reason } => (FailureKind::Expired, None, None, reason),
             Settlement::Unconfirmed { reason, .. } => {
-                return named(LogLine::new(Level::Debug, "event not confirmed"))
-                    .with("reason", &**reason)
-                    .log();
+                let line = named(LogLine::new(Level::Debug, "event not confirmed"));
+                line.with("reason", reason.as_str()).log();
+                return;
             }
             Settlement::Published(_) | Settlement::Released => return,
         };
-        self.failed(LoggedFailure { kind, event_type: Some(event_type), reason, row: Some(*id) }, |line| {
+
+        let failure = LoggedFailure { kind, event_type: Some(event_type), reason, row: Some(*id) };
+        self.failed(failure, |line| {
             named(line).with("fail_count", fail_count).with("due_within", backoff.map(rounded))
         });
     }
@@ -59,13 +62,16 @@ impl EventLog {
             };
             let failure =
                 LoggedFailure { kind, event_type: None, reason: &error.to_string(), row: Some(*row) };
-            match alone {
-                true => self.failed(failure, |line| line.with("id", *row)),
-                false => together.entry(failure.reason.into()).or_default().push(*row),
+            if *alone {
+                self.failed(failure, |line| line.with("id", *row));
+            } else {
+                together.entry(failure.reason.into()).or_default().push(*row);
             }
         }
+
         for (reason, rows) in &together {
-            let (first, last) = (rows.iter().min().copied(), rows.iter().max().copied());
+            let first = rows.iter().min().copied();
+            let last = rows.iter().max().copied();
             self.failed(
                 LoggedFailure { kind: FailureKind::RowsRejected, event_type: None, reason, row: None },
                 |line| line.with("rows", rows.len()).with("first_id", first).with("last_id", last),
@@ -82,11 +88,12 @@ impl EventLog {
     fn failed(&mut self, failure: LoggedFailure<'_>, details: impl FnOnce(LogLine) -> LogLine) {
         let now = Instant::now();
         let kind = failure.kind;
-        self.dedup.lines(now, false).iter().for_each(LogLine::log);
+        for line in self.dedup.lines(now, false) {
+            line.log();
+        }
         if self.dedup.add(failure, now) {
-            details(LogLine::new(kind.level(), kind.message_for_first()))
-                .with("reason", failure.reason)
-                .log();
+            let line = LogLine::new(kind.level(), kind.message_for_first());
+            details(line).with("reason", failure.reason).log();
         }
     }
 
@@ -105,13 +112,19 @@ impl EventLog {
     /// Logs the counts of repeated failures and the summary, as far as they are due.
     pub(crate) fn log_due(&mut self) {
         let now = Instant::now();
-        self.dedup.lines(now, false).iter().for_each(LogLine::log);
-        self.summary.line(now).iter().for_each(LogLine::log);
+        for line in self.dedup.lines(now, false) {
+            line.log();
+        }
+        if let Some(line) = self.summary.line(now) {
+            line.log();
+        }
     }
 
     /// Logs all remaining counts of repeated failures, even if their minute is not over. The relay calls this when it
     /// closes.
     pub(crate) fn log_remaining(&mut self) {
-        self.dedup.lines(Instant::now(), true).iter().for_each(LogLine::log);
+        for line in self.dedup.lines(Instant::now(), true) {
+            line.log();
+        }
     }
 }

@@ -65,7 +65,8 @@ impl Health {
         let now = clock::now();
         self.failing_server = error.as_ref().map(Error::server);
         self.failures_in_a_row = if error.is_some() { self.failures_in_a_row.saturating_add(1) } else { 0 };
-        let (broker, database) = (&mut self.broker, &mut self.database);
+
+        let Self { broker, database, .. } = self;
         let lines = match error {
             None => [broker.ended(now), database.ended(now)],
             Some(error) if error.server() == Server::Broker => [Some(broker.failed(error, now)), None],
@@ -96,6 +97,7 @@ impl Health {
         if !may_be_transient {
             return Some(interval);
         }
+
         let doublings = self.failures_in_a_row.saturating_sub(1).min(10);
         Some(RETRY_FIRST.saturating_mul(1 << doublings).min(RETRY_MAX).min(interval))
     }

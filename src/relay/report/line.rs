@@ -37,7 +37,7 @@ impl LogLine {
         let value = match value.into() {
             Value::Null => return self,
             Value::String(text) => text::cut(&text, TEXT_MAX).into(),
-            value if value.is_f64() => value.as_f64().map(|it| (it * 10.0).round() / 10.0).into(),
+            value if value.is_f64() => value.as_f64().map(|number| (number * 10.0).round() / 10.0).into(),
             value => value,
         };
         self.pairs.push((key, value));
@@ -89,8 +89,13 @@ impl Source for LogLine {
     fn visit<'kvs>(&'kvs self, visitor: &mut dyn VisitSource<'kvs>) -> Result<(), kv::Error> {
         visitor.visit_pair(Key::from_str("msg"), kv::Value::from(self.message))?;
         for (key, value) in &self.pairs {
-            let number = value.as_i64().map(kv::Value::from).or(value.as_f64().map(kv::Value::from));
-            let value = number.unwrap_or_else(|| value.as_str().unwrap_or_default().into());
+            let value = if let Some(integer) = value.as_i64() {
+                kv::Value::from(integer)
+            } else if let Some(float) = value.as_f64() {
+                kv::Value::from(float)
+            } else {
+                kv::Value::from(value.as_str().unwrap_or_default())
+            };
             visitor.visit_pair(Key::from_str(key), value)?;
         }
         Ok(())
@@ -120,8 +125,8 @@ mod tests {
             .with("more", None::<u64>);
         assert_eq!(
             line.to_string(),
-            "events refused type=order.paid reason=\"312 NO_ROUTE: \\\"x\\\"\\nlevel=error\" none=\"\" count=3 row=-1 \
-             per_second=0.7 lasted=\"1m 12s\" took=45ms"
+            "events refused type=order.paid reason=\"312 NO_ROUTE: \\\"x\\\"\\nlevel=error\" none=\"\" \
+             count=3 row=-1 per_second=0.7 lasted=\"1m 12s\" took=45ms"
         );
     }
 

@@ -116,10 +116,15 @@ impl Reporter {
     /// Remembers these findings, and logs those that are new.
     pub(super) fn log_new(&mut self, about: &'static str, mut findings: Vec<Finding>) {
         // Many warnings about single rows must not push an error out of the log.
-        findings.sort_by_key(|it| !it.is_error());
+        findings.sort_by_key(|finding| !finding.is_error());
         findings.truncate(FINDINGS_LOGGED_MAX);
+
         let known = self.findings.entry(about).or_default();
-        findings.iter().filter(|it| !known.contains(it)).for_each(Finding::log);
+        for finding in &findings {
+            if !known.contains(finding) {
+                finding.log();
+            }
+        }
         if findings.is_empty() && !known.is_empty() {
             log::info!("the problems reported earlier for the {about} are gone");
         }
@@ -133,7 +138,10 @@ impl Reporter {
 
     /// Warns of the first message that has a misspelt reserved header.
     pub(super) fn sending(&mut self, message: &Message) {
-        if let Some(warning) = (!self.has_named_header).then(|| message.misspelt_header()).flatten() {
+        if self.has_named_header {
+            return;
+        }
+        if let Some(warning) = message.misspelt_header() {
             warning.log();
             self.has_named_header = true;
         }
@@ -142,8 +150,10 @@ impl Reporter {
     /// Reports the destinations that confirm nothing, if they are not the ones that were reported last.
     pub(super) fn silent(&mut self, silences: Vec<Silence>) {
         if silences != self.silences {
-            let mut addresses =
-                Vec::from_iter(silences.iter().map(|it| (it.exchange.clone(), it.routing_key.clone())));
+            let mut addresses: Vec<_> = silences
+                .iter()
+                .map(|silence| (silence.exchange.clone(), silence.routing_key.clone()))
+                .collect();
             addresses.dedup();
             self.emit(Happening::SilentDestinations(&addresses));
             self.found("destinations", silences.iter().map(Silence::finding).collect());
@@ -154,7 +164,7 @@ impl Reporter {
     /// Reports that the relay has forgotten silent destinations. They have not answered, so the log must not say that
     /// their problem is gone.
     pub(super) fn forgot_silences(&mut self, is_forgotten: impl Fn(&Silence) -> bool) {
-        for silence in self.silences.iter().filter(|it| is_forgotten(it)) {
+        for silence in self.silences.iter().filter(|silence| is_forgotten(silence)) {
             LogLine::new(
                 Level::Info,
                 "a destination was forgotten without an answer; its next event will show whether it confirms",
@@ -170,7 +180,9 @@ impl Reporter {
 
     /// Calls every observer with `happening`.
     pub(super) fn emit(&mut self, happening: Happening<'_>) {
-        self.observers.iter_mut().for_each(|observer| observer(happening));
+        for observer in &mut self.observers {
+            observer(happening);
+        }
     }
 
     pub(super) fn claimed(&mut self, events: usize, began: Instant) {
@@ -182,7 +194,9 @@ impl Reporter {
     /// Reports the outcome that the relay has decided for an event, such as PUBLISHED or FAILED. The outcome is not
     /// written to the table yet.
     pub(super) fn decided(&mut self, event: &Event, settlement: &Settlement, reason: Option<Reason>) {
-        self.backing_off += u64::from(matches!(settlement, Settlement::Unconfirmed { backoff: Some(_), .. }));
+        if matches!(settlement, Settlement::Unconfirmed { backoff: Some(_), .. }) {
+            self.backing_off += 1;
+        }
         self.emit(Happening::Decided { event, settlement });
         if let Some(reason) = reason {
             self.emit(Happening::Unpublished { event, reason });
@@ -207,7 +221,9 @@ impl Reporter {
     /// answered since the last call.
     pub(super) fn alive(&mut self, answers: Vec<Duration>) {
         self.emit(Happening::Alive);
-        answers.into_iter().for_each(|took| self.emit(Happening::Answered { took }));
+        for took in answers {
+            self.emit(Happening::Answered { took });
+        }
     }
 
     /// Reports that the relay is idle but alive, and writes the log lines that have become due.
@@ -222,11 +238,13 @@ impl Reporter {
         if self.node.as_ref() == node {
             return;
         }
-        let before = std::mem::replace(&mut self.node, node.cloned()).and_then(|old| old.choice());
+        let before = self.node.as_ref().and_then(ConnectedNode::choice);
+        self.node = node.cloned();
+
         // Report the node only if the URL leads to several nodes and this one differs from the last. Also report it
         // once if the URL used to lead to several nodes and now leads to one, which can happen when the URL is read
         // again from its file.
-        let Some(node) = node.filter(|it| it.choice() != before) else { return };
+        let Some(node) = node.filter(|node| node.choice() != before) else { return };
         let address = node.node.to_string();
         self.emit(Happening::BrokerNode(&address));
         // When the caller ticks by itself, as `outboxd once` does, log at debug level: a successful cron job should
@@ -265,19 +283,23 @@ impl Reporter {
             }
             return;
         };
+
         let is_certain = split.is_error();
         let reason = split.to_string();
         let seen = clock::now();
-        let known =
-            self.split.filter(|it| it.is_certain == is_certain && clock::since(it.logged) < SPLIT_LOG_EVERY);
+        let known = self
+            .split
+            .filter(|last| last.is_certain == is_certain && clock::since(last.logged) < SPLIT_LOG_EVERY);
         if known.is_none() {
-            let line = match is_certain {
-                true => LogLine::new(Level::Error, "events are split between two brokers"),
-                false => LogLine::new(Level::Warn, "events may be split between two brokers"),
+            let line = if is_certain {
+                LogLine::new(Level::Error, "events are split between two brokers")
+            } else {
+                LogLine::new(Level::Warn, "events may be split between two brokers")
             };
             line.with("reason", reason.as_str()).log();
         }
-        self.split = Some(SplitSighting { is_certain, seen, logged: known.map_or(seen, |it| it.logged) });
+
+        self.split = Some(SplitSighting { is_certain, seen, logged: known.map_or(seen, |last| last.logged) });
         self.emit(Happening::OtherBroker { is_certain, reason: &reason });
     }
 
@@ -331,7 +353,9 @@ impl Reporter {
     pub(super) fn record_result(&mut self, error: Option<Error>) {
         let lines = self.health.update(error);
         if self.logs >= LogScope::Outages {
-            lines.iter().for_each(LogLine::log);
+            for line in lines {
+                line.log();
+            }
         }
     }
 
@@ -346,6 +370,7 @@ impl Reporter {
     ) -> Tally {
         let tally = std::mem::take(&mut self.tally);
         self.backing_off = 0;
+
         let server = error.as_ref().map_or(Server::Database, Error::server);
         // Record the state of the server that caused the tick's error; with no error, record the database as usable.
         // Skip a broker error while a broker connection exists, because `broker_is` records that connection's state.
@@ -356,10 +381,12 @@ impl Reporter {
             };
             self.server_is(server, state);
         }
-        if self.health.outage().map(|it| it.error.kind()) != error.as_ref().map(Error::kind) {
+
+        if self.health.outage().map(|outage| outage.error.kind()) != error.as_ref().map(Error::kind) {
             self.emit(error.as_ref().map_or(Happening::TroubleEnded, Happening::TroubleBegan));
         }
-        self.emit(Happening::Unmarked { events: unmarked.0, reason: unmarked.1 });
+        let (events, reason) = unmarked;
+        self.emit(Happening::Unmarked { events, reason });
         self.emit(Happening::Ticked { tally: &tally, took: clock::since(began), trouble: error.as_ref() });
         if self.logs >= LogScope::Summaries {
             self.event_log.ticked(&tally, began);

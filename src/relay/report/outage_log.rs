@@ -32,8 +32,10 @@ impl OutageLog {
         if !self.is_logged {
             self.reasons.retain(|(_, at)| now.saturating_duration_since(*at) < WINDOW);
         }
+
         let error = error.to_string();
-        let is_new = self.reasons.len() < REASONS_MAX && self.reasons.iter().all(|(it, _)| *it != error);
+        let is_new =
+            self.reasons.len() < REASONS_MAX && self.reasons.iter().all(|(reason, _)| *reason != error);
         let (level, message) = match (is_new, self.is_logged) {
             (true, false) => (Level::Error, BEGAN),
             (true, true) => (Level::Warn, "the outage is not over, but now has another reason"),
@@ -48,12 +50,15 @@ impl OutageLog {
 
     /// Returns the log line for the end of the outage, or `None` if its beginning was not logged.
     pub(crate) fn ended(&mut self, error: &Error, lasted: Duration) -> Option<LogLine> {
-        let line = || LogLine::new(Level::Info, ended(error)).with("lasted", rounded(lasted));
-        std::mem::take(&mut self.is_logged).then(line)
+        if !self.is_logged {
+            return None;
+        }
+        self.is_logged = false;
+        Some(LogLine::new(Level::Info, message_for_end(error)).with("lasted", rounded(lasted)))
     }
 }
 
-fn ended(error: &Error) -> &'static str {
+fn message_for_end(error: &Error) -> &'static str {
     match error.server() {
         _ if error.kind() == Kind::Internal => "the relay is usable again after an outage",
         Server::Broker => "the broker is usable again after an outage",

@@ -42,7 +42,10 @@ impl Summary {
 
     /// Returns the summary line if it is due, and starts a new count.
     pub(crate) fn line(&mut self, now: Instant) -> Option<LogLine> {
-        self.due().filter(|due| *due <= now)?;
+        if now < self.due()? {
+            return None;
+        }
+
         let began = self.began.take()?;
         // Choose the start of the period that this line covers. Normally that is the time of the previous line. If the
         // relay was idle for over a minute after that line, start when work resumed, so that the idle time does not
@@ -50,10 +53,12 @@ impl Summary {
         let since = self.logged.filter(|logged| *logged + PERIOD >= began).unwrap_or(began);
         let seconds = now.saturating_duration_since(since).as_secs_f64();
         self.logged = Some(now);
+
         let tally = std::mem::take(&mut self.tally);
         let line = LogLine::new(Level::Info, "relayed").with_all(tally.counts()).with("seconds", seconds);
         // Leave out a rate that was measured over less than a second, because it would be meaningless.
-        Some(line.with("per_second", (seconds >= 1.0).then(|| tally.published as f64 / seconds)))
+        let per_second = (seconds >= 1.0).then(|| tally.published as f64 / seconds);
+        Some(line.with("per_second", per_second))
     }
 }
 

@@ -41,11 +41,12 @@ use std::thread;
 use faults::FaultMix;
 use world::World;
 
-/// The number of simulated runs, each with its own seed, unless `SIM_SEEDS` sets another. `make test` runs a twentieth of
-/// them.
+/// The number of simulated runs, each with its own seed, unless `SIM_SEEDS` sets another. `make test` runs a twentieth
+/// of them.
 const SEEDS: u64 = 6_000;
 
-/// The test stops once this many seeds have failed. Stopping at the first would let one known failure hide all later seeds.
+/// The test stops once this many seeds have failed. Stopping at the first would let one known failure hide all later
+/// seeds.
 const FAILURES_MAX: usize = 5;
 
 /// Counts summed over all simulated runs. The test uses them to check that events, duplicates and faults really

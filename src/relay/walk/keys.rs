@@ -22,8 +22,8 @@ const FEW_KEYS_THROTTLE: Throttle = Throttle::new(20, Duration::ZERO);
 pub(super) struct WaitingKeys {
     /// The ordering keys whose earlier events are settled, and that have further events to claim.
     resumed: VecDeque<String>,
-    /// The heads that the current drain asks for. They may be locked or blocked, so the claim leaves the later events of
-    /// their keys alone.
+    /// The heads that the current drain asks for. They may be locked or blocked, so the claim leaves the later events
+    /// of their keys alone.
     doubtful: BTreeSet<Head>,
     /// The due heads that a claim could not take. A later poll asks for them again, because the relay that is sending
     /// them may end at any time.
@@ -66,9 +66,10 @@ impl WaitingKeys {
         if !keys.is_empty() {
             return Some(ClaimScope::Keys(keys));
         }
+
         let is_busy = |head: &Head| matches!(head, Head::OfKey(key) if busy_keys.contains(key));
-        let heads: Vec<Head> =
-            from_fn(|| self.doubtful.pop_first()).filter(|it| !is_busy(it)).take(count).collect();
+        let doubtful = from_fn(|| self.doubtful.pop_first());
+        let heads: Vec<Head> = doubtful.filter(|head| !is_busy(head)).take(count).collect();
         (!heads.is_empty()).then_some(ClaimScope::Heads(heads))
     }
 
@@ -102,9 +103,11 @@ impl WaitingKeys {
             self.small_claims.ran(took);
         }
         self.resume(batch.overflow.iter().cloned());
+
         let kept: HashSet<&String> =
             batch.chains.iter().map(|chain| &chain.key).chain(&batch.overflow).collect();
-        add(&mut self.missed, asked.iter().filter(|key| !kept.contains(key)).cloned().map(Head::OfKey));
+        let missed = asked.iter().filter(|key| !kept.contains(key));
+        add(&mut self.missed, missed.cloned().map(Head::OfKey));
     }
 
     /// Records the result of any other claim. The keys that the claim took are removed from the queue of resumed keys.
@@ -134,5 +137,6 @@ impl WaitingKeys {
 
 /// Adds heads to a set. Those beyond [`KEYS_MAX`] are left to the next pass or sweep.
 fn add(set: &mut BTreeSet<Head>, heads: impl IntoIterator<Item = Head>) {
-    set.extend(heads.into_iter().take(KEYS_MAX.saturating_sub(set.len())));
+    let room = KEYS_MAX.saturating_sub(set.len());
+    set.extend(heads.into_iter().take(room));
 }

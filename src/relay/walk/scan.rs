@@ -60,13 +60,16 @@ impl Scan {
     }
 
     pub(super) fn scope(&self, rows: usize, rows_max: usize) -> ClaimScope {
-        let (scan, after) = (self.kind, self.position);
+        let scan = self.kind;
+        let after = self.position;
         match self.is_amid_backlog {
             true => {
-                ClaimScope::Range { scan, after, last: after.saturating_add_unsigned(2 * rows_max as u64) }
+                let last = after.saturating_add_unsigned(2 * rows_max as u64);
+                ClaimScope::Range { scan, after, last }
             }
             false => {
-                ClaimScope::Span { scan, after, rows, is_first: after == self.start, expected: self.expected }
+                let is_first = after == self.start;
+                ClaimScope::Span { scan, after, rows, is_first, expected: self.expected }
             }
         }
     }
@@ -78,13 +81,16 @@ impl Scan {
         let has_gap = self.is_amid_backlog && ids_passed > batch.events.len() as u64;
         let in_gap = has_gap.then_some(self.position.saturating_add(1));
         self.first_left = [self.first_left, batch.span.first_early, in_gap].into_iter().flatten().min();
+
         // If many of this claim's keys have further events, the next ids probably belong to those keys. The next claim
         // would lock them in vain, because they must wait for this claim's events.
         let open_keys = batch.chains.iter().filter(|chain| chain.more).count();
-        self.is_amid_backlog = (1..batch.events.len() as u64 * 5 / 4).contains(&ids_passed)
-            && batch.rows_in_vain == 0
-            && open_keys <= batch.events.len() / FEW_EVENTS;
-        (self.position, self.expected) = (position, Expected::Unknown);
+        let are_ids_dense = (1..batch.events.len() as u64 * 5 / 4).contains(&ids_passed);
+        self.is_amid_backlog =
+            are_ids_dense && batch.rows_in_vain == 0 && open_keys <= batch.events.len() / FEW_EVENTS;
+
+        self.position = position;
+        self.expected = Expected::Unknown;
         self.rows_in_vain += batch.rows_in_vain;
         self.time_in_vain += batch.span.took.saturating_sub(time_for(batch.events.len()));
     }
@@ -126,15 +132,18 @@ impl NewIds {
         self.next.map(|(_, at)| at).filter(|_| self.has_skipped)
     }
 
-    /// Advances the id after which the next pass begins. `highest` is the highest id that the last claim of the finished
-    /// `pass` saw.
+    /// Advances the id after which the next pass begins. `highest` is the highest id that the last claim of the
+    /// finished `pass` saw.
     pub(super) fn advance(&mut self, pass: &Scan, highest: Option<i64>) {
         let highest = highest.unwrap_or(pass.position);
         let last_done = pass.first_left.map_or(i64::MAX, |left| left.saturating_sub(1));
         let committed = self.next.take_if(|(_, at)| pass.began >= *at).map_or(self.after, |(id, _)| id);
+
         self.has_skipped &= pass.start > self.after;
         self.after = self.after.max(committed).min(last_done);
-        self.after_blocked = if pass.was_cheap() { self.after_blocked } else { highest }.min(last_done);
-        self.next = self.next.or((highest > self.after).then(|| (highest, clock::after(COMMIT_DELAY))));
+        let after_blocked = if pass.was_cheap() { self.after_blocked } else { highest };
+        self.after_blocked = after_blocked.min(last_done);
+        let candidate = (highest > self.after).then(|| (highest, clock::after(COMMIT_DELAY)));
+        self.next = self.next.or(candidate);
     }
 }

@@ -76,7 +76,8 @@ pub(super) fn at_the_end(world: &World) -> u64 {
     assert_eq!(rows.rows.len(), world.writers.committed.len());
 
     // An event that one relay found too old may arrive late, if the commit of EXPIRED is lost and another relay has a
-    // higher `max_age`. If the relays differ in `max_age`, the check exempts every such event, even without a lost commit.
+    // higher `max_age`. If the relays differ in `max_age`, the check exempts every such event, even without a lost
+    // commit.
     let has_mixed_max_age = world.relays.iter().any(|it| it.config.max_age != world.relays[0].config.max_age);
     let may_be_late = |id| has_mixed_max_age && rows.found_too_old.contains(&id);
     // All other events must reach the broker in the order of their ids, for each key. Duplicates do not count.

@@ -163,8 +163,8 @@ pub(super) fn strike(world: &mut World) {
     }
 }
 
-/// Ends the faults under which no event at all can be sent, and leaves the others as they are. One more fault may strike
-/// first, so that many runs have a fault that is still fresh.
+/// Ends the faults under which no event at all can be sent, and leaves the others as they are. One more fault may
+/// strike first, so that many runs have a fault that is still fresh.
 pub(super) fn stop_striking(world: &mut World) {
     if world.faults.kind.has_broker_faults() {
         match world.chance.below(4) {

@@ -1,5 +1,5 @@
-//! Plays the incidents that a random run is too small or too short for. Most have one relay, with the default timeout and
-//! back-offs. The seed decides the moment of each fault, the broker's distance, and the order of all steps.
+//! Plays the incidents that a random run is too small or too short for. Most have one relay, with the default timeout
+//! and back-offs. The seed decides the moment of each fault, the broker's distance, and the order of all steps.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,13 +1,13 @@
-//! Checks that a restart never helps. In the second half of a simulated run the faults stay as they are, nobody restarts
-//! a relay, and the sendable events must leave in time.
+//! Checks that a restart never helps. In the second half of a simulated run the faults stay as they are, nobody
+//! restarts a relay, and the sendable events must leave in time.
 //!
 //! An event is *sendable* if it is due, its ordering key is free, and its queue answers on some node that a relay can
 //! reach. The yardstick is the same run with newly started relays, on rows without a `last_error`. The relays that have
 //! lived through the faults may take twice as long as those, plus [`Limits::allowance`].
 //!
-//! Three kinds of events may also wait for the sweep: those that were committed long after their insert, those behind an
-//! event that an operator has skipped, and those behind an event with a due time, if a relay has ended for good. That
-//! relay may have sent the earlier event before any other has seen that the key is free.
+//! Three kinds of events may also wait for the sweep: those that were committed long after their insert, those behind
+//! an event that an operator has skipped, and those behind an event with a due time, if a relay has ended for good.
+//! That relay may have sent the earlier event before any other has seen that the key is free.
 
 use std::collections::HashSet;
 
@@ -31,7 +31,8 @@ pub(super) fn check(world: &mut World) {
         let yardstick = time_of_new_relays(world.seed, limits.allowance + limits.for_sending);
         assert!(
             wait.ends_within(world, 2 * yardstick + limits.allowance),
-            "a restart would help: new relays need {yardstick} µs, and with {limits:?} these events still wait: {:?}",
+            "a restart would help: new relays need {yardstick} µs, \
+             and with {limits:?} these events still wait: {:?}",
             wait.sendable_ids(world),
         );
     }
@@ -137,8 +138,8 @@ impl Wait {
         Self { committed: world.writers.committed.clone(), includes_swept: false, since: world.now }
     }
 
-    /// Plays until no sendable event is left. Returns false if the wait lasts longer than `limit`, plus the time for the
-    /// poison messages that the writers have added meanwhile.
+    /// Plays until no sendable event is left. Returns false if the wait lasts longer than `limit`, plus the time for
+    /// the poison messages that the writers have added meanwhile.
     fn ends_within(&mut self, world: &mut World, limit: u64) -> bool {
         while let Some(sendable_at) = self.sendable(world).into_iter().map(|(_, at)| at).max() {
             self.since = self.since.max(sendable_at);
@@ -167,7 +168,8 @@ impl Wait {
             hub.broker.nature_of(row.exchange.unwrap_or_default(), routing_key) == Nature::Fine
                 && hub.broker.answers_to(routing_key)
         };
-        // The wait counts once every relay runs or has ended for good, and the database has freed the rows of sessions that have vanished.
+        // The wait counts once every relay runs or has ended for good, and the database has freed the rows of sessions
+        // that have vanished.
         let has_orphan = rows.backends.values().any(|it| it.is_orphan);
         let thaw = world.relays.iter().map(|it| it.is_steady_from(world.now)).max().unwrap();
         let unlocked_at = if has_orphan { world.now.max(thaw) } else { thaw };
@@ -264,8 +266,8 @@ fn check_search_costs(world: &mut World, before: &Costs) {
     let (hub, rows) = (world.servers.hub.borrow(), world.servers.rows.borrow());
     let old_rows = rows.weight * rows.rows.iter().filter(|it| it.created_at == 0).count();
     let whole_table = rows.time_for_dead_rows + u64::try_from(old_rows).unwrap();
-    // A new relay reads the whole table twice, and its sweep may have just begun. A lost connection costs further passes,
-    // and so does the probe after a timeout.
+    // A new relay reads the whole table twice, and its sweep may have just begun. A lost connection costs further
+    // passes, and so does the probe after a timeout.
     let passes = (3 + u64::from(before.has_timeout)) * count(world.relays.iter())
         + 2 * (hub.opened - before.connections);
     // Each relay's sweep may use 2 % of the time.

@@ -1,7 +1,7 @@
 //! Plays both stages at the default settings: a relay, and up to three processes that call stage 1 after each commit.
 //!
-//! All processes write to the same few ordering keys. Some calls come late, so that others overtake them, and some never
-//! come. The relay sends nothing for half a minute, so only stage 1 can keep such a key on time.
+//! All processes write to the same few ordering keys. Some calls come late, so that others overtake them, and some
+//! never come. The relay sends nothing for half a minute, so only stage 1 can keep such a key on time.
 
 use std::time::Duration;
 

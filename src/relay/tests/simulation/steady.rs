@@ -3,8 +3,8 @@
 //! The other runs wait only for the events that existed when the faults ended, and accept EXPIRED as an outcome. They
 //! cannot see a relay that starts a piece of work again whenever a new event arrives, and so never finishes it.
 //!
-//! Each run has two writers. One keeps a single ordering key busy, and the other writes to ever new customers. In half of
-//! the runs, one customer's queue is silent and has a long backlog.
+//! Each run has two writers. One keeps a single ordering key busy, and the other writes to ever new customers. In half
+//! of the runs, one customer's queue is silent and has a long backlog.
 
 use std::ops::Range;
 use std::time::Duration;

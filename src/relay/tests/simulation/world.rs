@@ -233,8 +233,8 @@ impl World {
         self.relays.iter_mut().for_each(|it| it.life = None);
     }
 
-    /// Lets the writers finish, and then runs all relays once, at about the same time. Returns the events that they leave
-    /// behind, except those of the keys that were blocked from the beginning.
+    /// Lets the writers finish, and then runs all relays once, at about the same time. Returns the events that they
+    /// leave behind, except those of the keys that were blocked from the beginning.
     pub(super) fn play_once(&mut self) -> Vec<i64> {
         self.writers.stream = None;
         self.relays.iter_mut().for_each(|relay| (relay.role, relay.wakes_at) = (Role::Once, u64::MAX));
@@ -379,8 +379,8 @@ impl World {
         (relay.wakes_at, relay.frozen_until) = (again_at, 0);
     }
 
-    /// Replaces every relay with a newly started one, on a node that works. The new relays find no locks, and no row has
-    /// a `last_error`.
+    /// Replaces every relay with a newly started one, on a node that works. The new relays find no locks, and no row
+    /// has a `last_error`.
     pub(super) fn restart_relays(&mut self) {
         for number in 0..self.relays.len() {
             self.kill(number);
