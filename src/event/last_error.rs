@@ -5,7 +5,8 @@
 //! the text, because a short column truncates the end.
 //!
 //! The code that finds a failure describes it, so `message`, `publisher` and the broker write most of the phrases that
-//! [`reason`] and [`cause`] look for. The tests of those modules read their texts back, and fail if a phrase is reworded.
+//! [`reason`] and [`cause`] look for. The tests of those modules read their texts back, and fail if a phrase is
+//! reworded.
 
 use std::time::Duration;
 
@@ -223,8 +224,8 @@ pub(crate) fn timed_out(last_error: Option<&str>) -> bool {
     unconfirmed_in_a_row(last_error) > 0 && last_error.is_some_and(is_timeout)
 }
 
-/// Returns whether the cause of a missing confirm is a timeout. The attempt's [`Reason`] cannot replace this test: it is
-/// `NoConfirm` after an alarm too, and a caller of `policy::settlement` passes only the text.
+/// Returns whether the cause of a missing confirm is a timeout. The attempt's [`Reason`] cannot replace this test: it
+/// is `NoConfirm` after an alarm too, and a caller of `policy::settlement` passes only the text.
 pub(crate) fn is_timeout(why: &str) -> bool {
     why.split(": ").any(|part| part.starts_with(TIMED_OUT)) || why.contains(STUCK)
 }
@@ -266,6 +267,7 @@ pub(crate) fn cause(text: &str) -> &str {
     if let Some(start) = AFTER_SIZE.iter().find_map(|words| cause.find(words)) {
         cause = cause.get(start..).unwrap_or(cause);
     }
+
     let key_starts = BEFORE_ROUTING_KEY.iter().filter_map(|words| Some(cause.find(words)? + words.len()));
     let end = key_starts.chain(cause.find("; ")).min();
     end.and_then(|end| cause.get(..end)).unwrap_or(cause).trim()

@@ -37,7 +37,7 @@ impl Row {
     pub(crate) fn version(&self) -> Version {
         Version {
             identity: self.identity,
-            retried: self.last_error.clone().filter(|it| was_retried(Some(it))),
+            retried: self.last_error.clone().filter(|text| was_retried(Some(text))),
         }
     }
 
@@ -49,7 +49,8 @@ impl Row {
 
 impl From<Event> for Row {
     fn from(event: Event) -> Self {
-        let created_at_us = event.created_at.and_then(|it| i64::try_from(it).ok()?.checked_mul(1_000_000));
+        let created_at_us =
+            event.created_at.and_then(|seconds| i64::try_from(seconds).ok()?.checked_mul(1_000_000));
         Self { event, payload: Payload::Missing, created_at_us, identity: 0, unreadable: None }
     }
 }
