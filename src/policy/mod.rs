@@ -14,8 +14,9 @@
 //!   unconfirmed attempts in a row. Earlier timeouts do not count once an attempt ends in another way. An alarm of
 //!   the broker starts the count again.
 //! - After the first and the second such attempt, the event is due again at once. From the third on it backs off,
-//!   starting at `backoff_base` and doubling up to `backoff_max`, but for some seconds at least. It does not back off if
-//!   the cause may lie elsewhere: if it shared a lost connection with other messages, or its destination confirms nothing.
+//!   starting at `backoff_base` and doubling up to `backoff_max`, but for some seconds at least. It does not back off
+//!   if the cause may lie elsewhere: if it shared a lost connection with other messages, or its destination confirms
+//!   nothing.
 //! - Because of that `last_error`, the next send carries the header `x-outboxd-possible-duplicate`.
 //! - Later events with the same ordering key wait for this event.
 //!
@@ -101,13 +102,17 @@ impl Settlement {
 
 /// Decides what is written into the event's row after this attempt.
 pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settlement {
-    let (fail_count, before) = (event.fail_count, event.last_error.as_deref());
+    let fail_count = event.fail_count;
+    let before = event.last_error.as_deref();
     let text = |why| last_error::keeping_doubt(before, why);
     match attempt.outcome {
         Outcome::Confirmed(receipt) => Settlement::Published(receipt),
         Outcome::Refused(why) if attempt.reason == Some(Reason::Unroutable) => {
             let blank = config.routing.route(&event.event_type).diverting_blank(event);
-            let why = blank.map(|column| last_error::diverted(&why, column)).unwrap_or(why);
+            let why = match blank {
+                Some(column) => last_error::diverted(&why, column),
+                None => why,
+            };
             refused(fail_count, text(why), config)
         }
         Outcome::Refused(why) => refused(fail_count, text(why), config),
@@ -130,6 +135,7 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
             let met_alarm = last_error::is_alarm(&why) || before.is_some_and(last_error::is_alarm);
             let starts_again = met_alarm || (last_error::timed_out(before) && !is_timeout);
             let in_a_row = if starts_again { 1 } else { unconfirmed_in_a_row(before).saturating_add(1) };
+
             // If several messages were in flight when the connection was lost, any of them may have caused the loss, so
             // none backs off. They are resent at once in smaller groups, until the one that breaks the connection is in
             // flight alone.

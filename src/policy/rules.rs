@@ -13,8 +13,8 @@ use crate::event::last_error;
 
 use super::Settlement;
 
-/// A message is suspected of ending connections once it was in flight on this many lost connections in a row. One broker
-/// outage often ends two connections in a row, so two are no reason to suspect the message.
+/// A message is suspected of ending connections once it was in flight on this many lost connections in a row. One
+/// broker outage often ends two connections in a row, so two are no reason to suspect the message.
 pub(crate) const SUSPECT_AFTER: u32 = 3;
 
 /// Returns the settlement for an event that must not be sent, because it has expired or because `max_failures` was
@@ -75,13 +75,14 @@ impl Reason {
             Settlement::Failed { reason, .. } | Settlement::Dead { reason, .. } => {
                 // An event that becomes DEAD through a lowered `max_failures` keeps its old `last_error`. That text may
                 // describe a missing confirm, which is not why the event died.
-                Some(last_error::reason(reason)).map(|it| if it.leaves_doubt() { Self::Other } else { it })
+                let reason = last_error::reason(reason);
+                Some(if reason.leaves_doubt() { Self::Other } else { reason })
             }
             // The broker did not reject this message, so either the connection was lost or the confirm did not come.
             // Any other reason that the text seems to name is reported as a missing confirm.
             Settlement::Unconfirmed { reason, .. } => {
-                let connection = last_error::reason(reason) == Self::Connection;
-                Some(if connection { Self::Connection } else { Self::NoConfirm })
+                let lost_connection = last_error::reason(reason) == Self::Connection;
+                Some(if lost_connection { Self::Connection } else { Self::NoConfirm })
             }
             Settlement::Published(_) | Settlement::Expired { .. } | Settlement::Released => None,
         }
