@@ -53,7 +53,10 @@ impl Finding {
 
     /// Converts a check's result into a finding: `Ok` into [`State::Ok`], and `Err` into [`State::Error`].
     pub(crate) fn tried(item: &'static str, text: Result<impl Into<String>, Error>) -> Self {
-        text.map_or_else(|error| Self::of(item, &error), |text| Self::ok(item, text))
+        match text {
+            Ok(text) => Self::ok(item, text),
+            Err(error) => Self::of(item, &error),
+        }
     }
 
     /// Sets the action that the operator should take.
@@ -80,13 +83,17 @@ impl Finding {
     }
 
     pub(crate) fn log(&self) {
-        log::log!(if self.is_error() { log::Level::Error } else { log::Level::Warn }, "{self}");
+        let level = if self.is_error() { log::Level::Error } else { log::Level::Warn };
+        log::log!(level, "{self}");
     }
 }
 
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.text)?;
-        self.remedy.iter().try_for_each(|remedy| write!(f, ": {remedy}"))
+        if let Some(remedy) = &self.remedy {
+            write!(f, ": {remedy}")?;
+        }
+        Ok(())
     }
 }

@@ -52,7 +52,8 @@ pub struct Error {
     kind: Kind,
     what: String,
     remedy: Option<String>,
-    /// The server that this error makes unusable. That is the database unless the kind or the publisher names the broker.
+    /// The server that this error makes unusable. That is the database unless the kind or the publisher names the
+    /// broker.
     server: Server,
     /// The code of the error, if PostgreSQL has reported it.
     sqlstate: Option<Box<str>>,
@@ -61,7 +62,8 @@ pub struct Error {
 }
 
 /// The result of an operation that can fail with an [`Error`].
-// `E` is a parameter because `use outboxd::*` hides the prelude's `Result`, and `Result<T, E>` must still compile there.
+// `E` is a parameter because `use outboxd::*` hides the prelude's `Result`, and `Result<T, E>` must still compile
+// there.
 pub type Result<T, E = Error> = std::result::Result<T, E>;
 
 impl Error {
