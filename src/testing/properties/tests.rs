@@ -100,7 +100,9 @@ proptest! {
     }
 
     #[test]
-    fn no_environment_variable_causes_a_panic_or_reveals_a_password(pairs in vec(("(OUTBOXD_[A-Z_]{1,12}|AMQP_URL|PG[A-Z]{1,8}|.{0,8})", ".{0,20}"), 0..8)) {
+    fn no_environment_variable_causes_a_panic_or_reveals_a_password(
+        pairs in vec(("(OUTBOXD_[A-Z_]{1,12}|AMQP_URL|PG[A-Z]{1,8}|.{0,8})", ".{0,20}"), 0..8),
+    ) {
         environment(&pairs);
     }
 
@@ -128,7 +130,10 @@ proptest! {
     }
 
     #[test]
-    fn patterns_match_the_same_types_as_the_reference_implementation(wanted in "[ab*é]{0,8}", event_type in "[abé]{0,10}") {
+    fn patterns_match_the_same_types_as_the_reference_implementation(
+        wanted in "[ab*é]{0,8}",
+        event_type in "[abé]{0,10}",
+    ) {
         pattern(&wanted, &event_type);
     }
 
