@@ -1,8 +1,8 @@
 //! A blocking relay for the transactional outbox: committed events from a PostgreSQL table to RabbitMQ.
 //!
 //! An application writes its change and an event in one transaction. Every committed event is published *at least
-//! once*, and none that was rolled back. An event becomes PUBLISHED only after the broker has confirmed it and routed it
-//! to a queue (unless its route accepts unroutable messages). A crash or an outage costs at most duplicates, with
+//! once*, and none that was rolled back. An event becomes PUBLISHED only after the broker has confirmed it and routed
+//! it to a queue (unless its route accepts unroutable messages). A crash or an outage costs at most duplicates, with
 //! the same message id. Events with one ordering key are published in the order of their ids.
 //!
 //! # A first program
@@ -29,8 +29,8 @@
 //!     Ok(())
 //! }
 //! ```
-//! [`Stage1`] is the better way if the caller needs the broker's answer, or if the relay runs in another process. A relay
-//! and stage 1 both lock the rows that they send, so any number of each may run, with any `min_age`.
+//! [`Stage1`] is the better way if the caller needs the broker's answer, or if the relay runs in another process. A
+//! relay and stage 1 both lock the rows that they send, so any number of each may run, with any `min_age`.
 //!
 //! | to | use |
 //! |---|---|
@@ -45,28 +45,28 @@
 //! | let a consumer ignore duplicates | [`inbox`] |
 //! | find what a consumer never handled, and send it again | [`Outbox::audit`], [`replay`] |
 //!
-//! `docs/rust.md` shows a service with a pool and threads, and a test. The examples `background`, `embed` and `consumer`
-//! are complete programs; `make servers` starts servers for them.
+//! `docs/rust.md` shows a service with a pool and threads, and a test. The examples `background`, `embed` and
+//! `consumer` are complete programs; `make servers` starts servers for them.
 //!
 //! # What the application must do
 //! * **In an async runtime, use `spawn_blocking`.** Everything blocks, except starting a relay or stage 1, `nudge`,
 //!   `status`, and reading a [`Monitor`]. [`append`] and the [`inbox`] use your `postgres` client, which panics in an
 //!   async function.
-//! * **Roll back after an error** of [`append`] or [`inbox::first_time`]. The server has usually aborted the transaction,
-//!   and the client's `commit` still returns `Ok`.
-//! * **Keep `panic = "unwind"`**, and set no panic hook that ends the process. The broker client's thread can panic when
-//!   a connection closes; unwinding ends only that connection.
-//! * **Watch [`Monitor::health`] or [`RelayHandle::status`](relay::RelayHandle::status).** A relay that has panicked does
-//!   not restart itself.
+//! * **Roll back after an error** of [`append`] or [`inbox::first_time`]. The server has usually aborted the
+//!   transaction, and the client's `commit` still returns `Ok`.
+//! * **Keep `panic = "unwind"`**, and set no panic hook that ends the process. The broker client's thread can panic
+//!   when a connection closes; unwinding ends only that connection.
+//! * **Watch [`Monitor::health`] or [`RelayHandle::status`](relay::RelayHandle::status).** A relay that has panicked
+//!   does not restart itself.
 //! * **Install a `log` backend.** Each record has a complete message, and repeats its values as `kv` fields. No level
-//!   shows a password. If payloads are secret too, limit the target `amiquip` to `error`. That AMQP client logs a message
-//!   that the broker returns: always at `trace`, and at `warn` if its channel is just closing.
-//! * **Stop the relay on shutdown**, allowing it [`grace`](config::Builder::grace). Dropping the handle waits two seconds
-//!   at most. Neither a drop nor a kill loses events, but unconfirmed events are sent again.
+//!   shows a password. If payloads are secret too, limit the target `amiquip` to `error`. That AMQP client logs a
+//!   message that the broker returns: always at `trace`, and at `warn` if its channel is just closing.
+//! * **Stop the relay on shutdown**, allowing it [`grace`](config::Builder::grace). Dropping the handle waits two
+//!   seconds at most. Neither a drop nor a kill loses events, but unconfirmed events are sent again.
 //!
-//! The library installs no signal handler and reads neither the environment nor the configuration file. It has two pieces of
-//! global state: the generator that keeps event ids rising, and a flag that keeps new database sessions from preparing
-//! statements once an error has revealed a pooler.
+//! The library installs no signal handler and reads neither the environment nor the configuration file. It has two
+//! pieces of global state: the generator that keeps event ids rising, and a flag that keeps new database sessions from
+//! preparing statements once an error has revealed a pooler.
 //!
 //! With `default-features = false` the crate has no TLS. That saves the few MiB of memory that the system's CAs take.
 
@@ -83,8 +83,8 @@
 //   policy/mod.rs          decides from an outcome what is written to the row
 //   outbox/settle/mod.rs   updates the rows and commits, with sql/settle.sql
 //
-// The broker's answer to a message is a `Verdict`: ack, nack or return. The publisher turns the verdict into the event's
-// `Outcome`, and `policy` turns the outcome into a `Settlement`, which says what is written to the row.
+// The broker's answer to a message is a `Verdict`: ack, nack or return. The publisher turns the verdict into the
+// event's `Outcome`, and `policy` turns the outcome into a `Settlement`, which says what is written to the row.
 //
 // If a confirm never comes, `publisher/recover.rs` or `relay/drain.rs` ends the wait with the outcome "unknown",
 // `relay/open_claim.rs` collects that outcome, and `policy/mod.rs` leaves the row to be sent again.

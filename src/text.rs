@@ -10,7 +10,8 @@ pub(crate) fn duration(time: Duration) -> String {
         1..10 => (Duration::new(time.as_secs(), time.subsec_millis() * 1_000_000), 2),
         seconds => (Duration::from_secs(seconds), 2),
     };
-    humantime::format_duration(time).to_string().split(' ').take(units).collect::<Vec<_>>().join(" ")
+    let text = humantime::format_duration(time).to_string();
+    text.split(' ').take(units).collect::<Vec<_>>().join(" ")
 }
 
 /// Formats a duration as [`duration`] does, but rounded down to whole seconds.
@@ -24,6 +25,7 @@ pub(crate) fn in_words(time: Duration) -> String {
     let units = [(24 * 60 * 60, "day"), (60 * 60, "hour"), (60, "minute")];
     let fitting = units.into_iter().find(|(length, _)| seconds == *length || seconds >= 2 * length);
     let (length, unit) = fitting.unwrap_or((1, "second"));
+
     let count = seconds / length;
     let about = if Duration::from_secs(count * length) == time { "" } else { "about " };
     format!("{about}{count} {unit}{}", if count == 1 { "" } else { "s" })
@@ -74,8 +76,10 @@ pub(crate) fn escaped<E: Display>(text: &str, is_special: fn(char) -> bool, esca
 /// Returns whether a character controls the terminal, ends a line or changes the direction of writing. All such
 /// characters are below U+10000.
 pub(crate) fn is_hidden(c: char) -> bool {
-    let turns = |c| matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
-    c.is_control() || matches!(c, '\u{2028}' | '\u{2029}') || turns(c)
+    let ends_line = matches!(c, '\u{2028}' | '\u{2029}');
+    let changes_direction =
+        matches!(c, '\u{61c}' | '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}');
+    c.is_control() || ends_line || changes_direction
 }
 
 /// Escapes control and invisible characters, so that text from a table row cannot forge a line or move the terminal's
@@ -101,7 +105,8 @@ pub(crate) fn json_string(text: &str) -> String {
 /// Splits the text before the first unescaped character for which `is_end` is true. A backslash escapes the next
 /// character. Returns the first part without the escaping backslashes, and the remaining text.
 pub(crate) fn unescaped(text: &str, is_end: fn(char) -> bool) -> (String, &str) {
-    let (mut value, mut chars) = (String::new(), text.char_indices());
+    let mut value = String::new();
+    let mut chars = text.char_indices();
     while let Some((at, c)) = chars.next() {
         match c {
             '\\' => value.extend(chars.next().map(|(_, c)| c)),
@@ -115,7 +120,8 @@ pub(crate) fn unescaped(text: &str, is_end: fn(char) -> bool) -> (String, &str) 
 /// Parses the quoted value at the start of `text`, in which a doubled quote stands for one quote. Returns the value and
 /// the remaining text, or `None` if the closing quote is missing.
 pub(crate) fn unquoted(text: &str, quote: char) -> Option<(String, &str)> {
-    let (mut pieces, mut rest) = (Vec::new(), text);
+    let mut pieces = Vec::new();
+    let mut rest = text;
     while let Some(inside) = rest.strip_prefix(quote) {
         let (piece, after) = inside.split_once(quote)?;
         pieces.push(piece);
@@ -127,9 +133,10 @@ pub(crate) fn unquoted(text: &str, quote: char) -> Option<(String, &str)> {
 /// Quotes any text as one shell word.
 pub fn shell_word(text: &str) -> String {
     let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_./:,@".contains(c);
-    match !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
-        true => text.into(),
-        false => format!("'{}'", text.replace('\'', r"'\''")),
+    if !text.is_empty() && text.chars().all(is_plain) && !text.starts_with('-') {
+        text.into()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 
