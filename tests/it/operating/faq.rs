@@ -167,6 +167,30 @@ fn removing_outboxd_beside_a_writer_leaves_each_row_of_a_source_pending_or_publi
 mod slow {
     use super::*;
 
+    #[test]
+    fn shrinking_the_table_frees_disk_space_and_keeps_the_unsent_events() {
+        let page = include_str!("../../../docs/database.md");
+        let vacuum = page.split('`').find(|code| code.starts_with("vacuum full ")).unwrap();
+        let size =
+            "select sum(pg_table_size(oid))::bigint from pg_class where relname like 'event\\_outbox%'";
+        with_each_layout(|world| {
+            let queue = world.queue();
+            world.insert_many(&queue, 10_000);
+            world.sql("update event_outbox set status = 'PUBLISHED', published_at = '2020-01-01'");
+            insert_each_status(world, &queue, "unsent");
+            assert_eq!(json_of(world, "outboxd purge --older-than 30d --json")["changed"], 10_000);
+
+            let before: i64 = world.client.query_one(size, &[]).unwrap().get(0);
+            // The snapshot of an automatic ANALYZE can keep the deleted rows for a moment.
+            wait_until("the table has shrunk", DEADLINE, || {
+                world.sql(vacuum);
+                let after: i64 = world.client.query_one(size, &[]).unwrap().get(0);
+                (after < before / 4).then_some(())
+            });
+            assert_eq!(["WAITING", "FAILED", "DEAD"].map(|status| world.count(status)), [1; 3]);
+        });
+    }
+
     /// PostgreSQL computes only the rows that the client fetches, and some clients fetch only the first.
     #[test]
     fn the_writer_appends_many_events_in_the_order_of_a_query_even_if_it_fetches_one_row() {
