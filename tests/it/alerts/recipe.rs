@@ -72,8 +72,10 @@ fn the_cron_line_calls_the_uptime_service_only_while_all_is_well_and_otherwise_l
     assert_eq!([mail(&world, command), mail(&world, &job), logged(&log)], ["", "", ""]);
     assert_eq!(Vec::from_iter(calls.try_iter()), ["GET /ping/ID HTTP/1.1"]);
 
-    let flag = PAGE.split('`').find(|code| code.starts_with("--alert-queues")).unwrap();
-    let failing_once = job.replace("outboxd alerts", &format!("outboxd alerts {flag}"));
+    let rehearsal = temp_path();
+    std::fs::write(&rehearsal, PAGE.split('`').find(|code| code.starts_with("alert_queues")).unwrap())
+        .unwrap();
+    let failing_once = job.replace(world.config_path(), rehearsal.to_str().unwrap());
     let without_curl = job.replace("curl", "no-such-curl");
     for (line, reason) in [(&failing_once, "is missing"), (&without_curl, "no-such-curl")] {
         assert!(mail(&world, line).contains(reason) && logged(&log).contains(reason), "{line}");
