@@ -87,7 +87,7 @@ services:
     restart: unless-stopped
 
   rabbitmq:
-    image: rabbitmq:4-management
+    image: rabbitmq:4.3-management
     # The broker keeps its data under its host's name, which would otherwise change with the container.
     hostname: rabbitmq
     environment:
