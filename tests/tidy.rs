@@ -160,6 +160,20 @@ fn rust_sources_contain_no_sql_statements() {
     assert_eq!(found, Vec::<String>::new());
 }
 
+/// rustfmt wraps neither strings nor comments, and skips a whole statement that has a long string.
+#[test]
+fn no_line_of_the_source_is_longer_than_120_columns_except_for_a_url() {
+    let mut long_lines = Vec::new();
+    for file in files(&root().join("src"), "rs") {
+        for (line, number) in fs::read_to_string(&file).unwrap().lines().zip(1..) {
+            if line.chars().count() > 120 && !line.contains("https://") {
+                long_lines.push(format!("{}:{number}", file.display()));
+            }
+        }
+    }
+    assert_eq!(long_lines, Vec::<String>::new());
+}
+
 /// A manual whose defaults differ from the code's is worse than none.
 #[test]
 fn the_manual_shows_every_setting_with_its_default() {
