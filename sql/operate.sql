@@ -249,13 +249,13 @@ case
 end
 
 -- part: skip_note
--- Marks a row that holds back the later events of its ordering key, because it is DEAD or not due.
+-- Marks a row that holds back the later events of its ordering key, because it is DEAD or not due. A row that is due after
+-- an attempt gets another mark, because it holds them back if it fails again.
 -- $began float8: when the command began, so that both passes of a skip judge a row alike
 case
-    when ordering_key is not null
-        and status in ({holding})
-        and (status = 'DEAD' or available_at > to_timestamp($began))
-    then 'blocking'
+    when ordering_key is null or status not in ({holding}) then null
+    when status = 'DEAD' or available_at > to_timestamp($began) then 'blocking'
+    when fail_count > 0 or last_retried_at is not null then 'attempted'
 end
 
 -- name: skip

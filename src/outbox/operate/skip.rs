@@ -50,7 +50,7 @@ pub(crate) fn skip(
     let mut unskipped = Unskipped::default();
     let mut blocking = Blocking::default();
     edit.walk(oldest, |edit, matches| {
-        blocking.add(&ids_with(Some(Note::Blocking), matches));
+        blocking.add(matches);
         unskipped.skip_rows(edit, &ids_with(None, matches))
     })?;
     let selected = edit.report.changes.matched + blocking.count - edit.report.rejected;
@@ -61,7 +61,7 @@ pub(crate) fn skip(
     Ok(edit.report)
 }
 
-/// The selected events that block a key, which the first pass leaves to the second.
+/// The selected events that may block a key, which the first pass leaves to the second.
 #[derive(Default)]
 struct Blocking {
     count: u64,
@@ -70,11 +70,11 @@ struct Blocking {
 }
 
 impl Blocking {
-    fn add(&mut self, ascending_ids: &[i64]) {
-        for &id in ascending_ids {
+    fn add(&mut self, ascending_matches: &[Match]) {
+        for found in ascending_matches.iter().filter(|found| found.note.is_some()) {
             self.count += 1;
-            self.lowest_id.get_or_insert(id);
-            self.highest_id = id;
+            self.lowest_id.get_or_insert(found.id);
+            self.highest_id = found.id;
         }
     }
 
@@ -116,8 +116,12 @@ struct Unskipped {
 }
 
 impl Unskipped {
-    /// Skips the blocking events whose key need not stay blocked.
+    /// Skips the due events among `matches`, and then the blocking ones whose key need not stay blocked.
     fn skip_blocking(&mut self, edit: &mut Edit<'_>, matches: &[Match]) -> Result<()> {
+        self.skip_rows(edit, &ids_with(Some(Note::Attempted), matches))?;
+        if edit.is_stopped() {
+            return Ok(());
+        }
         let mut blocking = ids_with(Some(Note::Blocking), matches);
         if !self.highest_ids.is_empty() {
             for event in listed(edit.outbox, &blocking)?.iter().filter(|event| self.waits_for(event)) {

@@ -55,6 +55,8 @@ pub(super) enum Note {
     Scheduled,
     /// A skip takes the row last, because it holds back the later events of its ordering key.
     Blocking,
+    /// A skip takes the row just before the blocking ones. It is due, but blocks its key if it fails again.
+    Attempted,
 }
 
 impl Match {
@@ -63,6 +65,7 @@ impl Match {
             Some("overdue") => Some(Note::Overdue),
             Some("scheduled") => Some(Note::Scheduled),
             Some("blocking") => Some(Note::Blocking),
+            Some("attempted") => Some(Note::Attempted),
             _ => None,
         };
         Self { id, note }

@@ -212,3 +212,17 @@ fn a_skip_counts_a_blocking_event_that_is_sent_before_its_turn() {
         open(&world.database.url).skip(&skip, |_| world.client.batch_execute(send).is_ok()).unwrap();
     assert_eq!((changes.changed, changes.being_sent(), changes.stopped_at), (1_499, 1, None));
 }
+
+#[test]
+fn an_interrupted_skip_keeps_a_refused_first_event_whose_back_off_has_ended() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_with("no-such-queue", "{}", "ordering_key, status, fail_count", "'k', 'FAILED', 1");
+    world.insert_many(&queue, 1_500);
+    world.sql("update event_outbox set ordering_key = 'k'");
+    let skip =
+        Skip { filter: Filter::default(), head_only: false, reason: None, limit: None, dry_run: false };
+    open(&world.database.url).skip(&skip, |_| false).unwrap();
+    world.once(&[], 75);
+    assert_eq!((world.count("SKIPPED"), world.published()), (999, 0));
+}
