@@ -195,18 +195,26 @@ fn disagree(marks: &[&SourceColumn]) -> bool {
     distinct.len() > 1
 }
 
-/// Returns whether a row has the status of a sent row, and lacks a mark.
+/// Returns whether a mark is set in only some of the rows that have one status, or is unset in a sent row.
 fn disagrees_with_a_mark(status: &SourceColumn, marks: &[&SourceColumn]) -> bool {
-    for done in status::candidates(status).done {
-        for mark in marks {
-            let rows = status.seen.pending.iter().zip(set_in_rows(mark));
-            let are_marked: Vec<bool> =
-                rows.filter(|(value, _)| value.as_deref() == done).map(|(_, is_marked)| is_marked).collect();
-            // A status such as 2 may be that of the pending rows, unless some of its rows are marked.
-            let means_sent = status::means_sent(done) || are_marked.contains(&true);
-            if means_sent && are_marked.contains(&false) {
-                return true;
-            }
+    let values = status::candidates(status);
+    // If no status means "sent", the poller does not update this column.
+    let Some(first_done) = values.done.first() else { return false };
+    for mark in marks {
+        let statuses = status.seen.pending.iter().map(Option::as_deref);
+        let rows: BTreeSet<_> = statuses.zip(set_in_rows(mark)).collect();
+        let is_mixed =
+            |value: &Option<&str>| rows.contains(&(*value, true)) && rows.contains(&(*value, false));
+        if values.done.iter().chain(&values.pending).any(is_mixed) {
+            return true;
+        }
+        if values.done.iter().any(|value| status::means_sent(*value) && rows.contains(&(*value, false))) {
+            return true;
+        }
+        // A status such as 2 may also mean "failed", so it counts only if no row at all has the mark.
+        let only_status_changes = rows.len() > 1 && rows.iter().all(|(_, is_marked)| !is_marked);
+        if only_status_changes && rows.contains(&(*first_done, false)) {
+            return true;
         }
     }
     false

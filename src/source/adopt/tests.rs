@@ -429,6 +429,10 @@ fn marks_that_disagree_are_named_and_get_no_candidate() {
         ("sent_at timestamp = past past, delivered_at timestamp = past null", "sent_at and delivered_at"),
         ("published bool = false, sent bool = true, due_at timestamp = past", "published and sent"),
         ("status text = SENT SENT NEW, delivered_at timestamp = past null null", "status and delivered_at"),
+        ("state number = 1 1 0, delivered_at timestamp = null null null", "state and delivered_at"),
+        ("status text = SENT DELIVERED, delivered_at timestamp = null past", "status and delivered_at"),
+        ("status text = DELIVERED SENT, delivered_at timestamp = past null", "status and delivered_at"),
+        ("status text = SENT NEW NEW, sent_at timestamp = past past null", "status and sent_at"),
         ("state number = 2 2 0, delivered_at timestamp = past null null", "state and delivered_at"),
     ] {
         for (key, clause) in [("pending", "WHERE"), ("done", "SET")] {
@@ -437,6 +441,18 @@ fn marks_that_disagree_are_named_and_get_no_candidate() {
             let remarks = line.remarks.concat();
             assert!(remarks.contains(names) && remarks.contains(clause), "{table}: {remarks}");
         }
+    }
+}
+
+#[test]
+fn an_unmarked_row_that_failed_or_waits_is_no_disagreement() {
+    for table in [
+        "state number = 2 1 0, sent_at timestamp = null past null",
+        "state number = 0 1 0, sent_at timestamp = null past null",
+        "status text = PENDING PENDING, sent_at timestamp = null null",
+    ] {
+        let remarks = find(table, "pending", &Coverage::AllPendingRows).unwrap().remarks.concat();
+        assert!(!remarks.contains("disagree"), "{table}: {remarks}");
     }
 }
 
