@@ -136,7 +136,7 @@ const PATCHES: &[(&str, &str, &str)] = &[
                     let (settlements, statements) = (settlements.to_vec(), Arc::clone(&pooled.statements));
                     pooled.session.call(WHAT, move |client| {
                         let mut settle = Settle { client, statements: &statements, began: Instant::now() };
-                        settle.write(&settlements, &Prepared::default()).map_err(settle_error)
+                        settle.write(&settlements, &mut Prepared::default()).map_err(settle_error)
                     })
                 });
             }
