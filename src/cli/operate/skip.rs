@@ -19,7 +19,7 @@ const LEAVES_SOURCES: &str =
 
 pub(super) fn command() -> Command {
     let command = filter::command("skip", &["on_dead"])
-        .about("Mark WAITING, FAILED or DEAD events SKIPPED, so they are not sent; retry undoes it");
+        .about("Mark WAITING, FAILED or DEAD events SKIPPED, so they are not sent");
     let command = filter::flags_except(command, &["since", "until"])
         .arg(filter::ids())
         .arg(filter::all())

@@ -30,11 +30,10 @@ const ABOUT_FILE: &str = "\
 -- This file makes the outbox of outboxd: a table, six partial indexes, and three functions with which applications
 -- append events. It can be applied again: it then adds what the table lacks, and replaces the functions.
 --
--- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, \
-   apply the file
--- outside a transaction, as psql does by default. Writers then wait only while an index is built, \
-   or not at all if you add
--- the word concurrently, which a partitioned table does not allow.
+-- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the
+-- file outside a transaction, as psql does by default. Writers then wait while an index is built, unless you add the
+-- word concurrently, which a partitioned table does not allow. They also wait behind a long reader, such as a dump,
+-- because each change of the table has to wait for that reader.
 ";
 
 const ABOUT_FUNCTIONS: &str = "\
