@@ -76,7 +76,9 @@ mod slow {
         for harm in ["drop function outbox_append", &right.replace("\"public\".", ""), &renamed_schema] {
             world.sql(harm);
             assert!(complaints(&world).starts_with("warning append function"), "{harm}");
-            assert_eq!(init(&world, 0), "table event_outbox has what it lacked\n");
+            let said = init(&world, 0);
+            assert!(said.starts_with("table event_outbox has what it lacked\n"), "{said}");
+            assert_eq!(said.contains("init has replaced function"), !harm.starts_with("drop"), "{said}");
             assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, &str>(0), right);
         }
     }
