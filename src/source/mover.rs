@@ -37,7 +37,7 @@ type TableId = (usize, String);
 pub(crate) struct Mover {
     tables: BTreeMap<TableId, TableMemory>,
     /// The tables that wait for their turn. The queue is filled again only when it is empty, so no table is left out.
-    /// It holds only names, because it may outlast a session, and a migration of a table or the outbox.
+    /// The queue holds only names, because a session may end, or a migration may run, while a table waits.
     queue: VecDeque<TableId>,
     /// The moment before the tables of the present queue were looked up.
     queued_at: Option<Instant>,

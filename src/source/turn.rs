@@ -82,10 +82,11 @@ impl Turn<'_> {
         let goal = self.moved.rows + limits.rows;
         let asked = (limits.rows + self.held.expected() + 1).min(LISTED_MAX).min(self.batch_size.listed_max);
         let listed = self.list(asked, limits.without_keys);
-        // A list that fails so late has probably timed out. A dry run has no next turn, and a list without the busy
-        // keys spends its time on their rows, however short it is.
+        // A list that fails after `TURN_MAX` has probably timed out.
         let has_timed_out =
             matches!(listed, Err(Fault::Table(_) | Fault::Session(_))) && began.elapsed() > TURN_MAX;
+        // A shorter list is of no use to a dry run, which has no next turn. Nor does it help while busy keys are left
+        // out, because the time is then spent on their rows.
         let is_ordinary = self.dry_run.is_none() && limits.without_keys.is_empty();
         if has_timed_out && is_ordinary {
             let is_shorter = self.batch_size.shorten_list(asked);

@@ -30,7 +30,7 @@ pub(super) fn hints(filter: &Filter) -> Vec<&'static str> {
     hints
 }
 
-/// Returns how the flags of a replay match.
+/// Returns the hints for a replay that has matched no event.
 pub(super) fn hints_for_replay(filter: &Filter) -> Vec<&'static str> {
     let mut hints = Vec::new();
     if filter.ordering_key.is_some() {

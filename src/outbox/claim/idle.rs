@@ -30,8 +30,8 @@ impl IdlePolls {
         Self { needs_guards: may_cause_jit || has_time_zone, may_update: false }
     }
 
-    /// Returns true if no event is unfinished. Returns false if the server fails a statement, so that a claim follows.
-    /// That claim has more time, and reports the error if it remains.
+    /// Returns true if no event is unfinished. A statement that fails yields false, so that the relay tries a claim.
+    /// A claim has a longer timeout than this check, and reports the error if it occurs again.
     ///
     /// # Errors
     /// Fails if the session is unusable.

@@ -28,7 +28,8 @@ const CALL_MAX: Duration = Duration::from_secs(20);
 /// While a caller waits for one attempt to connect, it checks at this interval whether another attempt has finished.
 const PENDING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
-/// One silence would need years to leave this many unanswered logins.
+/// Up to this many logins may hang from earlier silences without delaying a new attempt. A single silence would need
+/// years to leave so many.
 const MANY_LOGINS: usize = 40;
 
 /// A closure that runs on a session's thread.

@@ -273,7 +273,7 @@ impl Settle<'_> {
     /// Writes one part within `limit`. The inner error says why the table has rejected the part. The outer error means
     /// that no row is to blame.
     fn write_part(&mut self, part: Part<'_>, limit: Duration) -> Result<Result<Tally>> {
-        // Nothing is prepared here, so that no row is blamed for a prepared statement that fails.
+        // The write uses no prepared statement, because the error of an outdated one would be blamed on the rows.
         match self.attempt(limit, |settle| settle.write(part, &mut Prepared::default()))? {
             Ok(written) => Ok(Ok(written)),
             Err(error) if affects_every_row(&error) => Err(settle_error(error)),

@@ -193,7 +193,7 @@ impl PendingWrites {
             if let Some(refused) = late.refused.last() {
                 self.last_rejection = Some(refused.error.clone());
             }
-            // A try that has marked as many events as a new relay's first claim was worth its time.
+            // The next retry waits only if this one has marked fewer events than a new relay's first claim would.
             if were_rejected && late.written.len() < FIRST_ROWS {
                 self.retries.ran(clock::since(began));
             }
@@ -207,7 +207,7 @@ impl PendingWrites {
             return Vec::new();
         }
         let mut due: Vec<_> = self.confirms.select(were_rejected).cloned().collect();
-        // In the same order, the same hanging rows would use up the time of every try.
+        // A retry after a timeout begins at a random row, or the same slow rows would use up the time of every retry.
         if self.last_rejection.as_ref().is_some_and(was_canceled) && !due.is_empty() {
             let first = Ulid::generate().random() as usize % due.len();
             due.rotate_left(first);

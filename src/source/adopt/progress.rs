@@ -188,7 +188,8 @@ fn set_in_rows(mark: &SourceColumn) -> Vec<bool> {
     mark.seen.pending.iter().map(|value| is_set(mark, value.as_deref())).collect()
 }
 
-/// Returns whether a row has one mark set, and another unset. A column that its default sets is no mark of the poller.
+/// Returns whether a row has one mark set, and another unset. A column that is already set by its default is
+/// ignored, because it does not show what the poller has done.
 fn disagree(marks: &[&SourceColumn]) -> bool {
     let unset_at_first = marks.iter().filter(|mark| !is_set_by_default(mark));
     let distinct: BTreeSet<_> = unset_at_first.map(|mark| set_in_rows(mark)).collect();
