@@ -41,6 +41,47 @@ fn a_relay_that_gets_no_new_session_keeps_its_old_one_without_its_statements() {
 }
 
 #[test]
+fn a_kept_session_notices_a_wider_column() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let role = world.create_role("select, update");
+    world.database.url = role.url;
+    world.sql("alter table event_outbox alter last_error type varchar(20)");
+    let relay = world.start(&RUN);
+    goes_on(&mut world, &queue, &relay);
+
+    world.sql(&format!("alter role {} connection limit 0", role.name));
+    world.sql("alter table event_outbox alter last_error type text");
+    wait_until("the relay no longer shortens an error", DEADLINE, || {
+        world.insert("unroutable", "{}");
+        goes_on(&mut world, &queue, &relay);
+        world.client.query("select from event_outbox where length(last_error) > 20", &[]).unwrap().pop()
+    });
+    assert_eq!(lines(&relay, "outage"), 0, "{relay}");
+}
+
+/// Another server may have become the primary, and only a login can choose it.
+#[test]
+fn a_session_is_not_kept_on_a_server_that_has_become_read_only() {
+    let server = Postgres::start(&PostgresOptions::default());
+    let mut world = World::on(server.database_from("outbox", init), amqp_url());
+    let queue = world.queue();
+    let role = world.create_role("select, update");
+    world.database.url = role.url;
+    let relay = world.start(&RUN);
+    goes_on(&mut world, &queue, &relay);
+
+    world.sql(&format!("alter role {} connection limit 0", role.name));
+    world.sql("alter system set default_transaction_read_only = on");
+    world.sql("select pg_reload_conf()");
+    let has_no_session = "select from pg_stat_activity where usename = $1 having count(*) = 0";
+    wait_until("the relay has closed its session", DEADLINE, || {
+        world.client.query(has_no_session, &[&role.name]).unwrap().pop()
+    });
+    assert_eq!(lines(&relay, "keeps its old session"), 0, "{relay}");
+}
+
+#[test]
 fn a_relay_behind_a_session_pooler_with_one_connection_closes_its_session_before_the_next_login() {
     let server = Postgres::start(&PostgresOptions::default());
     let pooler = Pooler::to(server.port(), &["pool_mode = session", "default_pool_size = 1"]);
