@@ -201,6 +201,7 @@ fn disagrees_with_a_mark(status: &SourceColumn, marks: &[&SourceColumn]) -> bool
     let values = status::candidates(status);
     // If no status means "sent", the poller does not update this column.
     let Some(first_done) = values.done.first() else { return false };
+    let has_left_default = status.default_value.is_some() && status.default_value.as_deref() != *first_done;
     for mark in marks {
         let statuses = status.seen.pending.iter().map(Option::as_deref);
         let rows: BTreeSet<_> = statuses.zip(set_in_rows(mark)).collect();
@@ -213,8 +214,9 @@ fn disagrees_with_a_mark(status: &SourceColumn, marks: &[&SourceColumn]) -> bool
             return true;
         }
         // A status such as 2 may also mean "failed", so it counts only if no row at all has the mark.
-        let only_status_changes = rows.len() > 1 && rows.iter().all(|(_, is_marked)| !is_marked);
-        if only_status_changes && rows.contains(&(*first_done, false)) {
+        let is_never_marked = rows.iter().all(|(_, is_marked)| !is_marked);
+        let has_status_changed = rows.len() > 1 || has_left_default;
+        if is_never_marked && has_status_changed && rows.contains(&(*first_done, false)) {
             return true;
         }
     }

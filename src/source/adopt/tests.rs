@@ -430,6 +430,7 @@ fn marks_that_disagree_are_named_and_get_no_candidate() {
         ("published bool = false, sent bool = true, due_at timestamp = past", "published and sent"),
         ("status text = SENT SENT NEW, delivered_at timestamp = past null null", "status and delivered_at"),
         ("state number = 1 1 0, delivered_at timestamp = null null null", "state and delivered_at"),
+        ("state number default:0 = 1 1, delivered_at timestamp = null null", "state and delivered_at"),
         ("status text = SENT DELIVERED, delivered_at timestamp = null past", "status and delivered_at"),
         ("status text = DELIVERED SENT, delivered_at timestamp = past null", "status and delivered_at"),
         ("status text = SENT NEW NEW, sent_at timestamp = past past null", "status and sent_at"),
@@ -450,6 +451,7 @@ fn an_unmarked_row_that_failed_or_waits_is_no_disagreement() {
         "state number = 2 1 0, sent_at timestamp = null past null",
         "state number = 0 1 0, sent_at timestamp = null past null",
         "status text = PENDING PENDING, sent_at timestamp = null null",
+        "state number default:0 = 0 0, sent_at timestamp = null null",
     ] {
         let remarks = find(table, "pending", &Coverage::AllPendingRows).unwrap().remarks.concat();
         assert!(!remarks.contains("disagree"), "{table}: {remarks}");
