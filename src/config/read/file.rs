@@ -178,8 +178,8 @@ impl<'d> FileReader<'d> {
         Origin::File { path: self.path.into(), line: Some(line) }
     }
 
-    /// Converts one key and its value. Reports a problem if a known key has a list or a table instead of a single
-    /// value. An unknown key may have any value, so that its name is reported later.
+    /// Converts one key and its value. Reports a problem if a known key has a table, or has a list although it takes a
+    /// single value. An unknown key may have any value, so that its name is reported later.
     fn entry(
         &mut self,
         key: &SpannedKey<'d>,
