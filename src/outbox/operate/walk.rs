@@ -55,7 +55,7 @@ pub(super) enum Note {
     Scheduled,
     /// A skip takes the row last, because it holds back the later events of its ordering key.
     Blocking,
-    /// A skip takes the row just before the blocking ones. The row is due, but blocks its key if it fails again.
+    /// A skip leaves the row to its second pass. The row is due, but would block its key if it failed again.
     Attempted,
 }
 

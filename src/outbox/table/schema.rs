@@ -169,7 +169,7 @@ fn upgrade(client: &mut Client, statements: &[String]) -> Queried<bool> {
 /// The changes that `init` has to make to the table's functions.
 #[derive(Default)]
 struct FunctionChanges {
-    /// The statements that create or replace the required functions. `init` fails if one of them does.
+    /// The statements that create or replace the required functions. An error in any statement ends `init`.
     required: Vec<String>,
     /// The optional statements, which add the functions that plain appends do not need.
     upgrades: Vec<String>,
