@@ -360,9 +360,7 @@ fn logs(folder: &Path) -> Logs {
             let secrets = [DATABASE_PASSWORD, BROKER_PASSWORD, MARK].into_iter();
             let found = secrets.filter(|secret| log.contains(secret));
             logs.leaks.extend(found.map(|secret| format!("{secret} in {}", entry.path().display())));
-            // The AMQP client may panic when a connection ends at an unlucky moment, which is not counted.
-            let panics =
-                log.lines().filter(|line| line.contains("a bug: panic") && !line.contains("amiquip"));
+            let panics = log.lines().filter(|line| line.contains("a bug: panic"));
             logs.panics.extend(panics.map(|line| format!("{name}: {line}")));
         }
     }

@@ -17,6 +17,7 @@ use crate::message::Message;
 use crate::route::ExchangeType;
 
 use super::convert::{self, Closed};
+use super::frame_filter::restore_close_reason;
 use super::queue_counts;
 use super::socket::KillSwitch;
 
@@ -205,7 +206,7 @@ impl Client {
         let connection = self.connection.take()?;
         // The close runs on a thread of its own, because it joins the client's I/O thread, which may hang.
         let closed = spawn_with_result("outboxd-broker-close", || connection.close()).ok()?;
-        closed.recv_timeout(REASON_LIMIT).ok()?.err()
+        closed.recv_timeout(REASON_LIMIT).ok()?.err().map(restore_close_reason)
     }
 
     /// Closes the connection after opening a channel failed with `error`, and returns the most helpful error. When its

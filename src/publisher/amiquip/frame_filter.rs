@@ -3,12 +3,15 @@
 //!
 //! # Incoming frames
 //!
-//! [`FrameFilter`] works around three faults in how the client reads:
+//! [`FrameFilter`] works around four faults in how the client reads:
 //!
 //! - The client allocates as much memory as a frame's head asks for, unchecked. A web server's answer would cost over
 //!   a gigabyte.
 //! - The client adopts the broker's `heartbeat = 0`, which switches heartbeats off.
 //! - The client ends the connection if the broker has truncated an error text in the middle of a UTF-8 character.
+//! - The client panics if a request of ours, such as for a new channel, is waiting when it reads the broker's
+//!   `connection.close`. So the filter ends the stream with an error right after that frame, and the client returns
+//!   before it looks at the request. It then sends no `close-ok`, and the broker sees the socket close instead.
 //!
 //! The filter also records the broker's `frame_max`, which the client does not expose.
 //!
@@ -22,6 +25,7 @@
 //! [`LoginWriter`] puts the password into the login, because the client must not know it (`password.rs`).
 
 use std::collections::HashMap;
+use std::fmt;
 use std::io::{self, Read, Write};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
@@ -88,12 +92,49 @@ impl HandshakeProgress {
     }
 }
 
+/// The reply code and text of the broker's `connection.close`. This is the error with which the filter ends the stream.
+#[derive(Debug, Clone)]
+struct BrokerClose {
+    code: u16,
+    text: String,
+}
+
+impl fmt::Display for BrokerClose {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", self.text, self.code)
+    }
+}
+
+impl std::error::Error for BrokerClose {}
+
+/// Turns the read error with which the filter has ended the stream into the client's own error for a
+/// `connection.close`. Any other error is returned unchanged.
+pub(super) fn restore_close_reason(error: amiquip::Error) -> amiquip::Error {
+    let amiquip::Error::IoErrorReadingSocket { source } = &error else { return error };
+    match source.get_ref().and_then(|cause| cause.downcast_ref()) {
+        Some(BrokerClose { code, text }) => {
+            amiquip::Error::ServerClosedConnection { code: *code, message: text.clone() }
+        }
+        None => error,
+    }
+}
+
+/// The state of the connection, according to the broker's frames.
+enum ConnectionState {
+    /// The broker has not sent `connection.open-ok` yet. A `connection.close` in this state is left to the client,
+    /// because no request can be waiting.
+    Opening,
+    Open,
+    Closed(BrokerClose),
+}
+
 pub(super) struct FrameFilter {
     stream: Box<dyn ByteStream>,
     /// The socket underneath `stream`, which the client polls for readiness.
     socket: TcpStream,
     heartbeat_s: u16,
     progress: Arc<HandshakeProgress>,
+    state: ConnectionState,
     /// A large frame is passed to the client library in parts, as they arrive. This is the number of bytes of that
     /// frame that are still to come, after which the next frame begins.
     left: usize,
@@ -116,11 +157,21 @@ impl FrameFilter {
     ) -> Self {
         let outgoing = MessageCompleter::default();
         let login = password.map(|password| LoginWriter { password, written: 0 });
-        Self { stream, socket, heartbeat_s, progress, left: 0, buffered: Vec::new(), login, outgoing }
+        Self {
+            stream,
+            socket,
+            heartbeat_s,
+            progress,
+            state: ConnectionState::Opening,
+            left: 0,
+            buffered: Vec::new(),
+            login,
+            outgoing,
+        }
     }
 
     /// Validates and patches the frames in `bytes`. Returns how many bytes may be passed to the client; the remaining
-    /// bytes must wait for the rest of their frame.
+    /// bytes must wait for the rest of their frame, or follow the broker's `connection.close`.
     fn filter(&mut self, bytes: &mut [u8]) -> io::Result<usize> {
         let invalid = |reason| Err(io::Error::new(io::ErrorKind::InvalidData, reason));
         let mut at = self.left.min(bytes.len());
@@ -141,7 +192,10 @@ impl FrameFilter {
 
             let length = head.frame_length();
             match rest.get_mut(FrameHead::LENGTH..length) {
-                Some(payload) if head.kind == METHOD => self.patch(payload),
+                Some(payload) if head.kind == METHOD => {
+                    self.patch(payload);
+                    self.update_state(payload);
+                }
                 Some(_) => {}
                 None if length <= BUFFERED_FRAME_MAX => break,
                 None => {
@@ -150,6 +204,9 @@ impl FrameFilter {
                 }
             }
             at += length;
+            if matches!(self.state, ConnectionState::Closed(_)) {
+                break;
+            }
         }
         Ok(at)
     }
@@ -183,10 +240,28 @@ impl FrameFilter {
             _ => {}
         }
     }
+
+    /// Records whether the payload of a method frame opens or closes the connection.
+    fn update_state(&mut self, method: &[u8]) {
+        match (&self.state, method) {
+            // This is `connection.open-ok`.
+            (ConnectionState::Opening, [0, 10, 0, 41, ..]) => self.state = ConnectionState::Open,
+            // This is `connection.close`.
+            (ConnectionState::Open, [0, 10, 0, 50, high, low, length, rest @ ..]) => {
+                let code = u16::from_be_bytes([*high, *low]);
+                let text = String::from_utf8_lossy(rest.get(..usize::from(*length)).unwrap_or(rest)).into();
+                self.state = ConnectionState::Closed(BrokerClose { code, text });
+            }
+            _ => {}
+        }
+    }
 }
 
 impl Read for FrameFilter {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        if let ConnectionState::Closed(close) = &self.state {
+            return Err(io::Error::other(close.clone()));
+        }
         loop {
             // The client's buffer is always larger than `BUFFERED_FRAME_MAX`, so the buffered bytes fit with room to
             // spare.
@@ -371,6 +446,7 @@ fn build_frame(kind: u8, channel: u16, payload: &[u8]) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    mod closing;
     mod incoming;
     mod outgoing;
 }

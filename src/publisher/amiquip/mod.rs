@@ -9,6 +9,7 @@
 //! | `handshake.rs` | It hangs when channel numbers overflow, and queues few frames. | We set our own limits. |
 //! | `frame_filter.rs` | It trusts frame sizes, and hides `frame_max`. | Our stream checks incoming frames. |
 //! | `frame_filter.rs` | It accepts a heartbeat of 0, and fails on invalid UTF-8. | Our stream patches such frames. |
+//! | `frame_filter.rs` | It can panic after the broker's `connection.close`. | Our stream ends after that frame. |
 //! | `frame_filter.rs` | It leaves messages half written. | Our stream completes them. |
 //! | `password.rs` | It logs the password. | It gets a placeholder, which the frame filter replaces. |
 //! | `tls.rs` | Its own TLS would sit above our frame filter, which needs plain text. | We do the TLS handshake. |

@@ -91,7 +91,7 @@ pub struct Facts {
 pub struct Logs {
     /// Each password or payload that was found, with its file.
     pub leaks: Vec<String>,
-    /// The panics, except those on the AMQP client's own thread.
+    /// The log lines that report a panic.
     pub panics: Vec<String>,
 }
 

@@ -1,5 +1,6 @@
 //! The broker: connecting to it, what it confirms and refuses, and its outages (`docs/scaling.md`, `docs/design.md`).
 
+mod closing;
 mod confirms;
 mod connecting;
 mod declare;

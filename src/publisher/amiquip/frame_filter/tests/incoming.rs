@@ -28,18 +28,22 @@ impl Write for Pieces {
     }
 }
 
+/// Returns a filter that receives `sent` in pieces of `piece` bytes.
+fn filter_of(sent: &[u8], piece: usize) -> FrameFilter {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let socket = TcpStream::connect(&listener.local_addr().unwrap()).unwrap();
+    let stream = Box::new(Pieces(sent.to_vec(), piece));
+    FrameFilter::new(stream, socket, 300, None, Arc::new(HandshakeProgress::new()))
+}
+
 /// Passes `sent` through the filter in pieces of `piece` bytes. Returns the bytes that the client reads, and the
 /// negotiated `frame_max`.
 fn read(sent: &[u8], piece: usize) -> io::Result<(Vec<u8>, u32)> {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0")?;
-    let socket = TcpStream::from_stream(std::net::TcpStream::connect(listener.local_addr()?)?)?;
-    let progress = Arc::new(HandshakeProgress::new());
-    let stream = Box::new(Pieces(sent.to_vec(), piece));
-    let mut filter = FrameFilter::new(stream, socket, 300, None, Arc::clone(&progress));
+    let mut filter = filter_of(sent, piece);
     let (mut filtered, mut buffer) = (Vec::new(), vec![0; 4_096]);
     loop {
         match filter.read(&mut buffer)? {
-            0 => return Ok((filtered, progress.frame_max.load(Ordering::Relaxed))),
+            0 => return Ok((filtered, filter.progress.frame_max.load(Ordering::Relaxed))),
             count => filtered.extend(&buffer[..count]),
         }
     }
@@ -106,4 +110,33 @@ fn a_truncated_utf8_character_in_a_close_reason_becomes_question_marks() {
             assert!(filtered(&sent).0 == close(expected.as_bytes()), "{expected}");
         }
     }
+}
+
+/// Returns a `connection.close` with the reply code 320 and the text `bye`.
+fn connection_close() -> Vec<u8> {
+    frame(METHOD, &[&[0, 10, 0, 50, 1, 64, 3][..], b"bye", &[0; 4]].concat())
+}
+
+#[test]
+fn an_open_connections_stream_ends_right_after_the_close_and_earlier_confirms_pass() {
+    let open_ok = frame(METHOD, &[0, 10, 0, 41, 0]);
+    let ack = frame(METHOD, &[0, 60, 0, 80, 0, 0, 0, 0, 0, 0, 0, 1, 0]);
+    let expected = [open_ok, ack, connection_close()].concat();
+    let sent = [expected.clone(), frame(HEARTBEAT, &[])].concat();
+    for piece in [1, 7, 19, usize::MAX] {
+        let mut filter = filter_of(&sent, piece);
+        let (mut received, mut buffer) = (Vec::<u8>::new(), vec![0; 4_096]);
+        while received.len() < expected.len() {
+            let count = filter.read(&mut buffer).unwrap();
+            received.extend(&buffer[..count]);
+        }
+        assert_eq!(received, expected, "{piece} bytes at a time");
+        assert_eq!(filter.read(&mut buffer).unwrap_err().to_string(), "bye (320)");
+    }
+}
+
+/// The client reports a missing virtual host or permission only if it can finish this close itself.
+#[test]
+fn a_close_during_the_handshake_does_not_end_the_stream() {
+    assert_eq!(filtered(&connection_close()).0, connection_close());
 }
