@@ -3,7 +3,7 @@
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outboxd::{Config, NewEvent, Relay, Stage1};
+use outboxd::{NewEvent, Relay, Settings, Stage1};
 
 use crate::floor;
 use crate::latency::consume;
@@ -20,19 +20,34 @@ const EVENTS_PER_SECOND: u32 = 100;
 /// The first events are not counted, because connections are opened meanwhile.
 const WARM_UP: usize = 30;
 
-const BACKLOG: &str = "bench-backlog";
+/// The queue of the events whose delays are not measured, and their type.
+const OTHER_QUEUE: &str = "bench-other";
 
 #[derive(Clone, Copy, PartialEq)]
 enum Shape {
     AllCalls,
     CallsLeftOut,
     BesideBacklog,
+    BesideSilentQueue,
+    BesideLongCall,
 }
 
-const SHAPES: [(&str, Shape); 3] = [
+impl Shape {
+    /// Returns the floor of the 99th percentile, in milliseconds.
+    fn floor(self) -> f64 {
+        match self {
+            Self::AllCalls | Self::CallsLeftOut | Self::BesideBacklog => 1000.0,
+            Self::BesideSilentQueue | Self::BesideLongCall => 250.0,
+        }
+    }
+}
+
+const SHAPES: [(&str, Shape); 5] = [
     ("a call after each commit", Shape::AllCalls),
     ("1 % of the calls left out", Shape::CallsLeftOut),
     ("while stage 1 catches up on another key, 100,000 events behind", Shape::BesideBacklog),
+    ("beside a call for a silent queue", Shape::BesideSilentQueue),
+    ("beside a call with 5,000 events of one key", Shape::BesideLongCall),
 ];
 
 pub fn measure(world: &World) -> Vec<Table> {
@@ -45,11 +60,11 @@ pub fn measure(world: &World) -> Vec<Table> {
         &["shape", "median, ms", "99th percentile", "slowest"],
     );
     let results = in_turns(ROUNDS, &SHAPES, |(_, shape)| delays(world, *shape));
-    for ((name, _), rounds) in SHAPES.iter().zip(results) {
+    for ((name, shape), rounds) in SHAPES.iter().zip(results) {
         let [p50, p99, slowest] =
             [50, 99, 100].map(|percent| Rounds::of(&rounds, |it| it.percentile(percent)));
         table.row(name, &[spread(&p50), number(p99.median()), number(slowest.percentile(100))]);
-        floor::at_most(&format!("{name}: the 99th percentile in ms"), p99.median(), 1000.0);
+        floor::at_most(&format!("{name}: the 99th percentile in ms"), p99.median(), shape.floor());
     }
     vec![table]
 }
@@ -57,15 +72,13 @@ pub fn measure(world: &World) -> Vec<Table> {
 /// Returns each event's delay, in milliseconds.
 fn delays(world: &World, shape: Shape) -> Rounds {
     world.empty();
-    let config = Config::new(&world.database.url, world.servers.amqp_url()).unwrap();
-    let (_relay, stage1) = (Relay::start(config.clone()).unwrap(), Stage1::start(config).unwrap());
+    let settings = Settings::builder(&world.database.url, world.servers.amqp_url()).build().unwrap();
+    let _relay = Relay::with(settings.clone()).spawn().unwrap();
+    let stage1 = Stage1::start_with(settings).unwrap();
     let broker = world.servers.broker();
-    broker.declare_queue(BACKLOG, &[]);
-    if shape == Shape::BesideBacklog {
-        world.insert("event_outbox", &Events::new(100_000).of_type(BACKLOG).keys("'behind'").young());
-        let event_id = commit(&mut world.database.connect(), BACKLOG, "behind");
-        stage1.publish_now(&[event_id], SOON);
-    }
+    broker.declare_queue(OTHER_QUEUE, &[]);
+    begin_other_work(world, &stage1, shape);
+
     let count = WARM_UP + scaled(EVENTS);
     let (url, began) = (world.servers.amqp_url().to_owned(), Instant::now());
     let consumer = thread::spawn(move || consume(&url, count));
@@ -91,9 +104,35 @@ fn delays(world: &World, shape: Shape) -> Rounds {
         threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
     });
     let arrivals = consumer.join().unwrap();
+    if shape == Shape::BesideSilentQueue {
+        world.servers.rabbit().unwrap().resume_queue(OTHER_QUEUE);
+    }
     drop(stage1);
-    broker.delete_queue(BACKLOG);
+    broker.delete_queue(OTHER_QUEUE);
     Rounds::of(&commits, |(id, at)| arrivals[id].saturating_duration_since(*at).as_secs_f64() * 1000.0)
+}
+
+/// Makes the call that keeps stage 1 busy during the measurement. Stage 1 goes on after the call has returned.
+fn begin_other_work(world: &World, stage1: &Stage1, shape: Shape) {
+    let mut client = world.database.connect();
+    let of_one_key = |count| Events::new(count).of_type(OTHER_QUEUE).keys("'other'").young();
+    let event_ids = match shape {
+        Shape::AllCalls | Shape::CallsLeftOut => return,
+        Shape::BesideBacklog => {
+            world.insert("event_outbox", &of_one_key(100_000));
+            vec![commit(&mut client, OTHER_QUEUE, "other")]
+        }
+        Shape::BesideSilentQueue => {
+            world.servers.rabbit().unwrap().suspend_queue(OTHER_QUEUE);
+            vec![commit(&mut client, OTHER_QUEUE, "other")]
+        }
+        Shape::BesideLongCall => {
+            world.insert("event_outbox", &of_one_key(5_000));
+            let rows = client.query("select event_id from event_outbox order by id", &[]).unwrap();
+            rows.iter().map(|row| row.get(0)).collect()
+        }
+    };
+    stage1.publish_now(&event_ids, Duration::from_millis(200));
 }
 
 fn commit(client: &mut postgres::Client, event_type: &str, key: &str) -> String {

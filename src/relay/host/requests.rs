@@ -18,7 +18,7 @@ use crate::relay::cursor::Cursor;
 use crate::relay::key_queues::{KeyState, KeysLeft};
 
 /// Stage 1 adds new requests to a running drain for at most this long, and then starts a new drain. The limit is needed
-/// because a drain tries each event only once.
+/// because a drain tries each event only once. It is suspended while an event has waited this long for its answer.
 const DRAIN_MAX: Duration = Duration::from_secs(1);
 
 /// One caller's request to publish these events at once.
@@ -37,6 +37,7 @@ type Caller = (Sender<(usize, Answer)>, usize);
 struct AwaitedEvent {
     /// The event's sequence number, which orders events by when they were first requested.
     number: u64,
+    requested_at: Instant,
     callers: Vec<Caller>,
     /// The event's ordering key while the event is claimed. This is `None` for an event without a key.
     claimed_key: Option<String>,
@@ -112,8 +113,12 @@ impl Requests {
             } else {
                 self.last_number += 1;
                 self.to_claim.insert(self.last_number, event_id.clone());
-                let awaited =
-                    AwaitedEvent { number: self.last_number, callers: vec![caller], claimed_key: None };
+                let awaited = AwaitedEvent {
+                    number: self.last_number,
+                    requested_at: clock::now(),
+                    callers: vec![caller],
+                    claimed_key: None,
+                };
                 self.awaited.insert(event_id, awaited);
             }
         }
@@ -178,6 +183,11 @@ impl Requests {
     fn is_time_up(&self) -> bool {
         clock::since(self.began) >= DRAIN_MAX
     }
+
+    /// Returns whether a slow event keeps the drain from ending, such as one for a silent queue.
+    fn has_slow_event(&self) -> bool {
+        self.awaited.values().any(|awaited| clock::since(awaited.requested_at) >= DRAIN_MAX)
+    }
 }
 
 impl Cursor for Requests {
@@ -194,8 +204,11 @@ impl Cursor for Requests {
     }
 
     fn next(&mut self, rows_max: usize, busy_keys: &dyn Fn() -> HashSet<String>) -> Option<ClaimScope> {
+        // Other callers and held keys must not wait for the next drain, if a slow event delays its beginning.
+        let takes_new_work = !self.is_time_up() || self.has_slow_event();
         // The drain cannot end before its claim of held keys does, and callers must not wait for that claim.
-        while self.to_claim.len() < rows_max && (!self.is_time_up() || self.held_keys.is_sending()) {
+        let takes_calls = takes_new_work || self.held_keys.is_sending();
+        while takes_calls && self.to_claim.len() < rows_max {
             match self.inbox.try_recv() {
                 Ok(request) => self.accept(request),
                 Err(_) => break,
@@ -204,7 +217,7 @@ impl Cursor for Requests {
 
         self.busy_keys = busy_keys();
         let callers_go_first = self.is_callers_turn && !self.to_claim.is_empty();
-        if !callers_go_first && !self.is_time_up() {
+        if !callers_go_first && takes_new_work {
             if let Some(scope) = self.held_keys.scope(&self.busy_keys) {
                 self.is_callers_turn = true;
                 return Some(scope);

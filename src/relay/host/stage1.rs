@@ -48,6 +48,12 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 /// call has named (see [`Answer::HeldBack`]) gets no answer either, so only the log reports its failure.
 /// `outboxd status` and the metrics of the backlog are read from the table, and so cover both stages.
 ///
+/// One slow call does not delay the others, except for the ordering keys of calls that came at the same moment and so
+/// share its transaction. Two cases can delay all calls, and the relay then sends the events of those that time out:
+/// * Calls keep coming for a queue that confirms nothing. Each occupies one of the few database sessions of stage 1,
+///   until `publish_timeout` has passed.
+/// * One call names tens of thousands of events. They are claimed before those of later calls.
+///
 /// Dropping the last handle ends stage 1, and waits at most a second for its thread.
 #[derive(Debug, Clone)]
 pub struct Stage1 {

@@ -245,3 +245,24 @@ fn callers_and_held_keys_take_turns() {
     scene.call(&["b"]);
     assert!(scene.next().as_ref().is_some_and(is_of_held_keys));
 }
+
+#[test]
+fn an_old_drain_takes_calls_and_held_keys_only_while_an_event_has_waited_for_a_second() {
+    let mut scene = Scene::new();
+    set_clock(Some(clock::after(DRAIN_MAX / 2)));
+    scene.call(&["slow"]);
+    scene.claim(Batch::default());
+    scene.hold_key();
+
+    set_clock(Some(clock::after(DRAIN_MAX / 2)));
+    scene.call(&["a"]);
+    assert_eq!(scene.next(), None, "no event is slow yet, so the drain is about to end");
+
+    set_clock(Some(clock::after(DRAIN_MAX / 2)));
+    assert!(is_of_held_keys(&scene.claim(Batch::default())));
+    assert_eq!(scene.claim(taken("a")), events(&["a"]));
+
+    scene.requests.paused(&Event::new(1, "slow", "t"));
+    scene.call(&["b"]);
+    assert_eq!(scene.next(), None, "the slow event has its answer, so the drain can end");
+}

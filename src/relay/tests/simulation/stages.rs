@@ -35,6 +35,8 @@ struct Stages {
     processes: Vec<Sender<Request>>,
     /// True if each process has an event type of its own, as separate services have.
     has_services: bool,
+    /// The ordering keys of the events. Without keys, no process makes up for another one that is late.
+    keys: &'static [&'static str],
     last_row: i64,
     coming: Vec<Call>,
     made: Vec<Call>,
@@ -113,6 +115,31 @@ fn stage_1_does_not_interrupt_the_relay_on_a_key_that_has_events_of_another_serv
     }
 }
 
+#[test]
+fn a_call_for_a_silent_queue_delays_no_other_call() {
+    for seed in seeds() {
+        let mut stages = Stages { keys: &[], ..Stages::draw(seed) };
+        stages.play(2 * SECOND, 0, Stages::assert_on_time);
+        stages.world.servers.hub.borrow_mut().broker.silent.insert(incidents::SILENT);
+        stages.make_slow_call(1, incidents::SILENT, None);
+        // The silence ends before `publish_timeout`, so the event waits for its confirm all this time.
+        stages.play(10 * SECOND, 0, Stages::assert_on_time);
+        stages.world.servers.hub.borrow_mut().broker.resume(incidents::SILENT);
+        assert_eq!(stages.finish(), 0, "with SIM_SEED={seed}, events were sent twice");
+    }
+}
+
+#[test]
+fn a_call_with_many_events_of_one_key_delays_no_other_call() {
+    for seed in seeds() {
+        let mut stages = Stages { keys: &[], ..Stages::draw(seed) };
+        stages.play(2 * SECOND, 0, Stages::assert_on_time);
+        stages.make_slow_call(1500, incidents::WELL, Some("long"));
+        stages.play(10 * SECOND, 0, Stages::assert_on_time);
+        assert_eq!(stages.finish(), 0, "with SIM_SEED={seed}, events were sent twice");
+    }
+}
+
 impl Stages {
     fn draw(seed: u64) -> Self {
         let mut world = quiet_world(seed, Routing::ByType);
@@ -126,7 +153,15 @@ impl Stages {
         for relay in &mut world.relays {
             (relay.config.interval, relay.config.min_age) = (defaults.interval, defaults.min_age);
         }
-        Self { world, processes, has_services: false, last_row: 0, coming: Vec::new(), made: Vec::new() }
+        Self {
+            world,
+            processes,
+            has_services: false,
+            keys: &KEYS,
+            last_row: 0,
+            coming: Vec::new(),
+            made: Vec::new(),
+        }
     }
 
     /// Commits events for `time`, and calls `check` after each. If `misses_one_in` is zero, no call is left out.
@@ -147,7 +182,7 @@ impl Stages {
         let chance = &mut self.world.chance;
         let process = usize::try_from(chance.below(self.processes.len() as u64)).unwrap();
         let delay = if chance.one_in(5) { chance.below(SECOND / 2) } else { 0 };
-        let (key, queue) = (chance.pick(&KEYS), TYPES[if self.has_services { process } else { 0 }]);
+        let (key, queue) = (chance.pick(self.keys), TYPES[if self.has_services { process } else { 0 }]);
         write(&mut self.world, 1, queue, |row| row.key = key);
         self.last_row += 1;
         Call { at: self.world.now + delay, process, row: self.last_row }
@@ -156,12 +191,25 @@ impl Stages {
     fn make_calls(&mut self) {
         while let Some(place) = self.coming.iter().position(|call| call.at <= self.world.now) {
             let call = self.coming.remove(place);
-            let (answers, _) = bounded(1);
-            let until = clock::after(Duration::MAX);
-            let request = Request { event_ids: vec![event_id(call.row)], answers, until };
-            assert!(self.processes[call.process].send(request).is_ok());
+            self.request(call.process, vec![event_id(call.row)]);
             self.made.push(call);
         }
+    }
+
+    /// Commits `count` events, and names them all in one call of the first process. These events may be late.
+    fn make_slow_call(&mut self, count: u32, queue: &'static str, key: Option<&'static str>) {
+        // The call gets a claim of its own, because the events of one claim are settled together.
+        pass_time(&mut self.world, SECOND / 2);
+        write(&mut self.world, count.into(), queue, |row| row.key = key);
+        let first_row = self.last_row + 1;
+        self.last_row += i64::from(count);
+        self.request(0, (first_row..=self.last_row).map(event_id).collect());
+    }
+
+    fn request(&self, process: usize, event_ids: Vec<String>) {
+        let (answers, _) = bounded(1);
+        let until = clock::after(Duration::MAX);
+        assert!(self.processes[process].send(Request { event_ids, answers, until }).is_ok());
     }
 
     fn assert_on_time(&mut self) {
