@@ -1,4 +1,4 @@
-//! The configuration of a relay. Start with [`Settings::builder`].
+//! The configuration of a relay. Start with [`Settings::builder`], and give it each [`NewRoute`] and [`Source`].
 //!
 //! [`SETTINGS`] lists every setting with its default and its limits.
 
@@ -24,6 +24,8 @@ use std::time::Duration;
 
 use crate::route::{Destination, Route};
 
+#[doc(inline)]
+pub use crate::route::Unroutable;
 #[doc(hidden)]
 pub use libpq::Fallback;
 #[doc(hidden)]
@@ -36,9 +38,9 @@ pub use secret::Secret;
 #[doc(hidden)]
 pub use secret::file::read_text;
 pub(crate) use secret::{Login, LoginNames};
+pub use settings::{Declare, Group, NewRoute, Problem, Problems, SETTINGS, Setting, Settings, Source};
 #[doc(hidden)]
 pub use settings::{Given, GivenRoute, Origin, ROUTE_KEYS, RouteKey, exposed_flags, origins, parse_duration};
-pub use settings::{Group, Problem, Problems, SETTINGS, Setting, Settings, Source};
 pub use table_name::TableName;
 
 /// The whole configuration of a relay. The constructors validate all values. A field that you set afterwards is not

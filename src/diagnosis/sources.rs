@@ -80,7 +80,7 @@ fn uncounted_wait(source: &Source) -> Option<Finding> {
     if source.get("created_at").is_some() {
         return None;
     }
-    let table = source.table()?;
+    let table = source.table_name()?;
     Some(Finding::warning(
         "source",
         format!(

@@ -100,7 +100,7 @@ fn refuse_cascade(client: &mut Client, prepared: &mut Prepared, table: &SourceTa
     }
 
     let mut sources = Vec::new();
-    for name in table.config.sources.iter().filter_map(Source::table) {
+    for name in table.config.sources.iter().filter_map(Source::table_name) {
         sources.extend(tables(client, &name)?.into_iter().map(|found| found.name));
     }
     for row in reached {

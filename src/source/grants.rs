@@ -39,7 +39,7 @@ pub(super) fn missing(
 pub(crate) fn missing_grants(settings: &Settings, outbox: &TableName) -> Result<Vec<Finding>> {
     let mut findings = Vec::new();
     for source in &settings.sources {
-        let Some(name) = source.table() else { continue };
+        let Some(name) = source.table_name() else { continue };
         let mut session = SessionOpener::default().open(&settings.database)?;
         let found = session.within_limits(WHAT, move |client| tables(client, &name))?;
         for table in found.into_iter().filter(|table| table.exists) {

@@ -212,7 +212,7 @@ impl Mover {
 /// Returns a name that is equal for tables which may share an ordering key, as a parent's and a child's do. Those
 /// tables begin in the order of their sources. Each tenant is taken to have its own keys.
 fn order_group(table: &SourceTable) -> Option<String> {
-    let pattern = table.source.table().and_then(|name| name.schema);
+    let pattern = table.source.table_name().and_then(|name| name.schema);
     if table.source.get("ordering_key").is_none() {
         Some(table.found.name.to_string())
     } else if pattern.is_some_and(|schema| schema.contains('*')) {

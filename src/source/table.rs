@@ -101,7 +101,7 @@ impl SourceTable {
         source: &Source,
         had: impl Fn(&TableName) -> bool,
     ) -> Result<Vec<Self>> {
-        let Some(name) = source.table() else { return Ok(Vec::new()) };
+        let Some(name) = source.table_name() else { return Ok(Vec::new()) };
         let wanted = name.clone();
         let source = Arc::new(source.clone());
         let mut all = pooled.session.call_with_prepared(LOOKING, move |client, prepared| {

@@ -7,27 +7,24 @@ use humantime::format_duration;
 
 use super::Input;
 use crate::config::OnDead;
-use crate::config::settings::{Given, Origin, Problems, Settings, Source};
+use crate::config::settings::{Given, NewRoute, Origin, Problems, Settings, Source};
 
 /// Builds [`Settings`]. Get one from [`Settings::builder`].
 ///
-/// The common options have typed setters. [`set`](Self::set) takes any other option by its name, and
-/// [`toml`](Self::toml) takes routes. [`SETTINGS`](crate::config::SETTINGS) lists all options with their limits.
+/// Routes, sources and the common options have typed setters. [`set`](Self::set) takes any other option by its name,
+/// and [`toml`](Self::toml) takes the binary's configuration file. [`SETTINGS`](crate::config::SETTINGS) lists all
+/// options with their limits.
 ///
 /// ```
 /// use std::time::Duration;
 /// use outboxd::Settings;
+/// use outboxd::config::NewRoute;
 ///
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let routes = r#"
-///     [[route]]
-///     event_type = "order.*"
-///     exchange = "orders"
-/// "#;
 /// let settings = Settings::builder("postgres://shop@localhost/shop", "amqp://shop@localhost")
 ///     .min_age(Duration::ZERO)
 ///     .set("amqp_password_command", "cat /run/secrets/amqp") // runs before each login
-///     .toml(routes)?
+///     .route(NewRoute::new("order.*", "orders"))
 ///     .build()?;
 /// # Ok(())
 /// # }
@@ -144,6 +141,14 @@ impl Builder {
         self
     }
 
+    /// Adds a route after those of earlier calls, including [`Builder::toml`]. An event takes the first route that
+    /// matches its type.
+    pub fn route(mut self, route: NewRoute) -> Self {
+        let index = self.input.routes.len() + 1;
+        self.input.routes.push(route.into_given(index));
+        self
+    }
+
     /// Adds a table whose pending rows are moved into the outbox. `min_age` then becomes 0, unless you set it.
     pub fn source(mut self, source: Source) -> Self {
         self.input.sources.push(source);
@@ -169,45 +174,4 @@ impl Builder {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn builder() -> Builder {
-        Settings::builder("postgres://u:secret@h/d", "amqp://u:secret@h")
-    }
-
-    #[test]
-    fn each_typed_setter_has_the_effect_of_its_key_in_the_file() {
-        let seconds = Duration::from_secs;
-        for (typed, line) in [
-            (builder().min_age(Duration::ZERO), "min_age = '0s'"),
-            (builder().interval(Duration::new(1, 234_567_891)), "interval = '1234567891ns'"),
-            (builder().listen(true), "listen = true"),
-            (builder().table("shop.events"), "table = 'shop.events'"),
-            (builder().exchange("shop"), "exchange = 'shop'"),
-            (builder().routing_key("eu.{event_type}"), "routing_key = 'eu.{event_type}'"),
-            (builder().publish_timeout(seconds(2)), "publish_timeout = '2s'"),
-            (builder().max_failures(9), "max_failures = 9"),
-            (builder().backoff_base(seconds(3)), "backoff_base = '3s'"),
-            (builder().backoff_max(seconds(90)), "backoff_max = '90s'"),
-            (builder().on_dead(OnDead::Skip), "on_dead = 'skip'"),
-            (builder().max_age(seconds(3600)), "max_age = '1h'"),
-            (builder().retention(seconds(400 * 86_400)), "retention = '400d'"),
-            (builder().grace(seconds(4)), "grace = '4s'"),
-        ] {
-            let built = |builder: Builder| format!("{:?}", builder.build().unwrap());
-            assert_eq!(built(typed), built(builder().toml(line).unwrap()), "{line}");
-        }
-    }
-
-    #[test]
-    fn invalid_values_are_reported_together_in_words_and_without_a_password() {
-        let builder =
-            Settings::builder("postgres://u:secret@h:x/d", "").interval(Duration::ZERO).grace(Duration::MAX);
-        assert!(!format!("{builder:?}").contains("secret"));
-        let text = format!("{:?}", builder.build().unwrap_err());
-        let subjects = Vec::from_iter(text.lines().filter_map(|line| line.split([' ', ':']).next()));
-        assert_eq!(subjects, ["database_url", "amqp_url", "interval", "grace"], "{text}");
-        assert!(!text.contains("secret"), "{text}");
-    }
-}
+mod tests;

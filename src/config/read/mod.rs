@@ -63,7 +63,10 @@ impl Input {
         let (given, routes, sources) = file::parse(text, path)?;
         self.sources.extend(sources);
         self.given.extend(given);
-        self.routes.extend(routes);
+        for route in routes {
+            // An application may have added routes before, which count too.
+            self.routes.push(GivenRoute { index: self.routes.len() + 1, ..route });
+        }
         Ok(())
     }
 
@@ -348,6 +351,12 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
         .and_then(|value| strings.try_fold(value, |value, string| reject_password(string, value)));
     match parsed {
         Ok(value) => Some(value),
+        // An application logs its errors, and headers or a body may hold a secret. The description of their form is
+        // left out too, because its example is TOML.
+        Err(Some(why)) if key.is_json() && route.origin == Origin::Code => {
+            problems.push(Problem::new(place, why));
+            None
+        }
         Err(why) => {
             problems.push(malformed(format!("{place} {}", display_value(text)), text, why, key.form));
             None
@@ -361,9 +370,10 @@ fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
     let place = |key: &str, origin: &Origin| origin.place(&format!("{key} of source {number}"));
     let entry_problem = |Given { name, value, origin }: &Given| {
         let why = match Source::keys().find(|key| key == name) {
-            None if Setting::named(name).is_some() => "put settings above the first [[source]]",
-            None => return Some(Problem::new(place(name, origin), unknown::source_key(name))),
-            Some("table") if source.table().is_none() => "expected [schema.]table, with * only in the schema",
+            None => return Some(Problem::new(place(name, origin), unknown::source_key(name, origin))),
+            Some("table") if source.table_name().is_none() => {
+                "expected [schema.]table, with * only in the schema"
+            }
             _ if value.trim().is_empty() || value.contains('\0') => {
                 "expected SQL that refers to the columns of the source table"
             }

@@ -100,15 +100,28 @@ pub(super) fn route_key(written: &str) -> String {
 }
 
 /// Returns the error for an unknown key of a source.
-pub(super) fn source_key(written: &str) -> String {
+pub(super) fn source_key(written: &str, origin: &Origin) -> String {
+    if Setting::named(written).is_some() {
+        return match origin {
+            Origin::Code => "this is a setting, and not a key of a source; give it to the builder".into(),
+            _ => "put settings above the first [[source]]".into(),
+        };
+    }
+
     let name = normalized(written);
     if is_among(&name, QUEUE) {
-        return unknown(Some(
-            "to send to one queue, write routing_key = \"'QUEUE'\", and set no exchange".into(),
-        ));
+        let step = match origin {
+            Origin::Code => "set routing_key to 'QUEUE'",
+            _ => "write routing_key = \"'QUEUE'\"",
+        };
+        return unknown(Some(format!("to send to one queue, {step}, and set no exchange")));
     }
     if RouteKey::named(&name).is_some() && Source::keys().all(|key| key != name) {
-        return unknown(Some("this key belongs below [[route]]".into()));
+        let place = match origin {
+            Origin::Code => "to a route",
+            _ => "below [[route]]",
+        };
+        return unknown(Some(format!("this key belongs {place}")));
     }
     unknown(most_similar(&name, Source::keys()).map(|key| format!("did you mean {key}?")))
 }

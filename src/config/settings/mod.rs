@@ -4,6 +4,7 @@
 pub(crate) mod form;
 pub(crate) mod given;
 mod lists;
+mod new_route;
 mod setting;
 mod source;
 pub(crate) mod stray_chars;
@@ -11,6 +12,7 @@ mod table;
 
 pub use form::parse_duration;
 pub use given::{Given, GivenRoute, Origin, Problem, Problems, exposed_flags, origins};
+pub use new_route::{Declare, NewRoute};
 pub(crate) use setting::Lookup;
 pub use setting::{Group, RouteKey, Setting};
 pub use source::Source;

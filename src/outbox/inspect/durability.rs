@@ -43,7 +43,7 @@ impl Outbox {
 
 fn read(client: &mut Client, settings: &Settings) -> Queried<Durability> {
     let mut tables = vec![settings.database.table.clone()];
-    tables.extend(settings.sources.iter().filter_map(Source::table));
+    tables.extend(settings.sources.iter().filter_map(Source::table_name));
     let mut for_all_tables = |statement, column| -> Queried<Vec<String>> {
         let statement = filled(statement, &[("tables", sql::source::TABLES)]);
         // Two sources may read the same table, and one role may write to several tables.

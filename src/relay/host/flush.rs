@@ -151,8 +151,8 @@ mod tests {
 
     /// Returns the state of a relay that has not yet moved the rows of its source. A flush then asks no server.
     fn relay_with_source() -> Shared {
-        let source = Source::new("mails").set("pending", "true").set("done", "delete");
-        let source = source.set("event_type", "kind").set("payload", "body");
+        let source = Source::new("mails").pending("true").done("delete");
+        let source = source.event_type("kind").payload("body");
         Shared::new(Settings::builder("postgres://h/d", "amqp://h").source(source).build().unwrap())
     }
 
