@@ -1,4 +1,5 @@
 //! These tests compile programs.
 
+mod aborting;
 mod logs;
 mod pages;
