@@ -10,6 +10,7 @@ use std::error::Error;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use outboxd::config::NewRoute;
 use outboxd::postgres::{Client, NoTls, Transaction};
 use outboxd::relay::{Answer, Stopped};
 use outboxd::{NewEvent, Relay, Stage1};
@@ -23,7 +24,7 @@ const PATIENCE: Duration = Duration::from_secs(2);
 
 fn main() -> Result<()> {
     let servers = common::Servers::from_environment()?;
-    servers.prepare("order.created")?;
+    servers.prepare("orders")?;
     let mut client = Client::connect(&servers.database_url, NoTls)?;
     client.batch_execute(
         "create table if not exists example_orders (id bigserial primary key, item text not null)",
@@ -32,8 +33,13 @@ fn main() -> Result<()> {
     // The relay sends every event that stage 1 has not sent. It waits until an event is `min_age` old, so that stage 1
     // can go first. `interval` and `min_age` are 30 s by default, and are shorter here to keep the example quick.
     // Starting the relay and stage 1 succeeds even while a server is down.
-    let settings =
-        servers.settings().interval(Duration::from_secs(1)).min_age(Duration::from_secs(2)).build()?;
+    let settings = servers
+        .settings()
+        // Both stages use this route, which sends all events about orders to one queue and adds a header to each.
+        .route(NewRoute::to_queue("order.*", "orders").header("app", "shop"))
+        .interval(Duration::from_secs(1))
+        .min_age(Duration::from_secs(2))
+        .build()?;
     let relay = Relay::with(settings.clone()).spawn()?;
     // An application needs only one `Stage1`. Clone it for other threads; calls that overlap are sent in one batch.
     let stage1 = Stage1::start_with(settings)?;

@@ -6,15 +6,19 @@
 //! the same message id. Events with one ordering key are published in the order of their ids.
 //!
 //! # A first program
-//! Create the table once with `outboxd init`, and a queue named `order.paid`. Then:
+//! Create the table once with `outboxd init`, and a queue named `billing`. Then:
 //! ```no_run
 //! use std::time::Duration;
+//! use outboxd::config::NewRoute;
 //! use outboxd::postgres::{Client, NoTls};
 //! use outboxd::{NewEvent, Relay, Settings};
 //!
 //! fn main() -> Result<(), Box<dyn std::error::Error>> {
 //!     let database = "postgres://shop@localhost/shop";
-//!     let settings = Settings::builder(database, "amqp://shop@localhost").min_age(Duration::ZERO).build()?;
+//!     let settings = Settings::builder(database, "amqp://shop@localhost")
+//!         .route(NewRoute::to_queue("order.*", "billing")) // without a route, the event's type names the queue
+//!         .min_age(Duration::ZERO)
+//!         .build()?;
 //!     let relay = Relay::with(settings).spawn()?; // runs for as long as you keep this handle
 //!
 //!     let mut client = Client::connect(database, NoTls)?;
@@ -34,7 +38,9 @@
 //!
 //! | to | use |
 //! |---|---|
-//! | configure any part, and add routes or your own table | [`Settings::builder`] |
+//! | configure any part | [`Settings::builder`] |
+//! | choose exchanges and routing keys by event type | [`NewRoute`](config::NewRoute) |
+//! | publish the rows of an outbox table of your own | [`Source`](config::Source) |
 //! | write events, and keep them in order | [`NewEvent`], [`append`], [`append_all`]; a [`Writer`] for another table |
 //! | relay on a background thread | [`Relay::spawn`], [`RelayHandle`](relay::RelayHandle) |
 //! | relay on your own thread | [`Relay::run`], [`tick`](Relay::tick) in your loop, or [`drain`](Relay::drain) once |
@@ -54,8 +60,6 @@
 //!   async function.
 //! * **Roll back after an error** of [`append`] or [`inbox::first_time`]. The server has usually aborted the
 //!   transaction, and the client's `commit` still returns `Ok`.
-//! * **Keep `panic = "unwind"`**, and set no panic hook that ends the process. The broker client's thread can panic
-//!   when a connection closes; unwinding ends only that connection.
 //! * **Watch [`Monitor::health`] or [`RelayHandle::status`](relay::RelayHandle::status).** A relay that has panicked
 //!   does not restart itself.
 //! * **Install a `log` backend.** Each record has a complete message, and repeats its values as `kv` fields. No level
@@ -63,6 +67,9 @@
 //!   message that the broker returns: always at `trace`, and at `warn` if its channel is just closing.
 //! * **Stop the relay on shutdown**, allowing it [`grace`](config::Builder::grace). Dropping the handle waits two
 //!   seconds at most. Neither a drop nor a kill loses events, but unconfirmed events are sent again.
+//!
+//! The application may be built with `panic = "abort"`. With RabbitMQ as the broker, no fault of either server is known
+//! to cause a panic. A lack of threads or file descriptors still can.
 //!
 //! The library installs no signal handler and reads neither the environment nor the configuration file. It has two
 //! pieces of global state: the generator that keeps event ids rising, and a flag that keeps new database sessions from

@@ -31,13 +31,13 @@ impl Servers {
         Settings::builder(&self.database_url, &self.amqp_url)
     }
 
-    /// Creates the outbox table and a queue for this event type, unless they exist. Without a route, an event goes to
-    /// the queue that is named after its type.
-    pub(crate) fn prepare(&self, event_type: &str) -> Result<(), Box<dyn Error>> {
+    /// Creates the outbox table and this queue, unless they exist. Without a route, an event goes to the queue that is
+    /// named after its type.
+    pub(crate) fn prepare(&self, queue: &str) -> Result<(), Box<dyn Error>> {
         outbox::init_with(&self.settings().build()?)?;
         let mut connection = self.broker()?;
         let channel = connection.open_channel(None)?;
-        channel.queue_declare(event_type, QueueDeclareOptions { durable: true, ..Default::default() })?;
+        channel.queue_declare(queue, QueueDeclareOptions { durable: true, ..Default::default() })?;
         connection.close()?;
         Ok(())
     }

@@ -13,8 +13,8 @@ use crate::harness::{PostgresOptions, RabbitOptions, Servers};
 use crate::screen::title;
 use crate::{connect, execute};
 
-/// The queues that the examples use, each named after the type of event that goes there.
-const QUEUES: [&str; 3] = ["order.created", "order.paid", "note.written"];
+/// The queues that the examples use.
+const QUEUES: [&str; 3] = ["orders", "order.paid", "note.written"];
 
 /// Starts them, says what can be done with them, and ends them when somebody asks for it.
 pub(crate) fn run() -> ExitCode {
@@ -50,7 +50,7 @@ fn prepare(servers: &Servers) {
         ("--example embed", "an order, and its event right after the commit"),
         ("--example background", "a relay in an application: each line you type is an event"),
         ("--example consumer", "events that come twice, and are handled once"),
-        ("--example consumer -- order.created", "receives what embed has sent, until Ctrl-C"),
+        ("--example consumer -- orders", "receives what embed has sent, until Ctrl-C"),
         ("-- status", "or any other command: outboxd is the binary's name"),
     ] {
         println!("cargo run {arguments:<36} # {about}");

@@ -10,7 +10,7 @@ use crate::world::{DEADLINE, World};
 use crate::{cargo, world_with_own_vhost};
 
 const PAGE: &str = include_str!("../../docs/rust.md");
-const QUEUE: &str = "order.paid";
+const QUEUE: &str = "billing";
 
 /// Builds the program as a new user would, with the page's `cargo update` and without our lock file.
 fn build_application() -> TempDir {

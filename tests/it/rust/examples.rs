@@ -58,7 +58,7 @@ fn the_embed_example_sends_only_committed_events() {
     let orders: i64 = world.client.query_one("select count(*) from example_orders", &[]).unwrap().get(0);
     assert_eq!(orders, 2);
 
-    let messages = arrived(&world, "order.created", &events);
+    let messages = arrived(&world, "orders", &events);
     let bodies: Vec<&str> = messages.iter().map(Message::text).collect();
     assert_eq!(bodies, [r#"{"item":"a kettle","order":1}"#, r#"{"item":"a teapot","order":3}"#]);
     let tenant = AmqpValue::LongString("acme".into());
@@ -189,7 +189,7 @@ mod slow {
         let sql = "select (select count(*) from event_outbox) + (select count(*) from event_inbox)";
         assert_eq!(client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
         let broker = Broker::open(&demo.amqp_url);
-        for queue in ["order.created", "order.paid", "note.written"] {
+        for queue in ["orders", "order.paid", "note.written"] {
             assert_eq!(broker.queue_len(queue), 0);
         }
         // Another `init` succeeds on the demo's table.

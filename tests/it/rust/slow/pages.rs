@@ -51,7 +51,7 @@ fn the_program_of_the_readme_publishes_its_event_or_fails_in_words() {
 #[test]
 fn the_first_program_of_the_rustdoc_publishes_its_event() {
     let page = include_str!("../../../../src/lib.rs").replace("//!", "");
-    assert_publishes(&first_program("rustdoc", manual::blocks(&page, "no_run")[0]), "order.paid");
+    assert_publishes(&first_program("rustdoc", manual::blocks(&page, "no_run")[0]), "billing");
 }
 
 /// The page's `main` needs a pool, which is not among our dependencies. `make interop` runs that block too.
@@ -67,6 +67,6 @@ fn the_service_of_the_manual_and_its_test_publish_their_events() {
     let printed = manual::blocks(include_str!("../../../../docs/rust.md"), "rust").into_iter();
     let source: String = printed.map(|block| if block.contains("r2d2") { main } else { block }).collect();
     let source = source.replace(":9790", ":0");
-    assert_publishes(&compile("manual", &source, &[]), "order.paid");
-    assert_publishes(&compile("manual-test", &source, &["--test"]), "order.paid");
+    assert_publishes(&compile("manual", &source, &[]), "billing");
+    assert_publishes(&compile("manual-test", &source, &["--test"]), "billing");
 }
