@@ -6,7 +6,7 @@ mod missing;
 mod odd;
 mod replay;
 mod resume;
-mod shop;
+pub mod shop;
 
 use std::thread;
 use std::time::Duration;

@@ -2,8 +2,7 @@
 
 use std::fs;
 
-use outboxd::config::Config;
-use outboxd::relay::{Relay, Stop};
+use outboxd::relay::Relay;
 
 use crate::harness::{Output, Proc};
 use crate::world::{DEADLINE, OUTBOXD, World, outboxd_on, start_shell};
@@ -155,43 +154,6 @@ fn a_pipe_that_its_reader_closes_early_is_not_an_error() {
     world.insert_many("x", 2000);
     let output = shell(&world, "list --limit 2000 --json | head -c 1");
     assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""));
-}
-
-/// Runs one tick of an embedded relay, whose configuration `change` has edited.
-fn tick(world: &World, change: fn(&mut Config)) {
-    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    change(&mut config);
-    Relay::new(config).tick(&Stop::new());
-}
-
-#[test]
-fn the_library_honours_max_failures_in_either_the_retry_or_the_claim_config() {
-    let changes: [fn(&mut Config); 3] = [
-        |it| it.retry.max_failures = 10,
-        |it| it.claim.max_failures = 10,
-        |it| (it.retry.max_failures, it.claim.max_failures) = (10, 2),
-    ];
-    let mut world = World::new();
-    let queue = world.queue();
-    for change in changes {
-        let columns = "status, fail_count, available_at";
-        let backs_off = world.insert_with(&queue, "{}", columns, "'FAILED', 3, now() + interval '1 hour'");
-        let due = world.insert_with(&queue, "{}", columns, "'FAILED', 3, now()");
-        tick(&world, change);
-        assert_eq!([world.row(backs_off).status, world.row(due).status], ["FAILED", "PUBLISHED"]);
-    }
-}
-
-#[test]
-fn the_library_honours_payload_max_in_either_the_routing_or_the_claim_config() {
-    let mut world = World::new();
-    let (queue, payload) = (world.queue(), "x".repeat(2000));
-    let id = world.insert(&queue, &payload);
-    tick(&world, |it| (it.routing.payload_max, it.claim.payload_max) = (4096, 1024));
-    assert_eq!(world.row(id).status, "PUBLISHED");
-    let id = world.insert(&queue, &payload);
-    tick(&world, |it| it.claim.payload_max = 1024);
-    assert!(world.row(id).last_error.unwrap().contains("payload_max is 1024"));
 }
 
 #[test]

@@ -18,7 +18,7 @@ mod pasted;
 mod paths;
 mod progress;
 mod recipes;
-mod rotation;
+pub mod rotation;
 mod slow;
 mod status;
 mod unusable;
@@ -32,7 +32,7 @@ use crate::harness::{Output, Proc, free_port};
 use crate::world::{DEADLINE, OUTBOXD};
 
 /// A password that must not appear in any output.
-const PASSWORD: &str = "s3cr3t-marker";
+pub const PASSWORD: &str = "s3cr3t-marker";
 
 /// Runs a command. Expects it to exit with this code, and not to print the password.
 fn ends(code: i32, arguments: &[&str], environment: &[(&str, &str)]) -> Output {
@@ -55,10 +55,10 @@ fn no_broker() -> String {
 }
 
 /// A temporary folder, which is removed on drop.
-struct Folder(tempfile::TempDir);
+pub struct Folder(tempfile::TempDir);
 
 impl Folder {
-    fn new() -> Folder {
+    pub fn new() -> Folder {
         Folder(tempfile::tempdir().unwrap())
     }
 
@@ -67,7 +67,7 @@ impl Folder {
     }
 
     /// Replaces a file in one step, and returns its path.
-    fn write(&self, name: &str, text: &str) -> String {
+    pub fn write(&self, name: &str, text: &str) -> String {
         fs::create_dir_all(self.0.path().join(name).parent().unwrap()).unwrap();
         fs::write(self.path("new"), text).unwrap();
         fs::rename(self.path("new"), self.path(name)).unwrap();

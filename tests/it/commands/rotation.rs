@@ -2,24 +2,21 @@
 
 use std::fs;
 
-use outboxd::config::{Config, Secret};
-use outboxd::relay::{Relay, Stop};
-
 use super::{Folder, PASSWORD, changed, no_broker};
 use crate::harness::{Postgres, PostgresOptions, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, database_env, init};
 
 /// A world on a server that asks the role `app` for its password.
-pub(super) struct Guarded {
-    pub(super) world: World,
+pub struct Guarded {
+    pub world: World,
     /// The URL for the role `app`, without a password.
-    pub(super) url: String,
-    queue: String,
+    pub url: String,
+    pub queue: String,
     _server: Postgres,
 }
 
 impl Guarded {
-    pub(super) fn new(method: &str) -> Guarded {
+    pub fn new(method: &str) -> Guarded {
         let hba = vec![format!("host all app 127.0.0.1/32 {method}")];
         let server = Postgres::start(&PostgresOptions { hba, ..PostgresOptions::default() });
         let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
@@ -29,7 +26,7 @@ impl Guarded {
     }
 
     /// Changes the password and ends the role's sessions.
-    pub(super) fn rotate(&mut self, password: &str) {
+    pub fn rotate(&mut self, password: &str) {
         self.world.sql(&format!("alter role app password '{password}'"));
         let end = "select pg_terminate_backend(pid) from pg_stat_activity where usename = 'app'";
         self.world.sql(end);
@@ -42,7 +39,7 @@ impl Guarded {
         assert!(!relay.to_string().contains(PASSWORD), "{relay}");
     }
 
-    fn url_with(&self, password: &str) -> String {
+    pub fn url_with(&self, password: &str) -> String {
         changed(&self.url, |url| url.set_password(Some(password)).unwrap())
     }
 
@@ -108,30 +105,6 @@ fn the_listener_follows(guarded: &mut Guarded) {
     }
 }
 
-fn a_host_has_files_and_commands_too(guarded: &mut Guarded) {
-    let folder = Folder::new();
-    let mut config = Config::new(&guarded.url, &guarded.world.amqp_url).unwrap();
-    let from_file = Secret::from_file(folder.write("url", &guarded.url_with("old"))).unwrap();
-    let by_command = Secret::new(guarded.url_with("old")).with_password_command("echo new");
-    folder.write("url", &guarded.url_with("new"));
-    guarded.rotate("new");
-    for url in [by_command, from_file] {
-        config.database.url = url;
-        let id = guarded.world.insert(&guarded.queue, "{}");
-        Relay::new(config.clone()).tick(&Stop::new());
-        assert_eq!(guarded.world.row(id).status, "PUBLISHED");
-    }
-
-    guarded.rotate("newer");
-    let refusal = |config: &Config| outboxd::outbox::init(&config.database).unwrap_err().to_string();
-    for (text, words) in [("", "cannot be read now (it is empty)"), (PASSWORD, "expected")] {
-        let (file, told) = (folder.write("url", text), refusal(&config));
-        assert!(told.contains(&file) && told.contains(words) && !told.contains(PASSWORD), "{told}");
-    }
-    config.database.url = Secret::new(&guarded.url).with_password_command("echo new");
-    assert!(refusal(&config).contains("the password from the password command"));
-}
-
 #[test]
 fn a_url_file_is_read_again_on_reconnect_but_a_pipe_is_read_only_once() {
     let (mut world, folder) = (World::new(), Folder::new());
@@ -149,12 +122,11 @@ fn a_url_file_is_read_again_on_reconnect_but_a_pipe_is_read_only_once() {
 mod slow {
     use super::*;
 
-    /// The three cases share one server, because starting it takes longer than they do.
+    /// The two cases share one server, because starting it takes longer than they do.
     #[test]
     fn a_running_relay_picks_up_a_rotated_database_password() {
         let mut guarded = Guarded::new("scram-sha-256");
         files_are_read_again(&mut guarded);
         the_listener_follows(&mut guarded);
-        a_host_has_files_and_commands_too(&mut guarded);
     }
 }

@@ -7,6 +7,8 @@
 mod api;
 pub mod cargo;
 mod command_line;
+mod config;
+mod jobs;
 mod messages;
 mod operating;
 pub mod releases;

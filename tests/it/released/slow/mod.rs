@@ -1,3 +1,4 @@
-//! These tests run the compiler.
+//! These tests run the compiler, start a server of their own, or wait for a password to expire.
 
 mod host;
+mod secrets;
