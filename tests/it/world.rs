@@ -4,6 +4,8 @@ use std::fs;
 use std::path::Path;
 use std::time::Duration;
 
+use outboxd::Settings;
+use outboxd::config::Builder;
 use postgres::Client;
 use tempfile::{NamedTempFile, TempPath};
 
@@ -319,6 +321,16 @@ impl World {
     /// Returns the environment that gives a program this world's database and broker.
     pub fn env(&self) -> [(&str, &str); 2] {
         servers_env(&self.database.url, &self.amqp_url)
+    }
+
+    /// Returns a builder of the library's settings, with this world's database and broker.
+    pub fn builder(&self) -> Builder {
+        Settings::builder(&self.database.url, &self.amqp_url)
+    }
+
+    /// Returns the library's default settings, with this world's database and broker.
+    pub fn settings(&self) -> Settings {
+        self.builder().build().unwrap()
     }
 
     fn arguments<'a>(&'a self, command: &'a str, further: &[&'a str]) -> Vec<&'a str> {

@@ -62,9 +62,7 @@ fn a_long_audit_is_paged_and_continues_with_the_after_flag() {
     found.extend(missing(shop.json(75, &format!("{AUDIT} --after 2200"), json!({ "next_after": null }))));
     assert_eq!(found, named((2..=5200).step_by(2)));
 
-    let config = shop.config();
-    let audited =
-        Outbox::new(config.database, config.claim).audit(&Audit::new("billing"), |_, _| false).unwrap();
+    let audited = Outbox::with(&shop.world.settings()).audit(&Audit::new("billing"), |_, _| false).unwrap();
     assert_eq!((audited.missing, audited.next_after), (500, Some(1000)));
 }
 

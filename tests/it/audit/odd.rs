@@ -4,8 +4,8 @@ use std::sync::Barrier;
 use std::thread;
 use std::time::Duration;
 
-use outboxd::config::Config;
-use outboxd::inbox::{first_time, init, purge};
+use outboxd::Settings;
+use outboxd::inbox::{first_time, init_with, purge};
 use postgres::IsolationLevel;
 
 use super::{consumer, count, receive};
@@ -16,13 +16,13 @@ fn concurrent_calls_of_inbox_init_all_succeed() {
     const MANY: usize = 6;
     for _ in 0..5 {
         let database = Servers::shared().database();
-        let config = Config::new(&database.url, "amqp://h").unwrap().database;
+        let settings = Settings::builder(&database.url, "amqp://h").build().unwrap();
         let together = Barrier::new(MANY);
         thread::scope(|scope| {
             for _ in 0..MANY {
                 scope.spawn(|| {
                     together.wait();
-                    assert_eq!(init(&config), Ok(()));
+                    assert_eq!(init_with(&settings), Ok(()));
                 });
             }
         });
@@ -36,7 +36,7 @@ fn the_inbox_is_created_in_the_schema_of_the_search_path() {
     let mut client = database.connect();
     client.batch_execute("create schema app").unwrap();
     let url = format!("{}?options=-csearch_path%3Dapp", database.url);
-    init(&Config::new(&url, "amqp://h").unwrap().database).unwrap();
+    init_with(&Settings::builder(&url, "amqp://h").build().unwrap()).unwrap();
     client.batch_execute("set search_path = app").unwrap();
     assert!(receive(&mut client, "billing", "01J"));
     let sql = "select count(*) from app.event_inbox";

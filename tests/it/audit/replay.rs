@@ -266,9 +266,8 @@ mod slow {
         drop(stuck);
 
         replace(&[]);
-        let mut config = shop.config();
-        config.broker.window = 5;
-        let replayed = outboxd::replay::Replay::to(&shop.queue).run(&config, |_| {
+        let settings = shop.world.builder().set("window", 5).build().unwrap();
+        let replayed = outboxd::replay::Replay::to(&shop.queue).run_with(&settings, |_| {
             replace(&[]);
             true
         });

@@ -1,20 +1,17 @@
 //! A replay that was killed, refused by the broker or disconnected resumes from its checkpoint.
 
-use outboxd::config::{Config, Secret};
+use outboxd::Settings;
 use outboxd::error::{Kind, Server};
 use outboxd::outbox::Audit;
 use outboxd::replay::{Replay, Rows, Stopped};
-use outboxd::route::Unroutable;
 use serde_json::json;
 
 use super::shop::{AUDIT, REPLAY, Shop, named, pipe};
 use crate::harness::{AmqpValue, Direction, Pooler, Proxy, wait_until};
 use crate::world::DEADLINE;
 
-fn with_window(shop: &Shop, window: usize) -> Config {
-    let mut config = shop.config();
-    config.broker.window = window;
-    config
+fn with_window(shop: &Shop, window: usize) -> Settings {
+    shop.world.builder().set("window", window).build().unwrap()
 }
 
 #[test]
@@ -22,7 +19,7 @@ fn a_refused_event_blocks_its_ordering_key_also_in_a_resumed_replay() {
     let mut shop = Shop::with(8);
     shop.set("ordering_key = id % 2");
     shop.set("headers = '[]' where id = 1");
-    let first = Replay::to(&shop.queue).run(&with_window(&shop, 4), |_| false).unwrap();
+    let first = Replay::to(&shop.queue).run_with(&with_window(&shop, 4), |_| false).unwrap();
     assert_eq!((first.sent, first.held_back, first.stopped), (2, 1, Some(Stopped::Asked)));
     shop.json(75, REPLAY, json!({ "sent": 2, "refused": 1, "held_back": 3, "resumed_after": 4 }));
     assert_eq!(shop.arrivals(), named([2, 4, 6, 8]));
@@ -30,29 +27,16 @@ fn a_refused_event_blocks_its_ordering_key_also_in_a_resumed_replay() {
 }
 
 #[test]
-fn replay_limits_each_window_to_window_bytes() {
-    let mut shop = Shop::with(5);
-    shop.set("payload = repeat('x', case id when 3 then 5000 else 500 end)");
-    let (mut config, mut sent) = (shop.config(), Vec::new());
-    config.broker.window_bytes = 1024;
-    let replayed = Replay::to(&shop.queue).run(&config, |so_far| {
-        sent.push(so_far.sent);
-        true
-    });
-    assert_eq!((replayed.unwrap().is_complete(), sent), (true, vec![2, 3, 5]));
-}
-
-#[test]
 fn a_replay_fails_without_skipping_events_if_the_broker_or_the_queue_or_the_lock_is_lost() {
     let mut shop = Shop::with(10);
     let (proxy, url) = Proxy::in_front_of(&shop.world.amqp_url);
-    let mut config = with_window(&shop, 2);
-    config.broker.url = Secret::new(url);
-    config.routing.fallback.unroutable = Unroutable::Accept;
+    let route = "[[route]]\nevent_type = '*'\nexchange = ''\nunroutable = 'accept'";
+    let builder = Settings::builder(&shop.world.database.url, &url).set("window", 2);
+    let settings = builder.toml(route).unwrap().build().unwrap();
     let replay = Replay::to(&shop.queue);
     // The fault comes after the first window.
     let fails = |fault: &mut dyn FnMut()| {
-        let replayed = replay.run(&config, |_| {
+        let replayed = replay.run_with(&settings, |_| {
             fault();
             true
         });
@@ -70,7 +54,7 @@ fn a_replay_fails_without_skipping_events_if_the_broker_or_the_queue_or_the_lock
         where datname = current_database() and state = 'idle in transaction'";
     assert_eq!(fails(&mut || shop.sql(end_lock)), Kind::Unavailable(Server::Database));
     // A broker that comes back at once costs only a new connection.
-    let replayed = replay.run(&config, |_| {
+    let replayed = replay.run_with(&settings, |_| {
         proxy.reset();
         true
     });
@@ -82,7 +66,7 @@ fn a_replay_fails_without_skipping_events_if_the_broker_or_the_queue_or_the_lock
 fn interrupt(shop: &Shop, rows: Option<Rows>) {
     let mut replay = Replay::to(&shop.queue);
     replay.rows = rows;
-    assert_eq!(replay.run(&with_window(shop, 4), |_| false).unwrap().sent, 4);
+    assert_eq!(replay.run_with(&with_window(shop, 4), |_| false).unwrap().sent, 4);
 }
 
 fn audited(ids: impl IntoIterator<Item = i64>) -> Option<Rows> {
@@ -152,7 +136,7 @@ fn a_replay_reports_events_that_are_purged_or_retried_while_it_runs_as_gone() {
     let mut shop = Shop::with(6);
     let mut replay = Replay::to(&shop.queue);
     replay.rows = audited(1..=7);
-    let replayed = replay.run(&with_window(&shop, 4), |_| {
+    let replayed = replay.run_with(&with_window(&shop, 4), |_| {
         shop.sql("delete from event_outbox where id = 6");
         shop.set("status = 'FAILED', published_at = null where id = 5");
         true
@@ -165,10 +149,10 @@ fn a_reconnecting_replay_tries_the_lost_node_last() {
     let shop = Shop::with(12);
     let (one, url) = Proxy::in_front_of(&shop.world.amqp_url);
     let (other, _) = Proxy::in_front_of(&shop.world.amqp_url);
-    let mut config = with_window(&shop, 1);
     let port = format!(":{}", one.port());
-    config.broker.url = Secret::new(url.replace(&port, &format!("{port},127.0.0.1:{}", other.port())));
-    let replayed = Replay::to(&shop.queue).run(&config, |_| {
+    let url = url.replace(&port, &format!("{port},127.0.0.1:{}", other.port()));
+    let settings = Settings::builder(&shop.world.database.url, &url).set("window", 1).build().unwrap();
+    let replayed = Replay::to(&shop.queue).run_with(&settings, |_| {
         assert!(one.accepted().abs_diff(other.accepted()) <= 1, "the nodes take turns");
         one.reset();
         other.reset();

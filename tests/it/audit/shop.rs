@@ -1,6 +1,5 @@
 //! The fixture of the audit and replay tests: an outbox, and a consumer `billing` with its queue and inbox.
 
-use outboxd::config::Config;
 use outboxd::inbox;
 use serde_json::Value;
 
@@ -72,10 +71,6 @@ impl Shop {
 
     pub fn arrivals(&self) -> Vec<String> {
         self.world.arrivals(&self.queue)
-    }
-
-    pub fn config(&self) -> Config {
-        Config::new(&self.world.database.url, &self.world.amqp_url).unwrap()
     }
 
     /// Starts a shell command line.

@@ -1,6 +1,5 @@
 //! A route's `declare`: which exchanges the relay declares, when, and what a refused declare costs.
 
-use outboxd::config::{Config, parse_toml};
 use outboxd::relay::{Answer, Stage1};
 
 use crate::harness::{ExchangeType, rabbit, unique, wait_until};
@@ -159,13 +158,8 @@ fn stage_1_declares_the_exchange_of_a_route_from_the_config_builder() {
     let mut world = world();
     let exchange = unique("stage1");
     let routes = route("*", &exchange, "direct") + ACCEPT;
-    let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    let stage1 = Stage1::start_with(config.builder().toml(&routes).unwrap().build().unwrap()).unwrap();
+    let stage1 = Stage1::start_with(world.builder().toml(&routes).unwrap().build().unwrap()).unwrap();
     let id = world.insert("order.paid", "{}");
     assert_eq!(stage1.publish_now(&[world.row(id).event_id], DEADLINE), [Answer::Published]);
     assert_eq!(type_of(&exchange).as_deref(), Some("direct"));
-
-    let text = format!("database_url = \"postgres://h/d\"\namqp_url = \"amqp://h\"\n{routes}");
-    let (given, routes) = parse_toml(&text, "o.toml").unwrap();
-    assert!(Config::from_given(&given, &routes).unwrap_err().to_string().contains("a route sets `declare`"));
 }

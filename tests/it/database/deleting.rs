@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outboxd::config::Config;
+use outboxd::Settings;
 use outboxd::relay::{Answer, Relay, Stage1, Stop};
 
 use super::probe::assert_refused;
@@ -58,8 +58,8 @@ fn zero_retention_sends_nothing_if_the_role_may_not_delete() {
     assert_eq!(world.broker.queue_len(&queue), 0);
 }
 
-fn config(world: &World) -> Config {
-    Config { retention: Some(Duration::ZERO), ..Config::new(&world.database.url, &world.amqp_url).unwrap() }
+fn settings(world: &World) -> Settings {
+    world.builder().retention(Duration::ZERO).build().unwrap()
 }
 
 #[test]
@@ -67,7 +67,7 @@ fn zero_retention_deletes_an_event_whose_confirm_is_recorded_late() {
     let (mut world, queue) = deleting(2);
     world.sql(&refusals(2)[0].replace(" update on", " update or delete on"));
     // A tick does not purge.
-    let (mut relay, stop) = (Relay::new(config(&world)), Stop::new());
+    let (mut relay, stop) = (Relay::with(settings(&world)), Stop::new());
     assert_eq!(relay.tick(&stop).tally.published, 1);
     assert_eq!(statuses(&mut world), ["WAITING"]);
     world.sql("drop function refuse cascade");
@@ -78,7 +78,7 @@ fn zero_retention_deletes_an_event_whose_confirm_is_recorded_late() {
 #[test]
 fn stage_1_answers_published_or_not_found_for_an_event_that_zero_retention_deleted() {
     let (mut world, queue) = deleting(1);
-    let (stage1, ids) = (Stage1::start(config(&world)).unwrap(), [world.row(1).event_id]);
+    let (stage1, ids) = (Stage1::start_with(settings(&world)).unwrap(), [world.row(1).event_id]);
     assert_eq!(stage1.publish_now(&ids, DEADLINE), [Answer::Published]);
     wait_until("it is deleted", DEADLINE, || statuses(&mut world).is_empty().then_some(()));
     assert_eq!(stage1.publish_now(&ids, DEADLINE), [Answer::PublishedOrNotFound]);

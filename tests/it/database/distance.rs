@@ -4,7 +4,7 @@
 use std::sync::mpsc;
 use std::time::Duration;
 
-use outboxd::config::Config;
+use humantime::format_duration;
 use outboxd::relay::{Happening, Relay, Stop};
 
 use super::{TERMINATE_CLAIMS, behind_a_proxy};
@@ -22,10 +22,9 @@ fn a_hanging_commit_blocks_no_other_claim() {
             for each row when (old.id = 1) execute function hang();
         select pg_advisory_lock(1)";
     world.sql(hang);
-    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    config.claim.batch_rows = 10;
+    let settings = world.builder().set("batch_rows", 10).build().unwrap();
     let (tell, told) = mpsc::channel();
-    let relay = Relay::new(config).observed_by(move |it| {
+    let relay = Relay::with(settings).observed_by(move |it| {
         if let Happening::Settled { tally, .. } = it {
             let _ = tell.send(tally.published);
         }
@@ -54,10 +53,9 @@ fn claims_grow_for_a_far_database_up_to_batch_rows() {
     proxy.delay(Direction::ToClient, Duration::from_millis(10));
     // These events expire unsent, so that the broker's speed on a busy machine does not affect the claim size.
     world.insert_many("any", 5000);
-    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    (config.claim.batch_rows, config.claim.max_age) = (600, Some(Duration::from_secs(60)));
+    let settings = world.builder().set("batch_rows", 600).max_age(Duration::from_secs(60)).build().unwrap();
     let (tell, told) = mpsc::channel();
-    let mut relay = Relay::new(config).observed_by(move |it| {
+    let mut relay = Relay::with(settings).observed_by(move |it| {
         if let Happening::Claimed { events, .. } = it {
             tell.send(events).unwrap();
         }
@@ -72,9 +70,8 @@ fn a_transaction_pre_opened_on_a_far_database_is_rolled_back_if_no_claim_uses_it
     let (mut world, proxy) = behind_a_proxy();
     proxy.delay(Direction::ToClient, Duration::from_millis(10));
     let queue = world.queue();
-    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    (config.claim.batch_rows, config.database.claim_max_idle) = (20, DEADLINE * 2);
-    let mut relay = Relay::new(config);
+    let builder = world.builder().set("batch_rows", 20).set("claim_max_idle", format_duration(DEADLINE * 2));
+    let mut relay = Relay::with(builder.build().unwrap());
     let sessions = |world: &mut World, condition: &str| -> i64 {
         let sql = format!(
             "select count(*) from pg_stat_activity
@@ -149,10 +146,10 @@ mod slow {
         proxy.delay(Direction::ToClient, Duration::from_millis(10));
         world.insert_many("any", 4000);
         world.sql("update event_outbox set ordering_key = id / 3");
-        let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-        (config.claim.batch_rows, config.claim.max_age) = (100, Some(Duration::from_secs(60)));
+        let settings =
+            world.builder().set("batch_rows", 100).max_age(Duration::from_secs(60)).build().unwrap();
         let (tell, told) = mpsc::channel();
-        let mut relay = Relay::new(config).observed_by(move |it| {
+        let mut relay = Relay::with(settings).observed_by(move |it| {
             if let Happening::Claimed { events: events @ 1..=2, .. } = it {
                 tell.send(events).unwrap();
             }

@@ -5,7 +5,7 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::Duration;
 
-use outboxd::config::Config;
+use outboxd::Settings;
 use outboxd::relay::{Happening, Relay, Stop, Stopped};
 use postgres::Client;
 
@@ -41,9 +41,8 @@ fn an_open_claim_is_settled_while_the_next_claim_waits_for_a_lock() {
          alter table event_outbox enable row level security;
          select pg_advisory_lock(1)",
     );
-    let mut config = Config::new(&role.url, &world.amqp_url).unwrap();
-    config.claim.batch_rows = 10;
-    let mut relay = Relay::new(config);
+    let settings = Settings::builder(&role.url, &world.amqp_url).set("batch_rows", 10).build().unwrap();
+    let mut relay = Relay::with(settings);
     assert_eq!(relay.tick(&Stop::new()).tally.published, 1);
 
     // The first claim takes the rows 2 to 11, and stays open until the second claim waits.
@@ -80,10 +79,9 @@ fn a_migration_runs_after_the_open_claim_and_before_the_next_one() {
         let role = world.create_role(
             "select, update (status, published_at, last_retried_at, last_error, fail_count, available_at)",
         );
-        let mut config = Config::new(&role.url, &world.amqp_url).unwrap();
-        config.claim.batch_rows = 10;
+        let settings = Settings::builder(&role.url, &world.amqp_url).set("batch_rows", 10).build().unwrap();
         let ((tell, claimed), (go_on, gate)) = (mpsc::channel(), mpsc::channel::<()>());
-        let relay = Relay::new(config).observed_by(move |it| {
+        let relay = Relay::with(settings).observed_by(move |it| {
             if let Happening::Claimed { .. } = it {
                 let _ = (tell.send(()), gate.recv());
             }
@@ -169,9 +167,8 @@ mod slow {
             create function linger() returns trigger language plpgsql as $$ begin perform pg_sleep(14); return old; end $$;
             create trigger linger before delete on event_outbox for each row execute function linger()";
         world.sql(sql);
-        let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-        config.retention = Some(Duration::from_secs(3600));
-        let relay = Relay::start(config).unwrap();
+        let settings = world.builder().retention(Duration::from_secs(3600)).build().unwrap();
+        let relay = Relay::with(settings).spawn().unwrap();
         wait_for_sessions(&mut world.client, 1, "wait_event = 'PgSleep'");
         assert!(matches!(relay.stop(SOON), Stopped::Ended(_)));
     }

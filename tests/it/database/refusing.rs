@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use outboxd::config::Config;
 use outboxd::outbox::{Outbox, Scope};
 use outboxd::policy::Settlement;
 
@@ -165,8 +164,7 @@ fn an_outcome_counts_as_written_only_if_the_updated_row_shows_it() {
         let ids: Vec<i64> = (0..5).map(|_| world.insert("any", "{}")).collect();
         let trigger = refusals(0)[0].replace("raise exception 'not this one'", keeps);
         world.sql(&trigger.replace("(old.id = 0)", "(true)"));
-        let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-        let mut outbox = Outbox::new(config.database, config.claim);
+        let mut outbox = Outbox::with(&world.settings());
         let scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
         let claimed = outbox.claim(&scope, Duration::ZERO).unwrap().claimed.unwrap();
         let reason = String::from("why");

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use outboxd::config::Config;
 use outboxd::outbox::{Outbox, Scope};
 use outboxd::policy::Settlement;
 
@@ -169,8 +168,7 @@ mod slow {
         let slow =
             refusals(0)[0].replace("raise exception 'not this one'", "perform pg_sleep(0.4); return new");
         world.sql(&slow.replace("(old.id = 0)", "(true)"));
-        let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-        let mut outbox = Outbox::new(config.database, config.claim);
+        let mut outbox = Outbox::with(&world.settings());
         let scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
         let claimed = outbox.claim(&scope, Duration::ZERO).unwrap().claimed.unwrap();
         let outcome = |id: &i64| {

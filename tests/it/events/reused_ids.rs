@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use outboxd::config::Config;
 use outboxd::relay::{Answer, Relay, Stage1, Stop};
 
 use crate::harness::{Direction, wait_until};
@@ -23,10 +22,6 @@ fn replace(world: &mut World, event_id: &str, created_at: &str, event_type: &str
     world.sql(&sql);
 }
 
-fn config(world: &World) -> Config {
-    Config::new(&world.database.url, &world.amqp_url).unwrap()
-}
-
 fn bodies(world: &World, queue: &str) -> Vec<String> {
     world.broker.drain_ready(queue).iter().map(|it| it.text().to_owned()).collect()
 }
@@ -34,7 +29,7 @@ fn bodies(world: &World, queue: &str) -> Vec<String> {
 #[test]
 fn a_new_event_is_not_deferred_because_of_the_old_event_with_its_row_id() {
     let mut world = World::new();
-    let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
+    let (queue, mut relay) = (world.queue(), Relay::with(world.settings()));
     world.sql(REFUSE);
     replace(&mut world, "1", "2020-01-01", "nowhere", "old");
     assert_eq!(relay.tick(&Stop::new()).tally.unwritten, 1);
@@ -45,7 +40,7 @@ fn a_new_event_is_not_deferred_because_of_the_old_event_with_its_row_id() {
 #[test]
 fn stage_1_sends_a_new_event_with_a_reused_row_id_but_does_not_resend_the_old_one() {
     let mut world = World::new();
-    let (queue, stage1) = (world.queue(), Stage1::start(config(&world)).unwrap());
+    let (queue, stage1) = (world.queue(), Stage1::start_with(world.settings()).unwrap());
     let publish = || stage1.publish_now(&["1"], DEADLINE).remove(0);
     world.sql(REFUSE);
     replace(&mut world, "1", "2020-01-01", &queue, "old");
@@ -62,7 +57,8 @@ fn a_confirm_from_a_lost_claim_does_not_mark_a_new_event_with_the_same_row_id() 
     let mut world = World::new();
     let queue = world.queue();
     let road = world.proxy_broker();
-    let relay = Relay::start(Config { interval: Duration::from_millis(100), ..config(&world) }).unwrap();
+    let settings = world.builder().interval(Duration::from_millis(100)).build().unwrap();
+    let relay = Relay::with(settings).spawn().unwrap();
     let published = |world: &mut World| {
         world.wait_for_published(1);
     };
@@ -93,9 +89,8 @@ fn stage_1_does_not_hang_on_duplicate_event_ids_that_exceed_batch_bytes() {
          select 'twin', '{queue}', repeat('x', 2000) from generate_series(1, 2)"
     );
     world.sql(&twins);
-    let mut config = config(&world);
-    config.claim.batch_bytes = 3000;
-    assert_eq!(Stage1::start(config).unwrap().publish_now(&["twin"], DEADLINE), [Answer::Published]);
+    let settings = world.builder().set("batch_bytes", "3000B").build().unwrap();
+    assert_eq!(Stage1::start_with(settings).unwrap().publish_now(&["twin"], DEADLINE), [Answer::Published]);
 }
 
 /// These tests take several seconds each.
@@ -111,7 +106,7 @@ mod slow {
             ("1", "2020-01-01", &["old"]),
         ] {
             let mut world = World::new();
-            let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
+            let (queue, mut relay) = (world.queue(), Relay::with(world.settings()));
             world.sql(REFUSE);
             replace(&mut world, "1", "2020-01-01", &queue, "old");
             assert_eq!(relay.tick(&Stop::new()).tally.unwritten, 1);
@@ -127,7 +122,7 @@ mod slow {
     fn events_with_a_reused_id_are_told_apart_by_destination_or_payload() {
         for (created_at, routing_key) in [("null", "null"), ("'2020-01-01'", "$1::text")] {
             let mut world = World::new();
-            let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
+            let (queue, mut relay) = (world.queue(), Relay::with(world.settings()));
             world.sql(&format!("{REFUSE}; alter table event_outbox alter created_at drop not null"));
             for (payload, routing_key) in [("old", "null"), ("new", routing_key)] {
                 world.sql("truncate event_outbox restart identity");

@@ -1,6 +1,5 @@
 //! A row that cannot be read does not stop the other rows.
 
-use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
 
 use crate::harness::Servers;
@@ -56,7 +55,7 @@ fn stage_1_says_which_event_cannot_be_read() {
     let mut world = world_in("SQL_ASCII");
     let queue = world.queue();
     let rows = [odd(&mut world, &queue, "payload = E'\\xff'"), world.insert(&queue, "{}")];
-    let stage1 = Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap();
+    let stage1 = Stage1::start_with(world.settings()).unwrap();
     let answers = stage1.publish_now(&rows.map(|id| world.row(id).event_id), DEADLINE);
     assert!(
         matches!(&answers[..], [Answer::Refused(why), Answer::Published] if why.contains("cannot be read")),

@@ -3,23 +3,18 @@
 use std::fs;
 use std::net::TcpListener;
 
-use outboxd::config::Builder;
 use outboxd::relay::Stopped;
-use outboxd::{Monitor, Relay, Settings};
+use outboxd::{Monitor, Relay};
 
 use super::alerts::{ALERTS, named};
 use super::{get, promtool, samples, wait_for_samples};
 use crate::harness::{free_port, wait_until};
 use crate::world::{DEADLINE, World, temp_path};
 
-fn builder(world: &World) -> Builder {
-    Settings::builder(&world.database.url, &world.amqp_url)
-}
-
 #[test]
 fn a_monitor_serves_while_its_relay_runs_and_then_frees_its_port_and_session() {
     let mut world = World::new();
-    let mut relay = Relay::with(builder(&world).build().unwrap());
+    let mut relay = Relay::with(world.settings());
     let addr = Monitor::start(&mut relay).unwrap().serve(([127, 0, 0, 1], free_port()).into()).unwrap();
     let relay = relay.spawn().unwrap();
     wait_for_samples(addr, &[("outboxd_up{server=\"broker\"}", 1.0)]);
@@ -36,7 +31,7 @@ fn a_monitor_serves_while_its_relay_runs_and_then_frees_its_port_and_session() {
 #[test]
 fn the_settings_alone_start_no_monitoring() {
     let (world, file, addr) = (World::new(), temp_path(), format!("127.0.0.1:{}", free_port()));
-    let builder = builder(&world).set("metrics_addr", &addr).set("metrics_file", file.display());
+    let builder = world.builder().set("metrics_addr", &addr).set("metrics_file", file.display());
     let relay = Relay::with(builder.build().unwrap()).spawn().unwrap();
     wait_until("the relay has polled", DEADLINE, || relay.status().last_tick);
     TcpListener::bind(&addr).unwrap();
@@ -52,7 +47,7 @@ mod slow {
         let mut world = World::new();
         let queue = world.queue();
         world.insert(&queue, "{}");
-        let mut relay = Relay::with(builder(&world).build().unwrap());
+        let mut relay = Relay::with(world.settings());
         let monitor = Monitor::start(&mut relay).unwrap();
         assert_eq!(monitor.readiness(), Err("the first poll has not ended".into()));
         let relay = relay.spawn().unwrap();

@@ -3,7 +3,6 @@
 use std::sync::{Mutex, PoisonError};
 
 use log::{LevelFilter, Log, Metadata, Record};
-use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
 
 use super::{get, shown};
@@ -54,7 +53,7 @@ fn a_payload_in_a_trigger_warning_does_not_reach_the_applications_log() {
     world.sql(&dies_of("raise warning '%', new.payload"));
     log::set_logger(&EVERYTHING).unwrap();
     log::set_max_level(LevelFilter::Info);
-    let mut relay = Relay::new(Config::new(&world.database.url, &world.amqp_url).unwrap());
+    let mut relay = Relay::with(world.settings());
     let tick = relay.tick(&Stop::new());
     log::set_max_level(LevelFilter::Off);
     assert_eq!(tick.tally.published, 1, "{tick:?}");

@@ -1,6 +1,5 @@
 //! How commands tell row ids from event ids. An ambiguous argument is rejected.
 
-use outboxd::config::Config;
 use outboxd::outbox::{Filter, List, Outbox, Reference, Show};
 use serde_json::json;
 
@@ -107,8 +106,7 @@ mod slow {
 
         // In the library, a `Reference` is explicitly a row id or an event id. Only `show` tries a missing row id as an
         // event id.
-        let config = Config::new(&world.database.url, "amqp://localhost").unwrap();
-        let mut outbox = Outbox::new(config.database, config.claim);
+        let mut outbox = Outbox::with(&world.settings());
         for (event, listed, shown) in [
             (Reference::parse("1"), Some(1), 1),
             (Reference::Event("1".into()), Some(2), 2),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use outboxd::config::Config;
+use outboxd::Settings;
 use outboxd::outbox::Outbox;
 use serde_json::{Value, json};
 
@@ -11,8 +11,7 @@ use crate::harness::Servers;
 use crate::world::{World, outboxd_on};
 
 fn outbox(url: &str) -> Outbox {
-    let config = Config::new(url, "amqp://localhost").unwrap();
-    Outbox::new(config.database, config.claim)
+    Outbox::with(&Settings::builder(url, "amqp://localhost").build().unwrap())
 }
 
 #[test]

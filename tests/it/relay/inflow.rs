@@ -4,7 +4,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Instant;
 
-use outboxd::config::Config;
 use outboxd::confirm::{Ledger, Receipt, Verdict};
 use outboxd::outbox::{Confirmed, Outbox};
 
@@ -50,8 +49,7 @@ fn a_late_confirm_does_not_publish_an_event_after_an_operators_retry_or_a_newer_
         let output = world.outboxd(&[&["retry", "--id", &id.to_string()], further].concat());
         assert_eq!(output.code, Some(0), "{output:?}");
     }
-    let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    let mut outbox = Outbox::new(config.database, config.claim);
+    let mut outbox = Outbox::with(&world.settings());
     let all: Vec<Confirmed> = ids.iter().copied().map(confirmed).collect();
     let late = outbox.settle_late(&all).unwrap();
     assert_eq!((late.written, late.refused, late.open), (vec![tried_before, waiting], vec![], vec![]));
@@ -71,8 +69,7 @@ fn a_row_that_rejects_its_late_confirm_does_not_keep_other_rows_from_being_marke
         ids[1]
     );
     world.sql(&sql);
-    let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    let mut outbox = Outbox::new(config.database, config.claim);
+    let mut outbox = Outbox::with(&world.settings());
     let confirmed: Vec<Confirmed> = ids.iter().copied().map(confirmed).collect();
     let late = outbox.settle_late(&confirmed).unwrap();
     let [refused] = &late.refused[..] else { panic!("{late:?}") };
@@ -96,8 +93,7 @@ fn a_row_whose_update_waits_for_a_lock_delays_other_late_confirms_only_briefly()
                  execute function waits();
              select pg_advisory_lock(7)"
     ));
-    let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    let mut outbox = Outbox::new(config.database, config.claim);
+    let mut outbox = Outbox::with(&world.settings());
     let all: Vec<Confirmed> = ids.iter().copied().map(confirmed).collect();
     // On a slow machine this may take more than one call.
     let mut open = all;

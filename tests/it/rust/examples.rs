@@ -7,8 +7,7 @@ use std::process::{Child, Command, Stdio};
 use std::sync::mpsc;
 use std::{env, fs, thread};
 
-use outboxd::config::Config;
-use outboxd::outbox;
+use outboxd::{Settings, outbox};
 use postgres::{Client, NoTls};
 
 use crate::harness::{AmqpValue, Broker, Message, Output, Proc, Servers, unique, wait_until};
@@ -184,7 +183,7 @@ mod slow {
     #[test]
     fn the_demo_servers_have_the_examples_tables_and_queues_and_stop_cleanly() {
         let mut demo = Demo::start();
-        let config = Config::new(&demo.database_url, &demo.amqp_url).unwrap();
+        let settings = Settings::builder(&demo.database_url, &demo.amqp_url).build().unwrap();
         let mut client = Client::connect(&demo.database_url, NoTls).unwrap();
         let sql = "select (select count(*) from event_outbox) + (select count(*) from event_inbox)";
         assert_eq!(client.query_one(sql, &[]).unwrap().get::<_, i64>(0), 0);
@@ -193,7 +192,7 @@ mod slow {
             assert_eq!(broker.queue_len(queue), 0);
         }
         // Another `init` succeeds on the demo's table.
-        assert!(outbox::init(&config.database).is_ok());
+        assert!(outbox::init_with(&settings).is_ok());
         assert_eq!(demo.folders(), 2);
         let id = demo.process.id().to_string();
         assert!(Command::new("kill").args(["-s", "TERM", &id]).status().unwrap().success());

@@ -6,7 +6,7 @@ use std::time::Duration;
 use outboxd::outbox::{self, Audit, Initialised};
 use outboxd::policy::Settlement;
 use outboxd::relay::{Happening, Plan, Stopped, preview_with};
-use outboxd::{Config, NewEvent, Outbox, Relay, Settings, inbox};
+use outboxd::{NewEvent, Outbox, Relay, inbox};
 
 use crate::harness::Servers;
 use crate::world::{DEADLINE, World};
@@ -17,10 +17,6 @@ const ROUTES: &str = r#"
     exchange = "orders"
     routing_key = "{ordering_key}.{event_type}"
 "#;
-
-fn config(world: &World) -> Config {
-    Config::new(&world.database.url, &world.amqp_url).unwrap()
-}
 
 /// Returns the row ids of the events that the consumer `billing` has missed.
 fn missing_rows(mut outbox: Outbox) -> outboxd::Result<Vec<i64>> {
@@ -44,29 +40,27 @@ fn an_outbox_made_from_settings_audits_by_the_configured_routes() {
         from generate_series(1, 3) as n;
         insert into event_inbox select 'billing', event_id, published_at from event_outbox where id = 1";
     world.sql(history);
-    let config = config(&world);
-    let settings = config.clone().builder().toml(ROUTES).unwrap().build().unwrap();
+    let settings = world.builder().toml(ROUTES).unwrap().build().unwrap();
 
     assert_eq!(missing_rows(Outbox::with(&settings)).unwrap(), [2]);
     // By the default route all three events have one routing key, so the third seems to be missing too.
-    assert_eq!(missing_rows(Outbox::new(config.database, config.claim)).unwrap(), [2, 3]);
+    assert_eq!(missing_rows(Outbox::with(&world.settings())).unwrap(), [2, 3]);
 }
 
 #[test]
 fn an_audit_reads_the_inbox_in_the_database_of_other_settings() {
     let (mut world, mut consumer) = (World::new(), World::new());
-    let settings = |world: &World| Settings::builder(&world.database.url, &world.amqp_url).build().unwrap();
     let row = world.insert_with("order.paid", "{}", "status, published_at", "'PUBLISHED', now()");
-    inbox::init_with(&settings(&consumer)).unwrap();
+    inbox::init_with(&consumer.settings()).unwrap();
     consumer.sql(&format!("insert into event_inbox values ('billing', '{}')", world.row(row).event_id));
-    let audit = Audit::new("billing").with_inbox(&settings(&consumer));
-    assert_eq!(Outbox::with(&settings(&world)).audit(&audit, |_, _| true).unwrap().handled, 1);
+    let audit = Audit::new("billing").with_inbox(&consumer.settings());
+    assert_eq!(Outbox::with(&world.settings()).audit(&audit, |_, _| true).unwrap().handled, 1);
 }
 
 #[test]
 fn init_and_the_preview_use_the_table_and_the_routes_of_the_settings() {
     let mut world = World::on(Servers::shared().database(), Servers::shared().amqp_url());
-    let builder = config(&world).builder().set("table", "shop_outbox").set("min_age", "0s");
+    let builder = world.builder().table("shop_outbox").min_age(Duration::ZERO);
     let settings = builder.toml(ROUTES).unwrap().build().unwrap();
 
     assert_eq!(outbox::init_with(&settings).unwrap(), Initialised::Created);
@@ -87,10 +81,9 @@ fn init_and_the_preview_use_the_table_and_the_routes_of_the_settings() {
 fn an_event_that_the_observer_saw_confirmed_is_marked_published_by_the_time_stop_returns() {
     let mut world = World::new();
     let queue = world.queue();
-    let mut config = config(&world);
-    config.claim.min_age = Duration::ZERO;
+    let settings = world.builder().min_age(Duration::ZERO).build().unwrap();
     let (sender, published) = mpsc::channel();
-    let relay = Relay::new(config).observed_by(move |happening| {
+    let relay = Relay::with(settings).observed_by(move |happening| {
         if let Happening::Decided { event, settlement: Settlement::Published(_) } = happening {
             let _ = sender.send(event.event_id.clone());
         }

@@ -2,7 +2,8 @@
 
 use std::collections::HashSet;
 
-use outboxd::config::{Config, Source};
+use outboxd::Settings;
+use outboxd::config::Source;
 use outboxd::relay::{Relay, Stop};
 
 use super::{App, says};
@@ -165,7 +166,7 @@ fn an_embedded_relay_moves_rows_through_a_transaction_pooler() {
     let mut app = App::new(&[]);
     app.sql("insert into app (body) values ('1'), ('x'), ('3')");
     let pooler = Pooler::to(app.database.url.parse::<postgres::Config>().unwrap().get_ports()[0], &[]);
-    let builder = || Config::new(&pooler.url(&app.database.name), &app.amqp_url).unwrap().builder();
+    let builder = || Settings::builder(&pooler.url(&app.database.name), &app.amqp_url);
     let source = Source::new("app")
         .set("pending", "true")
         .set("done", "delete")

@@ -3,7 +3,7 @@
 use std::sync::OnceLock;
 use std::thread;
 
-use outboxd::config::Config;
+use outboxd::Settings;
 use outboxd::relay::{Answer, Stage1};
 
 use super::shapes::{complaints, init};
@@ -143,7 +143,7 @@ fn stage_1_answers_for_the_newest_row_if_an_event_id_occurs_twice() {
         update event_outbox set status = 'PUBLISHED', published_at = now();
         select outbox_append('t', '2', event_id => 'twice', available_in => '1 day')";
     world.sql(sql);
-    let stage1 = Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap();
+    let stage1 = Stage1::start_with(world.settings()).unwrap();
     assert_eq!(stage1.publish_now(&["twice"], DEADLINE), [Answer::NotDue]);
 }
 
@@ -182,7 +182,8 @@ fn beside_moving_rows(command: impl FnOnce(&str, &str, &[String]) + Send) -> Wor
 #[test]
 fn stage_1_tries_again_when_a_row_changes_partition() {
     let mut world = beside_moving_rows(|database, broker, event_ids| {
-        Stage1::start(Config::new(database, broker).unwrap()).unwrap().publish_now(event_ids, DEADLINE);
+        let settings = Settings::builder(database, broker).build().unwrap();
+        Stage1::start_with(settings).unwrap().publish_now(event_ids, DEADLINE);
     });
     world.wait_for_published(5);
 }

@@ -1,6 +1,5 @@
 //! A UUID as an event's id.
 
-use outboxd::config::Config;
 use outboxd::relay::Stage1;
 use outboxd::{NewEvent, append};
 
@@ -18,7 +17,7 @@ fn a_uuid_works_as_event_id_in_append_stage_1_the_commands_and_the_inbox() {
         .client
         .execute("select outbox_append_ordered($1, '{}', 'k', event_id => $2)", &[&queue, &UUID])
         .unwrap();
-    let stage1 = Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap();
+    let stage1 = Stage1::start_with(world.settings()).unwrap();
     drop(stage1.publish_now(&[UUID], DEADLINE));
     for arguments in [
         &["show", UUID][..],

@@ -1,8 +1,6 @@
 //! Several hosts in one URL. Proxies in front of one broker stand for the nodes; the chaos run has a real cluster.
 
-use outboxd::config::Config;
-use outboxd::error::{Kind, Server};
-use outboxd::publisher::Session;
+use outboxd::error::{Error, Kind, Server};
 use outboxd::relay::{Relay, Stop};
 
 use super::{PASSWORD, address_of, changed, once, with_ports};
@@ -18,8 +16,15 @@ fn cluster<const N: usize>() -> (World, [Proxy; N]) {
     (world, nodes)
 }
 
-fn config(world: &World) -> Config {
-    Config::new(&world.database.url, &world.amqp_url).unwrap()
+/// Opens one connection to the broker with the tick of a new relay, and closes that connection.
+fn connect(world: &World) -> Result<(), Error> {
+    let mut relay = Relay::with(world.settings());
+    let tick = relay.tick(&Stop::new());
+    relay.close();
+    match tick.trouble {
+        Some(trouble) => Err(trouble.error),
+        None => Ok(()),
+    }
 }
 
 #[test]
@@ -27,7 +32,7 @@ fn connections_are_spread_over_all_nodes_of_the_url() {
     let (world, nodes) = cluster::<3>();
     let mut sessions = 0;
     while nodes.iter().any(|it| it.accepted() == 0) {
-        Session::open(&config(&world).broker).unwrap().close(DEADLINE);
+        connect(&world).unwrap();
         sessions += 1;
         assert!(sessions < 60, "a node is never chosen");
     }
@@ -48,7 +53,7 @@ fn a_node_that_goes_down_during_the_login_is_skipped() {
     let (mut world, dying) = (World::new(), Hostile::start(Behaviour::HangUpInLogin));
     world.amqp_url = with_ports(&world.amqp_url, &[dying.port(), address_of(&world.amqp_url).port()]);
     wait_until("it was tried first", DEADLINE, || {
-        Session::open(&config(&world).broker).unwrap().close(DEADLINE);
+        connect(&world).unwrap();
         (dying.accepted() > 0).then_some(())
     });
 }
@@ -56,7 +61,7 @@ fn a_node_that_goes_down_during_the_login_is_skipped() {
 #[test]
 fn a_reconnecting_relay_tries_the_lost_node_last() {
     let (mut world, nodes) = cluster::<2>();
-    let (queue, mut relay) = (world.queue(), Relay::new(config(&world)));
+    let (queue, mut relay) = (world.queue(), Relay::with(world.settings()));
     for round in 1..=12 {
         world.insert(&queue, "{}");
         let tick = relay.tick(&Stop::new());
@@ -120,7 +125,7 @@ mod slow {
         let nodes = [(); 5].map(|()| Proxy::to(address_of(&world.amqp_url).port()));
         let wrong = changed(&world.amqp_url, |url| url.set_password(Some(PASSWORD)).unwrap());
         world.amqp_url = with_ports(&wrong, &nodes.each_ref().map(Proxy::port));
-        let error = Session::open(&config(&world).broker).unwrap_err();
+        let error = connect(&world).unwrap_err();
         assert_eq!(error.kind(), Kind::Denied(Server::Broker), "{error}");
         assert_eq!(nodes.iter().map(Proxy::accepted).sum::<u64>(), 1);
     }

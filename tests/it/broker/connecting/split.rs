@@ -1,6 +1,6 @@
 //! Relays that share a table but have different brokers or routes detect each other.
 
-use outboxd::config::Config;
+use outboxd::Settings;
 use outboxd::relay::{Answer, Relay, Stage1, Stop};
 
 use super::address_of;
@@ -10,7 +10,7 @@ use crate::world::{DEADLINE, World};
 
 /// Returns an idle relay, which keeps its database sessions open until it is dropped.
 fn resting(database_url: &str, amqp_url: &str) -> Relay {
-    let mut relay = Relay::new(Config::new(database_url, amqp_url).unwrap());
+    let mut relay = Relay::with(Settings::builder(database_url, amqp_url).build().unwrap());
     assert!(relay.tick(&Stop::new()).trouble.is_none());
     relay
 }
@@ -96,7 +96,7 @@ fn the_log_and_check_warn_only_if_a_running_relay_has_different_routes() {
 fn stage_1_may_lack_the_routes_of_other_applications() {
     let mut world = World::new();
     let id = world.insert(&world.queue(), "{}");
-    let stage1 = Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap();
+    let stage1 = Stage1::start_with(world.settings()).unwrap();
     assert_eq!(stage1.publish_now(&[world.row(id).event_id], DEADLINE), [Answer::Published]);
     world.wait_for_published(1);
     world.configure(ROUTE);

@@ -5,7 +5,6 @@
 use std::collections::HashSet;
 use std::time::{Duration, Instant};
 
-use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
 
 use crate::harness::{Direction, ExchangeType, Proxy, rabbit, unique, wait_until};
@@ -315,9 +314,8 @@ fn once_waits_for_the_late_confirm_of_its_probe_and_then_sends_the_rest() {
 #[test]
 fn stage_1_leaves_the_events_of_a_silent_queue_to_the_relay() {
     let mut scene = Scene::new();
-    let mut config = Config::new(&scene.world.database.url, &scene.world.amqp_url).unwrap();
-    config.broker.publish_timeout = Duration::from_secs(2);
-    let stage1 = Stage1::start(config).unwrap();
+    let settings = scene.world.builder().publish_timeout(Duration::from_secs(2)).build().unwrap();
+    let stage1 = Stage1::start_with(settings).unwrap();
     let mut publish = |queue: &str| {
         let id = scene.world.insert(queue, "{}");
         stage1.publish_now(&[scene.world.row(id).event_id], DEADLINE).remove(0)

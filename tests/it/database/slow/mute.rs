@@ -1,8 +1,8 @@
 //! A database whose address accepts connections and never answers. Each connection there blocks a thread of the relay.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use outboxd::config::Config;
+use outboxd::Settings;
 use outboxd::relay::{Relay, Stop};
 
 use crate::database::{behind_a_proxy, lines, port};
@@ -42,10 +42,11 @@ fn the_relay_and_its_listener_recover_although_their_first_logins_are_never_answ
 fn a_relay_with_a_source_does_not_pile_up_connections_to_a_silent_database() {
     let (world, database) = behind_a_proxy();
     database.stall(Direction::ToServer);
-    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
     // The drain asks for a session of its own after the move has waited half a second for one.
-    config.database.open_timeout = Duration::from_secs(1);
-    let mut relay = Relay::with(config.builder().toml(SOURCE).unwrap().build().unwrap());
+    // The timeout is in the URL, because `open_timeout` would also limit the login to the healthy broker.
+    let url = format!("{}?connect_timeout=1", world.database.url);
+    let mut relay =
+        Relay::with(Settings::builder(&url, &world.amqp_url).toml(SOURCE).unwrap().build().unwrap());
     let began = Instant::now();
     for _ in 0..8 {
         let error = relay.tick(&Stop::new()).trouble.unwrap().error;
@@ -62,9 +63,8 @@ fn repeated_backlogs_do_not_pile_up_connections_to_a_silent_first_host() {
     let mute = Proxy::to(port(&world.database.url));
     mute.stall(Direction::ToServer);
     let hosts = world.database.url.replace('@', &format!("@127.0.0.1:{},", mute.port()));
-    let mut config = Config::new(&hosts, &world.amqp_url).unwrap();
-    config.database.open_timeout = Duration::from_secs(1);
-    let mut relay = Relay::with(config.builder().set("batch_rows", 10).build().unwrap());
+    let builder = Settings::builder(&hosts, &world.amqp_url).set("open_timeout", "1s");
+    let mut relay = Relay::with(builder.set("batch_rows", 10).build().unwrap());
     let end_sessions = "select pg_terminate_backend(pid) from pg_stat_activity \
         where datname = current_database() and application_name = 'outboxd'";
     let began = Instant::now();

@@ -8,7 +8,7 @@ mod slow;
 
 use std::fs;
 
-use outboxd::config::{Config, Given, Origin, parse_toml};
+use outboxd::Settings;
 use outboxd::relay::Stage1;
 use postgres::SimpleQueryMessage;
 use serde_json::{Value, json};
@@ -73,8 +73,7 @@ fn a_route_gives_the_same_message_in_the_relay_in_stage_1_in_replay_and_in_show(
 
     world.sql("delete from event_outbox");
     world.client.execute(insert, &[&ID, &key]).unwrap();
-    let config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    let stage1 = Stage1::start_with(config.builder().toml(&routes).unwrap().build().unwrap()).unwrap();
+    let stage1 = Stage1::start_with(world.builder().toml(&routes).unwrap().build().unwrap()).unwrap();
     stage1.publish_now(&[ID], DEADLINE);
     arrives(&world);
 }
@@ -142,17 +141,6 @@ fn an_invalid_route_header_or_body_is_a_configuration_error() {
 }
 
 #[test]
-fn config_from_given_rejects_routes_with_headers_or_a_body() {
-    let urls = [("database_url", "postgres://h/d"), ("amqp_url", "amqp://h")].map(|(name, value)| Given {
-        name: name.into(),
-        value: value.into(),
-        origin: Origin::Code,
-    });
-    let (_, routes) = parse_toml(&route("q", OPTIONS), "o.toml").unwrap();
-    assert!(Config::from_given(&urls, &routes).unwrap_err().to_string().contains("builder"));
-}
-
-#[test]
 fn every_toml_example_on_the_consumers_page_is_a_valid_configuration() {
     let pages = [
         include_str!("../../../../docs/consumers.md"),
@@ -161,7 +149,7 @@ fn every_toml_example_on_the_consumers_page_is_a_valid_configuration() {
         include_str!("../../../../docs/sources.md"),
     ];
     for block in pages.iter().flat_map(|page| manual::blocks(page, "toml")) {
-        let builder = Config::new("postgres://h/d", "amqp://h").unwrap().builder();
+        let builder = Settings::builder("postgres://h/d", "amqp://h");
         builder.toml(block).unwrap().build().unwrap();
     }
 }

@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use outboxd::config::Config;
 use outboxd::outbox::{Left, Outbox, Scope};
 
 use crate::harness::wait_until;
@@ -41,8 +40,7 @@ mod slow {
             let id = world.insert("t", "{}");
             let event_id = world.row(id).event_id;
 
-            let config = Config::new(&world.database.url, "amqp://localhost").unwrap();
-            let mut outbox = Outbox::new(config.database, config.claim);
+            let mut outbox = Outbox::with(&world.settings());
             let asked = Scope::Events(vec![event_id.clone(), "missing".into()]);
             let look = outbox.claim(&asked, Duration::ZERO).unwrap();
             let found: Vec<_> = look.claimed.iter().flat_map(|it| &it.events).map(|(it, _)| it.id).collect();

@@ -1,7 +1,5 @@
 //! With many scheduled or backing-off events in the table, a poll reads few pages and misses no due event.
 
-use outboxd::Settings;
-use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
 
 use crate::harness::wait_until;
@@ -104,7 +102,7 @@ fn the_relay_publishes_from_a_table_that_lacks_the_indexes_for_due_events() {
 fn an_idle_relay_does_not_send_a_scheduled_event_together_with_a_due_one() {
     let mut world = World::new();
     let queue = world.queue();
-    let mut relay = Relay::with(Settings::builder(&world.database.url, &world.amqp_url).build().unwrap());
+    let mut relay = Relay::with(world.settings());
     assert_eq!(relay.tick(&Stop::new()).tally.published, 0);
     world.insert_with(&queue, "{}", "created_at, available_at", "'2020-01-01', now() + interval '1 day'");
     world.insert(&queue, "{}");
@@ -159,7 +157,7 @@ mod slow {
         let (mut world, queue) = analysed();
         schedule(&mut world, &queue, 20_000, "status", "'SKIPPED'");
         let ((), share) = share_read(&mut world, |world| {
-            let mut relay = Relay::new(Config::new(&world.database.url, &world.amqp_url).unwrap());
+            let mut relay = Relay::with(world.settings());
             assert!(relay.tick(&Stop::new()).trouble.is_none());
             // `track_counts = off` keeps this update's pages out of the count.
             let sql =

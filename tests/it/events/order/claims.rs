@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::thread;
 use std::time::Duration;
 
-use outboxd::config::{Config, OnDead};
+use outboxd::Settings;
+use outboxd::config::{Builder, OnDead};
 use outboxd::outbox::{Look, Outbox, Scope};
 use postgres::Client;
 
@@ -16,10 +17,8 @@ use crate::world::{DEADLINE, World};
 const FROM_THE_START: Scope = Scope::Walk { after: 0, fresh: true, barred: Vec::new() };
 
 /// Returns an `Outbox` for the database at `url`, with `change` applied to its settings.
-fn outbox(url: &str, change: impl FnOnce(&mut Config)) -> Outbox {
-    let mut config = Config::new(url, "amqp://localhost").unwrap();
-    change(&mut config);
-    Outbox::new(config.database, config.claim)
+fn outbox(url: &str, change: impl FnOnce(Builder) -> Builder) -> Outbox {
+    Outbox::with(&change(Settings::builder(url, "amqp://localhost")).build().unwrap())
 }
 
 fn ids(look: &Look) -> Vec<i64> {
@@ -74,7 +73,7 @@ impl Gate {
 
     /// Starts a claim, runs `meanwhile` while the claim is paused, and returns the claim's result.
     fn claim(&mut self, meanwhile: impl FnOnce(&mut Client, [i64; 2])) -> Look {
-        let mut outbox = outbox(&self.url, |_| {});
+        let mut outbox = outbox(&self.url, |builder| builder);
         thread::scope(|scope| {
             let claim = scope.spawn(|| outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap());
             let stands = "select count(*) from pg_stat_activity where datname = current_database() \
@@ -131,7 +130,7 @@ fn a_claim_omits_an_event_if_the_claim_on_its_predecessor_is_rolled_back_meanwhi
     assert!(!ids(&look).contains(&second), "{look:?}");
     drop(look);
     // PostgreSQL unlocks the rows of a dropped claim only once it notices the closed session.
-    let mut outbox = outbox(&gate.world.database.url, |_| {});
+    let mut outbox = outbox(&gate.world.database.url, |builder| builder);
     let both = wait_until("the rows are free", DEADLINE, || {
         let look = outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap();
         (ids(&look).len() == 3).then(|| ids(&look))
@@ -230,7 +229,7 @@ fn a_claim_takes_the_events_of_each_key_up_to_the_first_that_is_locked_or_not_du
                 expected.push(*id);
             }
         }
-        let mut outbox = outbox(&world.database.url, |config| config.claim.on_dead = on_dead);
+        let mut outbox = outbox(&world.database.url, |builder| builder.on_dead(on_dead));
         let look = outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap();
         let story = || format!("round {round}: {rows:?} {states:?} {keys:?} locked {locked:?} {on_dead:?}");
         assert_eq!(ids(&look), expected, "{}", story());
@@ -265,7 +264,7 @@ fn concurrent_claims_never_take_events_of_the_same_key() {
     let keys: Vec<Option<&str>> = keys.iter().map(|it| Some(it.as_str())).collect();
     let rows = insert_keys(&mut world.client, "t", &keys);
     let mut outboxes: Vec<Outbox> = (3..6)
-        .map(|rows_max| outbox(&world.database.url, |config| config.claim.batch_rows = rows_max))
+        .map(|rows_max| outbox(&world.database.url, |builder| builder.set("batch_rows", rows_max)))
         .collect();
     let key_of: BTreeMap<i64, &str> = rows.iter().copied().zip(keys.iter().flatten().copied()).collect();
     let mut next: BTreeMap<&str, Vec<i64>> = BTreeMap::new();
@@ -310,7 +309,7 @@ fn a_claim_locks_no_event_of_a_key_that_is_held_back() {
         set(&mut world.client, &rows[..1], change);
     }
     let free = insert_chain(&mut world.client, "t", Some("free"), 2);
-    let mut outbox = outbox(&world.database.url, |_| {});
+    let mut outbox = outbox(&world.database.url, |builder| builder);
     let look = outbox.claim(&FROM_THE_START, Duration::ZERO).unwrap();
     assert_eq!(ids(&look), free);
     let unlocked = world.client.query("select from event_outbox for no key update skip locked", &[]).unwrap();

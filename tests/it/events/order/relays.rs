@@ -2,7 +2,6 @@
 
 use std::thread;
 
-use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop};
 use postgres::Client;
 
@@ -121,9 +120,8 @@ fn a_failed_event_that_commits_late_holds_back_the_events_not_yet_in_flight() {
 #[test]
 fn events_behind_a_locked_event_are_sent_in_the_same_poll_once_another_relay_has_published_it() {
     let (mut world, proxy, queue) = behind_proxy();
-    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    config.broker.publish_timeout = DEADLINE;
-    let mut relay = Relay::new(config);
+    let settings = world.builder().publish_timeout(DEADLINE).build().unwrap();
+    let mut relay = Relay::with(settings);
     world.insert(&queue, "{}");
     assert_eq!(relay.tick(&Stop::new()).tally.published, 1);
     world.arrivals(&queue);

@@ -4,8 +4,6 @@ use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outboxd::Settings;
-use outboxd::config::Config;
 use outboxd::relay::{Relay, Stop, WakeUp};
 
 use crate::harness::{Database, Pooler, Proc, Servers, wait_until};
@@ -136,10 +134,10 @@ fn listen_url_receives_notifications_when_the_database_is_behind_a_pooler() {
 fn an_application_can_drive_its_own_relay_loop_with_a_wake_up_listener() {
     let mut world = world();
     let queue = world.queue();
-    let config = Config::new(&world.database.url, &world.amqp_url).unwrap().listening();
+    let settings = world.builder().listen(true).build().unwrap();
     let stop = Stop::new();
-    let wake_up = WakeUp::start(&config, &stop).unwrap();
-    let mut relay = Relay::new(config);
+    let wake_up = WakeUp::start_with(&settings, &stop).unwrap();
+    let mut relay = Relay::with(settings);
     let id = write(&mut world, &queue);
     let until = Instant::now() + DEADLINE;
     while world.row(id).status != "PUBLISHED" && Instant::now() < until {
@@ -191,7 +189,7 @@ fn a_commit_or_a_nudge_wakes_each_of_the_relays_that_share_a_stop() {
     for listens in [true, false] {
         let (stop, mut worlds) = (Arc::new(Stop::new()), [world(), world()]);
         let relays = worlds.each_ref().map(|world| {
-            let builder = Settings::builder(&world.database.url, &world.amqp_url).listen(listens);
+            let builder = world.builder().listen(listens);
             let settings = builder.set("interval", "1h").min_age(Duration::ZERO).build().unwrap();
             let stop = Arc::clone(&stop);
             thread::spawn(move || Relay::with(settings).run(&stop))

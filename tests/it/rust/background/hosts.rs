@@ -7,7 +7,7 @@ use std::thread;
 use outboxd::relay::{Answer, Happening, Relay, Stage1, Stop, Stopped};
 use outboxd::{NewEvent, append_all};
 
-use super::config;
+use super::{builder, settings};
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
@@ -18,12 +18,11 @@ fn relays_and_stage_1_of_one_process_share_a_table_and_nothing_is_sent_twice() {
     let queue = world.queue();
     let relays: Vec<_> = (0..2)
         .map(|_| {
-            let mut config = config(&world);
-            config.claim.min_age = std::time::Duration::ZERO;
-            Relay::start(config).unwrap()
+            let settings = builder(&world).min_age(std::time::Duration::ZERO).build().unwrap();
+            Relay::with(settings).spawn().unwrap()
         })
         .collect();
-    let stages: Vec<_> = (0..2).map(|_| Stage1::start(config(&world)).unwrap()).collect();
+    let stages: Vec<_> = (0..2).map(|_| Stage1::start_with(settings(&world)).unwrap()).collect();
     thread::scope(|scope| {
         for stage1 in &stages {
             let (mut client, queue, relays) = (world.database.connect(), &queue, &relays);
@@ -59,7 +58,7 @@ fn a_nudge_during_a_tick_starts_another_tick_afterwards() {
     let queue = world.queue();
     let (tell, told) = mpsc::channel();
     let (go_on, waits) = mpsc::channel::<()>();
-    let relay = Relay::new(config(&world)).observed_by(move |happening| {
+    let relay = Relay::with(settings(&world)).observed_by(move |happening| {
         if matches!(happening, Happening::Ticked { .. }) {
             let _ = tell.send(());
             let _ = waits.recv();
@@ -85,7 +84,7 @@ fn an_observer_panic_at_any_point_is_reported_and_loses_no_event() {
         if place == "began" || place == "ended" {
             proxy.refuse(true);
         }
-        let relay = Relay::new(config(&world)).observed_by(move |happening| {
+        let relay = Relay::with(settings(&world)).observed_by(move |happening| {
             let now = match happening {
                 Happening::Decided { .. } => "decided",
                 Happening::Ticked { .. } => "ticked",
@@ -108,7 +107,7 @@ fn an_observer_panic_at_any_point_is_reported_and_loses_no_event() {
         }
         // Another relay sends the event if the first one did not.
         wait_until("the event is PUBLISHED", DEADLINE, || {
-            let _ = Relay::new(config(&world)).tick(&Stop::new());
+            let _ = Relay::with(settings(&world)).tick(&Stop::new());
             (world.count("WAITING") == 0).then_some(())
         });
         let row = world.client.query_one("select max(fail_count) from event_outbox", &[]).unwrap();
@@ -124,7 +123,7 @@ fn stage_1_works_inside_an_async_runtime() {
     let id = world.row(id).event_id;
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
     let answers = runtime.block_on(async {
-        let stage1 = Stage1::start(config(&world)).unwrap();
+        let stage1 = Stage1::start_with(settings(&world)).unwrap();
         let answers = stage1.publish_now(&[&id], DEADLINE);
         // The call also works inside `spawn_blocking`.
         let (other, again) = (stage1.clone(), id.clone());

@@ -9,7 +9,8 @@ use std::sync::mpsc;
 use std::time::{Duration, Instant};
 use std::{env, fs, process, thread};
 
-use outboxd::config::Config;
+use outboxd::Settings;
+use outboxd::config::Builder;
 use outboxd::relay::{Answer, Happening, Reason, Relay, RelayHandle, Stage1, Stop, Stopped};
 
 use crate::harness::{Proc, breakable, wait_until};
@@ -18,10 +19,13 @@ use crate::world::{DEADLINE, World};
 /// A poll interval so long that no second poll happens during a test.
 const NEVER: Duration = Duration::from_secs(3600);
 
-fn config(world: &World) -> Config {
-    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    config.interval = NEVER;
-    config
+/// Returns a builder for a relay that polls only once.
+fn builder(world: &World) -> Builder {
+    world.builder().interval(NEVER)
+}
+
+fn settings(world: &World) -> Settings {
+    builder(world).build().unwrap()
 }
 
 fn has_ticked(handle: &RelayHandle) {
@@ -50,7 +54,7 @@ fn a_nudge_sends_an_event_whose_predecessor_another_relay_is_still_sending() {
     let mut world = World::new();
     let queue = world.queue();
     let (seen, ticks) = mpsc::channel();
-    let relay = Relay::new(config(&world)).observed_by(move |happening| {
+    let relay = Relay::with(settings(&world)).observed_by(move |happening| {
         if matches!(happening, Happening::Ticked { .. }) {
             let _ = seen.send(());
         }
@@ -74,7 +78,7 @@ fn a_nudge_sends_an_event_whose_predecessor_another_relay_is_still_sending() {
 fn a_nudge_sends_an_event_before_the_next_poll() {
     let mut world = World::new();
     let queue = world.queue();
-    let handle = Relay::start(config(&world)).unwrap();
+    let handle = Relay::with(settings(&world)).spawn().unwrap();
     has_ticked(&handle);
     world.insert(&queue, "{}");
     handle.nudge();
@@ -90,7 +94,8 @@ fn two_relays_in_one_process_serve_their_own_databases_independently() {
     for (world, queue) in worlds.iter_mut().zip(&queues) {
         world.insert(queue, "{}");
     }
-    let handles: Vec<RelayHandle> = worlds.iter().map(|world| Relay::start(config(world)).unwrap()).collect();
+    let handles: Vec<RelayHandle> =
+        worlds.iter().map(|world| Relay::with(settings(world)).spawn().unwrap()).collect();
     for world in &mut worlds {
         world.wait_for_published(1);
     }
@@ -105,7 +110,7 @@ fn the_observer_and_the_status_report_the_start_and_end_of_an_outage() {
     let proxy = world.proxy_broker();
     proxy.refuse(true);
     let (tell, told) = mpsc::channel();
-    let relay = Relay::new(config(&world)).observed_by(move |happening| {
+    let relay = Relay::with(settings(&world)).observed_by(move |happening| {
         let word = match happening {
             Happening::TroubleBegan(_) => "began",
             Happening::TroubleEnded => "ended",
@@ -129,7 +134,7 @@ fn an_observer_sees_each_event_and_each_tick() {
     let queue = world.queue();
     let id = world.insert(&queue, "{}");
     let (tell, told) = mpsc::channel();
-    let mut relay = Relay::new(config(&world)).observed_by(move |happening| {
+    let mut relay = Relay::with(settings(&world)).observed_by(move |happening| {
         let _ = tell.send(match happening {
             Happening::Decided { event, settlement } => format!("{} {settlement:?}", event.id),
             Happening::Ticked { tally, .. } => tally.to_string(),
@@ -153,7 +158,7 @@ fn an_observer_sees_each_step_of_a_tick_with_its_duration() {
     world.insert("nobody.asks", "{}");
     let (tell, told) = mpsc::channel();
     let counts = tell.clone();
-    let relay = Relay::new(config(&world)).observed_by(move |happening| {
+    let relay = Relay::with(settings(&world)).observed_by(move |happening| {
         let what = match happening {
             Happening::Contact { server, contact } => format!("{server} {contact:?}"),
             Happening::Claimed { events, took } if !took.is_zero() => format!("claimed {events}"),
@@ -201,7 +206,7 @@ fn an_observer_panic_stops_the_relay_but_not_the_application() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
-    let relay = Relay::new(config(&world)).observed_by(|_| panic!("no host likes this"));
+    let relay = Relay::with(settings(&world)).observed_by(|_| panic!("no host likes this"));
     let handle = relay.spawn().unwrap();
     let reason = wait_until("the panic is told", DEADLINE, || handle.status().panicked);
     assert_eq!(reason, "no host likes this");
@@ -215,10 +220,10 @@ fn a_relay_can_tick_start_and_be_dropped_inside_an_async_runtime() {
     let queue = world.queue();
     world.insert(&queue, "{}");
     let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let mut relay = Relay::new(config(&world));
+    let mut relay = Relay::with(settings(&world));
     let tick = runtime.block_on(async { relay.tick(&Stop::new()) });
     assert_eq!(tick.tally.published, 1, "{tick:?}");
-    let handle = runtime.block_on(async { Relay::start(config(&world)) }).unwrap();
+    let handle = runtime.block_on(async { Relay::with(settings(&world)).spawn() }).unwrap();
     has_ticked(&handle);
     runtime.block_on(async move { drop((handle, relay)) });
 }
@@ -231,7 +236,7 @@ fn drain_keeps_trying_through_an_outage_until_its_time_limit() {
     let proxy = world.proxy_broker();
     proxy.refuse(true);
     let (failed, failure) = mpsc::channel();
-    let mut relay = Relay::new(config(&world)).observed_by(move |happening| {
+    let mut relay = Relay::with(settings(&world)).observed_by(move |happening| {
         if let Happening::Ticked { trouble: Some(_), .. } = happening {
             failed.send(()).unwrap();
         }
@@ -262,7 +267,7 @@ mod slow {
         let rabbit = breakable();
         let mut world = World::with_broker(&rabbit.url());
         let queue = world.queue();
-        let handle = Relay::start(config(&world)).unwrap();
+        let handle = Relay::with(settings(&world)).spawn().unwrap();
         has_ticked(&handle);
         rabbit.freeze();
         world.insert(&queue, "{}");
@@ -296,14 +301,15 @@ mod slow {
         let Ok(urls) = env::var(CHILD) else { return };
         let (database_url, amqp_url) = urls.split_once(' ').unwrap();
         let cycle = |listen: bool| {
-            let mut config = Config::new(database_url, amqp_url).unwrap();
-            (config.interval, config.listen) = (NEVER, listen);
-            let handle = Relay::start(config).unwrap();
+            let builder = Settings::builder(database_url, amqp_url).interval(NEVER).listen(listen);
+            let settings = builder.min_age(Duration::from_secs(30)).build().unwrap();
+            let handle = Relay::with(settings).spawn().unwrap();
             has_ticked(&handle);
             assert!(matches!(handle.stop(DEADLINE), Stopped::Ended(_)));
         };
         let stage1_cycle = || {
-            let stage1 = Stage1::start(Config::new(database_url, amqp_url).unwrap()).unwrap();
+            let settings = Settings::builder(database_url, amqp_url).build().unwrap();
+            let stage1 = Stage1::start_with(settings).unwrap();
             assert_eq!(stage1.publish_now(&["nowhere"], DEADLINE), [Answer::NotFound]);
         };
         let count = |folder: &str| fs::read_dir(format!("/proc/{}/{folder}", process::id())).unwrap().count();

@@ -5,10 +5,11 @@ use std::sync::mpsc;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outboxd::config::Config;
+use humantime::format_duration;
+use outboxd::Settings;
 use outboxd::relay::{Happening, Relay, RelayHandle, Stop, Stopped};
 
-use super::{config, free, has_ticked, wait_for_claim};
+use super::{builder, free, has_ticked, settings, wait_for_claim};
 use crate::harness::{Direction, Postgres, PostgresOptions, Servers, breakable, wait_until};
 use crate::world::{DEADLINE, World, init};
 
@@ -60,34 +61,19 @@ fn a_drain_without_a_time_limit_returns_when_it_is_done_or_asked_to_stop() {
     let mut world = World::new();
     let queue = world.queue();
     world.insert(&queue, "{}");
-    let mut relay = Relay::new(config(&world));
+    let mut relay = Relay::with(settings(&world));
     let tick = relay.drain(&Stop::new(), Duration::MAX);
     assert_eq!(tick.tally.published, 1, "{tick:?}");
     relay.close();
     // Neither server can be reached, so only the stop request can end this drain.
-    let mut relay = Relay::new(Config::new("postgres://u@127.0.0.1:1/d", "amqp://127.0.0.1:1").unwrap());
+    let settings = Settings::builder("postgres://u@127.0.0.1:1/d", "amqp://127.0.0.1:1").build().unwrap();
+    let mut relay = Relay::with(settings);
     let stop = Stop::new();
     thread::scope(|scope| {
         let drains = scope.spawn(|| relay.drain(&stop, Duration::MAX));
         stop.request();
         wait_until("it ends", DEADLINE, || drains.is_finished().then_some(()));
     });
-}
-
-/// Code that sets `interval` directly bypasses validation. The relay must still work and stop.
-#[test]
-fn a_relay_with_a_zero_or_maximal_poll_interval_publishes_and_stops() {
-    let mut world = World::new();
-    let queue = world.queue();
-    for interval in [Duration::ZERO, Duration::MAX] {
-        world.insert(&queue, "{}");
-        let mut config = config(&world);
-        config.interval = interval;
-        let handle = Relay::start(config).unwrap();
-        has_ticked(&handle);
-        wait_until("the event is PUBLISHED", DEADLINE, || (world.count("WAITING") == 0).then_some(()));
-        assert!(ends(handle, DEADLINE));
-    }
 }
 
 /// These tests limit the time of a stop.
@@ -103,9 +89,8 @@ mod slow {
         world.client.execute(sql, &[&MANY]).unwrap();
         slow_down(&mut world, "delete");
         for dropped in [false, true] {
-            let mut config = config(&world);
-            config.retention = Some(ONE);
-            let handle = Relay::start(config).unwrap();
+            let settings = builder(&world).retention(ONE).build().unwrap();
+            let handle = Relay::with(settings).spawn().unwrap();
             let before = world.published();
             wait_until("it is under way", DEADLINE, || (world.published() < before).then_some(()));
             if dropped {
@@ -124,10 +109,9 @@ mod slow {
         let queue = world.queue();
         for (number, dropped) in [(1, false), (2, true)] {
             for fault in ["alarm", "freeze"] {
-                let mut config = config(&world);
                 // A stop waits for confirms for half of `grace`, unless its caller's limit is shorter.
-                config.grace = DEADLINE;
-                let handle = Relay::start(config).unwrap();
+                let settings = builder(&world).grace(DEADLINE).build().unwrap();
+                let handle = Relay::with(settings).spawn().unwrap();
                 has_ticked(&handle);
                 if fault == "alarm" {
                     rabbit.memory_alarm(true);
@@ -164,7 +148,7 @@ mod slow {
         let mut postgres = Postgres::start(&PostgresOptions::default());
         let world = World::on(postgres.database_from("outbox", init), Servers::shared().amqp_url());
         for dropped in [false, true] {
-            let handle = Relay::start(config(&world)).unwrap();
+            let handle = Relay::with(settings(&world)).spawn().unwrap();
             has_ticked(&handle);
             postgres.freeze();
             handle.nudge();
@@ -176,7 +160,7 @@ mod slow {
             }
             postgres.thaw();
             postgres.stop();
-            let handle = Relay::start(config(&world)).unwrap();
+            let handle = Relay::with(settings(&world)).spawn().unwrap();
             is_in_trouble(&handle);
             if dropped {
                 drops(handle);
@@ -194,9 +178,8 @@ mod slow {
         let queue = world.queue();
         world.insert_many(&queue, MANY);
         slow_down(&mut world, "update");
-        let mut config = config(&world);
-        config.claim.batch_rows = 20;
-        let mut relay = Relay::new(config);
+        let settings = builder(&world).set("batch_rows", 20).build().unwrap();
+        let mut relay = Relay::with(settings);
         let stop = Stop::new();
         let tick = relay.drain(&stop, Duration::from_millis(500));
         assert!(tick.more && tick.trouble.is_none(), "{tick:?}");
@@ -216,14 +199,13 @@ mod slow {
                 // Each round has a new listener, so that the previous relay's connection is not mistaken for this
                 // relay's.
                 let (listener, port) = silent();
-                let config = if is_database {
-                    Config::new(&format!("postgres://u@127.0.0.1:{port}/d"), &world.amqp_url)
+                let builder = if is_database {
+                    Settings::builder(&format!("postgres://u@127.0.0.1:{port}/d"), &world.amqp_url)
                 } else {
-                    Config::new(&world.database.url, &format!("amqp://127.0.0.1:{port}"))
+                    Settings::builder(&world.database.url, &format!("amqp://127.0.0.1:{port}"))
                 };
-                let mut config = config.unwrap();
-                (config.database.open_timeout, config.broker.open_timeout) = (DEADLINE, DEADLINE);
-                let handle = Relay::start(config).unwrap();
+                let settings = builder.set("open_timeout", format_duration(DEADLINE)).build().unwrap();
+                let handle = Relay::with(settings).spawn().unwrap();
                 let _connection = listener.accept().unwrap();
                 if dropped {
                     drops(handle);
@@ -239,9 +221,8 @@ mod slow {
         let world = World::new();
         for amqp_url in [world.amqp_url.as_str(), "amqp://127.0.0.1:1"] {
             for dropped in [false, true] {
-                let mut config = config(&world);
-                config.broker.url = Config::new("postgres://h/d", amqp_url).unwrap().broker.url;
-                let handle = Relay::start(config).unwrap();
+                let settings = builder(&world).set("amqp_url", amqp_url).build().unwrap();
+                let handle = Relay::with(settings).spawn().unwrap();
                 has_ticked(&handle);
                 if dropped {
                     drops(handle);
@@ -262,9 +243,8 @@ mod slow {
         // With eight events to a round trip, the backlog lasts for more than seven seconds.
         proxy.delay(Direction::ToClient, Duration::from_millis(20));
         for dropped in [false, true] {
-            let mut config = config(&world);
-            (config.broker.workers, config.broker.window) = (2, 4);
-            let handle = Relay::start(config).unwrap();
+            let settings = builder(&world).set("workers", 2).set("window", 4).build().unwrap();
+            let handle = Relay::with(settings).spawn().unwrap();
             let before = world.published();
             world.wait_for_more_published_than(before);
             if dropped {
@@ -286,7 +266,7 @@ mod slow {
         world.insert(&queue, "{}");
         let (tell, told) = mpsc::channel();
         let (go_on, waits) = mpsc::channel::<()>();
-        let relay = Relay::new(config(&world)).observed_by(move |happening| {
+        let relay = Relay::with(settings(&world)).observed_by(move |happening| {
             if matches!(happening, Happening::Decided { .. }) {
                 tell.send(()).unwrap();
                 let _ = waits.recv();

@@ -53,11 +53,12 @@ fn only_a_handle_that_is_dropped_unused_logs_a_warning() {
     let source = r#"
         fn main() -> Result<(), Box<dyn std::error::Error>> {
             env_logger::init();
-            let config = outboxd::Config::new(&std::env::var("DATABASE_URL")?, &std::env::var("AMQP_URL")?)?;
-            outboxd::Relay::start(config.clone())?.nudge();
-            let _ = outboxd::Relay::start(config.clone())?.stop(std::time::Duration::ZERO);
+            let (database, amqp) = (std::env::var("DATABASE_URL")?, std::env::var("AMQP_URL")?);
+            let settings = outboxd::Settings::builder(&database, &amqp).build()?;
+            outboxd::Relay::with(settings.clone()).spawn()?.nudge();
+            let _ = outboxd::Relay::with(settings.clone()).spawn()?.stop(std::time::Duration::ZERO);
             eprintln!("now unused");
-            outboxd::Relay::start(config)?;
+            outboxd::Relay::with(settings).spawn()?;
             Ok(())
         }
     "#;

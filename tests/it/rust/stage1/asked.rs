@@ -4,9 +4,9 @@ use std::net::TcpListener;
 use std::thread;
 use std::time::Duration;
 
-use outboxd::config::Config;
+use humantime::format_duration;
 use outboxd::relay::{Answer, Stage1};
-use outboxd::{NewEvent, append, append_all};
+use outboxd::{NewEvent, Settings, append, append_all};
 use postgres::Client;
 
 use super::{now, stage1, write};
@@ -61,7 +61,7 @@ fn an_id_outside_the_database_encoding_is_not_found_and_the_other_ids_are_publis
     let refused = append(&mut tx.transaction().unwrap(), &NewEvent::new(&queue).payload("日本")).unwrap_err();
     assert_eq!(refused.kind(), outboxd::error::Kind::Invalid, "{refused}");
     tx.commit().unwrap();
-    let stage1 = Stage1::start(Config::new(&url, &world.amqp_url).unwrap()).unwrap();
+    let stage1 = Stage1::start_with(Settings::builder(&url, &world.amqp_url).build().unwrap()).unwrap();
     let answers = stage1.publish_now(&["日本", &good], DEADLINE);
     assert_eq!(answers, [Answer::NotFound, Answer::Published]);
     assert_eq!(world.broker.drain_ready(&queue)[0].text(), "é");
@@ -106,9 +106,8 @@ mod slow {
         let silent = TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("postgres://u@127.0.0.1:{}/d", silent.local_addr().unwrap().port());
         let amqp_url = Servers::shared().amqp_url();
-        let mut config = Config::new(&url, amqp_url).unwrap();
-        config.database.open_timeout = DEADLINE;
-        let stage1 = Stage1::start(config).unwrap();
+        let builder = Settings::builder(&url, amqp_url).set("open_timeout", format_duration(DEADLINE));
+        let stage1 = Stage1::start_with(builder.build().unwrap()).unwrap();
         let first = stage1.clone();
         let waits = thread::spawn(move || first.publish_now(&["x"], Duration::from_secs(3)));
         // Once it has connected, the thread of stage 1 waits for the silent database.

@@ -11,7 +11,7 @@ use std::collections::HashSet;
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outboxd::config::Config;
+use outboxd::Settings;
 use outboxd::relay::{Answer, Stage1};
 
 use crate::harness::{unique, wait_until};
@@ -19,7 +19,7 @@ use crate::world::{DEADLINE, World};
 
 /// Starts stage 1 with the default settings, in which `min_age` is half a minute.
 fn stage1(world: &World) -> Stage1 {
-    Stage1::start(Config::new(&world.database.url, &world.amqp_url).unwrap()).unwrap()
+    Stage1::start_with(world.settings()).unwrap()
 }
 
 /// Writes an event with the current time, as an application does, and returns its event id.
@@ -164,7 +164,7 @@ fn publish_now_keeps_its_deadline_when_the_database_does_not_answer() {
     let world = World::new();
     let silent = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("postgres://u@127.0.0.1:{}/d", silent.local_addr().unwrap().port());
-    let stage1 = Stage1::start(Config::new(&url, &world.amqp_url).unwrap()).unwrap();
+    let stage1 = Stage1::start_with(Settings::builder(&url, &world.amqp_url).build().unwrap()).unwrap();
     let answers = stage1.publish_now(&["x"], Duration::from_millis(300));
     assert!(matches!(&answers[..], [Answer::Left(reason)] if reason.contains("300ms")), "{answers:?}");
     let started = Instant::now();

@@ -3,8 +3,6 @@
 
 use std::time::{Duration, Instant};
 
-use outboxd::Settings;
-use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
 
 use super::{now, stage1, write};
@@ -15,9 +13,8 @@ use crate::world::{DEADLINE, World};
 fn a_confirm_that_could_not_be_written_is_written_later_without_another_request() {
     let mut world = World::new();
     let queue = world.queue();
-    let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-    config.interval = Duration::from_millis(100);
-    let stage1 = Stage1::start(config).unwrap();
+    let settings = world.builder().interval(Duration::from_millis(100)).build().unwrap();
+    let stage1 = Stage1::start_with(settings).unwrap();
     let refuse = "
         create sequence tries;
         create function refuse() returns trigger language plpgsql as
@@ -59,7 +56,7 @@ fn dropping_stage_1_waits_up_to_a_second_until_a_confirmed_event_is_marked() {
 fn dropping_stage_1_writes_a_confirm_that_an_outage_has_kept_from_the_table() {
     let mut world = World::new();
     let (queue, proxy) = (world.queue(), world.proxy_database());
-    let settings = Settings::builder(&world.database.url, &world.amqp_url).grace(4 * DEADLINE);
+    let settings = world.builder().grace(4 * DEADLINE);
     let stage1 = Stage1::start_with(settings.build().unwrap()).unwrap();
     let id = write(&mut world, &queue);
     world.hold_settles();

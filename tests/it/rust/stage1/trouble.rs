@@ -5,7 +5,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use outboxd::config::Config;
 use outboxd::relay::{Answer, Stage1};
 use outboxd::{NewEvent, append_all};
 
@@ -179,9 +178,8 @@ mod slow {
     fn stage_1_loses_no_event_when_its_sessions_are_terminated_during_claims() {
         let mut world = World::new();
         let queue = world.queue();
-        let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap();
-        config.interval = Duration::from_millis(100);
-        let stage1 = Stage1::start(config).unwrap();
+        let settings = world.builder().interval(Duration::from_millis(100)).build().unwrap();
+        let stage1 = Stage1::start_with(settings).unwrap();
         let mut killer = world.database.connect();
         let own: i32 = world.client.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
         let (mut ids, over) = (HashSet::new(), AtomicBool::new(false));
