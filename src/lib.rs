@@ -42,10 +42,11 @@
 //! | choose exchanges and routing keys by event type | [`NewRoute`](config::NewRoute) |
 //! | publish the rows of an outbox table of your own | [`Source`](config::Source) |
 //! | write events, and keep them in order | [`NewEvent`], [`append`], [`append_all`]; a [`Writer`] for another table |
+//! | publish right after a commit, and get the broker's answer | [`Stage1`] |
 //! | relay on a background thread | [`Relay::spawn`], [`RelayHandle`](relay::RelayHandle) |
 //! | relay on your own thread | [`Relay::run`], [`tick`](Relay::tick) in your loop, or [`drain`](Relay::drain) once |
 //! | get metrics and health checks | [`Monitor`]; [`Relay::observed_by`] for your own counters |
-//! | create the table in a test | [`outbox::init_with`] |
+//! | create the table in a test, or at each start | [`outbox::init_with`] |
 //! | see what a relay would send | [`relay::preview_with`] |
 //! | list, retry, skip or purge events | [`Outbox`], [`outbox::Status`] |
 //! | let a consumer ignore duplicates | [`inbox`] |
@@ -64,7 +65,9 @@
 //!   does not restart itself.
 //! * **Install a `log` backend.** Each record has a complete message, and repeats its values as `kv` fields. No level
 //!   shows a password. If payloads are secret too, limit the target `amiquip` to `error`. That AMQP client logs a
-//!   message that the broker returns: always at `trace`, and at `warn` if its channel is just closing.
+//!   message that the broker returns: always at `trace`, and at `warn` if its channel is just closing. Its
+//!   warnings about closed channels need no action: outboxd provokes some to test a destination, and reports
+//!   real faults itself.
 //! * **Stop the relay on shutdown**, allowing it [`grace`](config::Builder::grace). Dropping the handle waits two
 //!   seconds at most. Neither a drop nor a kill loses events, but unconfirmed events are sent again.
 //!

@@ -57,7 +57,10 @@ pub(super) fn setting(given: &Given) -> String {
     let advice = if let Some(header) = header {
         Some(format!("write [[{header}]] above each {header}"))
     } else if let Some(headers) = headers_of(&name) {
-        Some(format!("in the configuration file, this key belongs below {headers}"))
+        match given.origin {
+            Origin::Code => Some("this is a key of a route or a source, and not a setting".into()),
+            _ => Some(format!("in the configuration file, this key belongs below {headers}")),
+        }
     } else if is_section && !HEADERS.contains(&name.as_str()) {
         Some(
             "write settings at the top of the file, without a header; the only headers are [[route]] and \

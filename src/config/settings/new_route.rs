@@ -12,8 +12,11 @@ use crate::route::{ExchangeType, Unroutable};
 /// A route, which gives the events of some types their exchange and routing key. Add it with
 /// [`Builder::route`](crate::config::Builder::route).
 ///
-/// An event takes the first route that matches its type. Without such a route, it goes to the queue that is named after
-/// its type. You declare the queues and their bindings yourself.
+/// An event takes the first route that matches its type, so add a route for `*` last. By default, an event without a
+/// route goes to the queue that is named after its type.
+///
+/// outboxd creates no queue and no binding. Declare them before the first event, with an AMQP client of your own such
+/// as `amiquip`, or in RabbitMQ's definitions.
 ///
 /// ```
 /// use outboxd::Settings;
@@ -27,7 +30,7 @@ use crate::route::{ExchangeType, Unroutable};
 /// let settings = Settings::builder("postgres://shop@localhost/shop", "amqp://shop@localhost")
 ///     .route(orders)
 ///     .route(NewRoute::to_queue("invoice.*", "billing"))
-///     .build()?; // reports the mistakes of all routes
+///     .build()?;
 /// # Ok(())
 /// # }
 /// ```
@@ -57,14 +60,14 @@ pub enum Declare {
 
 impl NewRoute {
     /// Creates a route that publishes the events of these types to an exchange. In `event_type`, `*` matches any
-    /// characters, including dots.
+    /// characters, including dots, and `#` is no wildcard.
     pub fn new(event_type: impl Into<String>, exchange: impl Into<String>) -> Self {
         let route = Self { texts: BTreeMap::new(), headers: Value::Object(Map::new()) };
         route.event_type(event_type).exchange(exchange)
     }
 
     /// Creates a route that publishes the events of these types to one queue. It uses the default exchange, with the
-    /// queue's name as its [routing key](Self::routing_key).
+    /// queue's name as its [routing key](Self::routing_key), so set neither of the two, nor `declare`.
     pub fn to_queue(event_type: impl Into<String>, queue: impl Into<String>) -> Self {
         Self::new(event_type, "").routing_key(queue)
     }

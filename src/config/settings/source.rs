@@ -140,6 +140,7 @@ impl Source {
     /// [`Builder::build`](crate::config::Builder::build) reports unknown and missing keys.
     #[must_use]
     pub fn set(mut self, key: &str, sql: impl Into<String>) -> Self {
+        self.entries.retain(|entry| entry.name != key);
         self.entries.push(Given { name: key.into(), value: sql.into(), origin: Origin::Code });
         self
     }
@@ -163,10 +164,11 @@ impl Source {
     }
 }
 
-/// The headers are left out, because they may hold a secret, such as a consumer's token.
+/// The headers and the payload are left out, because they may hold a secret, such as a consumer's token.
 impl fmt::Debug for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let entries: Vec<_> = self.entries.iter().filter(|entry| entry.name != "headers").collect();
+        let is_shown = |entry: &&Given| !matches!(entry.name.as_str(), "headers" | "payload");
+        let entries: Vec<_> = self.entries.iter().filter(is_shown).collect();
         f.debug_struct("Source").field("entries", &entries).field("origin", &self.origin).finish()
     }
 }

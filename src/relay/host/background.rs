@@ -124,7 +124,7 @@ impl RelayHandle {
     /// rows of their ordering keys. The log names the rows that cannot be moved.
     ///
     /// A flush does not override `min_age`, and does not wait for it either. It reports a younger event as left, so set
-    /// `min_age` to zero.
+    /// `min_age` to zero, or do without a flush if you use [`Stage1`](crate::Stage1).
     ///
     /// # Errors
     /// The error says what the call last saw left in the outbox, and why. No event is lost, and the event may be

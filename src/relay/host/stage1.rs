@@ -42,16 +42,43 @@ const PENDING_WRITE_PAUSE: Duration = Duration::from_secs(1);
 /// Dropping the last handle waits at most this long for the thread to end.
 const DROP_MAX: Duration = Duration::from_secs(1);
 
-/// A handle on stage 1. It is cheap to clone, and any number of threads may use it.
+/// Stage 1 publishes the events that you have just committed, and returns the broker's answer. A
+/// [`Relay`](crate::Relay), in this process or another, is the second stage, and later sends what stage 1 has missed.
+///
+/// ```no_run
+/// use std::time::Duration;
+/// use outboxd::postgres::{Client, NoTls};
+/// use outboxd::{NewEvent, Relay, Settings, Stage1};
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let database = "postgres://shop@localhost/shop";
+/// let settings = Settings::builder(database, "amqp://shop@localhost").build()?; // keep the default min_age
+/// let relay = Relay::with(settings.clone()).spawn()?;
+/// let stage1 = Stage1::start_with(settings)?;
+///
+/// let mut client = Client::connect(database, NoTls)?;
+/// let mut tx = client.transaction()?;
+/// let event_id = outboxd::append(&mut tx, &NewEvent::new("order.paid").payload(r#"{"order":7}"#))?;
+/// tx.commit()?;
+/// println!("{:?}", stage1.publish_now(&[event_id], Duration::from_secs(2)));
+///
+/// // A shutdown needs no flush, because the next relay sends any event that stage 1 has missed.
+/// drop(stage1);
+/// relay.stop(Duration::from_secs(10));
+/// # Ok(())
+/// # }
+/// ```
+///
+/// This handle is cheap to clone, and any number of threads may use it.
 ///
 /// A relay's status, observers and counters leave out the events that stage 1 publishes or makes DEAD. An event that no
 /// call has named (see [`Answer::HeldBack`]) gets no answer either, so only the log reports its failure.
 /// `outboxd status` and the metrics of the backlog are read from the table, and so cover both stages.
 ///
-/// One slow call does not delay the others, except for the ordering keys of calls that came at the same moment and so
-/// share its transaction. Two cases can delay all calls, and the relay then sends the events of those that time out:
-/// * Calls keep coming for a queue that confirms nothing. Each occupies one of the few database sessions of stage 1,
-///   until `publish_timeout` has passed.
+/// One slow call delays the others by about a second at most. An event that is claimed together with a slow one keeps
+/// its ordering key waiting for longer. In two cases all calls can time out, and the relay then sends their events:
+/// * Two or more calls wait for a queue that confirms nothing, or one call with hundreds of such events. Stage 1 may
+///   then send nothing else until `publish_timeout` has passed.
 /// * One call names tens of thousands of events. They are claimed before those of later calls.
 ///
 /// Dropping the last handle ends stage 1, and waits at most a second for its thread.

@@ -1,6 +1,7 @@
 //! A replay that was killed, refused by the broker or disconnected resumes from its checkpoint.
 
 use outboxd::Settings;
+use outboxd::config::{NewRoute, Unroutable};
 use outboxd::error::{Kind, Server};
 use outboxd::outbox::Audit;
 use outboxd::replay::{Replay, Rows, Stopped};
@@ -30,9 +31,9 @@ fn a_refused_event_blocks_its_ordering_key_also_in_a_resumed_replay() {
 fn a_replay_fails_without_skipping_events_if_the_broker_or_the_queue_or_the_lock_is_lost() {
     let mut shop = Shop::with(10);
     let (proxy, url) = Proxy::in_front_of(&shop.world.amqp_url);
-    let route = "[[route]]\nevent_type = '*'\nexchange = ''\nunroutable = 'accept'";
+    let route = NewRoute::new("*", "").unroutable(Unroutable::Accept);
     let builder = Settings::builder(&shop.world.database.url, &url).set("window", 2);
-    let settings = builder.toml(route).unwrap().build().unwrap();
+    let settings = builder.route(route).build().unwrap();
     let replay = Replay::to(&shop.queue);
     // The fault comes after the first window.
     let fails = |fault: &mut dyn FnMut()| {

@@ -1,5 +1,6 @@
 //! A route's `declare`: which exchanges the relay declares, when, and what a refused declare costs.
 
+use outboxd::config::{Declare, NewRoute, Unroutable};
 use outboxd::relay::{Answer, Stage1};
 
 use crate::harness::{ExchangeType, rabbit, unique, wait_until};
@@ -154,11 +155,11 @@ fn an_event_fails_once_if_its_exchange_was_deleted_and_the_relay_may_not_declare
 }
 
 #[test]
-fn stage_1_declares_the_exchange_of_a_route_from_the_config_builder() {
+fn stage_1_declares_the_exchange_of_a_typed_route() {
     let mut world = world();
     let exchange = unique("stage1");
-    let routes = route("*", &exchange, "direct") + ACCEPT;
-    let stage1 = Stage1::start_with(world.builder().toml(&routes).unwrap().build().unwrap()).unwrap();
+    let route = NewRoute::new("*", &exchange).declare(Declare::Direct).unroutable(Unroutable::Accept);
+    let stage1 = Stage1::start_with(world.builder().route(route).build().unwrap()).unwrap();
     let id = world.insert("order.paid", "{}");
     assert_eq!(stage1.publish_now(&[world.row(id).event_id], DEADLINE), [Answer::Published]);
     assert_eq!(type_of(&exchange).as_deref(), Some("direct"));

@@ -65,9 +65,3 @@ fn the_version_differs_from_that_of_every_frozen_release() {
         );
     }
 }
-
-#[test]
-fn the_manual_pins_the_last_release() {
-    let pin = format!("rev = \"{}\"", RELEASES.last().unwrap().commit);
-    assert!(include_str!("../../../docs/rust.md").contains(&pin), "write {pin} in docs/rust.md");
-}

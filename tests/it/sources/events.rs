@@ -167,13 +167,10 @@ fn an_embedded_relay_moves_rows_through_a_transaction_pooler() {
     app.sql("insert into app (body) values ('1'), ('x'), ('3')");
     let pooler = Pooler::to(app.database.url.parse::<postgres::Config>().unwrap().get_ports()[0], &[]);
     let builder = || Settings::builder(&pooler.url(&app.database.name), &app.amqp_url);
-    let source = Source::new("app")
-        .set("pending", "true")
-        .set("done", "delete")
-        .set("event_type", format!("'{}'", app.queue));
+    let source = Source::new("app").pending("true").done("delete").event_type(format!("'{}'", app.queue));
     let problems = builder().source(source.clone().set("paylod", "body")).build().unwrap_err();
     says(&problems.to_string(), &["did you mean payload?", "payload of source 1: missing"]);
-    let mut relay = Relay::with(builder().source(source.set("payload", "body::int")).build().unwrap());
+    let mut relay = Relay::with(builder().source(source.payload("body::int")).build().unwrap());
     assert_eq!(relay.tick(&Stop::new()).tally.published, 2);
     app.sql("update app set body = '2'");
     relay.tick(&Stop::new());

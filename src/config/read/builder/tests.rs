@@ -98,7 +98,7 @@ fn a_route_to_a_queue_uses_the_default_exchange() {
 #[test]
 fn each_key_of_a_source_has_a_setter_with_the_effect_of_its_line_in_the_file() {
     // Each value is the name of its key, so a setter that writes to another key is noticed.
-    let typed = Source::new("replaced")
+    let typed = Source::new("an invalid name that is replaced: *")
         .table("table")
         .pending("pending")
         .done("done")
@@ -148,6 +148,7 @@ fn routes_count_in_the_order_of_the_calls_also_among_those_of_a_file() {
 fn the_mistakes_of_routes_and_sources_are_reported_together_in_words_that_fit_code() {
     let source = Source::new("mails").pending(" ").event_type("type").payload("body");
     let problems = builder()
+        .set("declare", "topic")
         .route(NewRoute::new("a", "x").declare(Declare::Topic))
         .route(NewRoute::new("b", "x").declare(Declare::Fanout))
         .route(NewRoute::new("", "x").headers(json!(["secret"])).header("a", 1).body("secret"))
@@ -155,6 +156,7 @@ fn the_mistakes_of_routes_and_sources_are_reported_together_in_words_that_fit_co
         .build()
         .unwrap_err();
     let expected = [
+        "declare: unknown; this is a key of a route or a source, and not a setting",
         "pending of source 1: expected SQL that refers to the columns of the source table",
         "min_age of source 1: this is a setting, and not a key of a source; give it to the builder",
         "declare of source 1: unknown; this key belongs to a route",
@@ -173,7 +175,7 @@ fn the_mistakes_of_routes_and_sources_are_reported_together_in_words_that_fit_co
 #[test]
 fn no_debug_output_shows_a_header_or_a_body() {
     let route = NewRoute::new("a", "orders").header("token", "secret").body(r#"["secret", {payload}]"#);
-    let source = Source::new("mails").pending("true").done("delete").event_type("type").payload("body");
+    let source = Source::new("mails").pending("true").done("delete").event_type("type").payload("'secret'");
     let source = source.headers("jsonb_build_object('token', 'secret')");
     let builder = builder().route(route.clone()).source(source.clone());
     let mut shown = format!("{route:?} {source:?} {builder:?}");

@@ -63,7 +63,7 @@ fn repeated_backlogs_do_not_pile_up_connections_to_a_silent_first_host() {
     let mute = Proxy::to(port(&world.database.url));
     mute.stall(Direction::ToServer);
     let hosts = world.database.url.replace('@', &format!("@127.0.0.1:{},", mute.port()));
-    let builder = Settings::builder(&hosts, &world.amqp_url).set("open_timeout", "1s");
+    let builder = Settings::builder(&format!("{hosts}?connect_timeout=1"), &world.amqp_url);
     let mut relay = Relay::with(builder.set("batch_rows", 10).build().unwrap());
     let end_sessions = "select pg_terminate_backend(pid) from pg_stat_activity \
         where datname = current_database() and application_name = 'outboxd'";

@@ -228,8 +228,8 @@ fn a_flush_fails_while_an_event_has_a_null_id() {
 /// Creates the table `mails`, and starts a relay that has it as a source.
 fn start_with_source(world: &mut World) -> RelayHandle {
     world.sql("create table mails (kind text)");
-    let source = Source::new("mails").set("pending", "true").set("done", "delete");
-    start(builder(world).source(source.set("event_type", "kind").set("payload", "'{}'")))
+    let source = Source::new("mails").pending("true").done("delete");
+    start(builder(world).source(source.event_type("kind").payload("'{}'")))
 }
 
 #[test]
@@ -261,8 +261,8 @@ fn a_flush_waits_for_a_row_that_is_held_until_its_earlier_event_is_published() {
     let mut world = World::new();
     let queue = world.queue();
     world.sql("create table mails (id text, kind text)");
-    let source = Source::new("mails").set("pending", "true").set("done", "delete").set("event_id", "id");
-    let relay = start(builder(&world).source(source.set("event_type", "kind").set("payload", "'{}'")));
+    let source = Source::new("mails").pending("true").done("delete").event_id("id");
+    let relay = start(builder(&world).source(source.event_type("kind").payload("'{}'")));
     world.insert_with(&queue, "{}", "available_at", "'infinity'");
     world.sql("insert into mails select event_id, event_type from event_outbox");
     assert!(relay.flush(SEVERAL_POLLS).is_err());
