@@ -47,7 +47,11 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
                     let mut columns = vec![created];
                     columns.extend(roles.serial.or(roles.number));
                     columns.push(version);
-                    Line::filled(KEY, list(&columns)).remarking([why])
+                    let remark = format!(
+                        "{why}; that matters because now() is the start of the transaction, so a later \
+                         version can have an earlier time"
+                    );
+                    Line::filled(KEY, list(&columns)).remarking([remark])
                 }
                 None => Line::open(KEY, why, without_version).offering([with_version(version)]),
             }

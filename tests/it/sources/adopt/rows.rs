@@ -177,6 +177,14 @@ fn adopt_warns_of_an_id_sequence_with_a_cache() {
 }
 
 #[test]
+fn adopt_says_why_a_doubtful_version_matters() {
+    let (world, _) = application("create table outbox (created_at timestamptz, aggregate_version int)");
+    let output = adopt(&world, "outbox");
+    let words = (output.stdout + &output.stderr).replace("\n# ", " ");
+    says(&words, &["put aggregate_version first", "a later version can have an earlier time"]);
+}
+
+#[test]
 fn adopt_leaves_the_order_open_if_the_id_sequence_steps_in_blocks() {
     let (world, _) = application(
         "create sequence numbers increment 50; create table shared (id int default nextval('numbers'));
