@@ -2,6 +2,9 @@
 
 use std::collections::HashSet;
 
+use outboxd::Relay;
+use outboxd::relay::Stop;
+
 use super::{App, DEADLINE, RUN, TABLE};
 
 /// Returns a source with the schemas `t_0`, `t_1` and so on. Each table has `rows` pending rows, whose payload is the
@@ -63,4 +66,38 @@ fn once_takes_sources_that_may_share_an_ordering_key_in_the_order_of_the_file() 
     app.configure(&names.map(|name| app.source(&[("table", name)])).concat());
     app.once(&[], 0);
     assert_eq!(app.bodies(), names);
+}
+
+/// Returns twelve tenants whose tables lack a column, and a relay that has found that out.
+fn with_unmigrated_tenants() -> (App, Relay) {
+    let app = with_tenants(12, 1);
+    let source = app.source(&[("table", "t_*.app"), ("payload", "{schema} || trace")]);
+    let mut relay = Relay::with(app.builder().toml(&source).unwrap().build().unwrap());
+    assert_eq!(relay.tick(&Stop::new()).tally.published, 0);
+    (app, relay)
+}
+
+fn migrate(app: &mut App, tenant: usize) {
+    app.sql(&format!("alter table t_{tenant}.app add trace text default ''"));
+}
+
+/// PostgreSQL logs each failed statement, so a poll must not try all of these tables.
+#[test]
+fn a_poll_tries_three_tenants_that_lacked_a_column_and_all_once_one_has_recovered() {
+    let (mut app, mut relay) = with_unmigrated_tenants();
+    for tenant in 0..12 {
+        migrate(&mut app, tenant);
+    }
+    assert_eq!(relay.tick(&Stop::new()).tally.published, 3);
+    assert_eq!(relay.tick(&Stop::new()).tally.published, 9);
+}
+
+#[test]
+fn tenants_that_lack_a_column_are_tried_in_turn() {
+    let (mut app, mut relay) = with_unmigrated_tenants();
+    migrate(&mut app, 7);
+    for _ in 0..4 {
+        relay.tick(&Stop::new());
+    }
+    assert_eq!(app.bodies(), ["t_7"]);
 }
