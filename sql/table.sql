@@ -251,7 +251,7 @@ limit 1
 -- the column fail_count, which an application's own table of that name is unlikely to have.
 -- Reads the catalog only.
 -- $name text: the table's name without a schema
-select nspname::text as schema
+select nspname::text as schema, has_schema_privilege(pg_namespace.oid, 'usage') as is_usable, relispartition as is_partition
 from pg_class
 join pg_namespace on pg_namespace.oid = relnamespace
 where relname = $name::name and relkind in ('r', 'p') and relpersistence <> 't' and not pg_table_is_visible(pg_class.oid)

@@ -1,7 +1,6 @@
 //! Checks the outbox table: privileges, columns, constraints, indexes, the claim query's plan, and unreadable rows.
 
-use crate::config::Settings;
-use crate::config::TableName;
+use crate::config::{Settings, Source, TableName};
 use crate::error::{Kind, Result, Server};
 use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
 use crate::{shell, source, text};
@@ -56,6 +55,8 @@ pub(super) fn look(
             return None;
         }
     }
+    // An error is ignored, because this warning is only about other tables.
+    findings.extend(unread_outboxes(settings, inspector).unwrap_or_default());
     findings.extend(or_unchecked("indexes", flaws(inspector)));
 
     // The write probe is skipped after one of these errors, because it would fail for the same reason.
@@ -116,6 +117,29 @@ pub(super) fn unknown(default: &TableName) -> Finding {
          {default}"
     );
     Finding::warning("table", text, "fix that part, or name the table with --table")
+}
+
+/// Returns a warning if other schemas have an outbox of the same name, as after a migration that has run in each
+/// tenant's schema. A user who has named a schema gets none.
+fn unread_outboxes(settings: &Settings, inspector: &mut Inspector) -> Result<Option<Finding>> {
+    let table = &settings.database.table;
+    if table.schema.is_some() {
+        return Ok(None);
+    }
+
+    let mut unread = inspector.outboxes_in_other_schemas()?;
+    let source_names = settings.sources.iter().filter_map(Source::table_name);
+    for name in source_names.filter(|name| name.name == table.name) {
+        let read = inspector.ask("looking for a source", move |client| source::tables(client, &name))?;
+        unread.retain(|outbox| read.iter().all(|found| found.name != *outbox));
+    }
+
+    let Some((first, others)) = unread.split_first() else { return Ok(None) };
+    let more = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
+    let text = format!("another schema has the outbox {first}{more}, whose events this relay does not send");
+    let remedy = "if your application appends there, let it append to this relay's outbox instead; if each \
+                  outbox has its own relay, name this one's schema in the setting table";
+    Ok(Some(Finding::warning("table", text, remedy)))
 }
 
 fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Finding> {

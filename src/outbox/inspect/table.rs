@@ -114,6 +114,23 @@ impl Inspector {
         })
     }
 
+    /// Returns the outboxes with the configured name in schemas outside the search path. Partitions are left out, and
+    /// so are the schemas that the role may not use, which belong to other services.
+    pub(crate) fn outboxes_in_other_schemas(&mut self) -> Result<Vec<TableName>> {
+        let name = self.database.table.name.clone();
+        self.ask("looking for the table in other schemas", move |client| {
+            let mut outboxes = Vec::new();
+            for row in client.rows(sql::table::IN_OTHER_SCHEMAS, values![name = &name])? {
+                let is_usable: bool = row.try_get("is_usable")?;
+                let is_partition: bool = row.try_get("is_partition")?;
+                if is_usable && !is_partition {
+                    outboxes.push(TableName { schema: row.try_get("schema")?, name: name.clone() });
+                }
+            }
+            Ok(outboxes)
+        })
+    }
+
     /// Checks that the table has every column that a relay needs, and returns the type of the column `payload`.
     ///
     /// # Errors
