@@ -229,3 +229,20 @@ fn skip_fails_with_the_servers_error_if_a_trigger_rejects_the_change() {
     let output = world.outboxd(&["skip", "--all"]);
     assert!(output.code != Some(0) && output.stderr.contains("skipping events"), "{output:?}");
 }
+
+/// The search merges two indexes, and must neither miss nor repeat an event where a page of one of them ends.
+#[test]
+fn skip_takes_the_oldest_events_of_all_statuses_over_several_pages() {
+    let mut world = World::new();
+    world.insert_many("t", 14_000);
+    world.sql(
+        "update event_outbox set status = case
+             when id between 4000 and 10000 or id % 7 = 0 then 'DEAD' when id % 7 = 1 then 'FAILED' else 'WAITING' end;
+         update event_outbox set ordering_key = 'key-' || id where id % 2 = 0;
+         update event_outbox set event_type = 'wanted' where id % 9 = 0",
+    );
+    let document = json(&world, &["skip", "--type", "wanted", "--limit", "1500"]);
+    assert_eq!((&document["changed"], &document["matched"]), (&json!(1500), &json!(1500)));
+    let sql = "select from event_outbox where (status = 'SKIPPED') <> (id % 9 = 0 and id <= 9 * 1500)";
+    assert_eq!(world.client.query(sql, &[]).unwrap().len(), 0);
+}

@@ -68,6 +68,29 @@ fn a_list_reads_one_page_although_the_database_asks_for_generic_plans() {
     assert!(rows < BACKLOG as i64 / 2, "{rows} rows");
 }
 
+#[test]
+fn a_skip_by_type_does_not_read_the_history() {
+    let mut world = World::new();
+    world.insert_with("flood", "{}", "status", "'DEAD'");
+    world.insert_many("old", 30_000);
+    world.sql("update event_outbox set status = 'PUBLISHED', published_at = now() where event_type = 'old'");
+    world.sql("vacuum analyze event_outbox");
+    world.insert_many("flood", 100);
+    let rows = rows_read_by(&mut world, &["skip", "--type", "flood"]);
+    assert_eq!(world.count("SKIPPED"), 101);
+    assert!(rows < 3_000, "{rows} rows");
+}
+
+#[test]
+fn a_skip_reads_a_table_without_the_index_of_refused_events_only_a_few_times() {
+    let mut world = World::new();
+    world.sql("drop index event_outbox_refused");
+    world.insert_many("flood", 30_000);
+    world.sql("vacuum analyze event_outbox");
+    let rows = rows_read_by(&mut world, &["skip", "--type", "flood", "--dry-run"]);
+    assert!(rows < 5 * 30_000, "{rows} rows");
+}
+
 /// PostgreSQL calls an immutable function without arguments when it plans a query, so `count_plan` counts the plans.
 #[test]
 fn a_purge_does_not_plan_the_query_of_a_trigger_again_for_each_row() {
@@ -146,6 +169,13 @@ fn index_pages_of(world: &mut World, arguments: &[&str]) -> i64 {
     assert_eq!(output.code, Some(0), "{output:?}");
     world.wait_for_statistics();
     let sql = "select sum(idx_blks_read + idx_blks_hit)::bigint from pg_statio_user_indexes";
+    world.client.query_one(sql, &[]).unwrap().get(0)
+}
+
+/// Resets the statistics, runs a command, and returns the number of the outbox's rows that it has read.
+fn rows_read_by(world: &mut World, arguments: &[&str]) -> i64 {
+    index_pages_of(world, arguments);
+    let sql = "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'event_outbox'";
     world.client.query_one(sql, &[]).unwrap().get(0)
 }
 
