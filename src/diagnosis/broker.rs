@@ -8,7 +8,9 @@ use crate::diagnosis::split;
 use crate::error::{Kind, Result, Server};
 use crate::event::Reason;
 use crate::outbox::Inspector;
-use crate::publisher::{self, BrokerInfo, CLOSE_MAX, ConnectedNode, NodeSurvey, Presence, Session};
+use crate::publisher::{
+    self, ANSWER_LIMIT, BrokerInfo, CLOSE_MAX, ConnectedNode, NodeSurvey, Presence, Session,
+};
 use crate::route::{ExchangeType, RouteTable};
 use crate::text;
 
@@ -18,6 +20,9 @@ use crate::error::finding::{Finding, State};
 
 /// The RabbitMQ versions on which outboxd is tested.
 const TESTED: &str = "3.10, 4.0 and 4.3";
+
+/// The broker says within this time that a queue is missing, because that answer does not involve the queue.
+const MISSING_QUEUE_LIMIT: Duration = Duration::from_secs(2);
 
 /// Returns a warning if PostgreSQL would end a frozen relay's claim before RabbitMQ closes that relay's connection. On
 /// waking, the relay could then publish events that another relay has already sent.
@@ -209,8 +214,11 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
     }
 
     let queues: BTreeSet<_> = routes.iter().filter_map(Routed::queue).map(str::to_owned).collect();
+    let mut limit = ANSWER_LIMIT;
     for queue in queues {
-        let Some(presence) = session.find_queue(&queue)? else {
+        let Some(presence) = session.find_queue(&queue, limit)? else {
+            // A busy queue gets time to answer, but the waits for many silent queues must not add up.
+            limit = MISSING_QUEUE_LIMIT;
             let text = format!("it is not known whether queue {queue:?} works: it has not answered in time");
             let remedy = "look at the queue's state with rabbitmqctl list_queues";
             let finding = Finding::error("route", Kind::Unavailable(Server::Broker), text);
@@ -312,7 +320,7 @@ pub(crate) fn rejected_destinations(
 fn missing_queue(session: &mut Session, routed: Option<&Routed>) -> Result<Option<Finding>> {
     let Some(routed) = routed else { return Ok(None) };
     let Some(queue) = routed.queue() else { return Ok(None) };
-    let Some(presence) = session.find_queue(queue)? else { return Ok(None) };
+    let Some(presence) = session.find_queue(queue, MISSING_QUEUE_LIMIT)? else { return Ok(None) };
     Ok(Routed { there: there(&presence), ..routed.clone() }.finding())
 }
 

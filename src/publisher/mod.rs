@@ -43,6 +43,7 @@ mod token_expiry;
 mod window;
 mod worker;
 
+pub(crate) use self::amiquip::client::ANSWER_LIMIT;
 pub use self::amiquip::client::BrokerInfo;
 pub(crate) use nodes::NodeOrder;
 pub(crate) use open::{ConnectedNode, NodeSurvey};

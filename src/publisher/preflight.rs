@@ -3,6 +3,7 @@
 //! and nothing creates a queue.
 
 use std::collections::{HashMap, HashSet};
+use std::time::Duration;
 
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind};
@@ -188,11 +189,11 @@ impl Session {
         Ok(presence)
     }
 
-    /// Returns whether a queue exists, or `None` if no answer comes soon. The connection then goes on.
-    pub(crate) fn find_queue(&mut self, queue: &str) -> Result<Option<Presence>, Error> {
+    /// Returns whether a queue exists, or `None` if no answer comes within `limit`. The connection then goes on.
+    pub(crate) fn find_queue(&mut self, queue: &str, limit: Duration) -> Result<Option<Presence>, Error> {
         let mut has_answered = true;
         let answer = self.request_about(queue, no_queue(queue), |client| {
-            has_answered = client.look_for_queue(queue)?;
+            has_answered = client.look_for_queue(queue, limit)?;
             Ok(())
         });
         Ok(has_answered.then_some(self.presence_of(answer)?))

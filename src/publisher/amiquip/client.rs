@@ -22,10 +22,7 @@ use super::queue_counts;
 use super::socket::KillSwitch;
 
 /// How long to wait for the broker's answer to one request on an open connection.
-pub(in crate::publisher) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
-
-/// The broker says within this time that a queue is missing, because that answer does not involve the queue.
-const MISSING_QUEUE_LIMIT: Duration = Duration::from_secs(2);
+pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
 /// The numbers of a queue's ready messages and of its consumers, or `None` if the queue itself has not answered.
 pub(in crate::publisher) type Counted = Result<Option<(u32, u32)>, Closed>;
@@ -147,8 +144,12 @@ impl Client {
     }
 
     /// Returns whether a queue has answered, and fails if the broker says that it is missing. A silent queue never
-    /// answers. So this method waits only briefly, and leaves the question open instead of ending the connection.
-    pub(in crate::publisher) fn look_for_queue(&mut self, queue: &str) -> Result<bool, Closed> {
+    /// answers. So this method waits only for `limit`, and leaves the question open instead of ending the connection.
+    pub(in crate::publisher) fn look_for_queue(
+        &mut self,
+        queue: &str,
+        limit: Duration,
+    ) -> Result<bool, Closed> {
         // Each open question keeps a channel and a thread, so a queue has only one.
         if self.late_answers.get(queue).is_some_and(Receiver::is_empty) {
             return Ok(false);
@@ -162,7 +163,7 @@ impl Client {
         let answer = spawn_with_result("outboxd-broker-ask", ask)
             .map_err(|source| Closed::of(&amiquip::Error::ForkFailed { source }))?;
 
-        let Ok(found) = answer.recv_timeout(MISSING_QUEUE_LIMIT) else {
+        let Ok(found) = answer.recv_timeout(limit) else {
             self.late_answers.insert(queue.into(), answer);
             return Ok(false);
         };

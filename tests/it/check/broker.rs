@@ -110,6 +110,44 @@ mod slow {
     }
 
     #[test]
+    fn a_busy_queue_that_answers_after_more_than_two_seconds_passes_the_check() {
+        let mut world = World::with_broker(&rabbit().url());
+        let busy = world.queue();
+        world.insert(&busy, "{}");
+        // The queue's process goes on 2.3 s after the first request has reached it.
+        rabbit().eval(&format!(
+            "{{ok, Queue}} = rabbit_amqqueue:lookup(rabbit_misc:r(<<\"/\">>, queue, <<\"{busy}\">>)),
+             Pid = amqqueue:get_pid(Queue),
+             ok = sys:suspend(Pid),
+             spawn(fun Wait() ->
+                 {{messages, Messages}} = process_info(Pid, messages),
+                 case lists:keymember('$gen_call', 1, Messages) of
+                     true -> timer:sleep(2300), sys:resume(Pid);
+                     false -> timer:sleep(20), Wait()
+                 end
+             end),
+             ok."
+        ));
+        Told::of(&world, &[]).ends(0).lacks("route");
+    }
+
+    /// If each queue got as much time as the first, the check would take longer than the test's deadline.
+    #[test]
+    fn check_waits_only_briefly_for_further_queues_once_one_has_been_silent() {
+        let mut world = World::with_broker(&rabbit().url());
+        let queues = [(); 12].map(|()| world.queue());
+        for queue in &queues {
+            world.insert(queue, "{}");
+            rabbit().suspend_queue(queue);
+        }
+        let told = Told::of(&world, &[]);
+        for queue in &queues {
+            rabbit().resume_queue(queue);
+        }
+        assert_eq!(told.ends(69).output.stdout.matches("has not answered").count(), queues.len());
+    }
+
+    #[test]
     fn check_repeats_the_answer_of_a_broker_that_refuses_the_test_message() {
         let rabbit = Rabbit::start(&Default::default());
         let world = World::with_broker(&rabbit.url());
