@@ -57,6 +57,8 @@ pub struct Error {
     server: Server,
     /// The code of the error, if PostgreSQL has reported it.
     sqlstate: Option<Box<str>>,
+    /// This is true if a login has failed at a connection limit. Some proxies report that with another SQLSTATE.
+    lacks_free_connection: bool,
     /// This is true if nothing has failed, but a request to stop has ended the wait for the server.
     is_stop: bool,
 }
@@ -75,7 +77,15 @@ impl Error {
             Kind::Unavailable(server) | Kind::Denied(server) => server,
             Kind::Configuration | Kind::Invalid | Kind::Internal | Kind::Unpublished => Server::Database,
         };
-        Self { kind, what, remedy: None, server, sqlstate: None, is_stop: false }
+        Self {
+            kind,
+            what,
+            remedy: None,
+            server,
+            sqlstate: None,
+            lacks_free_connection: false,
+            is_stop: false,
+        }
     }
 
     /// Creates the error for a wait for `server` that a request to stop has ended.
@@ -89,6 +99,10 @@ impl Error {
 
     pub(crate) fn with_sqlstate(self, code: &str) -> Self {
         Self { sqlstate: Some(code.into()), ..self }
+    }
+
+    pub(crate) fn at_connection_limit(self, lacks_free_connection: bool) -> Self {
+        Self { lacks_free_connection, ..self }
     }
 
     /// Sets the action that the operator should take.
@@ -125,6 +139,11 @@ impl Error {
 
     pub(crate) fn sqlstate(&self) -> Option<&str> {
         self.sqlstate.as_deref()
+    }
+
+    /// Returns whether a login failed because the server, the database or the role has reached its connection limit.
+    pub(crate) fn lacks_free_connection(&self) -> bool {
+        self.lacks_free_connection
     }
 
     /// Returns whether this error was made by [`Error::stopped`] for `server`.

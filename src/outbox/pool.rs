@@ -13,7 +13,7 @@ use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 
 use super::claim::idle::IdlePolls;
-use super::connect::failure::{failure, lacks_free_connection, met_moved_row};
+use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, SessionOpener};
 use super::inspect::Peer;
 use super::sql::Statements;
@@ -233,7 +233,7 @@ impl Outbox {
         }
         let opened = self.pool.opening.open(&self.database);
         let session = match (opened, self.pool.expired.take()) {
-            (Err(error), Some(expired)) if lacks_free_connection(&error) => {
+            (Err(error), Some(expired)) if error.lacks_free_connection() => {
                 // A session that cannot be renewed is closed, which may free a connection.
                 expired.session.renew().or_else(|_| self.pool.opening.open(&self.database))?
             }

@@ -83,13 +83,21 @@ impl Cause {
 }
 
 /// Returns the SQLSTATE by which an error is classified. The pooler Supavisor reports a full pool as XX000 (internal
-/// error), so only its message shows that it means 53300 (too many connections).
+/// error), and Neon's proxy does the same for a full server. Only the message shows that they mean 53300 (too many
+/// connections).
 pub(super) fn sqlstate(db: &DbError) -> &SqlState {
-    // The first text is for session mode, and the second for transaction mode. The letter case depends on the version.
-    const FULL_POOL: [&str; 2] = ["max clients reached", "max client connections reached"];
-    let is_full_pool = *db.code() == SqlState::INTERNAL_ERROR
-        && FULL_POOL.iter().any(|text| db.message().to_lowercase().contains(text));
-    if is_full_pool { &SqlState::TOO_MANY_CONNECTIONS } else { db.code() }
+    const NO_FREE_CONNECTION: [&str; 5] = [
+        // These are Supavisor's texts in session mode and in transaction mode. The letter case depends on the version.
+        "max clients reached",
+        "max client connections reached",
+        // These are PostgreSQL's own texts, which Neon passes on.
+        "too many clients already",
+        "too many connections for",
+        "remaining connection slots",
+    ];
+    let is_full = *db.code() == SqlState::INTERNAL_ERROR
+        && NO_FREE_CONNECTION.iter().any(|text| db.message().to_lowercase().contains(text));
+    if is_full { &SqlState::TOO_MANY_CONNECTIONS } else { db.code() }
 }
 
 /// Returns whether a constraint, or an exception that a trigger raised, stopped the statement.

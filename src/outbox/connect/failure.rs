@@ -199,7 +199,9 @@ fn client_failure(what: &str, reason: &str) -> Error {
 
 fn server_failure(what: &str, db: &DbError, message: &str) -> Error {
     let text = format!("{what} failed: {message} (SQLSTATE {})", db.code().code());
-    let error = Error::new(kind_of(sqlstate(db)), text).with_sqlstate(db.code().code());
+    let error = Error::new(kind_of(sqlstate(db)), text)
+        .with_sqlstate(db.code().code())
+        .at_connection_limit(*sqlstate(db) == SqlState::TOO_MANY_CONNECTIONS);
     match *db.code() {
         _ if lacks_replica_identity(db) => error.of_kind(Kind::Configuration).with_remedy(REPLICA_IDENTITY),
         SqlState::DISK_FULL => error.with_remedy("the database's disk is full: free some space there"),
@@ -250,11 +252,6 @@ pub(crate) fn met_moved_row(error: &Error) -> bool {
 /// Returns true if the server has canceled a statement, as it does at the statement timeout.
 pub(crate) fn was_canceled(error: &Error) -> bool {
     error.sqlstate() == Some(SqlState::QUERY_CANCELED.code())
-}
-
-/// Returns true if a login failed because the server, the database or the role has reached its connection limit.
-pub(crate) fn lacks_free_connection(error: &Error) -> bool {
-    error.sqlstate() == Some(SqlState::TOO_MANY_CONNECTIONS.code())
 }
 
 /// Returns the outermost line of the error's context, if it names a function. The other lines may quote a payload.

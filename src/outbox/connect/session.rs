@@ -16,7 +16,7 @@ use crate::config::Database;
 use crate::config::url::database::{DatabaseAddress, DatabaseServer};
 use crate::error::{Error, Kind, Result, Server};
 
-use super::failure::{failure, lacks_free_connection, standby_missing};
+use super::failure::{failure, standby_missing};
 use super::login;
 use super::target::{Access, Commits, LoginFacts, is_usable_as_fallback, skip_reason};
 use crate::outbox::sql::{self, Prepared, limits_begin};
@@ -229,10 +229,7 @@ fn combined(failures: &[Error], what: &str) -> Error {
     let kind = decisive.map_or(Kind::Internal, Error::kind);
     let error = Error::new(kind, format!("{what} failed: {}", reasons.join("; ")));
     // The pool has to recognise a full primary, also if the URL lists its standbys.
-    match failures.iter().find(|failure| lacks_free_connection(failure)).and_then(Error::sqlstate) {
-        Some(code) => error.with_sqlstate(code),
-        None => error,
-    }
+    error.at_connection_limit(failures.iter().any(Error::lacks_free_connection))
 }
 
 /// Starts a session's thread. The thread closes the client and ends when the sender of its calls is dropped.

@@ -123,11 +123,14 @@ fn check_passes_and_init_names_the_way_out_behind_a_pooler_that_refuses_options_
 }
 
 #[test]
-fn a_full_pool_of_supavisor_is_an_outage_and_its_other_refusals_are_not() {
+fn a_full_pool_of_supavisor_or_a_full_server_of_neon_is_an_outage_and_other_refusals_are_not() {
     for (message, exit_code) in [
         ("(EMAXCONNSESSION) max clients reached in session mode", 69),
         ("(EMAXCONN) max client connections reached, limit: 200", 69),
         ("Max client connections reached", 69),
+        ("sorry, too many clients already", 69),
+        ("too many connections for role app", 69),
+        ("remaining connection slots are reserved for roles with the SUPERUSER attribute", 69),
         ("Tenant or user not found", 78),
     ] {
         let mut world = World::new();
@@ -151,7 +154,12 @@ fn one_free_connection_in_the_pool_of_supavisor_is_enough_for_a_backlog() {
 
 /// Puts a mock pooler in front of the world's database. `refuses` gets each startup message and the number of open
 /// sessions, and decides whether the login fails with `sqlstate` and `message`.
-fn behind_mock_pooler(world: &mut World, sqlstate: &str, message: &str, refuses: fn(&[u8], usize) -> bool) {
+pub(super) fn behind_mock_pooler(
+    world: &mut World,
+    sqlstate: &str,
+    message: &str,
+    refuses: fn(&[u8], usize) -> bool,
+) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let server = super::port(&world.database.url);
     let url = super::with_port(&world.database.url, listener.local_addr().unwrap().port());

@@ -2,6 +2,7 @@
 
 use std::time::SystemTime;
 
+use crate::database::pooler::behind_mock_pooler;
 use crate::database::{RUN, amqp_url, goes_on, lines};
 use crate::harness::{Pooler, Postgres, PostgresOptions, free_port, wait_until};
 use crate::world::{DEADLINE, World, init};
@@ -38,6 +39,18 @@ fn a_relay_that_gets_no_new_session_keeps_its_old_one_without_its_statements() {
     wait_until("the kept session is replaced", DEADLINE, || {
         world.client.query(are_all_new, &[&role.name, &freed]).unwrap().pop()
     });
+}
+
+#[test]
+fn a_relay_keeps_its_old_session_if_a_proxy_hides_the_code_of_a_full_server() {
+    let mut world = World::new();
+    let queue = world.queue();
+    behind_mock_pooler(&mut world, "XX000", "sorry, too many clients already", |_, sessions| sessions > 0);
+    let mut relay = world.start(&RUN);
+    relay.wait_for_line("keeps its old session", DEADLINE);
+    let outages = lines(&relay, "outage");
+    goes_on(&mut world, &queue, &relay);
+    assert_eq!(lines(&relay, "outage"), outages, "{relay}");
 }
 
 #[test]
