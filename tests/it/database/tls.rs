@@ -113,7 +113,9 @@ fn an_sslmode_that_does_not_match_the_servers_tls_support_gives_a_clear_error() 
         ["sslmode=require".to_owned(), format!("sslmode=verify-ca&{ca}"), format!("sslmode=verify-full&{ca}")]
     {
         let output = enqueue(&format!("{}?{parameters}", plain.url), 78);
-        assert!(output.stderr.contains("server does not support TLS"), "{output:?}");
+        for words in ["server does not support TLS", "set ssl = on", "cannot start a process"] {
+            assert!(output.stderr.contains(words), "{output:?}");
+        }
     }
 }
 
