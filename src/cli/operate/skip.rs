@@ -11,8 +11,8 @@ use crate::cli::print;
 use crate::error::Error;
 use crate::outbox::{self, Changes, Outbox, SKIPPABLE};
 
-const RELAYS_GO_ON: &str =
-    "Relays go on sending while skip runs. Stop them first if no selected event may be sent.";
+const RELAYS_GO_ON: &str = "Relays go on sending while skip runs. Stop them first if no selected event may be sent.\n\
+     A running relay can even send one after an earlier event of its ordering key was skipped.";
 
 const LEAVES_SOURCES: &str =
     "skip leaves the rows that are still pending in a source, and a relay will send those";
