@@ -42,8 +42,7 @@
 //! - **The table.** `table` fills the operator's SQL into statements, `describe` adds the catalog's facts, and
 //!   `transaction` runs the statements.
 //! - **Between turns.** `state`, `held` and `batch_size` hold a table's memory. `flow` makes the mover wait while the
-//!   drain has no room, and `busy_keys` lets it go past the ordering keys that use up that room. `rejected` limits
-//!   how many tables with a missing column or privilege a poll tries.
+//!   drain has no room, and `busy_keys` lets it go past the ordering keys that use up that room.
 //! - **Errors.** `fault` says whether a row, the table or the session is to blame, and `expressions` which key of the
 //!   `[[source]]`. `group` joins the findings that many tenants have alike.
 //! - **Without moving.** `survey` serves `status`, `check` and a dry run, with the help of `done`, `due`, `grants`,
@@ -65,7 +64,6 @@ mod group;
 mod held;
 mod index;
 mod mover;
-mod rejected;
 mod state;
 mod survey;
 mod table;

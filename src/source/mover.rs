@@ -15,12 +15,11 @@ use super::expressions;
 use super::fault::{Fault, Tried};
 use super::flow::Flow;
 use super::held::Held;
-use super::rejected::RejectedTables;
 use super::state::TableState;
 use super::table::{SourceTable, are_idle};
 use super::turn::{LISTED_MAX, Moved, Turn, TurnEnd, TurnLimits};
 use crate::config::Settings;
-use crate::error::{Kind, Result};
+use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::pool::PooledSession;
 
@@ -43,7 +42,6 @@ pub(crate) struct Mover {
     /// The moment before the tables of the present queue were looked up.
     queued_at: Option<Instant>,
     busy_keys: BusyKeys,
-    rejected: RejectedTables,
 }
 
 /// All that the mover remembers of a table from one turn to the next.
@@ -155,7 +153,6 @@ impl Mover {
         pooled: &mut PooledSession,
         tables: &BTreeMap<TableId, SourceTable>,
     ) -> Result<()> {
-        let paused = self.rejected.choose_paused(self.last_turns_of_rejected());
         let mut before = std::mem::take(&mut self.tables);
         let mut caught_up = Vec::new();
         let is_any_among_held = before.values().any(|memory| memory.has_many_held && memory.state.has_more());
@@ -169,7 +166,7 @@ impl Mover {
             }
             if is_caught_up && memory.warnings.is_empty() && table.found.exists {
                 caught_up.push((id, table));
-            } else if !memory.state.is_paused() && !paused.contains(id) {
+            } else if !memory.state.is_paused() {
                 self.queue.push_back(id.clone());
             }
         }
@@ -199,12 +196,6 @@ impl Mover {
             |id: &TableId| self.tables.get(id).map(|memory| (memory.state.has_more(), memory.last_turn));
         self.queue.make_contiguous().sort_by_key(place);
         Ok(())
-    }
-
-    fn last_turns_of_rejected(&self) -> Vec<(TableId, Instant)> {
-        let rejected =
-            self.tables.iter().filter(|(_, memory)| matches!(memory.state, TableState::Rejected { .. }));
-        rejected.filter_map(|(id, memory)| Some((id.clone(), memory.last_turn?))).collect()
     }
 
     /// Returns the limits of the next turn, which gets its share of `rows_left`. The rest is kept for the other tables
@@ -319,9 +310,6 @@ impl TableMemory {
             return Ok(self.state.after_lock_timeout(table.outage(error), began));
         }
         match fault.outage()? {
-            Some(error) if matches!(error.kind(), Kind::Configuration | Kind::Denied(_)) => {
-                Ok(TableState::rejected(table.outage(error), began))
-            }
             Some(error) => Ok(TableState::outage(table.outage(error), began)),
             None => Ok(TableState::CaughtUp),
         }

@@ -1,5 +1,5 @@
-//! The state of a source's table after a turn: caught up, with a backlog, locked, in an outage, or rejected. The state
-//! decides when the table gets its next turn. This file does no I/O; it only reads the clock.
+//! The state of a source's table after a turn: caught up, with a backlog, locked, or in an outage. The state decides
+//! when the table gets its next turn. This file does no I/O; it only reads the clock.
 
 use std::time::{Duration, Instant};
 
@@ -25,9 +25,6 @@ pub(super) enum TableState {
     Locked { since: Instant },
     /// No row can be moved. Each poll after `paused_until` tries again.
     Outage { finding: TableFinding, paused_until: Instant },
-    /// No row can be moved until an operator acts, as for a missing column or privilege. PostgreSQL logs each failed
-    /// statement, so a poll tries only a few of these tables (`rejected.rs`).
-    Rejected { finding: TableFinding },
 }
 
 impl TableState {
@@ -37,17 +34,12 @@ impl TableState {
         Self::Outage { finding, paused_until: Instant::now() + pause }
     }
 
-    /// Works like [`TableState::outage`], for a fault that lasts until an operator acts.
-    pub(super) fn rejected(finding: TableFinding, began: Instant) -> Self {
-        if began.elapsed() > SLOW { Self::outage(finding, began) } else { Self::Rejected { finding } }
-    }
-
     /// Returns the state after a statement that began at `began` has given up waiting for a lock on a table.
     pub(super) fn after_lock_timeout(&self, finding: TableFinding, began: Instant) -> Self {
         let since = match self {
             Self::CaughtUp | Self::Backlog => began,
             Self::Locked { since } => *since,
-            Self::Outage { .. } | Self::Rejected { .. } => return Self::outage(finding, began),
+            Self::Outage { .. } => return Self::outage(finding, began),
         };
         if since.elapsed() < LOCKED_MAX { Self::Locked { since } } else { Self::outage(finding, began) }
     }
@@ -63,7 +55,7 @@ impl TableState {
 
     pub(super) fn finding(&self) -> Option<&TableFinding> {
         match self {
-            Self::Outage { finding, .. } | Self::Rejected { finding } => Some(finding),
+            Self::Outage { finding, .. } => Some(finding),
             Self::CaughtUp | Self::Backlog | Self::Locked { .. } => None,
         }
     }

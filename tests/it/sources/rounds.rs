@@ -68,36 +68,16 @@ fn once_takes_sources_that_may_share_an_ordering_key_in_the_order_of_the_file() 
     assert_eq!(app.bodies(), names);
 }
 
-/// Returns twelve tenants whose tables lack a column, and a relay that has found that out.
-fn with_unmigrated_tenants() -> (App, Relay) {
-    let app = with_tenants(12, 1);
+/// If a poll tried only some of these tables, a tenant's second table could get its turn before the first.
+#[test]
+fn all_tenants_that_lacked_a_column_are_served_by_the_first_poll_after_their_migration() {
+    let mut app = with_tenants(12, 1);
     let source = app.source(&[("table", "t_*.app"), ("payload", "{schema} || trace")]);
     let mut relay = Relay::with(app.builder().toml(&source).unwrap().build().unwrap());
     assert_eq!(relay.tick(&Stop::new()).tally.published, 0);
-    (app, relay)
-}
 
-fn migrate(app: &mut App, tenant: usize) {
-    app.sql(&format!("alter table t_{tenant}.app add trace text default ''"));
-}
-
-/// PostgreSQL logs each failed statement, so a poll must not try all of these tables.
-#[test]
-fn a_poll_tries_three_tenants_that_lacked_a_column_and_all_once_one_has_recovered() {
-    let (mut app, mut relay) = with_unmigrated_tenants();
     for tenant in 0..12 {
-        migrate(&mut app, tenant);
+        app.sql(&format!("alter table t_{tenant}.app add trace text default ''"));
     }
-    assert_eq!(relay.tick(&Stop::new()).tally.published, 3);
-    assert_eq!(relay.tick(&Stop::new()).tally.published, 9);
-}
-
-#[test]
-fn tenants_that_lack_a_column_are_tried_in_turn() {
-    let (mut app, mut relay) = with_unmigrated_tenants();
-    migrate(&mut app, 7);
-    for _ in 0..4 {
-        relay.tick(&Stop::new());
-    }
-    assert_eq!(app.bodies(), ["t_7"]);
+    assert_eq!(relay.tick(&Stop::new()).tally.published, 12);
 }
