@@ -24,10 +24,6 @@
 --
 -- Texts are compared as bytes, because LIKE and strpos fail under a nondeterministic collation. The key is passed as
 -- varchar, so that the index is used even if the column is char(n).
---
--- No index has the WAITING, FAILED and DEAD rows in the order of their ids. So for 'unsent', the page is the beginning of
--- two lists: a page of unfinished rows, and a page of FAILED and DEAD rows. If the first list is full, the second ends at
--- its last id. Otherwise a table that lacks the second index would be read to its end for each page.
 with outboxd_page as materialized (
     select
         id::bigint, event_type, ordering_key, status, created_at, last_retried_at, expired_at, fail_count, available_at,
@@ -37,26 +33,6 @@ with outboxd_page as materialized (
         and ($ids is null or id = any($ids))
         and ($index <> 'unfinished' or status in ('WAITING', 'FAILED'))
         and ($index <> 'refused' or status in ('FAILED', 'DEAD'))
-        and ($index <> 'unsent' or id = any(array(
-            with outboxd_unfinished as (
-                select id from {table}
-                where status in ('WAITING', 'FAILED') and ($after is null or id {beyond} $after)
-                order by id {direction}
-                limit $page_rows
-            )
-            select id from outboxd_unfinished
-            union all
-            (
-                select id from {table}
-                where status in ('FAILED', 'DEAD') and ($after is null or id {beyond} $after)
-                    and id {up_to} (
-                        select case when count(*) = $page_rows then {last}(id)::int8 else {farthest_id} end
-                        from outboxd_unfinished
-                    )
-                order by id {direction}
-                limit $page_rows
-            )
-        )))
         and ($index <> 'keys' or (status in ('WAITING', 'FAILED', 'DEAD') and {of_key $key}))
     order by case when $index = 'keys' then ordering_key collate "C" end {direction}, outbox.id {direction}
     limit $page_rows

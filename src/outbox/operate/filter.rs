@@ -150,8 +150,6 @@ impl Filter {
             Some(_) if only(&[Status::Waiting, Status::Failed, Status::Dead]) => "keys",
             _ if only(&[Status::Failed, Status::Dead]) => "refused",
             _ if only(&[Status::Waiting, Status::Failed]) => "unfinished",
-            // Named events are found by the primary key, without reading the history.
-            _ if self.events.is_empty() && only(&[Status::Waiting, Status::Failed, Status::Dead]) => "unsent",
             _ => "primary",
         }
     }
@@ -221,13 +219,12 @@ mod tests {
     #[test]
     fn a_filter_uses_the_smallest_index_that_covers_its_statuses() {
         use Status::{Dead, Failed, Published, Waiting};
-        let cases: [(&[Status], bool, &str); 7] = [
+        let cases: [(&[Status], bool, &str); 6] = [
             (&[], false, "primary"),
             (&[], true, "primary"),
             (&[Waiting, Failed], false, "unfinished"),
             (&[Failed], true, "keys"),
             (&[Failed, Dead], false, "refused"),
-            (&[Waiting, Failed, Dead], false, "unsent"),
             (&[Dead, Published], true, "primary"),
         ];
         for (statuses, keyed, expected) in cases {

@@ -154,13 +154,11 @@ impl FilterCursor {
         let Selection { what, filter, newest, applies, ends, note, own, .. } = &self.selection;
         let (beyond, up_to, direction, last) =
             if *newest { ("<", ">=", "desc", "min") } else { (">", "<=", "asc", "max") };
-        let farthest_id = if *newest { i64::MIN } else { i64::MAX }.to_string();
         let words = [
             ("beyond", beyond),
             ("up_to", up_to),
             ("direction", direction),
             ("last", last),
-            ("farthest_id", &farthest_id),
             ("applies", applies.unwrap_or("true")),
             ("note", note.unwrap_or("null")),
             ("ends", ends.unwrap_or("false")),

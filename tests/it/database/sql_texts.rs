@@ -26,7 +26,6 @@ const SAMPLES: Texts = &[
     ("default", "'NEW'"),
     ("direction", "asc"),
     ("ends", "{recent}"),
-    ("farthest_id", "9223372036854775807"),
     ("few_events", "64"),
     ("first", "1 as n"),
     ("function", "outbox_lock_keys"),

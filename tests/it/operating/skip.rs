@@ -230,7 +230,6 @@ fn skip_fails_with_the_servers_error_if_a_trigger_rejects_the_change() {
     assert!(output.code != Some(0) && output.stderr.contains("skipping events"), "{output:?}");
 }
 
-/// The search merges two indexes, and must neither miss nor repeat an event where a page of one of them ends.
 #[test]
 fn skip_takes_the_oldest_events_of_all_statuses_over_several_pages() {
     let mut world = World::new();

@@ -68,16 +68,17 @@ fn a_list_reads_one_page_although_the_database_asks_for_generic_plans() {
     assert!(rows < BACKLOG as i64 / 2, "{rows} rows");
 }
 
+/// This is the advice of the man page of `skip`.
 #[test]
-fn a_skip_by_type_does_not_read_the_history() {
+fn a_skip_of_waiting_and_failed_events_does_not_read_the_history() {
     let mut world = World::new();
     world.insert_with("flood", "{}", "status", "'DEAD'");
     world.insert_many("old", 30_000);
     world.sql("update event_outbox set status = 'PUBLISHED', published_at = now() where event_type = 'old'");
     world.sql("vacuum analyze event_outbox");
     world.insert_many("flood", 100);
-    let rows = rows_read_by(&mut world, &["skip", "--type", "flood"]);
-    assert_eq!(world.count("SKIPPED"), 101);
+    let rows = rows_read_by(&mut world, &["skip", "--type", "flood", "--status", "waiting,failed"]);
+    assert_eq!(world.count("SKIPPED"), 100);
     assert!(rows < 3_000, "{rows} rows");
 }
 

@@ -69,7 +69,6 @@ const FORMS: &[(&str, Texts)] = &[
     ("operate::page", &[("$index", "'unfinished'")]),
     ("operate::page", &[("$index", "'unfinished'"), ("$ids", "null")]),
     ("operate::page", &[("$index", "'refused'"), ("$ids", "null")]),
-    ("operate::page", &[("$index", "'unsent'"), ("$ids", "null")]),
     ("operate::page", &[("$index", "'keys'"), ("$ids", "null")]),
     ("operate::page", &[("$index", "'keys'"), ("$ids", "null"), ("beyond", "<"), ("direction", "desc")]),
     ("operate::purge", &[("$statuses", "'{PUBLISHED,EXPIRED,SKIPPED}'"), PUBLISHED_IDS]),
@@ -181,7 +180,7 @@ fn samples_of(case: Case, changes_the_history: bool) -> Texts {
 fn needs_primary_key(name: &str, samples: Texts, indexes: &BTreeSet<&str>) -> bool {
     let is_for_a_relay = ["claim::", "settle::", "scheduled::"].iter().any(|topic| name.starts_with(topic));
     match find(samples, "$index") {
-        Some((_, index)) => ["'primary'", "'unsent'"].contains(&index),
+        Some((_, index)) => index == "'primary'",
         None => indexes.contains(PRIMARY_KEY) && !is_for_a_relay,
     }
 }
