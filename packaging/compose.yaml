@@ -87,7 +87,7 @@ services:
     restart: unless-stopped
 
   rabbitmq:
-    # RabbitMQ cannot downgrade, so if your volume is from a newer image, as the tag 4 may have been, name that series.
+    # A volume that you have kept from the tag 4 may need a newer series than this, because RabbitMQ cannot downgrade.
     image: rabbitmq:4.3-management
     # The broker keeps its data under its host's name, which would otherwise change with the container.
     hostname: rabbitmq

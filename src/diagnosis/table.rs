@@ -120,7 +120,7 @@ pub(super) fn unknown(default: &TableName) -> Finding {
 }
 
 /// Returns a warning if other schemas have an outbox of the same name, as after a migration that has run in each
-/// tenant's schema. A user who has named a schema gets none.
+/// tenant's schema. A user who has named a schema in `table` gets none.
 fn unread_outboxes(settings: &Settings, inspector: &mut Inspector) -> Result<Option<Finding>> {
     let table = &settings.database.table;
     if table.schema.is_some() {

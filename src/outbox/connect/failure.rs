@@ -184,7 +184,7 @@ fn client_failure(what: &str, reason: &str) -> Error {
     if reason.contains("server does not support TLS") {
         misconfigured(
             "set ssl = on in the server's configuration, or choose an sslmode that does not require TLS; if \
-             TLS is on, see the server's log, because a server that cannot start a process answers alike",
+             TLS is already on, see the server's log for whether it cannot start a process",
         )
     } else if reason.contains(" alert ") {
         // With TLS 1.3 the server rejects a client certificate only after the handshake, by sending an alert.
