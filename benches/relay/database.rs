@@ -1,7 +1,7 @@
-//! What does publishing an event cost the database, if the relay marks it, and if it deletes it?
+//! What does publishing an event cost the servers and the relay, if the relay marks it, and if it deletes it?
 
 use crate::floor;
-use crate::process::server_cpu_seconds;
+use crate::process::{own_cpu_seconds, server_cpu_seconds};
 use crate::rounds::{Rounds, in_turns};
 use crate::table::{Table, count, number, spread};
 use crate::world::{Events, World};
@@ -15,7 +15,9 @@ const CASES: [(&str, &str, Option<f64>); 2] =
 /// For each event.
 struct Cost {
     log_bytes: f64,
-    cpu_us: f64,
+    postgres_cpu_us: f64,
+    broker_cpu_us: f64,
+    relay_cpu_us: f64,
 }
 
 pub fn measure(world: &World) -> Vec<Table> {
@@ -27,7 +29,14 @@ pub fn measure(world: &World) -> Vec<Table> {
              If a checkpoint comes between the insert and the drain, the log also gets an image of each page (one round).",
             count(events.count)
         ),
-        &["the event is", "write-ahead log, bytes", "after a checkpoint, bytes", "PostgreSQL's CPU, µs"],
+        &[
+            "the event is",
+            "write-ahead log, bytes",
+            "after a checkpoint, bytes",
+            "PostgreSQL's CPU, µs",
+            "RabbitMQ's",
+            "the relay's",
+        ],
     );
     let results = in_turns(ROUNDS, &CASES, |(_, retention, _)| {
         world.empty();
@@ -39,7 +48,10 @@ pub fn measure(world: &World) -> Vec<Table> {
         world.fill(&events);
         let with_images = drain(world, &events, retention).log_bytes;
         let bytes = Rounds::of(&costs, |it| it.log_bytes).median();
-        table.row(name, &[number(bytes), number(with_images), spread(&Rounds::of(&costs, |it| it.cpu_us))]);
+        let postgres = spread(&Rounds::of(&costs, |cost| cost.postgres_cpu_us));
+        let broker = spread(&Rounds::of(&costs, |cost| cost.broker_cpu_us));
+        let relay = spread(&Rounds::of(&costs, |cost| cost.relay_cpu_us));
+        table.row(name, &[number(bytes), number(with_images), postgres, broker, relay]);
         if let Some(bytes_max) = bytes_max {
             floor::at_most("the write-ahead log", bytes, bytes_max);
         }
@@ -49,10 +61,18 @@ pub fn measure(world: &World) -> Vec<Table> {
 
 fn drain(world: &World, events: &Events, retention: &str) -> Cost {
     let log_position = || world.number("pg_current_wal_insert_lsn() - '0/0'");
-    let (log, cpu) = (log_position(), server_cpu_seconds(world.postgres));
-    world.once(&["--retention", retention], events.count);
+    let per_event = |total: f64| total / events.count as f64;
+    let broker_process = world.servers.rabbit().unwrap().eval("list_to_integer(os:getpid()).");
+    let broker_process = broker_process.trim().parse().unwrap();
+
+    let log_before = log_position();
+    let postgres_before = server_cpu_seconds(world.postgres);
+    let broker_before = own_cpu_seconds(broker_process);
+    let relay = world.once(&["--retention", retention], events.count);
     Cost {
-        cpu_us: (server_cpu_seconds(world.postgres) - cpu) * 1e6 / events.count as f64,
-        log_bytes: (log_position() - log) / events.count as f64,
+        postgres_cpu_us: per_event(server_cpu_seconds(world.postgres) - postgres_before) * 1e6,
+        broker_cpu_us: per_event(own_cpu_seconds(broker_process) - broker_before) * 1e6,
+        relay_cpu_us: per_event(relay.cpu_seconds) * 1e6,
+        log_bytes: per_event(log_position() - log_before),
     }
 }

@@ -69,18 +69,24 @@ pub fn server_cpu_seconds(server: &Postgres) -> f64 {
     }
 }
 
+/// Returns the CPU time of all threads of a running process.
+pub fn own_cpu_seconds(process: u32) -> f64 {
+    stat(process).unwrap().own
+}
+
 /// CPU times are in seconds.
 struct Stat {
     parent: u32,
+    own: f64,
     ended_children: f64,
 }
 
 fn stat(process: u32) -> Option<Stat> {
     let stat = fs::read_to_string(format!("/proc/{process}/stat")).ok()?;
-    // The second field is the name in parentheses and may hold spaces. The parent is the 4th, and the times of ended
-    // children are the 16th and the 17th.
+    // The second field is the name in parentheses and may hold spaces. The parent is the 4th, the process's own times
+    // are the 14th and the 15th, and those of ended children are the 16th and the 17th.
     let fields: Vec<&str> = stat.rsplit(')').next()?.split_whitespace().collect();
     let seconds = |at: usize| fields[at].parse::<f64>().unwrap() / TICKS_PER_SECOND;
     let parent = fields.get(1)?.parse().ok()?;
-    Some(Stat { parent, ended_children: seconds(13) + seconds(14) })
+    Some(Stat { parent, own: seconds(11) + seconds(12), ended_children: seconds(13) + seconds(14) })
 }
