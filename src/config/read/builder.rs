@@ -164,8 +164,8 @@ impl Builder {
         Ok(self)
     }
 
-    /// Validates the values that were given to this builder, and returns the settings. This asks no server, and does not
-    /// notice a route that an earlier one hides. A missing exchange, queue or binding shows when an event is sent.
+    /// Validates the values that were given to this builder, and returns the settings. This asks no server, and does
+    /// not notice a route that an earlier one hides. A missing exchange, queue or binding shows when an event is sent.
     ///
     /// # Errors
     /// The error lists every invalid value.
