@@ -2,6 +2,7 @@
 
 use postgres::Client;
 
+use super::ddl::Index;
 use super::shape::{Column, Home, Shape, column_names};
 use super::{Queried, check, function, ids, index, partition, row_security};
 use crate::config::Settings;
@@ -98,7 +99,7 @@ fn flaws_of(
             }
         }
 
-        let mut indexes = index::partial();
+        let mut indexes = Index::REQUIRED.to_vec();
         if depth == Depth::Full {
             let home = Home::read(client, table)?;
             flaws.extend(function::flaw(client, shape, &home)?);

@@ -17,9 +17,64 @@ const ABOUT_AUTOVACUUM: &str = "\
 -- A table or partition that already has autovacuum parameters keeps them.
 ";
 
-/// The suffixes of the names of outboxd's indexes, in the same order as their statements in the schema files.
-pub(super) const INDEX_SUFFIXES: [&str; 8] =
-    ["unfinished", "keys", "held", "refused", "due", "expiring", "event_id", "event_text"];
+/// One of the indexes that outboxd creates on an outbox. The schema files say what each index is for.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Index {
+    Unfinished,
+    Keys,
+    Held,
+    Refused,
+    Due,
+    Expiring,
+    EventId,
+    EventText,
+}
+
+impl Index {
+    pub(super) const ALL: [Self; 8] = [
+        Self::Unfinished,
+        Self::Keys,
+        Self::Held,
+        Self::Refused,
+        Self::Due,
+        Self::Expiring,
+        Self::EventId,
+        Self::EventText,
+    ];
+
+    /// Every outbox needs these partial indexes. The other indexes are optional.
+    pub(super) const REQUIRED: [Self; 4] = [Self::Unfinished, Self::Keys, Self::Held, Self::Refused];
+
+    /// These indexes let a poll skip scheduled events. A relay also works on a table without them.
+    pub(super) const FOR_SCHEDULED: [Self; 2] = [Self::Due, Self::Expiring];
+
+    pub(super) fn is_required(self) -> bool {
+        Self::REQUIRED.contains(&self)
+    }
+
+    pub(super) fn is_for_scheduled(self) -> bool {
+        Self::FOR_SCHEDULED.contains(&self)
+    }
+
+    /// Returns the part of the index's name that follows the table's name.
+    fn suffix(self) -> &'static str {
+        match self {
+            Self::Unfinished => "unfinished",
+            Self::Keys => "keys",
+            Self::Held => "held",
+            Self::Refused => "refused",
+            Self::Due => "due",
+            Self::Expiring => "expiring",
+            Self::EventId => "event_id",
+            Self::EventText => "event_text",
+        }
+    }
+
+    /// Returns the name of the placeholder that stands for the index's name in the schema files.
+    fn placeholder(self) -> String {
+        format!("index_{}", self.suffix())
+    }
+}
 
 /// Returns the SQL that creates the table with its indexes.
 pub(super) fn create(table: &TableName) -> String {
@@ -34,31 +89,31 @@ pub(super) fn autovacuum(table: &TableName) -> String {
 }
 
 /// Returns the statement that builds one index without blocking writers. It cannot run inside a transaction.
-pub(super) fn index_create(table: &TableName, suffix: &str) -> String {
-    named(&index_statement(suffix), table)
+pub(super) fn index_create(table: &TableName, index: Index) -> String {
+    named(&index_statement(index), table)
 }
 
 /// Returns the part of an index's statement that follows the table name: the columns and the predicate.
-pub(super) fn index_definition(suffix: &str) -> String {
-    let statement = index_statement(suffix);
+pub(super) fn index_definition(index: Index) -> String {
+    let statement = index_statement(index);
     let (_, definition) = statement.split_once("{table}").unwrap_or_default();
     definition.into()
 }
 
-fn index_statement(suffix: &str) -> String {
+/// Returns the statement of the schema files that creates the index, with its placeholders not yet filled in.
+fn index_statement(index: Index) -> String {
     let all = without_comments(&[INDEXES, schema!("0008_event_id")].concat());
-    let mut statements = all.split(';').zip(INDEX_SUFFIXES);
-    let (statement, _) = statements.find(|(_, candidate)| *candidate == suffix).unwrap_or_default();
-    statement.into()
+    let placeholder = format!("{{{}}}", index.placeholder());
+    all.split(';').find(|statement| statement.contains(&placeholder)).unwrap_or_default().into()
 }
 
-pub(super) fn index_drop(table: &TableName, suffix: &str) -> String {
-    filled(sql::init::INDEX_DROP, &[("index", &quoted_index(table, suffix))])
+pub(super) fn index_drop(table: &TableName, index: Index) -> String {
+    filled(sql::init::INDEX_DROP, &[("index", &quoted_index(table, index))])
 }
 
 /// Returns the quoted name of an index, in the table's schema.
-pub(super) fn quoted_index(table: &TableName, suffix: &str) -> String {
-    quoted_table(&TableName { schema: table.schema.clone(), name: suffixed(table, suffix) })
+pub(super) fn quoted_index(table: &TableName, index: Index) -> String {
+    quoted_table(&TableName { schema: table.schema.clone(), name: suffixed(table, index.suffix()) })
 }
 
 /// Returns the statement that creates the table's schema, or an empty string if the table's name has no schema.
@@ -103,7 +158,7 @@ pub(super) fn dollar_quote(word: &str, table: &TableName) -> String {
 pub(super) fn named(text: &str, table: &TableName) -> String {
     let name = quoted_table(table);
     let literal = literal(&name);
-    let indexes = INDEX_SUFFIXES.map(|suffix| (format!("index_{suffix}"), quoted(&suffixed(table, suffix))));
+    let indexes = Index::ALL.map(|index| (index.placeholder(), quoted(&suffixed(table, index.suffix()))));
     let mut values =
         vec![("table", name.as_str()), ("table_name", &literal), ("concurrently", "concurrently")];
     values.extend(indexes.iter().map(|(place, index)| (place.as_str(), index.as_str())));
@@ -119,7 +174,7 @@ mod tests {
     }
 
     fn all_of(table: &TableName) -> String {
-        let apart = INDEX_SUFFIXES.map(|it| index_create(table, it)).concat();
+        let apart = Index::ALL.map(|index| index_create(table, index)).concat();
         [crate::outbox::schema_sql(table), apart, crate::outbox::notify_sql(table)].concat()
     }
 
@@ -131,6 +186,13 @@ mod tests {
         }
         for odd in ["{table_name}", "{table}", "{index_keys}", "{payload_value}"] {
             assert!(plain.replace("zz", odd) == all_of(&table(odd)), "{odd}");
+        }
+    }
+
+    #[test]
+    fn every_index_has_a_statement_in_the_schema_files() {
+        for index in Index::ALL {
+            assert!(index_statement(index).trim_start().starts_with("create index"), "{index:?}");
         }
     }
 

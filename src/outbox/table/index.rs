@@ -2,26 +2,12 @@
 
 use postgres::Client;
 
-use super::ddl::{INDEX_SUFFIXES, quoted_index};
+use super::ddl::{Index, quoted_index};
 use super::shape::{Column, Shape};
 use super::{Queried, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, ChangedRows, Run, quoted_table, values};
-
-/// The fragments that the definition of each partial index must contain, in the order of `INDEX_SUFFIXES`.
-const PARTIAL: [&[&str]; 6] = [
-    &["(id)", "'WAITING'", "'FAILED'"],
-    &["ordering_key", "COLLATE \"C\"", ", id)", "'WAITING'", "'FAILED'", "'DEAD'"],
-    &["ordering_key", "COLLATE \"C\"", ", id)", "'WAITING'", "'FAILED'", "'DEAD'", "available_at"],
-    &["(id)", "'FAILED'", "'DEAD'"],
-    &["last_retried_at", "available_at", ", id)", "'WAITING'", "'FAILED'"],
-    &["(expired_at)", "available_at", "'WAITING'", "'FAILED'"],
-];
-
-/// The suffixes of the indexes that let a poll skip scheduled events. A relay also works on a table without these
-/// indexes.
-pub(super) const DUE: [&str; 2] = ["due", "expiring"];
 
 /// The state of one of outboxd's indexes in the database, which is looked up by its name.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -36,65 +22,56 @@ pub(super) enum IndexState {
     Foreign,
 }
 
-/// Returns the suffixes of the partial indexes that every outbox needs.
-pub(super) fn partial() -> Vec<&'static str> {
-    INDEX_SUFFIXES.into_iter().take(PARTIAL.len() - DUE.len()).collect()
-}
-
-/// Returns the suffixes of the optional indexes that the table lacks. An equivalent index with another name counts as
-/// present.
-pub(super) fn optional(client: &mut Client, shape: &Shape) -> Queried<Vec<&'static str>> {
+/// Returns the optional indexes that the table lacks. An equivalent index with another name counts as present.
+pub(super) fn optional(client: &mut Client, shape: &Shape) -> Queried<Vec<Index>> {
     let Some(column) = shape.column("event_id") else { return Ok(Vec::new()) };
     let row = client
         .row(&sql::with_parts(sql::table::INDEX_EVENT_ID), values![table = quoted_table(&shape.table)])?;
 
     let mut lacking = Vec::new();
     if !row.try_get::<_, bool>("by_column")? {
-        lacking.push("event_id");
+        lacking.push(Index::EventId);
     }
     if column.kind == "character" && !row.try_get::<_, bool>("by_text")? {
-        lacking.push("event_text");
+        lacking.push(Index::EventText);
     }
     if !shape.fit().has_due_indexes {
-        lacking.extend(DUE);
+        lacking.extend(Index::FOR_SCHEDULED);
     }
     Ok(lacking)
 }
 
-pub(super) fn state(client: &mut Client, table: &TableName, suffix: &str) -> Queried<IndexState> {
-    let index = quoted_index(table, suffix);
-    let table = quoted_table(table);
-    let rows = client.rows(sql::table::INDEX_STATE, values![index, table])?;
+pub(super) fn state(client: &mut Client, table: &TableName, index: Index) -> Queried<IndexState> {
+    let values = values![index = quoted_index(table, index), table = quoted_table(table)];
+    let rows = client.rows(sql::table::INDEX_STATE, values)?;
     let Some(row) = rows.first() else { return Ok(IndexState::Missing) };
     let definition = row.try_get("definition")?;
-    let fits =
-        INDEX_SUFFIXES.iter().zip(&PARTIAL).any(|(name, pieces)| *name == suffix && fits(pieces, definition));
     Ok(match (row.try_get("is_ours")?, row.try_get("is_valid")?) {
         (false, _) => IndexState::Foreign,
         (true, false) => IndexState::Invalid,
-        (true, true) if fits => IndexState::Usable,
+        (true, true) if fits(index, definition) => IndexState::Usable,
         (true, true) => IndexState::Different,
     })
 }
 
-pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -> Queried<Vec<Finding>> {
+pub(super) fn flaws(client: &mut Client, table: &TableName, indexes: &[Index]) -> Queried<Vec<Finding>> {
     let mut flaws = Vec::new();
-    for suffix in suffixes {
-        let index = quoted_index(table, suffix);
+    for &index in indexes {
+        let name = quoted_index(table, index);
         let run = format!("run {}", init_command(table));
-        let lacks = format!("table {table} lacks the index {index}");
-        let (what, remedy) = match state(client, table, suffix)? {
+        let lacks = format!("table {table} lacks the index {name}");
+        let (what, remedy) = match state(client, table, index)? {
             IndexState::Usable => continue,
-            IndexState::Missing if partial().contains(suffix) => (lacks, run),
-            IndexState::Missing if DUE.contains(suffix) => {
+            IndexState::Missing if index.is_required() => (lacks, run),
+            IndexState::Missing if index.is_for_scheduled() => {
                 (lacks + ", so each poll reads all scheduled events", run)
             }
             IndexState::Missing => (lacks + ", so a lookup by event_id may read the whole table", run),
             IndexState::Invalid => {
-                (format!("the index {index} is not valid, because its build has not finished"), run)
+                (format!("the index {name} is not valid, because its build has not finished"), run)
             }
             IndexState::Different | IndexState::Foreign => (
-                format!("{index} exists, but is not the index that outboxd needs under that name"),
+                format!("{name} exists, but is not the index that outboxd needs under that name"),
                 format!("rename it, then {run}"),
             ),
         };
@@ -107,7 +84,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, suffixes: &[&str]) -
 /// `sql/indexes.sql`).
 pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> {
     let table = quoted_table(&shape.table);
-    let ours = Vec::from(INDEX_SUFFIXES.map(|suffix| quoted_index(&shape.table, suffix)));
+    let ours = Vec::from(Index::ALL.map(|index| quoted_index(&shape.table, index)));
     let goes_by_status = shape.fit().changed_rows == ChangedRows::Status;
     let is_spread = shape.column("id").is_some_and(Column::spreads_unfinished_rows);
     let mut flaws = Vec::new();
@@ -152,12 +129,35 @@ fn drop_index(name: &str) -> String {
     format!("drop the index, unless another program needs it: drop index {name}")
 }
 
-/// Returns true if an index's `definition` contains all of `pieces`, and no other fragment that distinguishes outboxd's
-/// indexes. The whole text cannot be compared, because the server adds casts that depend on the column types.
-fn fits(pieces: &[&str], definition: &str) -> bool {
-    let mut fragments = PARTIAL.concat().into_iter().chain(["'PUBLISHED'", "'EXPIRED'", "'SKIPPED'"]);
+/// Returns the fragments that the definition of a partial index must contain, or `None` for any other index.
+fn fragments(index: Index) -> Option<&'static [&'static str]> {
+    match index {
+        Index::Unfinished => Some(&["(id)", "'WAITING'", "'FAILED'"]),
+        Index::Keys => Some(&["ordering_key", "COLLATE \"C\"", ", id)", "'WAITING'", "'FAILED'", "'DEAD'"]),
+        Index::Held => Some(&[
+            "ordering_key",
+            "COLLATE \"C\"",
+            ", id)",
+            "'WAITING'",
+            "'FAILED'",
+            "'DEAD'",
+            "available_at",
+        ]),
+        Index::Refused => Some(&["(id)", "'FAILED'", "'DEAD'"]),
+        Index::Due => Some(&["last_retried_at", "available_at", ", id)", "'WAITING'", "'FAILED'"]),
+        Index::Expiring => Some(&["(expired_at)", "available_at", "'WAITING'", "'FAILED'"]),
+        Index::EventId | Index::EventText => None,
+    }
+}
+
+/// Returns true if `definition` contains all fragments of the partial `index`, and no other fragment that distinguishes
+/// outboxd's indexes. The whole text cannot be compared, because the server adds casts that depend on the column types.
+fn fits(index: Index, definition: &str) -> bool {
+    let Some(expected) = fragments(index) else { return false };
+    let of_all_indexes = Index::ALL.into_iter().filter_map(fragments).flatten().copied();
+    let mut distinguishing = of_all_indexes.chain(["'PUBLISHED'", "'EXPIRED'", "'SKIPPED'"]);
     definition.starts_with("btree (")
-        && fragments.all(|fragment| definition.contains(fragment) == pieces.contains(&fragment))
+        && distinguishing.all(|fragment| definition.contains(fragment) == expected.contains(&fragment))
 }
 
 #[cfg(test)]
@@ -175,19 +175,24 @@ mod tests {
             = ANY (ARRAY['WAITING'::text, 'FAILED'::text, 'DEAD'::text])) AND ((status = 'DEAD'::text) \
             OR (available_at IS NOT NULL)))";
         let refused = "btree (id) WHERE (status = ANY (ARRAY['FAILED'::text, 'DEAD'::text]))";
-        let all = [unfinished, keys, held, refused];
-        for (n, kind) in PARTIAL.iter().enumerate() {
-            for (m, definition) in all.iter().enumerate() {
-                assert_eq!(fits(kind, definition), n == m, "{n} {definition}");
+        let all = [
+            (Index::Unfinished, unfinished),
+            (Index::Keys, keys),
+            (Index::Held, held),
+            (Index::Refused, refused),
+        ];
+        for index in Index::ALL {
+            for (defined, definition) in all {
+                assert_eq!(fits(index, definition), index == defined, "{index:?} {definition}");
             }
             for other in [
                 "",
                 "btree (id)",
                 "btree (event_id) WHERE (status = ANY (ARRAY['WAITING'::text, 'FAILED'::text]))",
             ] {
-                assert!(!fits(kind, other), "{other}");
+                assert!(!fits(index, other), "{other}");
             }
         }
-        assert!(fits(PARTIAL[0], cast));
+        assert!(fits(Index::Unfinished, cast));
     }
 }

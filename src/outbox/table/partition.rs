@@ -3,7 +3,8 @@
 
 use postgres::Client;
 
-use super::{Queried, attempt, ddl};
+use super::ddl::{self, Index};
+use super::{Queried, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values, with_parts};
@@ -11,10 +12,13 @@ use crate::text::literal;
 
 /// Builds one index without blocking writers, and continues an interrupted build. If `gives_up` is true, the index is
 /// dropped instead.
-pub(super) fn index(client: &mut Client, table: &TableName, suffix: &str, gives_up: bool) -> Queried<()> {
-    let index = ddl::quoted_index(table, suffix);
-    let definition = ddl::index_definition(suffix);
-    let values = values![table = quoted_table(table), index, definition, gives_up];
+pub(super) fn index(client: &mut Client, table: &TableName, index: Index, gives_up: bool) -> Queried<()> {
+    let values = values![
+        table = quoted_table(table),
+        index = ddl::quoted_index(table, index),
+        definition = ddl::index_definition(index),
+        gives_up
+    ];
     let mut done = Vec::new();
     loop {
         let steps: Vec<String> = client.value(&with_parts(sql::partition::INDEX_STEPS), values.clone())?;

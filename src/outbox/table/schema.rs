@@ -10,11 +10,12 @@ use std::time::{Duration, Instant};
 use postgres::Client;
 use postgres::error::SqlState;
 
+use super::ddl::{self, Index};
 use super::function::{self, Function, FunctionState};
 use super::index::{self, IndexState};
 use super::shape::{Home, PayloadType, Shape};
 use super::wait::{self, PATIENCE, PAUSE};
-use super::{Queried, check, ddl, elsewhere, partition, sequence};
+use super::{Queried, check, elsewhere, partition, sequence};
 use crate::config::{Database, Settings, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
@@ -125,31 +126,28 @@ fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
 
 /// Drops the invalid index that an interrupted build has left, if any. Then builds the index, unless `gives_up` is
 /// true.
-fn plain_index(client: &mut Client, table: &TableName, suffix: &str, gives_up: bool) -> Queried<()> {
-    if index::state(client, table, suffix)? == IndexState::Invalid {
-        client.batch_execute(&ddl::index_drop(table, suffix))?;
+fn plain_index(client: &mut Client, table: &TableName, index: Index, gives_up: bool) -> Queried<()> {
+    if index::state(client, table, index)? == IndexState::Invalid {
+        client.batch_execute(&ddl::index_drop(table, index))?;
     }
-    if gives_up { Ok(()) } else { client.batch_execute(&ddl::index_create(table, suffix)) }
+    if gives_up { Ok(()) } else { client.batch_execute(&ddl::index_create(table, index)) }
 }
 
 /// Builds one index, and returns true if it was built. Returns false if the index is optional and a value is too long
-/// for it, or if it is one of `index::DUE` and the role may not create it. [`upgrade`] explains why that is no error.
-fn build_index(client: &mut Client, home: &Home, suffix: &str) -> Queried<bool> {
+/// for it, or if it is for scheduled events and the role may not create it. [`upgrade`] explains why that is no error.
+fn build_index(client: &mut Client, home: &Home, index: Index) -> Queried<bool> {
     let table = &home.table;
     let build = if home.is_partitioned { partition::index } else { plain_index };
-    let is_optional = !index::partial().contains(&suffix);
-    match build(client, table, suffix, false) {
-        Err(error) if is_optional && error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
-            build(client, table, suffix, true)?;
+    match build(client, table, index, false) {
+        Err(error) if !index.is_required() && error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
+            build(client, table, index, true)?;
             log::warn!(
                 "table {table} holds an event_id that is too long for an index: shorten it, or create a \
                  hash index on event_id"
             );
             Ok(false)
         }
-        Err(error)
-            if index::DUE.contains(&suffix) && error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) =>
-        {
+        Err(error) if index.is_for_scheduled() && error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => {
             Ok(false)
         }
         built => built.map(|()| true),
@@ -195,7 +193,7 @@ impl Init<'_> {
             check::try_writes(self.client, begin, &shape)?;
         }
         let indexes = self.indexes_to_build(&shape, &home)?;
-        if indexes.contains(&"keys") && shape.column("ordering_key").is_some() {
+        if indexes.contains(&Index::Keys) && shape.column("ordering_key").is_some() {
             self.refuse_long_keys()?;
         }
         let FunctionChanges { required, upgrades, replaced } = self.function_changes(&shape, &home)?;
@@ -222,8 +220,8 @@ impl Init<'_> {
             // whose role may not do so still starts.
             is_changed |= self.patiently(|client| upgrade(client, &[ddl::autovacuum(&home.table)]))?;
         }
-        for suffix in indexes {
-            is_changed |= self.patiently(|client| build_index(client, &home, suffix))?;
+        for index in indexes {
+            is_changed |= self.patiently(|client| build_index(client, &home, index))?;
         }
         Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
     }
@@ -265,20 +263,20 @@ impl Init<'_> {
         Ok(())
     }
 
-    fn indexes_to_build(&mut self, shape: &Shape, home: &Home) -> Result<Vec<&'static str>> {
-        let mut suffixes = Vec::new();
+    fn indexes_to_build(&mut self, shape: &Shape, home: &Home) -> Result<Vec<Index>> {
+        let mut to_build = Vec::new();
         let optional = self.patiently(|client| index::optional(client, shape))?;
-        for &suffix in index::partial().iter().chain(&optional) {
-            match self.patiently(|client| index::state(client, &home.table, suffix))? {
-                IndexState::Missing | IndexState::Invalid => suffixes.push(suffix),
-                IndexState::Foreign if !optional.contains(&suffix) => {
-                    let index = ddl::quoted_index(self.table, suffix);
-                    return Err(self.name_taken(&format!("{index} exists and is not an index of")));
+        for index in Index::REQUIRED.into_iter().chain(optional) {
+            match self.patiently(|client| index::state(client, &home.table, index))? {
+                IndexState::Missing | IndexState::Invalid => to_build.push(index),
+                IndexState::Foreign if index.is_required() => {
+                    let name = ddl::quoted_index(self.table, index);
+                    return Err(self.name_taken(&format!("{name} exists and is not an index of")));
                 }
                 IndexState::Usable | IndexState::Different | IndexState::Foreign => {}
             }
         }
-        Ok(suffixes)
+        Ok(to_build)
     }
 
     fn table_changes(&mut self, shape: &Shape, home: &Home) -> Result<Vec<String>> {
