@@ -22,6 +22,15 @@ pub(super) enum IndexState {
     Foreign,
 }
 
+/// The action that `init` takes on an index that is missing or invalid.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum IndexAction {
+    /// `init` builds the index, or completes an interrupted build.
+    Build,
+    /// `init` only drops the remains of a failed build, because the index cannot be built.
+    DropIncomplete,
+}
+
 /// Returns the optional indexes that the table lacks. An equivalent index with another name counts as present.
 pub(super) fn optional(client: &mut Client, shape: &Shape) -> Queried<Vec<Index>> {
     let Some(column) = shape.column("event_id") else { return Ok(Vec::new()) };

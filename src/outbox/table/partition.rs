@@ -4,20 +4,26 @@
 use postgres::Client;
 
 use super::ddl::{self, Index};
+use super::index::IndexAction;
 use super::{Queried, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values, with_parts};
 use crate::text::literal;
 
-/// Builds one index without blocking writers, and continues an interrupted build. If `gives_up` is true, the index is
-/// dropped instead.
-pub(super) fn index(client: &mut Client, table: &TableName, index: Index, gives_up: bool) -> Queried<()> {
+/// Builds one index without blocking writers, and continues an interrupted build. [`IndexAction::DropIncomplete`]
+/// drops the incomplete index instead.
+pub(super) fn index(
+    client: &mut Client,
+    table: &TableName,
+    index: Index,
+    action: IndexAction,
+) -> Queried<()> {
     let values = values![
         table = quoted_table(table),
         index = ddl::quoted_index(table, index),
         definition = ddl::index_definition(index),
-        gives_up
+        gives_up = action == IndexAction::DropIncomplete
     ];
     let mut done = Vec::new();
     loop {

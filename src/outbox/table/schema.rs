@@ -12,7 +12,7 @@ use postgres::error::SqlState;
 
 use super::ddl::{self, Index};
 use super::function::{self, Function, FunctionState};
-use super::index::{self, IndexState};
+use super::index::{self, IndexAction, IndexState};
 use super::shape::{Home, PayloadType, Shape};
 use super::wait::{self, PATIENCE, PAUSE};
 use super::{Queried, check, elsewhere, partition, sequence};
@@ -124,23 +124,25 @@ fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
     })
 }
 
-/// Drops the invalid index that an interrupted build has left, if any. Then builds the index, unless `gives_up` is
-/// true.
-fn plain_index(client: &mut Client, table: &TableName, index: Index, gives_up: bool) -> Queried<()> {
+/// Drops the invalid index that an interrupted build has left, if any. Then builds the index, if `action` says so.
+fn plain_index(client: &mut Client, table: &TableName, index: Index, action: IndexAction) -> Queried<()> {
     if index::state(client, table, index)? == IndexState::Invalid {
         client.batch_execute(&ddl::index_drop(table, index))?;
     }
-    if gives_up { Ok(()) } else { client.batch_execute(&ddl::index_create(table, index)) }
+    match action {
+        IndexAction::Build => client.batch_execute(&ddl::index_create(table, index)),
+        IndexAction::DropIncomplete => Ok(()),
+    }
 }
 
 /// Builds one index, and returns true if it was built. Returns false if the index is optional and a value is too long
 /// for it, or if it is for scheduled events and the role may not create it. [`upgrade`] explains why that is no error.
 fn build_index(client: &mut Client, home: &Home, index: Index) -> Queried<bool> {
     let table = &home.table;
-    let build = if home.is_partitioned { partition::index } else { plain_index };
-    match build(client, table, index, false) {
+    let perform = if home.is_partitioned { partition::index } else { plain_index };
+    match perform(client, table, index, IndexAction::Build) {
         Err(error) if !index.is_required() && error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
-            build(client, table, index, true)?;
+            perform(client, table, index, IndexAction::DropIncomplete)?;
             log::warn!(
                 "table {table} holds an event_id that is too long for an index: shorten it, or create a \
                  hash index on event_id"
