@@ -13,6 +13,7 @@ use std::net::IpAddr;
 use serde_json::{Value, json};
 
 use crate::error::finding::Finding;
+use crate::outbox::{Peer, RelayFacts};
 use crate::publisher::ConnectedNode;
 use crate::route::{RouteEntry, RouteTable};
 
@@ -32,7 +33,7 @@ pub(crate) fn routes_fact(routing: &RouteTable) -> String {
 }
 
 /// Returns the facts that a relay shows to the other relays. `relay` is the relay's random id, and `routes` comes from
-/// [`routes_fact`]. Other versions of outboxd read this list too, as far as they know it, so its order must not change.
+/// [`routes_fact`].
 pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str, routes: Option<&str>) -> Vec<String> {
     let mut hosts: Vec<_> = connected_to.hosts.iter().map(ToString::to_string).collect();
     hosts.sort();
@@ -44,44 +45,42 @@ pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str, routes: Option<&s
         _ => hosts.join(","),
     };
 
-    let mut facts = vec![
-        relay.into(),
-        connected_to.vhost.clone(),
-        connected_to.cluster.clone(),
-        is_named(connected_to).to_string(),
+    let facts = RelayFacts {
+        relay: relay.into(),
+        vhost: connected_to.vhost.clone(),
+        cluster: connected_to.cluster.clone(),
+        is_cluster_named: is_named(connected_to),
         hosts,
-    ];
-    facts.extend(routes.map(Into::into));
-    facts
+        routes: routes.map(Into::into),
+    };
+    facts.into_list()
 }
 
 /// Returns the most serious finding about the other relays: an error if one certainly uses a different broker, and a
-/// warning if one may. Each entry of `peers` describes a relay's session, and says which of its [`facts`] equal ours.
-pub(crate) fn find(connected_to: &ConnectedNode, peers: &[(String, Vec<bool>)]) -> Option<Finding> {
-    peers.iter().filter_map(|(who, same)| other_broker(connected_to, who, same)).max_by_key(Finding::is_error)
+/// warning if one may.
+pub(crate) fn find(connected_to: &ConnectedNode, peers: &[Peer]) -> Option<Finding> {
+    peers.iter().filter_map(|peer| other_broker(connected_to, peer)).max_by_key(Finding::is_error)
 }
 
-/// Returns a finding if the relay with the session `who` uses a different broker, or may use one.
-fn other_broker(connected_to: &ConnectedNode, who: &str, same: &[bool]) -> Option<Finding> {
-    let [same_relay, same_vhost, same_cluster, same_naming, same_hosts, ..] = same[..] else {
-        return None;
-    };
-    if same_relay {
+/// Returns a finding if `peer` uses a different broker, or may use one.
+fn other_broker(connected_to: &ConnectedNode, peer: &Peer) -> Option<Finding> {
+    if peer.same_relay {
         return None;
     }
-    let (is_certain, what, ours) = if !same_vhost {
+    let (is_certain, what, ours) = if !peer.same_vhost {
         (true, "virtual host", &connected_to.vhost)
     } else {
-        let are_named = is_named(connected_to) && same_naming;
-        if same_cluster || (same_hosts && !are_named) {
+        let are_named = is_named(connected_to) && peer.same_naming;
+        if peer.same_cluster || (peer.same_hosts && !are_named) {
             return None;
         }
         (are_named, "cluster", &connected_to.cluster)
     };
 
+    let session = &peer.session;
     let (publishes, gets) = if is_certain { ("publishes", "gets") } else { ("may publish", "would get") };
     let text = format!(
-        "another relay on this table (database {who}) {publishes} to a {what} other than {ours:?}, so \
+        "another relay on this table (database {session}) {publishes} to a {what} other than {ours:?}, so \
          each {what} {gets} only a part of the events"
     );
     let remedy = if is_certain { ONE_BROKER } else { NAME_IT };
@@ -90,13 +89,11 @@ fn other_broker(connected_to: &ConnectedNode, who: &str, same: &[bool]) -> Optio
 
 /// Returns a warning if another relay has different routes. It is no error, because each rollout of a route causes it
 /// for a short time. A relay that does not show its routes, such as an older one, is not judged.
-pub(crate) fn other_routes(peers: &[(String, Vec<bool>)]) -> Option<Finding> {
-    let (who, _) = peers.iter().find(|(_, same)| {
-        matches!(same[..], [_relay, _vhost, _cluster, _naming, _hosts, same_routes] if !same_routes)
-    })?;
+pub(crate) fn other_routes(peers: &[Peer]) -> Option<Finding> {
+    let session = &peers.iter().find(|peer| peer.same_routes == Some(false))?.session;
     let text = format!(
-        "a running relay on this table (database {who}) has different routes than this configuration, and each relay \
-         applies its own routes to any event of the table"
+        "a running relay on this table (database {session}) has different routes than this configuration, and each \
+         relay applies its own routes to any event of the table"
     );
     let remedy = "if you have just changed the routes, restart the other relays; otherwise put all \
         sources and routes into one configuration, or give each relay its own outbox with the setting \
@@ -142,11 +139,12 @@ mod tests {
             let [ours, theirs] =
                 [ours, theirs].map(|(url, cluster)| ConnectedNode::of(&format!("amqp://{url}"), cluster));
             let found = |relay| {
-                let same = facts(&ours, "we", Some("routes"))
+                let same: Vec<bool> = facts(&ours, "we", Some("routes"))
                     .into_iter()
                     .zip(facts(&theirs, relay, None))
-                    .map(|(a, b)| a == b);
-                find(&ours, &[(String::new(), same.collect())]).map(|it| it.is_error())
+                    .map(|(a, b)| a == b)
+                    .collect();
+                find(&ours, &[Peer::new(String::new(), &same).unwrap()]).map(|it| it.is_error())
             };
             assert_eq!((found("they"), found("we")), (expected, None), "{ours:?} {theirs:?}");
         }

@@ -20,7 +20,7 @@ use super::sql::Fit;
 use super::table::Queried;
 
 pub(crate) use durability::Durability;
-pub(super) use peers::Peer;
+pub(crate) use peers::{Peer, RelayFacts};
 pub use server::ServerFacts;
 pub use table::{Grants, Kind, Onlooker, Plan, Sees};
 

@@ -26,7 +26,7 @@ use crate::error::{Error, Server};
 use crate::event::Reason;
 use crate::event::{Event, Tally};
 use crate::message::Message;
-use crate::outbox::Unsettled;
+use crate::outbox::{Peer, Unsettled};
 use crate::policy::Settlement;
 use crate::publisher::{ConnectedNode, State};
 
@@ -256,15 +256,13 @@ impl Reporter {
             .log();
     }
 
-    /// Warns if another relay on this table has another broker or other routes. `peers` has one entry for each relay
-    /// that was seen: its name, and flags that say whether its virtual host, cluster name and so on equal ours (see
-    /// [`split::facts`]).
-    pub(super) fn saw_peers(&mut self, peers: &[(String, Vec<bool>)]) {
+    /// Warns if another relay on this table has another broker or other routes.
+    pub(super) fn saw_peers(&mut self, peers: &[Peer]) {
         self.compare_brokers(peers);
         self.compare_routes(peers);
     }
 
-    fn compare_routes(&mut self, peers: &[(String, Vec<bool>)]) {
+    fn compare_routes(&mut self, peers: &[Peer]) {
         if let Some(finding) = split::other_routes(peers) {
             // Only the first finding is reported. Later ones name other sessions, and so would each be logged.
             if self.other_routes_seen.replace(clock::now()).is_none() {
@@ -275,7 +273,7 @@ impl Reporter {
         }
     }
 
-    fn compare_brokers(&mut self, peers: &[(String, Vec<bool>)]) {
+    fn compare_brokers(&mut self, peers: &[Peer]) {
         let Some(split) = self.node.as_ref().and_then(|node| split::find(node, peers)) else {
             if self.split.take_if(|last| clock::since(last.seen) > SPLIT_GONE_AFTER).is_some() {
                 LogLine::new(Level::Info, "events no longer appear to be split between two brokers").log();
@@ -409,7 +407,7 @@ mod tests {
     fn the_warning_about_a_relay_on_another_broker_ends_only_after_that_relay_is_long_gone() {
         let mut report =
             Reporter { node: Some(ConnectedNode::of("amqp://a", "shop")), ..Reporter::default() };
-        report.saw_peers(&[("other".into(), vec![false; 5])]);
+        report.saw_peers(&[Peer::new("other".into(), &[false; 5]).unwrap()]);
         report.saw_peers(&[]);
         report.split.as_mut().unwrap().seen -= 2 * SPLIT_GONE_AFTER;
         report.saw_peers(&[]);
@@ -420,7 +418,7 @@ mod tests {
     fn different_routes_are_reported_once_and_until_that_relay_is_long_gone() {
         let mut report = Reporter::default();
         for session in ["session 1", "session 2"] {
-            report.saw_peers(&[(session.into(), vec![false; 6])]);
+            report.saw_peers(&[Peer::new(session.into(), &[false; 6]).unwrap()]);
             report.saw_peers(&[]);
             assert!(report.findings("other relays")[0].text.contains("session 1"));
         }
