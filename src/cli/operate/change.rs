@@ -25,10 +25,51 @@ use crate::shell;
 /// A command spends about this long at most on counting its events, to get a total for the progress line.
 const COUNT_MAX: Duration = Duration::from_secs(1);
 
+/// One of the commands that change events.
+#[derive(Clone, Copy)]
+pub(super) enum Verb {
+    Retry,
+    Skip,
+    Purge,
+}
+
+impl Verb {
+    fn name(self) -> &'static str {
+        match self {
+            Self::Retry => "retry",
+            Self::Skip => "skip",
+            Self::Purge => "purge",
+        }
+    }
+
+    fn past_tense(self) -> &'static str {
+        match self {
+            Self::Retry => "retried",
+            Self::Skip => "skipped",
+            Self::Purge => "purged",
+        }
+    }
+
+    /// Returns the privileges on the table that the command uses.
+    fn privileges(self) -> &'static [&'static str] {
+        match self {
+            Self::Retry | Self::Skip => &["select", "update"],
+            Self::Purge => &["select", "update", "delete"],
+        }
+    }
+
+    /// Returns the remedy for a missing privilege, if the command needs more privileges than a relay has.
+    fn grant(self) -> Option<&'static str> {
+        match self {
+            Self::Retry | Self::Skip => None,
+            Self::Purge => Some(PURGE_GRANT),
+        }
+    }
+}
+
 /// The result of a `retry`, `skip` or `purge` that has run but has not been printed yet.
 pub(super) struct Performed<'a> {
-    command: &'static str,
-    done: &'static str,
+    verb: Verb,
     asked: &'a ArgMatches,
     table: TableName,
     pub(super) scope: ChangeScope,
@@ -48,20 +89,17 @@ pub(super) fn flags(command: Command) -> Command {
 }
 
 /// Resolves the ids in `filter` to rows, and then calls `change` with the filter, the command's scope, and whether
-/// this is a dry run. `done` is the past tense of the command's name, such as `retried`.
+/// this is a dry run.
 pub(super) fn perform<'a>(
     outbox: &mut Outbox,
-    (command, done): (&'static str, &'static str),
+    verb: Verb,
     asked: &'a ArgMatches,
     mut filter: Filter,
     change: impl Fn(&mut Outbox, Filter, ChangeScope, bool, GoOn<'_>) -> Result<ChangeReport>,
 ) -> Result<Performed<'a>> {
-    outbox.report_hidden_rows(match command {
-        "purge" => &["select", "update", "delete"],
-        _ => &["select", "update"],
-    })?;
-    let grant = (command == "purge").then_some(PURGE_GRANT);
-    let scope = ChangeScope { cause: filter::cause(asked), ..ChangeScope::begin(outbox, &filter, grant)? };
+    outbox.report_hidden_rows(verb.privileges())?;
+    let scope =
+        ChangeScope { cause: filter::cause(asked), ..ChangeScope::begin(outbox, &filter, verb.grant())? };
     let names = filter::resolve(outbox, &mut filter)?;
     let rows: BTreeSet<i64> = filter
         .events
@@ -71,6 +109,7 @@ pub(super) fn perform<'a>(
     let mut left = listed(outbox, &Vec::from_iter(rows))?;
 
     let dry_run = asked.get_flag("dry-run");
+    let done = verb.past_tense();
     let mut progress = None;
     if !dry_run && progress::is_wanted() {
         progress =
@@ -82,7 +121,7 @@ pub(super) fn perform<'a>(
         if let Some(progress) = &progress {
             progress.count().set(changed);
         }
-        log::debug!("{command}: so far, changed {changed} of {} matching events", so_far.matched);
+        log::debug!("{}: so far, changed {changed} of {} matching events", verb.name(), so_far.matched);
         true
     });
     drop(progress);
@@ -101,8 +140,7 @@ pub(super) fn perform<'a>(
     let is_filtered_out = has_no_match && has_flags && filter.events.is_empty();
     let hints = if has_no_match { no_match::hints(&filter) } else { Vec::new() };
     Ok(Performed {
-        command,
-        done,
+        verb,
         asked,
         table: outbox.table().clone(),
         scope,
@@ -174,7 +212,7 @@ impl Performed<'_> {
         let dry_run = self.asked.get_flag("dry-run");
         let left = self.left.iter().map(|event| json!({ "id": event.id, "reason": why_left(event) }));
         json!({
-            "command": self.command,
+            "command": self.verb.name(),
             "dry_run": dry_run,
             "matched": changes.matched,
             "changed": changes.changed,
@@ -194,12 +232,11 @@ impl Performed<'_> {
             print::line(sentence);
         }
         let would = if dry_run { "would have " } else { "" };
-        print::line(format_args!("{would}{} {}", self.done, events(self.count())));
+        print::line(format_args!("{would}{} {}", self.verb.past_tense(), events(self.count())));
 
-        let locked = if self.command == "purge" {
-            "locked by another session, or changed meanwhile"
-        } else {
-            "locked by a relay or another session, or changed meanwhile"
+        let locked = match self.verb {
+            Verb::Retry | Verb::Skip => "locked by a relay or another session, or changed meanwhile",
+            Verb::Purge => "locked by another session, or changed meanwhile",
         };
         let kept = "the table rejected or ignored the change; look for a foreign key, a trigger, a rule, a \
             damaged value, or a duplicate id";

@@ -6,7 +6,7 @@ use chrono::{DateTime, SecondsFormat};
 use clap::{ArgMatches, Command};
 use serde_json::Value;
 
-use super::change;
+use super::change::{self, Verb};
 use super::filter;
 use crate::cli::exit::Exit;
 use crate::cli::flags::examples;
@@ -49,7 +49,7 @@ pub(super) fn purge(
         Status::Dead if !takes_dead => Some("add --status dead"),
         _ => None,
     };
-    let verb = ("purge", "purged");
+    let verb = Verb::Purge;
     let limit = filter::limit(asked);
     let purged = change::perform(outbox, verb, asked, filter, |outbox, filter, scope, dry_run, go_on| {
         let purge = outbox::Purge { filter, finished_before, limit, after: None, dry_run };

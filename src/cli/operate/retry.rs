@@ -5,7 +5,7 @@ use std::time::Duration;
 use clap::{ArgMatches, Command};
 use serde_json::json;
 
-use super::change;
+use super::change::{self, Verb};
 use super::filter;
 use super::report::{self, refuse_if};
 use crate::cli::exit::Exit;
@@ -61,7 +61,7 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
         refuse_if(since > Some(until), "--until: this time is before --since, so no event can match")?;
     }
 
-    let verb = ("retry", "retried");
+    let verb = Verb::Retry;
     let limit = filter::limit(asked);
     let rate = filter::one(asked, "rate");
     let retried =

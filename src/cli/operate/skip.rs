@@ -3,7 +3,7 @@
 use clap::{ArgMatches, Command};
 use serde_json::Value;
 
-use super::change;
+use super::change::{self, Verb};
 use super::{filter, report};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
@@ -55,7 +55,7 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
     filter::refuse_blank_error(&filter)?;
     filter::refuse(&filter, &SKIPPABLE, "events of this status are finished and cannot be skipped")?;
 
-    let verb = ("skip", "skipped");
+    let verb = Verb::Skip;
     let limit = filter::limit(asked);
     let head_only = asked.get_flag("head");
     let mut skipped =
