@@ -100,6 +100,31 @@ impl When {
     }
 }
 
+/// The index by which `sql::operate::PAGE` reads a page of the table.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PageIndex {
+    /// The primary key has all rows.
+    Primary,
+    /// This index has the WAITING and FAILED rows.
+    Unfinished,
+    /// This index has the FAILED and DEAD rows.
+    Refused,
+    /// This index has the WAITING, FAILED and DEAD rows of each ordering key.
+    Keys,
+}
+
+impl PageIndex {
+    /// Returns the value of the statement's parameter `$index`.
+    pub(super) fn name(self) -> &'static str {
+        match self {
+            Self::Primary => "primary",
+            Self::Unfinished => "unfinished",
+            Self::Refused => "refused",
+            Self::Keys => "keys",
+        }
+    }
+}
+
 /// Selects events. An event matches if it meets all conditions that are set. The default filter matches every event.
 // This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -141,16 +166,16 @@ impl Filter {
         (!statuses.is_empty()).then(|| Self { statuses, ..self.clone() })
     }
 
-    /// Returns the smallest index that covers all matching rows, by the name that `sql::operate::PAGE` uses for it.
-    pub(super) fn index(&self) -> &'static str {
+    /// Returns the smallest index that covers all matching rows.
+    pub(super) fn index(&self) -> PageIndex {
         let only = |among: &[Status]| {
             !self.statuses.is_empty() && self.statuses.iter().all(|status| among.contains(status))
         };
         match self.ordering_key {
-            Some(_) if only(&[Status::Waiting, Status::Failed, Status::Dead]) => "keys",
-            _ if only(&[Status::Failed, Status::Dead]) => "refused",
-            _ if only(&[Status::Waiting, Status::Failed]) => "unfinished",
-            _ => "primary",
+            Some(_) if only(&[Status::Waiting, Status::Failed, Status::Dead]) => PageIndex::Keys,
+            _ if only(&[Status::Failed, Status::Dead]) => PageIndex::Refused,
+            _ if only(&[Status::Waiting, Status::Failed]) => PageIndex::Unfinished,
+            _ => PageIndex::Primary,
         }
     }
 
@@ -233,7 +258,7 @@ mod tests {
                 ordering_key: keyed.then(|| "k".into()),
                 ..Filter::default()
             };
-            assert_eq!(filter.index(), expected, "{filter:?}");
+            assert_eq!(filter.index().name(), expected, "{filter:?}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Finds the rows that match a filter, by reading the table page by page. The operator's commands share this search.
 
-use super::filter::Filter;
+use super::filter::{Filter, PageIndex};
 use super::named::rows_of;
 use super::query::Query;
 use crate::error::Result;
@@ -163,14 +163,15 @@ impl FilterCursor {
             ("note", note.unwrap_or("null")),
             ("ends", ends.unwrap_or("false")),
         ];
+        // A page of one row always uses the primary key. Reading by the index of keys compares ordering keys, which
+        // fails on a damaged key, and such a page must not fail.
+        let index = if self.page_rows > 1 { filter.index() } else { PageIndex::Primary };
         let parameters = values![
             after = self.after,
             last_id = self.selection.last,
             page_rows = bigint(self.page_rows),
             matches_max = bigint(batch),
-            // A page of one row always uses the primary key. Reading by the index of keys compares ordering keys, which
-            // fails on a damaged key, and such a page must not fail.
-            index = if self.page_rows > 1 { filter.index() } else { "primary" }
+            index = index.name()
         ];
         Query::new(what, filled(sql::operate::PAGE, &words), parameters.or(&self.filter).or(own))
     }
