@@ -13,6 +13,7 @@ use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 
 use super::claim::idle::IdlePolls;
+use super::claim::queries::Begun;
 use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, SessionOpener};
 use super::inspect::Peer;
@@ -76,10 +77,9 @@ pub(crate) struct PooledSession {
     pub(super) peers: Option<Vec<Peer>>,
     /// Set while this session opens a transaction in advance for the next claim (see `claim/ahead.rs`). The claim takes
     /// the transaction over by receiving from this channel.
-    pub(super) ahead: Option<Receiver<bool>>,
+    pub(super) ahead: Option<Receiver<Begun>>,
     /// Set if the current claim has taken over a transaction that was opened in advance, and so need not send BEGIN.
-    /// The value says whether many events are scheduled.
-    pub(super) begun: Option<bool>,
+    pub(super) begun: Option<Begun>,
     pub(super) idle_polls: IdlePolls,
     _member: Weak<()>,
 }

@@ -62,7 +62,7 @@ fn begin(pooled: &mut PooledSession) {
     pooled.ahead = Some(ahead);
     pooled.session.start("opening a claim", move |client, prepared| {
         let begun = queries::begin(client, prepared, &statements, true);
-        let is_taken_over = begun.is_ok_and(|are_many| offer.send_timeout(are_many, WAIT_MAX).is_ok());
+        let is_taken_over = begun.is_ok_and(|begun| offer.send_timeout(begun, WAIT_MAX).is_ok());
         if !is_taken_over {
             let _ = client.batch_execute("rollback");
         }
