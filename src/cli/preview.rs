@@ -8,8 +8,8 @@ use serde_json::{Map, Value, json};
 use super::exit::Exit;
 use super::print;
 use crate::config::Settings;
-use crate::error::Result;
 use crate::error::finding::Finding;
+use crate::error::{Result, item};
 use crate::message::Message;
 use crate::message::properties::{Properties, is_json};
 use crate::outbox::Outbox;
@@ -86,7 +86,7 @@ fn read_samples(config: &Settings, dry_run: &mut DryRun) -> Vec<Sample> {
     for source in &dry_run.idle_sources {
         match sample(config, source, &mut dry_run.findings) {
             Ok(found) => samples.extend(found),
-            Err(error) => dry_run.findings.push(Finding::of("source", &error)),
+            Err(error) => dry_run.findings.push(Finding::of(item::SOURCE, &error)),
         }
     }
     samples

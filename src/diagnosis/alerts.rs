@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
+use crate::error::item;
 use crate::outbox::{AlertFacts, Strays, Wait};
 use crate::shell;
 use crate::source::Survey;
@@ -66,7 +67,7 @@ pub(crate) fn of_hidden_rows(facts: &AlertFacts, table: &TableName) -> Option<Fi
 
 /// Returns an alert for each of a source's `findings`, which are its outages and stuck rows.
 pub(crate) fn of_source(findings: &[Finding], table: &TableName) -> Vec<Finding> {
-    findings.iter().cloned().map(|finding| pointing_to_check("source", finding, table)).collect()
+    findings.iter().cloned().map(|finding| pointing_to_check(item::SOURCE, finding, table)).collect()
 }
 
 /// Returns an alert if rows of a source have been pending for too long.

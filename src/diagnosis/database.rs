@@ -2,7 +2,7 @@
 //! and whether commits survive a crash.
 
 use crate::config::Database;
-use crate::error::{Error, Kind, Server};
+use crate::error::{Error, Kind, Server, item};
 use crate::outbox::connect::failure::GRANT_PRIVILEGE;
 use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
 use crate::text;
@@ -37,9 +37,9 @@ pub(super) fn look(
 
     let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
     findings.push(match writable.and_then(|()| inspector.read_only_scope()) {
-        Ok(None) => Finding::ok("writable", "the database takes writes"),
-        Ok(Some(scope)) => Finding { item: "writable", ..alerts::read_only(&scope) },
-        Err(error) => unchecked("writable", &error),
+        Ok(None) => Finding::ok(item::WRITABLE, "the database takes writes"),
+        Ok(Some(scope)) => Finding { item: item::WRITABLE, ..alerts::read_only(&scope) },
+        Err(error) => unchecked(item::WRITABLE, &error),
     });
     findings.push(clock(&server));
 

@@ -21,6 +21,7 @@ mod verdict;
 use crate::config::read::Input;
 use crate::config::settings::{Settings, part};
 use crate::error::finding::{Finding, State};
+use crate::error::item;
 use crate::outbox::Inspector;
 use crate::route;
 
@@ -97,7 +98,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
         }
     }
     if let Some(kinds) = &mut kinds {
-        findings.extend(table::or_failure("source", sources::look(settings, kinds)));
+        findings.extend(table::or_failure(item::SOURCE, sources::look(settings, kinds)));
     }
 
     let mut routes = Vec::new();

@@ -3,8 +3,8 @@
 
 use super::alerts;
 use crate::config::{Settings, Source};
-use crate::error::Result;
 use crate::error::finding::{Finding, State};
+use crate::error::{Result, item};
 use crate::event::Event;
 use crate::outbox::{EventKind, Outbox};
 use crate::source::{self, Counting, Survey, grouped};
@@ -55,7 +55,7 @@ pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Ve
         findings.extend(grouped(&survey.findings));
         // An alert is only a warning here, because it does not show that the set-up is wrong.
         let late = alerts::of_late_rows(&survey, late_after, &settings.database.table);
-        findings.extend(late.map(|alert| Finding { item: "source", state: State::Warning, ..alert }));
+        findings.extend(late.map(|alert| Finding { item: item::SOURCE, state: State::Warning, ..alert }));
     }
     if settings.max_age.is_some() {
         findings.extend(settings.sources.iter().filter_map(uncounted_wait));
@@ -71,7 +71,7 @@ fn pending_rows(survey: &Survey) -> Option<Finding> {
     } else {
         ""
     };
-    Some(Finding::ok("source", format!("source {}: {pending} pending{caveat}", survey.name)))
+    Some(Finding::ok(item::SOURCE, format!("source {}: {pending} pending{caveat}", survey.name)))
 }
 
 /// Returns a warning if the age of a source's events begins only at their move. The remedy proposes no value, because a
@@ -82,7 +82,7 @@ fn uncounted_wait(source: &Source) -> Option<Finding> {
     }
     let table = source.table_name()?;
     Some(Finding::warning(
-        "source",
+        item::SOURCE,
         format!(
             "source {table} has no created_at, so max_age does not count the time that its rows wait there"
         ),

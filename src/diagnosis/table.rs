@@ -1,7 +1,7 @@
 //! Checks the outbox table: privileges, columns, constraints, indexes, the claim query's plan, and unreadable rows.
 
 use crate::config::{Settings, Source, TableName};
-use crate::error::{Kind, Result, Server};
+use crate::error::{Kind, Result, Server, item};
 use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
 use crate::{shell, source, text};
 
@@ -29,7 +29,7 @@ pub(super) fn look(
     let all_grants = match inspector.rights(role) {
         Ok(grants) => grants,
         Err(error) => {
-            findings.push(unchecked("grants", &error));
+            findings.push(unchecked(item::GRANTS, &error));
             Vec::new()
         }
     };
@@ -41,7 +41,7 @@ pub(super) fn look(
         findings.extend(rights(grants, names, role, settings.retention.is_some()));
         if !may_look {
             let further = further_grants(settings, inspector, role, &grants.schema);
-            findings.extend(or_unchecked("grants", further));
+            findings.extend(or_unchecked(item::GRANTS, further));
         }
     }
 
@@ -57,11 +57,11 @@ pub(super) fn look(
     }
     // An error is ignored, because this warning is only about other tables.
     findings.extend(unread_outboxes(settings, inspector).unwrap_or_default());
-    findings.extend(or_unchecked("indexes", flaws(inspector)));
+    findings.extend(or_unchecked(item::INDEXES, flaws(inspector)));
 
     // The write probe is skipped after one of these errors, because it would fail for the same reason.
     let prevents_writes = |finding: &Finding| {
-        finding.is_error() && ["writable", "grants", "replica_identity"].contains(&finding.item)
+        finding.is_error() && [item::WRITABLE, item::GRANTS, item::REPLICA_IDENTITY].contains(&finding.item)
     };
     let probed = if findings.iter().any(prevents_writes) { Ok(()) } else { inspector.probe() };
     let mut onlookers = or_unchecked("settle", settle(inspector, settings.deletes_confirmed()));
@@ -144,7 +144,7 @@ fn unread_outboxes(settings: &Settings, inspector: &mut Inspector) -> Result<Opt
 
 fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Finding> {
     let lacks = |right: &str, grant: &String| {
-        Finding::error("grants", Kind::Denied(Server::Database), format!("role {role} lacks {right}"))
+        Finding::error(item::GRANTS, Kind::Denied(Server::Database), format!("role {role} lacks {right}"))
             .with_remedy(grant)
     };
     let mut findings: Vec<_> =
@@ -154,7 +154,7 @@ fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Fi
     }
     if findings.is_empty() {
         let purge = if purges { " and delete from" } else { "" };
-        findings.push(Finding::ok("grants", format!("role {role} may select, update{purge} the table")));
+        findings.push(Finding::ok(item::GRANTS, format!("role {role} may select, update{purge} the table")));
     }
     findings
 }
@@ -188,12 +188,12 @@ fn columns(table: &TableName, payload: &str) -> Finding {
 fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
     let mut findings = inspector.flaws()?;
     for (item, text) in [
-        ("status", "the status column accepts every status"),
+        (item::STATUS, "the status column accepts every status"),
         (
-            "append",
+            item::APPEND,
             "the SQL functions for appending events exist, and the table accepts the rows that they insert",
         ),
-        ("indexes", "all required indexes exist and are usable"),
+        (item::INDEXES, "all required indexes exist and are usable"),
     ] {
         if !findings.iter().any(|finding| finding.item == item) {
             findings.push(Finding::ok(item, text));

@@ -4,6 +4,7 @@
 //! contains a URL, a password or a payload: code that creates an error must pass only text that an operator may see.
 
 pub(crate) mod finding;
+pub(crate) mod item;
 
 use std::fmt;
 

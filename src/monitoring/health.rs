@@ -7,6 +7,7 @@ use crate::config::TableName;
 use crate::diagnosis::{alerts, events};
 use crate::error::Server;
 use crate::error::finding::Finding;
+use crate::relay::subject;
 use crate::shell;
 
 /// A healthy relay may go this long without notifying its observer (a "sign of life"), not counting the time to open
@@ -38,15 +39,15 @@ pub(super) fn unreadiness(numbers: &Numbers, table: &TableName) -> Option<String
     if let Some(outage) = outages(numbers, table).into_iter().next() {
         return Some(outage.text);
     }
-    for subject in ["table", "sources", "routes"] {
-        if let Some(error) = numbers.errors(subject).next() {
+    for about in [subject::TABLE, subject::SOURCES, subject::ROUTES] {
+        if let Some(error) = numbers.errors(about).next() {
             return Some(error.to_string());
         }
     }
 
     // With a backlog the first poll may take a minute, but its first published event shows that it works.
     // A broken source is reported only after the first move, during which the other sources' events are published.
-    let knows_sources = !numbers.has_sources || numbers.findings.contains_key("sources");
+    let knows_sources = !numbers.has_sources || numbers.findings.contains_key(subject::SOURCES);
     let is_working = numbers.settled.published > 0 && knows_sources;
     let is_starting = numbers.last_tick.is_none() && !is_working;
     is_starting.then(|| "the first poll has not ended".into())
@@ -72,10 +73,10 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
     let figures = numbers.figures.as_ref().filter(|figures| !figures.is_stale());
     let alerts = figures.map_or(&[][..], |figures| &figures.alerts);
 
-    for (subject, findings) in &numbers.findings {
+    for (about, findings) in &numbers.findings {
         // The relay's own findings about the sources are newer than those in the figures.
-        let mut findings = match *subject {
-            "sources" => alerts::of_source(findings, table),
+        let mut findings = match *about {
+            subject::SOURCES => alerts::of_source(findings, table),
             _ => findings.clone(),
         };
         findings.retain(|finding| alerts.iter().all(|alert| alert.text != finding.text));

@@ -15,6 +15,7 @@ use crate::error::finding::Finding;
 use crate::event::Reason;
 use crate::event::Tally;
 use crate::outbox::{Audited, Unfinished};
+use crate::relay::subject;
 use crate::source::Survey;
 
 /// One line for each metric: its name, type and help text.
@@ -68,7 +69,7 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(&str, Option<f64>)]) -> Stri
         ServerState::Unknown => numbers.answers_monitor,
         state => is_up(state),
     };
-    let database_up = database_answers && numbers.errors("table").next().is_none();
+    let database_up = database_answers && numbers.errors(subject::TABLE).next().is_none();
     let broker_up = is_up(&numbers.broker.state);
     out.labelled("outboxd_up", "server", [("database", database_up.into()), ("broker", broker_up.into())]);
     out.single("outboxd_broker_blocked", matches!(numbers.broker.state, ServerState::Blocked(_)).into());
@@ -78,7 +79,7 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(&str, Option<f64>)]) -> Stri
     out.single("outboxd_wakeups_total", numbers.wakeups as f64);
 
     out.figures(numbers.figures.as_ref());
-    out.sources(numbers.figures.as_ref(), numbers.findings.get("sources"));
+    out.sources(numbers.figures.as_ref(), numbers.findings.get(subject::SOURCES));
     for (metric, value) in process {
         out.optional(metric, *value);
     }

@@ -16,6 +16,7 @@ use crate::publisher;
 use super::Stop;
 use super::destinations::Revisit;
 use super::engine::Engine;
+use super::subject;
 
 /// The broker is asked at most this often, because it logs an error for each destination that it rejects.
 const ASK_THROTTLE: Throttle = Throttle::new(0, Duration::from_secs(2));
@@ -65,7 +66,7 @@ impl FirstConfirm {
             self.state = State::Usable;
         }
         let findings = rejected.iter().map(|destination| destination.finding.clone()).collect();
-        engine.report.found("routes", findings);
+        engine.report.found(subject::ROUTES, findings);
         engine.destinations.reject(rejected);
         Ok(())
     }
@@ -76,7 +77,7 @@ impl FirstConfirm {
             State::Confirmed => return false,
             _ if tally.published > 0 => {
                 self.state = State::Confirmed;
-                engine.report.found("routes", Vec::new());
+                engine.report.found(subject::ROUTES, Vec::new());
                 engine.destinations.reject(Vec::new());
                 return engine.destinations.revisit == Some(Revisit::ToSend);
             }

@@ -60,6 +60,7 @@ mod walk;
 // retention. `stop` lets the caller stop the relay.
 mod host;
 mod stop;
+pub(crate) mod subject;
 
 use std::time::{Duration, Instant};
 
@@ -281,7 +282,7 @@ impl Relay {
 
         // An error is ignored here, because the next tick meets and reports the same error.
         if let Some(Ok(findings)) = self.outbox().interruptible(Outbox::findings, || stop.requested()) {
-            self.engine.report.found("table", findings);
+            self.engine.report.found(subject::TABLE, findings);
         }
         let was_search_slow = std::mem::take(&mut self.walk.was_slow);
         self.snapshot_log.update(&mut self.engine, was_search_slow, stop);

@@ -16,7 +16,7 @@ use super::engine::Engine;
 use super::phase::DrainEnd;
 use super::report::line::LogLine;
 use super::walk::Walk;
-use super::{Happening, Stop, Tick};
+use super::{Happening, Stop, Tick, subject};
 use crate::error::Result;
 use crate::source::{Flow, Moved, Mover, Unsettled, grouped};
 
@@ -120,8 +120,8 @@ impl Sources {
 
     fn record(&self, engine: &mut Engine, moved: Moved) {
         let findings: Vec<_> = self.mover.findings().map(|found| found.finding.clone()).collect();
-        engine.report.emit(Happening::Findings { about: "sources", findings: &findings });
-        engine.report.log_new("sources", grouped(self.mover.findings()));
+        engine.report.emit(Happening::Findings { about: subject::SOURCES, findings: &findings });
+        engine.report.log_new(subject::SOURCES, grouped(self.mover.findings()));
         if let Some(event_id) = &moved.repeated_id {
             let line = LogLine::new(
                 Level::Warn,

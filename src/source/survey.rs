@@ -17,7 +17,7 @@ use super::turn::{Moved, Turn, TurnLimits};
 use super::{TableFinding, done, expressions, grants, index, zone};
 use crate::config::{Source, TableName};
 use crate::error::finding::Finding;
-use crate::error::{Error, Kind, Result, Server};
+use crate::error::{Error, Kind, Result, Server, item};
 use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
@@ -134,7 +134,7 @@ pub(crate) fn sample(
 
     let as_warning = |TableFinding { finding, .. }| {
         Finding::warning(
-            "source",
+            item::SOURCE,
             format!("could not build a sample message: {}", finding.text),
             SAMPLE_REMEDY,
         )

@@ -10,7 +10,7 @@ use super::fault::Tried;
 use super::transaction::{self, Access};
 use crate::config::{Settings, Source, TableName};
 use crate::error::finding::{Finding, State};
-use crate::error::{Error, Result};
+use crate::error::{Error, Result, item};
 use crate::outbox::connect::failure::{failure, outdated};
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Prepared, Statements, Step, Values, filled, quoted_table, source, values};
@@ -87,7 +87,7 @@ pub(super) fn outage_of(table: &TableName, error: Error) -> TableFinding {
     let schema = table.schema.as_deref().unwrap_or_default();
     let unquoted = error.what().replace('"', "");
     let cause = unquoted.replace(&format!("{schema}."), "").replace(&format!("schema {schema}"), "");
-    let finding = Finding::of("source", &error.after(&format!("source {table}")));
+    let finding = Finding::of(item::SOURCE, &error.after(&format!("source {table}")));
     TableFinding { finding, table: table.clone(), cause }
 }
 

@@ -12,7 +12,7 @@ use crate::cli::progress::Count;
 use crate::config::Settings;
 use crate::diagnosis::events;
 use crate::error::finding::Finding;
-use crate::error::{Error, Result, Server};
+use crate::error::{Error, Result, Server, item};
 use crate::event::Tally;
 use crate::monitoring::Figures;
 use crate::outbox::{BacklogSample, are_many_scheduled, sample_backlog};
@@ -133,7 +133,7 @@ fn relay(
         took: began.elapsed(),
         trouble: tick.trouble,
         unusable: of_sources.iter().find_map(Finding::to_error),
-        has_stuck_rows: of_sources.iter().any(|finding| finding.item == "source"),
+        has_stuck_rows: of_sources.iter().any(|finding| finding.item == item::SOURCE),
         ..RunSummary::default()
     };
 

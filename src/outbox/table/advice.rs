@@ -7,8 +7,8 @@ use super::shape::{Column, Home, Shape, column_names};
 use super::{Queried, check, function, ids, index, partition, row_security};
 use crate::config::Settings;
 use crate::config::{Database, TableName};
-use crate::error::Result;
 use crate::error::finding::{Finding, State};
+use crate::error::{Result, item};
 use crate::outbox::Outbox;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Run, quoted_table, values};
@@ -154,5 +154,5 @@ fn exposed(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
     );
     let remedy =
         format!("revoke their privileges on {tables}, unless the application or the relay needs them");
-    Ok(Some(Finding::warning("grants", text, remedy)))
+    Ok(Some(Finding::warning(item::GRANTS, text, remedy)))
 }

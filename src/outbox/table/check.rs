@@ -12,7 +12,7 @@ use super::shape::{Column, Home, OURS, Shape, column_names};
 use super::{Queried, attempt, elsewhere, ids, init_command, no_outbox};
 use crate::config::TableName;
 use crate::error::finding::{Finding, State};
-use crate::error::{Error, Kind, Result};
+use crate::error::{Error, Kind, Result, item};
 use crate::outbox::connect::cause::lacks_replica_identity;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::within_limits;
@@ -188,7 +188,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
             every update";
         let error = failure(what, &error);
         flaws.push(
-            Finding::warning("replica_identity", what, error.remedy().unwrap_or_default()).fatal_if(true),
+            Finding::warning(item::REPLICA_IDENTITY, what, error.remedy().unwrap_or_default()).fatal_if(true),
         );
     }
     Ok(flaws)
@@ -202,7 +202,7 @@ pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Opti
     let table = &shape.table;
     let status: &str = row.try_get("status")?;
     Ok(Some(Finding::warning(
-        "status",
+        item::STATUS,
         format!(
             "table {table}: column status defaults to {status:?}, and rows with that status are never sent"
         ),
@@ -248,7 +248,7 @@ fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]
             let null_id = "appended events get a null id and are never sent";
             let effect = if column.is_not_null { APPEND_FAILS } else { null_id };
             let what = format!("column {name}: {cause}, so {effect}, unless a trigger fills the column");
-            flaws.push(Finding::warning("append", what, fix));
+            flaws.push(Finding::warning(item::APPEND, what, fix));
         } else {
             let may_pass = obstacle == Obstacle::NotNull && home.rewrites_updates;
             flaws.extend(refusal(name, &writes, &cause, &fix, may_pass));
@@ -359,13 +359,13 @@ fn refusal(columns: &str, writes: &[&Write], cause: &str, remedy: &str, may_pass
     if columns == "status" {
         let only_skip = if need == Need::Skip { "; outboxd skip needs this status" } else { "" };
         let what = format!("the table's status column does not accept {list} ({cause}){only_skip}");
-        return Some(Finding::warning("status", what, remedy).fatal_if(need != Need::Skip));
+        return Some(Finding::warning(item::STATUS, what, remedy).fatal_if(need != Need::Skip));
     }
 
     let (item, effect) = match need {
         Need::Relay => ("columns", format!("the relay cannot mark an event as {list}")),
         Need::Rare => ("columns", format!("the relay cannot mark some events as {list}")),
-        Need::Append => ("append", APPEND_FAILS.into()),
+        Need::Append => (item::APPEND, APPEND_FAILS.into()),
         Need::Retry => ("columns", "outboxd retry fails".into()),
         Need::Skip => ("columns", "outboxd skip fails".into()),
     };

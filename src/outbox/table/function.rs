@@ -9,6 +9,7 @@ use super::ddl::dollar_quote;
 use super::shape::{Home, PayloadType, Shape};
 use super::{Queried, init_command};
 use crate::error::finding::Finding;
+use crate::error::item;
 use crate::outbox::sql::{self, Run, filled, quoted_table, schema, suffixed, values};
 use crate::text::literal;
 
@@ -226,12 +227,12 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
             ),
             FunctionState::OfNamesake => {
                 let what = format!("function {name} does not append to this table");
-                return Ok(Some(Finding::warning("append", what, CHOOSE_OTHER_NAME)));
+                return Ok(Some(Finding::warning(item::APPEND, what, CHOOSE_OTHER_NAME)));
             }
             FunctionState::Foreign => ("does not append to this table", "rename that function, then "),
         };
         return Ok(Some(Finding::warning(
-            "append",
+            item::APPEND,
             format!("function {name} {what}"),
             format!("{first}run {init}"),
         )));
@@ -245,7 +246,7 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
          outboxd: {}",
         earlier.join(", ")
     );
-    Ok(Some(Finding::warning("append", what, format!("as the table's owner, run {init}"))))
+    Ok(Some(Finding::warning(item::APPEND, what, format!("as the table's owner, run {init}"))))
 }
 
 /// Returns a warning if the application has a function of its own with the same name as the append function.
@@ -258,7 +259,11 @@ pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Findi
         "function {theirs} has the same name as outboxd's append function, so a call may be ambiguous \
          or reach the wrong one"
     );
-    Ok(Some(Finding::warning("append", what, "rename the application's function, and update its callers")))
+    Ok(Some(Finding::warning(
+        item::APPEND,
+        what,
+        "rename the application's function, and update its callers",
+    )))
 }
 
 #[cfg(test)]

@@ -7,6 +7,7 @@ use super::shape::{Column, Shape};
 use super::{Queried, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
+use crate::error::item;
 use crate::outbox::sql::{self, ChangedRows, Run, quoted_table, values};
 
 /// The state of one of outboxd's indexes in the database, which is looked up by its name.
@@ -84,7 +85,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, indexes: &[Index]) -
                 format!("rename it, then {run}"),
             ),
         };
-        flaws.push(Finding::warning("indexes", what, remedy));
+        flaws.push(Finding::warning(item::INDEXES, what, remedy));
     }
     Ok(flaws)
 }
@@ -114,7 +115,7 @@ pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> Queried<Vec<Findi
             continue;
         };
         flaws.push(Finding::warning(
-            "indexes",
+            item::INDEXES,
             format!("the index {name} can slow down a backlog: {reads}"),
             remedy,
         ));
@@ -128,7 +129,7 @@ pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> Queried<Vec<Findi
                 "the index {name} can slow down updates or a purge during a backlog: the server may take \
                  it for the primary key"
             );
-            flaws.push(Finding::warning("indexes", what, drop_index(name)));
+            flaws.push(Finding::warning(item::INDEXES, what, drop_index(name)));
         }
     }
     Ok(flaws)

@@ -6,7 +6,7 @@ use postgres::{Client, Row};
 use super::{Queried, attempt};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
-use crate::error::{Kind, Server};
+use crate::error::{Kind, Server, item};
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 
 /// Returns true if the role's policies allow every row for the SQL `commands`. Runs in the caller's transaction.
@@ -55,10 +55,10 @@ pub(crate) fn hidden_from(
     };
     if finds_none || !policies.try_get::<_, bool>("has_policy")? {
         return Ok(Some(
-            Finding::error("grants", Kind::Denied(Server::Database), text("hides the")).with_remedy(fix),
+            Finding::error(item::GRANTS, Kind::Denied(Server::Database), text("hides the")).with_remedy(fix),
         ));
     }
-    Ok(Some(Finding::warning("grants", text("may hide"), fix)))
+    Ok(Some(Finding::warning(item::GRANTS, text("may hide"), fix)))
 }
 
 /// Returns true if row security applies to the role, and no policy allows it one of the SQL `commands`.

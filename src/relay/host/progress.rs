@@ -8,7 +8,7 @@ use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind};
 use crate::event::Tally;
-use crate::relay::{Relay, Stop, Tick, Trouble};
+use crate::relay::{Relay, Stop, Tick, Trouble, subject};
 
 /// The status of a background relay, for use in a health check.
 // This struct must not gain a field, because released programs may list all of its fields.
@@ -65,8 +65,8 @@ impl Shared {
 
     pub(super) fn record(&self, relay: &Relay, tick: &Tick) {
         let findings = |about| relay.engine.report.findings(about).iter();
-        let source_error = findings("sources").find_map(Finding::to_error);
-        let paused = findings("routes").chain(findings("destinations")).next();
+        let source_error = findings(subject::SOURCES).find_map(Finding::to_error);
+        let paused = findings(subject::ROUTES).chain(findings(subject::DESTINATIONS)).next();
 
         let mut progress = self.progress();
         progress.status.total += tick.tally;

@@ -29,6 +29,7 @@ use crate::message::Message;
 use crate::outbox::{Peer, Unsettled};
 use crate::policy::Settlement;
 use crate::publisher::{ConnectedNode, State};
+use crate::relay::subject;
 
 use dedup::FailureKind;
 use event_log::EventLog;
@@ -156,7 +157,7 @@ impl Reporter {
                 .collect();
             addresses.dedup();
             self.emit(Happening::SilentDestinations(&addresses));
-            self.found("destinations", silences.iter().map(Silence::finding).collect());
+            self.found(subject::DESTINATIONS, silences.iter().map(Silence::finding).collect());
             self.silences = silences;
         }
     }
@@ -174,7 +175,7 @@ impl Reporter {
             .log();
         }
         if self.silences.iter().all(is_forgotten) {
-            self.findings.remove("destinations");
+            self.findings.remove(subject::DESTINATIONS);
         }
     }
 
@@ -266,10 +267,10 @@ impl Reporter {
         if let Some(finding) = split::other_routes(peers) {
             // Only the first finding is reported. Later ones name other sessions, and so would each be logged.
             if self.other_routes_seen.replace(clock::now()).is_none() {
-                self.found("other relays", vec![finding]);
+                self.found(subject::OTHER_RELAYS, vec![finding]);
             }
         } else if self.other_routes_seen.take_if(|seen| clock::since(*seen) > SPLIT_GONE_AFTER).is_some() {
-            self.found("other relays", Vec::new());
+            self.found(subject::OTHER_RELAYS, Vec::new());
         }
     }
 
