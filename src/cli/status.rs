@@ -1,5 +1,7 @@
 //! `outboxd status`: prints the event counts and the backlog, and whether both servers are reachable.
 
+use std::collections::BTreeMap;
+
 use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
@@ -11,7 +13,7 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Result};
 use crate::outbox::{
     self, AlertFacts, BacklogSample, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, RefusalGroup,
-    Refusals, ServerInfo, SnapshotHolder, StatusCount, Unfinished, with_new_causes,
+    Refusals, ServerInfo, SnapshotHolder, Status, StatusCount, Unfinished, with_new_causes,
 };
 use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
 use crate::shell;
@@ -155,16 +157,20 @@ fn count(outbox: &mut Outbox, counts_history: bool) -> (Vec<(String, Option<u64>
             let warn = |error| {
                 Finding::warning("counts", format!("the finished events are not counted: {error}"), remedy)
             };
-            (vec![waiting, failed, dead], history_error.map(warn))
+            let known = BTreeMap::from([
+                (Status::Waiting.name(), waiting),
+                (Status::Failed.name(), failed),
+                (Status::Dead.name(), dead),
+            ]);
+            (known, history_error.map(warn))
         }
         Err(error) => {
             let text = format!("no events are counted: {error}");
-            (Vec::new(), Some(Finding::warning("counts", text, "try again")))
+            (BTreeMap::new(), Some(Finding::warning("counts", text, "try again")))
         }
     };
-    let counts =
-        STATUSES.iter().enumerate().map(|(place, status)| (status.to_string(), known.get(place).copied()));
-    (counts.collect(), warning)
+    let counts = STATUSES.map(|status| (status.to_string(), known.get(status).copied()));
+    (counts.into(), warning)
 }
 
 /// Prints one section of the status, or the error that kept it from being read.
