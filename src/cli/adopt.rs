@@ -4,15 +4,18 @@
 use super::exit::Exit;
 use super::print::{self, error as note, one_line};
 use crate::config::{Database, TableName};
-use crate::source::adopt::{Line, Proposal, propose};
+use crate::source::adopt::{Line, Proposal, SourceKey, propose};
 use crate::{shell, text};
 
 /// The required keys of a `[[source]]`, each with the hint that is printed if its value could not be guessed.
-const HINTS: [(&str, &str); 4] = [
-    ("pending", "the WHERE condition of your poller's query, or true if the poller sends every row"),
-    ("done", "the SET clause of your poller's UPDATE, or the word delete if the poller deletes sent rows"),
-    ("event_type", "a column, or a constant such as 'order.paid'"),
-    ("payload", "the column or expression with the message's body"),
+const HINTS: [(SourceKey, &str); 4] = [
+    (SourceKey::Pending, "the WHERE condition of your poller's query, or true if the poller sends every row"),
+    (
+        SourceKey::Done,
+        "the SET clause of your poller's UPDATE, or the word delete if the poller deletes sent rows",
+    ),
+    (SourceKey::EventType, "a column, or a constant such as 'order.paid'"),
+    (SourceKey::Payload, "the column or expression with the message's body"),
 ];
 
 /// The arguments of the command that shows the messages that the relay would send, without sending them.
@@ -68,7 +71,7 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
         print::line(entry("table", &proposal.outbox.to_string()));
     }
     print::line("interval = \"1s\"\nmin_age = \"0s\"");
-    if proposal.guess.get("ordering_key").is_none() {
+    if proposal.guess.get(SourceKey::OrderingKey).is_none() {
         print::line(ONE_WORKER);
     }
     if proposal.guess.may_keep_history() {
@@ -78,7 +81,7 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
     print::line("\n[[source]]");
     print::line(entry("table", &table.to_string()));
     for line in &proposal.guess.lines {
-        if line.key == "payload" {
+        if line.key == SourceKey::Payload {
             ask_about_the_message(&proposal.guess.possible_headers);
         }
         print_line(line);
@@ -107,13 +110,13 @@ fn print_line(line: &Line) {
         print::line(format_args!("# {}", one_line(&remark)));
     }
     match &line.sql {
-        Some(sql) => print::line(entry(line.key, sql)),
+        Some(sql) => print::line(entry(line.key.name(), sql)),
         None if line.candidates.is_empty() => {
             print::line(format_args!("# {} = \"\"    # fill this in", line.key))
         }
         None => {
             for sql in &line.candidates {
-                print::line(format_args!("# {}", entry(line.key, sql)));
+                print::line(format_args!("# {}", entry(line.key.name(), sql)));
             }
         }
     }
@@ -137,7 +140,8 @@ fn explain(table: &TableName, proposal: &Proposal) {
     let Proposal { guess, counts, is_outbox, outbox, outbox_exists } = proposal;
     match counts {
         Ok(counts) => {
-            let bound = if guess.get("pending").is_some() && !guess.has_due_time { "" } else { "at most " };
+            let bound =
+                if guess.get(SourceKey::Pending).is_some() && !guess.has_due_time { "" } else { "at most " };
             let rows = if counts.pending == 1 { "row" } else { "rows" };
             let from =
                 if counts.tables > 1 { format!("{} tables", counts.tables) } else { table.to_string() };
@@ -160,7 +164,7 @@ fn explain(table: &TableName, proposal: &Proposal) {
     if !guess.unused.is_empty() {
         note(format_args!("columns that are not used: {}", guess.unused.join(", ")));
     }
-    if guess.get("ordering_key").is_none() || guess.get("order_by").is_none() {
+    if guess.get(SourceKey::OrderingKey).is_none() || guess.get(SourceKey::OrderBy).is_none() {
         note("events may arrive in any order, unless you set both ordering_key and order_by");
     } else if guess.may_tie {
         note(
@@ -175,7 +179,7 @@ fn explain(table: &TableName, proposal: &Proposal) {
             shell::outboxd("init", table)
         ));
     }
-    for (key, hint) in HINTS.iter().filter(|(key, _)| guess.get(key).is_none()) {
+    for (key, hint) in HINTS.iter().filter(|(key, _)| guess.get(*key).is_none()) {
         note(format_args!("fill in {key}: {hint}"));
     }
     if *outbox_exists {

@@ -4,7 +4,7 @@
 //! proposal never quotes them.
 
 use super::column::{JSON, SourceColumn, WORDS};
-use super::line::Line;
+use super::line::{Line, SourceKey};
 use super::roles::{EVENT_TYPE, PAYLOAD, PAYLOAD_KINDS, Roles};
 
 /// A Base64 text begins with one of these prefixes if it holds a JSON object, a serialized Java object, or gzip.
@@ -22,18 +22,20 @@ pub(super) fn event_type(roles: &Roles<'_>) -> Line {
     match roles.event_type {
         None => {
             let inner = roles.payload.into_iter().flat_map(|payload| members(payload, TYPE_KEYS));
-            Line::open("event_type", "no column has a name that suggests an event type".into(), inner)
+            Line::open(SourceKey::EventType, "no column has a name that suggests an event type".into(), inner)
                 .offering(others)
         }
-        Some(column) if column.is_always_null() => {
-            Line::open("event_type", format!("{} is null in all rows that were read", column.name), others)
-        }
+        Some(column) if column.is_always_null() => Line::open(
+            SourceKey::EventType,
+            format!("{} is null in all rows that were read", column.name),
+            others,
+        ),
         Some(column) if is_ever_null(column) || column.expected_values().contains(&Some("")) => {
             let why =
                 format!("{} is null or empty in some rows, and the relay cannot send such rows", column.name);
-            Line::open("event_type", why, [column.name.clone()]).offering(others)
+            Line::open(SourceKey::EventType, why, [column.name.clone()]).offering(others)
         }
-        Some(column) => Line::filled("event_type", column.name.clone()),
+        Some(column) => Line::filled(SourceKey::EventType, column.name.clone()),
     }
 }
 
@@ -49,15 +51,15 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
         .filter(|column| is_document(column) && !column.is_always_null())
         .map(|column| column.name.clone());
     let Some(column) = roles.payload else {
-        return Line::open("payload", "no column has a name that suggests a payload".into(), others);
+        return Line::open(SourceKey::Payload, "no column has a name that suggests a payload".into(), others);
     };
     let name = &column.name;
     if column.is_always_null() {
-        return Line::open("payload", format!("{name} is null in all rows that were read"), others);
+        return Line::open(SourceKey::Payload, format!("{name} is null in all rows that were read"), others);
     }
 
     let open = |why: &str, candidates: &[String]| {
-        Line::open("payload", format!("{name} {why}"), candidates.to_vec()).offering([name.clone()])
+        Line::open(SourceKey::Payload, format!("{name} {why}"), candidates.to_vec()).offering([name.clone()])
     };
     let values: Vec<_> = column.expected_values().into_iter().flatten().collect();
     let large_objects = column.seen.large_objects.len();
@@ -71,7 +73,7 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
         if large_objects > 0 && large_objects == values.len() && !is_ever_null(column) {
             let remark =
                 format!("{name} holds the OIDs of large objects; the relay sends the objects' contents");
-            return Line::filled("payload", as_oid).remarking([remark]);
+            return Line::filled(SourceKey::Payload, as_oid).remarking([remark]);
         }
         open("may hold the OIDs of large objects rather than the payloads themselves", &[as_oid])
     } else if is_ever_null(column) {
@@ -98,7 +100,7 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
     } else if let Some(rival) = rival {
         open(&format!("and {} could each be the payload", rival.name), &[]).offering([rival.name.clone()])
     } else {
-        Line::filled("payload", name.clone())
+        Line::filled(SourceKey::Payload, name.clone())
     }
 }
 
@@ -116,7 +118,7 @@ pub(super) fn headers(roles: &Roles<'_>) -> Option<Line> {
     let trace = format!("jsonb_strip_nulls(jsonb_build_object({}))", pairs.join(", "));
     let line = match own {
         Some(own) => own.map(|sql| merged(&trace, sql)),
-        None => Line::filled("headers", trace),
+        None => Line::filled(SourceKey::Headers, trace),
     };
 
     if traceparent.is_always_null() && roles.headers.is_some() {
@@ -126,7 +128,7 @@ pub(super) fn headers(roles: &Roles<'_>) -> Option<Line> {
         return Some(line);
     }
     let why = format!("{} is empty in some rows, or is not a valid W3C trace context", traceparent.name);
-    Some(Line::open("headers", why, line.sql).offering(line.candidates).remarking(line.remarks))
+    Some(Line::open(SourceKey::Headers, why, line.sql).offering(line.candidates).remarking(line.remarks))
 }
 
 /// Returns the SQL that adds a row's own headers to a JSON object. If both have a header, the row's value is kept.
@@ -143,10 +145,10 @@ fn headers_column(column: &SourceColumn) -> Line {
         !values.is_empty() && values.iter().all(|value| is_object(value))
     };
     if are_objects {
-        return Line::filled("headers", column.name.clone());
+        return Line::filled(SourceKey::Headers, column.name.clone());
     }
     Line::open(
-        "headers",
+        SourceKey::Headers,
         format!("{} may hold values that are not JSON objects, which headers must be", column.name),
         [column.name.clone()],
     )

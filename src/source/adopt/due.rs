@@ -4,7 +4,7 @@
 //! could no longer cancel or postpone the event by changing its row.
 
 use super::column::{FUTURE, SourceColumn, joined};
-use super::line::Line;
+use super::line::{Line, SourceKey};
 use super::progress::{EVERY_ROW, Filter, and, filter};
 use super::roles::Roles;
 
@@ -81,5 +81,6 @@ pub(super) fn created_or_due(created: &SourceColumn, due: &SourceColumn) -> Line
         "the age of a scheduled event counts from {}, so that it is not late when it is due",
         due.name
     );
-    Line::filled("created_at", format!("greatest({}, {})", created.value(), due.value())).remarking([remark])
+    Line::filled(SourceKey::CreatedAt, format!("greatest({}, {})", created.value(), due.value()))
+        .remarking([remark])
 }

@@ -4,7 +4,7 @@
 //! use, the key is left open for the user to choose.
 
 use super::column::{Coverage, FIRST_REAL_TIME, MARKS, SourceColumn, WORDS, joined};
-use super::line::Line;
+use super::line::{Line, SourceKey};
 use super::roles::{EVENT_ID, EVENT_ID_KINDS, Roles};
 use super::{content, due, order, progress};
 
@@ -36,7 +36,7 @@ pub(crate) struct Guess {
 }
 
 impl Guess {
-    pub(crate) fn get(&self, key: &str) -> Option<&str> {
+    pub(crate) fn get(&self, key: SourceKey) -> Option<&str> {
         self.lines.iter().find(|line| line.key == key)?.sql.as_deref()
     }
 
@@ -46,7 +46,7 @@ impl Guess {
         if readers.is_empty() {
             return;
         }
-        let Some(pending) = self.lines.iter_mut().find(|line| line.key == "pending") else { return };
+        let Some(pending) = self.lines.iter_mut().find(|line| line.key == SourceKey::Pending) else { return };
         pending.candidates.extend(pending.sql.take());
         pending.remarks.push(format!(
             "a reader of the write-ahead log, such as Debezium, may have sent these rows already, \
@@ -58,7 +58,7 @@ impl Guess {
 
     /// Returns whether sent rows may stay in the application's table.
     pub(crate) fn may_keep_history(&self) -> bool {
-        self.lines.iter().any(|line| line.key == "done" && progress::may_keep_rows(line))
+        self.lines.iter().any(|line| line.key == SourceKey::Done && progress::may_keep_rows(line))
     }
 }
 
@@ -78,12 +78,12 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         Some(ordering_key),
         headers,
         match roles.exchange {
-            Some(column) => Some(Line::filled("exchange", column.value())),
-            None => destination("exchange", roles),
+            Some(column) => Some(Line::filled(SourceKey::Exchange, column.value())),
+            None => destination(SourceKey::Exchange, roles),
         },
         match roles.routing_key {
             Some(column) => Some(routing_key(column, roles)),
-            None => destination("routing_key", roles),
+            None => destination(SourceKey::RoutingKey, roles),
         },
         created_at(roles),
         roles.expired.map(|column| expired_at(column, roles)),
@@ -110,7 +110,8 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         .map(|column| column.name.clone())
         .collect();
 
-    let order_by = lines.iter().find(|line| line.key == "order_by").and_then(|line| line.sql.as_ref());
+    let order_by =
+        lines.iter().find(|line| line.key == SourceKey::OrderBy).and_then(|line| line.sql.as_ref());
     let may_tie = order_by == roles.created.map(|column| &column.name);
     let has_no_values = roles.columns.iter().all(|column| column.all_values().is_empty());
     Guess {
@@ -164,8 +165,8 @@ fn event_id(roles: &Roles<'_>) -> Option<Line> {
         )
     });
     Some(match roles.event_id {
-        Some(unique) => Line::filled("event_id", unique.name.clone()).remarking(remark),
-        None => Line::open("event_id", remark?, others.iter().map(|column| column.name.clone())),
+        Some(unique) => Line::filled(SourceKey::EventId, unique.name.clone()).remarking(remark),
+        None => Line::open(SourceKey::EventId, remark?, others.iter().map(|column| column.name.clone())),
     })
 }
 
@@ -175,7 +176,7 @@ fn created_at(roles: &Roles<'_>) -> Option<Line> {
     let created = roles.created.filter(|column| column.has_zone())?;
     Some(match roles.available {
         Some(due) => due::created_or_due(created, due),
-        None => Line::filled("created_at", created.value()),
+        None => Line::filled(SourceKey::CreatedAt, created.value()),
     })
 }
 
@@ -183,16 +184,16 @@ fn ordering_key(roles: &Roles<'_>) -> Line {
     let Some(column) = roles.ordering_key else {
         let why = "if consumers rely on the order, name a key such as a customer's id; a constant orders \
                    all events, but is slower, and one failed event holds back the rest";
-        return Line::open("ordering_key", why.into(), ["'all'".into()]);
+        return Line::open(SourceKey::OrderingKey, why.into(), ["'all'".into()]);
     };
     let name = &column.name;
     if column.expected_values().contains(&Some("")) {
         let why = format!(
             "{name} is empty in some rows; those rows would share one ordering key, and be sent one at a time"
         );
-        return Line::open("ordering_key", why, [format!("nullif({name}, '')")]);
+        return Line::open(SourceKey::OrderingKey, why, [format!("nullif({name}, '')")]);
     }
-    Line::filled("ordering_key", name.clone())
+    Line::filled(SourceKey::OrderingKey, name.clone())
 }
 
 /// Proposes `routing_key`, and turns empty keys into null if the table has no exchange column. The relay ignores an
@@ -201,27 +202,27 @@ fn ordering_key(roles: &Roles<'_>) -> Line {
 fn routing_key(column: &SourceColumn, roles: &Roles<'_>) -> Line {
     let name = &column.name;
     if roles.exchange.is_some() || !column.all_values().contains(&Some("")) {
-        return Line::filled("routing_key", name.clone());
+        return Line::filled(SourceKey::RoutingKey, name.clone());
     }
     let remark = format!(
         "if a row's {name} is empty, the routing key comes from the route; to send an empty routing key \
          instead, as your poller may do, remove the call to nullif()"
     );
-    Line::filled("routing_key", format!("nullif({name}::text, '')")).remarking([remark])
+    Line::filled(SourceKey::RoutingKey, format!("nullif({name}::text, '')")).remarking([remark])
 }
 
 fn with_tenant(headers: Option<Line>) -> Line {
     let tenant = "jsonb_build_object('tenant', {schema})";
     match headers {
         Some(line) if line.sql.is_some() => line.map(|sql| content::merged(tenant, sql)),
-        Some(open) => Line::filled("headers", tenant.into()).remarking(
+        Some(open) => Line::filled(SourceKey::Headers, tenant.into()).remarking(
             open.remarks.iter().map(|why| format!("only the tenant header is sent, because {why}")),
         ),
-        None => Line::filled("headers", tenant.into()),
+        None => Line::filled(SourceKey::Headers, tenant.into()),
     }
 }
 
-fn destination(key: &'static str, roles: &Roles<'_>) -> Option<Line> {
+fn destination(key: SourceKey, roles: &Roles<'_>) -> Option<Line> {
     let column = roles.rest.iter().find(|column| column.is(WORDS) && column.is_named(DESTINATION))?;
     Some(Line::open(
         key,
@@ -250,7 +251,7 @@ fn expired_at(column: &SourceColumn, roles: &Roles<'_>) -> Line {
         && !done.contains(&None);
     let line = if is_set_when_done || column.is_named(EXPIRES) && roles.marks().is_empty() {
         Line::open(
-            "expired_at",
+            SourceKey::ExpiredAt,
             format!("{name} may be a deadline for sending, or may only say when a sent row can be deleted"),
             [sql],
         )
@@ -259,7 +260,7 @@ fn expired_at(column: &SourceColumn, roles: &Roles<'_>) -> Line {
             "once the time in {name} has passed, the row is no longer sent; remove expired_at if that \
              time is not a deadline for sending"
         );
-        Line::filled("expired_at", sql).remarking([remark])
+        Line::filled(SourceKey::ExpiredAt, sql).remarking([remark])
     };
     line.remarking(column.zone_warning())
 }

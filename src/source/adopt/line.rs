@@ -1,11 +1,56 @@
 //! A line is one key of the proposed source. It holds the key's SQL, or the reasons why the user has to choose that
 //! SQL.
 
+use std::fmt;
+
 /// The number of candidates is limited, because a long list would hide the rest of the printed file.
 const CANDIDATES_MAX: usize = 12;
 
+/// A key of the `[[source]]` for which `adopt` can propose SQL.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum SourceKey {
+    Pending,
+    Done,
+    EventType,
+    Payload,
+    OrderBy,
+    EventId,
+    OrderingKey,
+    Headers,
+    Exchange,
+    RoutingKey,
+    CreatedAt,
+    ExpiredAt,
+}
+
+impl SourceKey {
+    /// Returns the key as it is written in the configuration file.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Pending => "pending",
+            Self::Done => "done",
+            Self::EventType => "event_type",
+            Self::Payload => "payload",
+            Self::OrderBy => "order_by",
+            Self::EventId => "event_id",
+            Self::OrderingKey => "ordering_key",
+            Self::Headers => "headers",
+            Self::Exchange => "exchange",
+            Self::RoutingKey => "routing_key",
+            Self::CreatedAt => "created_at",
+            Self::ExpiredAt => "expired_at",
+        }
+    }
+}
+
+impl fmt::Display for SourceKey {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
 pub(crate) struct Line {
-    pub(crate) key: &'static str,
+    pub(crate) key: SourceKey,
     /// Without SQL the line is open, which means that the user has to choose its value.
     pub(crate) sql: Option<String>,
     /// These comments say why the line is open, or what to check about its SQL.
@@ -15,11 +60,11 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    pub(super) fn filled(key: &'static str, sql: String) -> Self {
+    pub(super) fn filled(key: SourceKey, sql: String) -> Self {
         Self { key, sql: Some(sql), remarks: Vec::new(), candidates: Vec::new() }
     }
 
-    pub(super) fn open(key: &'static str, why: String, candidates: impl IntoIterator<Item = String>) -> Self {
+    pub(super) fn open(key: SourceKey, why: String, candidates: impl IntoIterator<Item = String>) -> Self {
         Self { key, sql: None, remarks: vec![why], candidates: Vec::new() }.offering(candidates)
     }
 

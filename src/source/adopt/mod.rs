@@ -32,7 +32,7 @@ use guess::Guess;
 use roles::Roles;
 use rows::Counts;
 
-pub(crate) use line::Line;
+pub(crate) use line::{Line, SourceKey};
 
 const WHAT: &str = "reading the catalog";
 

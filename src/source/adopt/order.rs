@@ -7,10 +7,8 @@
 use std::collections::BTreeSet;
 
 use super::column::{SourceColumn, joined};
-use super::line::Line;
+use super::line::{Line, SourceKey};
 use super::roles::{KEY_VERSION, Roles, SEQUENCE};
-
-const KEY: &str = "order_by";
 
 /// Says whether a column with a name like `version` numbers the events of each ordering key, and so gives their order.
 enum Counting {
@@ -26,7 +24,7 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
     let others = match roles.serial {
         Some(serial) if serial.has_blocks => roles.created.into_iter().chain([serial]).collect(),
         Some(serial) if serial.cached_sequence.is_none() => {
-            return Some(Line::filled(KEY, serial.name.clone()));
+            return Some(Line::filled(SourceKey::OrderBy, serial.name.clone()));
         }
         Some(serial) => vec![serial],
         None => roles.created.into_iter().chain(roles.number).collect(),
@@ -35,7 +33,7 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
     let without_version = (!others.is_empty()).then(|| list(&others));
     let with_version = |version| list(&[&[version], others.as_slice()].concat());
     let line = match roles.version.map(|version| (version, counting(version, roles.ordering_key))) {
-        Some((version, Counting::Yes)) => Line::filled(KEY, with_version(version)),
+        Some((version, Counting::Yes)) => Line::filled(SourceKey::OrderBy, with_version(version)),
         Some((version, Counting::Unknown)) => {
             let why = format!(
                 "put {} first in order_by only if that column is a sequence number within each ordering key",
@@ -51,9 +49,11 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
                         "{why}; that matters because now() is the start of the transaction, so a later \
                          version can have an earlier time"
                     );
-                    Line::filled(KEY, list(&columns)).remarking([remark])
+                    Line::filled(SourceKey::OrderBy, list(&columns)).remarking([remark])
                 }
-                None => Line::open(KEY, why, without_version).offering([with_version(version)]),
+                None => {
+                    Line::open(SourceKey::OrderBy, why, without_version).offering([with_version(version)])
+                }
             }
         }
         Some((_, Counting::No)) | None => match doubtful_id(roles) {
@@ -62,9 +62,9 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
                     "the application may reserve {name} in blocks, as Hibernate does, and a later row \
                      can then get a lower number"
                 );
-                Line::open(KEY, why, without_version).offering([name.clone()])
+                Line::open(SourceKey::OrderBy, why, without_version).offering([name.clone()])
             }
-            None => Line::filled(KEY, without_version?),
+            None => Line::filled(SourceKey::OrderBy, without_version?),
         },
     };
     Some(line.remarking(roles.serial.and_then(cache_warning)))

@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use super::column::{Coverage, FUTURE, MARKS, SourceColumn, TIMES, WORDS, ZERO, joined};
-use super::line::Line;
+use super::line::{Line, SourceKey};
 use super::roles::{CREATED, DONE, GIVEN_UP, Roles, is_state};
 use super::status;
 
@@ -56,17 +56,20 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     let has_pending_rows = marks.iter().any(|mark| !mark.seen.pending.is_empty());
     let has_marked_rows = marks.iter().any(|mark| !mark.seen.done.is_empty());
     let done = if has_marked_rows || (has_pending_rows && doubts.is_empty()) {
-        Line::filled("done", set)
+        Line::filled(SourceKey::Done, set)
     } else {
         let why = "no row is marked as sent, so the poller may be deleting rows instead of marking them";
-        Line::open("done", why.into(), [set, delete()])
+        Line::open(SourceKey::Done, why.into(), [set, delete()])
     };
 
     let remarks = remarks_on_prefilled(marks);
     if doubts.is_empty() {
-        return [Line::filled("pending", unset).remarking(remarks).remarking(remark_on_filters(roles)), done];
+        return [
+            Line::filled(SourceKey::Pending, unset).remarking(remarks).remarking(remark_on_filters(roles)),
+            done,
+        ];
     }
-    let pending = Line { key: "pending", sql: None, remarks, candidates: Vec::new() };
+    let pending = Line { key: SourceKey::Pending, sql: None, remarks, candidates: Vec::new() };
     [with_doubts(pending, doubts).offering([unset]), done]
 }
 
@@ -76,8 +79,8 @@ fn left_to_the_poller(columns: &[&SourceColumn]) -> [Line; 2] {
     let names = joined(columns, |column| column.name.clone(), " and ");
     let why = format!("the columns {names} disagree on whether some rows were sent");
     [
-        Line::open("pending", format!("{why}; copy the WHERE condition of your poller's query"), []),
-        Line::open("done", format!("{why}; copy the SET clause of your poller's UPDATE"), []),
+        Line::open(SourceKey::Pending, format!("{why}; copy the WHERE condition of your poller's query"), []),
+        Line::open(SourceKey::Done, format!("{why}; copy the SET clause of your poller's UPDATE"), []),
     ]
 }
 
@@ -383,8 +386,8 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         return left_to_the_poller(&[statuses, marks].concat());
     }
 
-    let mut pending = Line::open("pending", why.clone(), []);
-    let mut done = Line::open("done", why, []);
+    let mut pending = Line::open(SourceKey::Pending, why.clone(), []);
+    let mut done = Line::open(SourceKey::Done, why, []);
     let has_marked_rows = marks.iter().any(|mark| is_ever_set(mark, &mark.all_values()));
     let mut has_status_for_done = false;
     for column in &statuses {

@@ -35,7 +35,7 @@ fn columns(table: &str) -> Vec<SourceColumn> {
 }
 
 fn find(table: &str, key: &str, coverage: &Coverage) -> Option<Line> {
-    guess(&Roles::of(&columns(table)), coverage, false).lines.into_iter().find(|it| it.key == key)
+    guess(&Roles::of(&columns(table)), coverage, false).lines.into_iter().find(|line| line.key.name() == key)
 }
 
 /// Returns the SQL that `adopt` proposes for `key`, or an empty string if it proposes none.
