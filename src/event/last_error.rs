@@ -159,16 +159,40 @@ pub(crate) fn nacked() -> String {
     )
 }
 
+/// A column whose blank value can divert a message from its route.
+#[derive(Clone, Copy)]
+pub(crate) enum BlankColumn {
+    Exchange,
+    RoutingKey,
+    OrderingKey,
+    EventType,
+    EventId,
+}
+
+impl BlankColumn {
+    /// Returns the column's name in the table.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::Exchange => "exchange",
+            Self::RoutingKey => "routing_key",
+            Self::OrderingKey => "ordering_key",
+            Self::EventType => "event_type",
+            Self::EventId => "event_id",
+        }
+    }
+}
+
 /// Returns the `last_error` for a returned message that a blank column has diverted from its route. The text replaces
 /// the advice at the end of `returned`, because that advice is to set `accept`.
-pub(crate) fn diverted(returned: &str, column: &str) -> String {
+pub(crate) fn diverted(returned: &str, column: BlankColumn) -> String {
     let cause = returned.rsplit_once("; ").map_or(returned, |(cause, _advice)| cause);
+    let name = column.name();
     let for_fanout = match column {
-        "exchange" => "",
+        BlankColumn::Exchange => "",
         _ => "; for a fanout or headers exchange, set routing_key = \"\" in the route",
     };
     format!(
-        "{cause}; the event's {column} is blank, so unroutable = \"accept\" does not apply: \
+        "{cause}; the event's {name} is blank, so unroutable = \"accept\" does not apply: \
          correct that column, or provide a queue{for_fanout}"
     )
 }

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 pub use crate::compat::routing::encode;
 use crate::event::Attempt;
 use crate::event::Row;
-use crate::event::last_error::may_be_duplicate;
+use crate::event::last_error::{BlankColumn, may_be_duplicate};
 use crate::event::{Event, Payload};
 use crate::route;
 use crate::route::{ExchangeType, RouteEntry, RouteTable};
@@ -147,29 +147,33 @@ impl RouteEntry {
             && self.diverting_blank(event).is_none()
     }
 
-    /// Returns the name of a blank column that sends the event's message elsewhere than this route would. A column is
-    /// blank if it is empty or has only whitespace.
+    /// Returns a blank column that sends the event's message elsewhere than this route would. A column is blank if it
+    /// is empty or has only whitespace.
     ///
     /// The application probably meant such a column to be unset. The message is sent as the row says all the same,
     /// because the value may be intended: a fanout exchange ignores the routing key.
-    pub(crate) fn diverting_blank(&self, event: &Event) -> Option<&'static str> {
+    pub(crate) fn diverting_blank(&self, event: &Event) -> Option<BlankColumn> {
         let is_blank = |text: &str| text.trim().is_empty();
         let is_routes_key =
             |key| limits::routing_key(event, &self.routing_key).is_ok_and(|built| built == key);
         match self.overrides(event) {
-            (Some(exchange), _) if is_blank(exchange) && exchange != self.exchange => Some("exchange"),
+            (Some(exchange), _) if is_blank(exchange) && exchange != self.exchange => {
+                Some(BlankColumn::Exchange)
+            }
             (exchange, _) if self.ignores_routing_key(exchange.unwrap_or(&self.exchange)) => None,
             (_, Some(key)) if !is_blank(key) => None,
-            (_, Some(key)) if !is_routes_key(key) => Some("routing_key"),
+            (_, Some(key)) if !is_routes_key(key) => Some(BlankColumn::RoutingKey),
             _ => {
                 let columns = [
-                    ("ordering_key", event.ordering_key.as_deref()),
-                    ("event_type", Some(&event.event_type)),
-                    ("event_id", Some(&event.event_id)),
+                    (BlankColumn::OrderingKey, event.ordering_key.as_deref()),
+                    (BlankColumn::EventType, Some(&event.event_type)),
+                    (BlankColumn::EventId, Some(&event.event_id)),
                 ];
                 columns
                     .into_iter()
-                    .find(|(column, value)| value.is_some_and(is_blank) && self.routing_key.uses(column))
+                    .find(|(column, value)| {
+                        value.is_some_and(is_blank) && self.routing_key.uses(column.name())
+                    })
                     .map(|(column, _)| column)
             }
         }
