@@ -23,6 +23,7 @@ pub(crate) mod claim;
 pub(crate) mod connect;
 pub mod inbox;
 mod inspect;
+mod lend;
 mod listen;
 pub(crate) mod operate;
 pub(crate) mod pool;

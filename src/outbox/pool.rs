@@ -1,16 +1,15 @@
 //! The pool of PostgreSQL sessions. It reuses a session for a limited time, and opens further sessions ahead of need
-//! during a backlog. It can also lend its sessions to a background thread, so that the caller does not block on the
-//! database. The pool does not know what the sessions are used for.
+//! during a backlog. The pool does not know what the sessions are used for. `lend.rs` lends them to other threads.
 
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError, unbounded};
+use crossbeam_channel::{Receiver, TryRecvError, unbounded};
 
 use crate::config::Database;
 use crate::config::Settings;
-use crate::error::{Error, Kind, Result};
+use crate::error::Result;
 
 use super::claim::idle::IdlePolls;
 use super::claim::queries::Begun;
@@ -34,10 +33,6 @@ const SESSIONS_MAX: usize = 4;
 /// The work is then repeated, at most this number of times. The limit can be high, because each such failure means that
 /// another transaction has made progress.
 const REPEATS_MAX: usize = 64;
-
-/// While [`Outbox::interruptible`] waits for background work, it asks its caller at this interval whether to stop
-/// waiting.
-const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The idle sessions of an outbox, and the sessions that are being pre-opened for it.
 #[derive(Default)]
@@ -84,99 +79,7 @@ pub(crate) struct PooledSession {
     _member: Weak<()>,
 }
 
-/// A handle for work on a background thread that has borrowed the idle sessions. If the handle is dropped, those
-/// sessions close when the work ends.
-pub(crate) type Task<T> = Receiver<(Outbox, Result<T>)>;
-
 impl Outbox {
-    /// Starts `work` on a background thread, and lends the pool to that thread. [`Outbox::finished`] takes the pool
-    /// back.
-    pub(crate) fn start<T: Send + 'static>(
-        &mut self,
-        work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
-    ) -> Task<T> {
-        let pool = std::mem::take(&mut self.pool);
-        // The task may be abandoned while it connects. A later call then resumes that attempt instead of adding one.
-        self.pool.opening = pool.opening.clone();
-        let early_attempts = std::mem::take(&mut self.early_attempts);
-        let (reply, task) = unbounded();
-        let mut lent = Self {
-            database: self.database.clone(),
-            config: self.config.clone(),
-            pool,
-            early_attempts,
-            ..*self
-        };
-        // If the thread cannot be spawned, `reply` is dropped, and `finished` reports that as an error.
-        let _ = thread::Builder::new().name("outboxd-task".into()).spawn(move || {
-            let result = work(&mut lent);
-            let _ = reply.send((lent, result));
-        });
-        task
-    }
-
-    /// Waits until `until` for the task's result, and takes back the sessions that the task borrowed. Returns `None` if
-    /// the task is still running.
-    pub(crate) fn finished<T>(&mut self, task: &Task<T>, until: Instant) -> Option<Result<T>> {
-        match task.recv_deadline(until) {
-            Ok((lent, result)) => {
-                *self = lent;
-                Some(result)
-            }
-            Err(RecvTimeoutError::Timeout) => None,
-            Err(_) => Some(Err(Error::new(Kind::Internal, "a database thread did not start, or panicked"))),
-        }
-    }
-
-    /// Runs `work` on a background thread and waits for its result. Returns `None` if `gives_up` returns true first;
-    /// the abandoned work keeps running and may still commit.
-    pub(crate) fn interruptible<T: Send + 'static>(
-        &mut self,
-        work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
-        mut gives_up: impl FnMut() -> bool,
-    ) -> Option<Result<T>> {
-        let task = self.start(work);
-        loop {
-            let result = self.finished(&task, Instant::now() + GIVE_UP_CHECK_INTERVAL);
-            if result.is_some() || gives_up() {
-                return result;
-            }
-        }
-    }
-
-    /// Makes a second `Outbox`, so that background work can use the database while this `Outbox` goes on claiming. The
-    /// second one gets an idle session, or else opens its own.
-    pub(crate) fn split_off(&mut self) -> Self {
-        self.pool.has_session();
-        let pool = Pool {
-            idle: self.pool.idle.pop().into_iter().collect(),
-            expired: self.pool.expired.take(),
-            opening: self.pool.opening.clone(),
-            members: Arc::clone(&self.pool.members),
-            facts: self.pool.facts.clone(),
-            ..Pool::default()
-        };
-        Self { pool, ..Self::with(&self.config) }
-    }
-
-    /// Takes back the session that [`Outbox::split_off`] has lent. The pool's other fields are restored too, because
-    /// they are lost if [`Outbox::open_session`] was abandoned while its thread had borrowed the pool.
-    pub(crate) fn rejoin(&mut self, other: Self) {
-        let Pool { idle, members, facts, peers, .. } = other.pool;
-        let pool = &mut self.pool;
-        pool.idle.splice(..0, idle);
-        pool.members = members;
-        pool.facts = facts;
-        pool.peers = pool.peers.take().or(peers);
-    }
-
-    /// Opens a session unless one is idle, and returns whether a session is available. Stops waiting and returns false
-    /// as soon as `gives_up` returns true.
-    pub(crate) fn open_session(&mut self, gives_up: impl FnMut() -> bool) -> bool {
-        let open = |outbox: &mut Self| outbox.with_session(|_| Ok(()));
-        self.pool.has_session() || matches!(self.interruptible(open, gives_up), Some(Ok(())))
-    }
-
     /// Runs `work` on a session as [`Outbox::take_session`] does, and then returns the session to the pool.
     pub(crate) fn with_session<T>(&mut self, work: impl Fn(&mut PooledSession) -> Result<T>) -> Result<T> {
         let (pooled, done) = self.take_session(work)?;
@@ -285,6 +188,39 @@ impl Outbox {
 }
 
 impl Pool {
+    /// Moves the whole pool out, and leaves an empty one in its place.
+    pub(super) fn take(&mut self) -> Self {
+        let pool = std::mem::take(self);
+        // The borrower may be abandoned while it connects. A later call then resumes that attempt instead of adding
+        // one.
+        self.opening = pool.opening.clone();
+        pool
+    }
+
+    /// Returns a second pool, which gets one of the idle sessions if there is one. The sessions of both pools count
+    /// towards one limit.
+    pub(super) fn split_off(&mut self) -> Self {
+        self.has_session();
+        Self {
+            idle: self.idle.pop().into_iter().collect(),
+            expired: self.expired.take(),
+            opening: self.opening.clone(),
+            members: Arc::clone(&self.members),
+            facts: self.facts.clone(),
+            ..Self::default()
+        }
+    }
+
+    /// Takes back the sessions of a pool from [`Pool::split_off`]. The count of sessions and the facts are restored
+    /// too, because this pool has lost them if it was lent meanwhile to work that was abandoned.
+    pub(super) fn rejoin(&mut self, other: Self) {
+        let Self { idle, members, facts, peers, .. } = other;
+        self.idle.splice(..0, idle);
+        self.members = members;
+        self.facts = facts;
+        self.peers = self.peers.take().or(peers);
+    }
+
     /// Collects the sessions that have been pre-opened, retires the expired ones, and returns true if an idle session
     /// remains.
     pub(super) fn has_session(&mut self) -> bool {
@@ -392,7 +328,7 @@ mod tests {
         let server = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
         let url = format!("postgres://u@{}/d", server.local_addr().unwrap());
         let mut outbox = Outbox::with(&Settings::builder(&url, "amqp://h").build().unwrap());
-        let _login = outbox.split_off().start(|mover| mover.with_session(|_| Ok(())));
+        let _login = outbox.lend_session().lend_pool(|mover| mover.with_session(|_| Ok(())));
         let _unanswered = server.accept().unwrap();
         assert_eq!(Arc::weak_count(&outbox.pool.members), 1);
     }

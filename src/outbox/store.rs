@@ -7,7 +7,7 @@ use crate::error::Result;
 use crate::policy::Settlement;
 
 use super::inspect::Peer;
-use super::pool::Task;
+use super::lend::Task;
 use super::settle::{self, Settling, late};
 use super::{Batch, Claim, ClaimRequest, Late, LateConfirm, Lease, Outbox, Settled};
 
@@ -76,11 +76,11 @@ impl Store for Outbox {
     fn begin_claim(&mut self, mut request: ClaimRequest) -> Self::Claiming {
         self.early_attempts.retain(|attempts| attempts.are_early_in(request.drain_began));
         request.excluded.rows.extend(self.early_attempts.iter().flat_map(|attempts| &attempts.rows));
-        self.start(|outbox| outbox.claim_batch(request))
+        self.lend_pool(|outbox| outbox.claim_batch(request))
     }
 
     fn claimed(&mut self, task: &mut Self::Claiming, until: Instant) -> Option<Result<ClaimResult<Claim>>> {
-        self.finished(task, until)
+        self.take_back_pool(task, until)
     }
 
     fn keep_alive(claim: &mut Claim) -> Result<Lease> {
@@ -103,7 +103,7 @@ impl Store for Outbox {
     }
 
     fn write_late(&mut self, due: Vec<LateConfirm>, gives_up: &dyn Fn() -> bool) -> Option<Result<Late>> {
-        self.interruptible(move |outbox| late::write_confirms(outbox, &due), gives_up)
+        self.lend_pool_and_wait(move |outbox| late::write_confirms(outbox, &due), gives_up)
     }
 
     fn show_to_peers(&mut self, facts: Vec<String>) {

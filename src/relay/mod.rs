@@ -281,7 +281,7 @@ impl Relay {
         }
 
         // An error is ignored here, because the next tick meets and reports the same error.
-        if let Some(Ok(findings)) = self.outbox().interruptible(Outbox::findings, || stop.requested()) {
+        if let Some(Ok(findings)) = self.outbox().lend_pool_and_wait(Outbox::findings, || stop.requested()) {
             self.engine.report.found(subject::TABLE, findings);
         }
         let was_search_slow = std::mem::take(&mut self.walk.was_slow);

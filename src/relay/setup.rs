@@ -35,7 +35,7 @@ fn check_exchanges(engine: &mut Engine) -> Result<()> {
 }
 
 fn check_durability(engine: &mut Engine, stop: &Stop) -> Result<()> {
-    if let Some(facts) = engine.table.interruptible(Outbox::durability, || stop.requested()) {
+    if let Some(facts) = engine.table.lend_pool_and_wait(Outbox::durability, || stop.requested()) {
         for finding in durability::findings(&facts?) {
             if finding.state != State::Ok {
                 finding.log();

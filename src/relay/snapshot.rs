@@ -26,7 +26,7 @@ impl SnapshotLog {
         let age_min = engine.config.publish_timeout;
         let look = move |outbox: &mut Outbox| outbox.snapshot_holders(age_min, TRANSACTIONS_MIN);
         // An error is ignored, because the relay works without this query, and `outboxd check` reports the error.
-        let Some(Ok(holders)) = engine.table.interruptible(look, || stop.requested()) else { return };
+        let Some(Ok(holders)) = engine.table.lend_pool_and_wait(look, || stop.requested()) else { return };
 
         let is_gone = |named: &mut String| !holders.iter().any(|holder| holder.snapshot.owner() == *named);
         if let Some(owner) = self.named.take_if(is_gone) {

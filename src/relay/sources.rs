@@ -76,8 +76,8 @@ impl Sources {
         let halt = Stop::new();
         let shared = Arc::clone(unsettled);
         let halts = [stop.clone(), halt.clone()];
-        let mut borrowed = engine.table.split_off();
-        let task = borrowed.start(move |outbox| {
+        let mut borrower = engine.table.lend_session();
+        let task = borrower.lend_pool(move |outbox| {
             let is_halted = || halts.iter().any(Stop::requested);
             let moved = mover.move_rows(outbox, rows_max, &Flow::new(&shared, &is_halted));
             Ok((mover, moved))
@@ -87,7 +87,7 @@ impl Sources {
         let mut end = Ok(DrainEnd::NothingDue);
         let mut idle_since = Instant::now();
         let finished = loop {
-            if let Some(finished) = borrowed.finished(&task, Instant::now() + WAKE_UP) {
+            if let Some(finished) = borrower.take_back_pool(&task, Instant::now() + WAKE_UP) {
                 break finished;
             }
             if stop.requested() {
@@ -108,7 +108,7 @@ impl Sources {
             }
         };
 
-        engine.table.rejoin(borrowed);
+        engine.table.take_back_session(borrower);
         let (mover, moved) = finished?;
         self.mover = mover;
         self.record(engine, moved?);

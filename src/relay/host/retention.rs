@@ -87,7 +87,7 @@ impl Retention {
             let scope = ChangeScope { cause: None, began: outbox.now()?, last: i64::MAX };
             outbox::purge(outbox, &purge, scope, &mut goes_on)
         };
-        let Some(result) = outbox.interruptible(work, gives_up) else { return };
+        let Some(result) = outbox.lend_pool_and_wait(work, gives_up) else { return };
 
         if let Ok(ChangeReport { why_kept: Some(why), .. }) = &result {
             if !self.has_warned_of_kept {

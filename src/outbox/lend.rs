@@ -1,0 +1,94 @@
+//! Lends the pool of an [`Outbox`], or one of its sessions, to a background thread, so that the caller does not block
+//! on the database. This file does not know what the thread's work is.
+//!
+//! The thread works on an `Outbox` of its own. When the pool is taken back, that `Outbox` replaces the lender's whole
+//! `Outbox`, and not only its pool. Any change that the lender has made to its own fields in the meantime is lost.
+
+use std::thread;
+use std::time::{Duration, Instant};
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, unbounded};
+
+use crate::error::{Error, Kind, Result};
+
+use super::Outbox;
+
+/// While [`Outbox::lend_pool_and_wait`] waits for background work, it asks its caller at this interval whether to stop
+/// waiting.
+const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+
+/// A handle for work on a background thread that has borrowed the idle sessions. If the handle is dropped, those
+/// sessions close when the work ends.
+pub(crate) type Task<T> = Receiver<(Outbox, Result<T>)>;
+
+impl Outbox {
+    /// Lends the pool to a new background thread, which runs `work`. [`Outbox::take_back_pool`] joins that thread.
+    pub(crate) fn lend_pool<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
+    ) -> Task<T> {
+        let pool = self.pool.take();
+        let early_attempts = std::mem::take(&mut self.early_attempts);
+        let (reply, task) = unbounded();
+        let mut lent = Self {
+            database: self.database.clone(),
+            config: self.config.clone(),
+            pool,
+            early_attempts,
+            ..*self
+        };
+        // If the thread cannot be spawned, `reply` is dropped, and `take_back_pool` reports that as an error.
+        let _ = thread::Builder::new().name("outboxd-task".into()).spawn(move || {
+            let result = work(&mut lent);
+            let _ = reply.send((lent, result));
+        });
+        task
+    }
+
+    /// Waits until `until` for the task's result, and then replaces this whole `Outbox` with the task's, which has the
+    /// pool. Returns `None`, and replaces nothing, if the task is still running.
+    pub(crate) fn take_back_pool<T>(&mut self, task: &Task<T>, until: Instant) -> Option<Result<T>> {
+        match task.recv_deadline(until) {
+            Ok((lent, result)) => {
+                *self = lent;
+                Some(result)
+            }
+            Err(RecvTimeoutError::Timeout) => None,
+            Err(_) => Some(Err(Error::new(Kind::Internal, "a database thread did not start, or panicked"))),
+        }
+    }
+
+    /// Runs `work` as [`Outbox::lend_pool`] does, and waits for its result. Returns `None` if `gives_up` returns true
+    /// first. The abandoned work then keeps the pool, keeps running, and may still commit.
+    pub(crate) fn lend_pool_and_wait<T: Send + 'static>(
+        &mut self,
+        work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
+        mut gives_up: impl FnMut() -> bool,
+    ) -> Option<Result<T>> {
+        let task = self.lend_pool(work);
+        loop {
+            let result = self.take_back_pool(&task, Instant::now() + GIVE_UP_CHECK_INTERVAL);
+            if result.is_some() || gives_up() {
+                return result;
+            }
+        }
+    }
+
+    /// Opens a session unless one is idle, and returns whether a session is available. The pool is lent for the login,
+    /// so that this method can stop waiting and return false as soon as `gives_up` returns true.
+    pub(crate) fn open_session(&mut self, gives_up: impl FnMut() -> bool) -> bool {
+        let open = |outbox: &mut Self| outbox.with_session(|_| Ok(()));
+        self.pool.has_session() || matches!(self.lend_pool_and_wait(open, gives_up), Some(Ok(())))
+    }
+
+    /// Makes a second `Outbox`, so that background work can use the database while this `Outbox` goes on claiming. The
+    /// second one borrows an idle session, or else opens its own.
+    pub(crate) fn lend_session(&mut self) -> Self {
+        Self { pool: self.pool.split_off(), ..Self::with(&self.config) }
+    }
+
+    /// Takes back the session of an `Outbox` from [`Outbox::lend_session`]. Only the pool is changed.
+    pub(crate) fn take_back_session(&mut self, borrower: Self) {
+        self.pool.rejoin(borrower.pool);
+    }
+}
