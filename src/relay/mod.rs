@@ -246,7 +246,7 @@ impl Relay {
         let mut has_checked_setup = false;
         self.engine.report.logs = LogScope::Summaries;
         self.engine.limits = RunLimits::default();
-        self.walk.is_thorough = false;
+        self.walk.begin_polling();
 
         while !stop.requested() {
             let mut tick = match self.first_confirm.before_tick(&mut self.engine, stop) {
@@ -266,7 +266,7 @@ impl Relay {
             let next = self.engine.next_tick(&self.walk, &tick, &mut next_poll);
             let put_off = self.walk.put_off_until().filter(|at| *at < next && tick.trouble.is_none());
             let is_woken = self.idle(&tick, put_off.unwrap_or(next), stop);
-            self.walk.is_between_polls = put_off.is_some() && !is_woken && Instant::now() < next;
+            self.walk.set_between_polls(put_off.is_some() && !is_woken && Instant::now() < next);
         }
         total
     }
@@ -284,7 +284,7 @@ impl Relay {
         if let Some(Ok(findings)) = self.outbox().lend_pool_and_wait(Outbox::findings, || stop.requested()) {
             self.engine.report.found(subject::TABLE, findings);
         }
-        let was_search_slow = std::mem::take(&mut self.walk.was_slow);
+        let was_search_slow = self.walk.take_was_slow();
         self.snapshot_log.update(&mut self.engine, was_search_slow, stop);
         self.inspected = Some(Instant::now());
     }
@@ -397,8 +397,7 @@ impl Relay {
         again: impl Fn(&Tick, &mut Engine) -> bool,
     ) -> Tick {
         self.engine.pending.confirms.begin_run();
-        self.walk.is_thorough = true;
-        self.walk.is_between_polls = false;
+        self.walk.begin_thorough_run();
 
         let mut total = Tally::default();
         let probes_ended_before = self.engine.destinations.probes_ended_late;

@@ -35,7 +35,7 @@ pub(super) struct Sources {
 
 impl Sources {
     pub(super) fn tick(&mut self, engine: &mut Engine, walk: &mut Walk, stop: &Stop) -> Tick {
-        if engine.config.sources.is_empty() || walk.is_between_polls {
+        if engine.config.sources.is_empty() || walk.is_between_polls() {
             return engine.tick(walk, DrainMode::Poll, stop);
         }
         let unsettled = Arc::clone(&walk.unsettled);

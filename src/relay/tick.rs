@@ -93,7 +93,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
         let interval = self.config.interval;
         // A tick between two polls only continues a paused search. If a poll became due during such a tick, that poll
         // must still run.
-        while *next_poll <= now && !walk.is_between_polls {
+        while *next_poll <= now && !walk.is_between_polls() {
             *next_poll += interval;
         }
         match self.report.health.retry_after(interval) {

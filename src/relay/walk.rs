@@ -86,13 +86,12 @@ const BACKLOG_CLAIMS_MIN: u32 = 3;
 pub(super) struct Walk {
     /// True if the caller expects a drain to find every due event, as `once` does. The sweep and the search by due time
     /// then run without pauses.
-    pub(super) is_thorough: bool,
+    is_thorough: bool,
     /// True if the next drain runs between two polls. Such a drain only continues the searches that were
     /// paused (see [`Walk::put_off_until`]).
-    pub(super) is_between_polls: bool,
-    /// True if a query has taken much longer than its rows explain, as it does among many dead rows. The relay resets
-    /// this when it looks for the cause.
-    pub(super) was_slow: bool,
+    is_between_polls: bool,
+    /// True if a query has taken much longer than its rows explain, as it does among many dead rows.
+    was_slow: bool,
     pass: Option<Scan>,
     /// True while a search of the whole table is cheap, or is needed. A pass then begins at the first row.
     passes_whole_table: bool,
@@ -172,6 +171,32 @@ impl Walk {
             has_lost_writes: false,
             unsettled: Arc::default(),
         }
+    }
+
+    /// Prepares the walk for a relay that polls, and whose searches therefore pause to spare the database.
+    pub(super) fn begin_polling(&mut self) {
+        self.is_thorough = false;
+    }
+
+    /// Prepares the walk for drains that must find every due event, as those of `once` must.
+    pub(super) fn begin_thorough_run(&mut self) {
+        self.is_thorough = true;
+        self.is_between_polls = false;
+    }
+
+    /// Returns whether the next drain runs between two polls, and so only continues the searches that were paused.
+    pub(super) fn is_between_polls(&self) -> bool {
+        self.is_between_polls
+    }
+
+    /// Records whether the next drain runs between two polls.
+    pub(super) fn set_between_polls(&mut self, is_between_polls: bool) {
+        self.is_between_polls = is_between_polls;
+    }
+
+    /// Returns whether a query was slow since the last call. The relay then looks for the cause.
+    pub(super) fn take_was_slow(&mut self) -> bool {
+        std::mem::take(&mut self.was_slow)
     }
 
     /// Records that the next drain follows a nudge.

@@ -70,7 +70,7 @@ type ModelEngine<'y> = Engine<ModelOutbox<'y>, ModelledConnector<'y>>;
 /// Publishes the due events like `Relay::tick`.
 fn once(engine: &mut ModelEngine<'_>, stop: &Stop) {
     let mut walk = Walk::new();
-    walk.is_thorough = true;
+    walk.begin_thorough_run();
     while engine.tick(&mut walk, DrainMode::Poll, stop).more {}
 }
 
@@ -108,7 +108,7 @@ fn run(engine: &mut ModelEngine<'_>, stop: &Stop, pause: &Pause<'_>) {
         if is_woken {
             walk.nudged();
         }
-        walk.is_between_polls = put_off.is_some() && !is_woken && clock::now() < next;
+        walk.set_between_polls(put_off.is_some() && !is_woken && clock::now() < next);
     }
 }
 
