@@ -42,6 +42,10 @@ const REPLICA_IDENTITY: &str = "a table in a logical replication publication nee
 const STANDBY: &str =
     "the server takes no writes; check that the URL names the primary server, not a standby";
 
+const SYSTEM_USER: &str = "the server checks the name of the system user, and no password: run outboxd as \
+    the system user that has the role's name, or give the role the method scram-sha-256 in pg_hba.conf; if \
+    only root can read outboxd's settings, map both root and the service's user to the role in pg_ident.conf";
+
 /// Returns the error for a server on which commits wait for a synchronous standby. `why` says how that is known.
 pub(crate) fn standby_missing(why: &str) -> Error {
     Error::new(UNAVAILABLE, format!("commits wait for a synchronous standby: {why}"))
@@ -124,17 +128,14 @@ fn refused_login(what: &str, db: &DbError, address: &DatabaseAddress) -> Error {
             None => ours.with_remedy(GRANT_PRIVILEGE),
         },
         // No password helps against these two refusals, although they have the code of a failed login.
-        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if checks_system_user(db.message()) => ours
-            .with_remedy(
-                "the server checks the name of the system user, and no password: run outboxd as the system \
-                 user that has the role's name, or give the role the method scram-sha-256 in pg_hba.conf; \
-                 if only root can read outboxd's settings, map both root and the service's user to the role \
-                 in pg_ident.conf",
-            ),
-        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if db.message().contains("pg_hba.conf") => ours
-            .with_remedy(format!(
-                "check user, database and sslmode in {url}, or allow this connection in pg_hba.conf"
-            )),
+        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if checks_system_user(db.message()) => {
+            ours.with_remedy(SYSTEM_USER)
+        }
+        SqlState::INVALID_AUTHORIZATION_SPECIFICATION if db.message().contains("pg_hba.conf") => {
+            let remedy =
+                format!("check user, database and sslmode in {url}, or allow this connection in pg_hba.conf");
+            ours.with_remedy(remedy)
+        }
         SqlState::INVALID_PASSWORD | SqlState::INVALID_AUTHORIZATION_SPECIFICATION => {
             ours.with_remedy(check_credentials)
         }
