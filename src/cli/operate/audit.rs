@@ -157,41 +157,31 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
 /// the user sees it even if standard output is piped.
 fn warn(audit: &Audit, audited: &Audited) {
     let Audited { on_their_way, not_known, other, unproven, maybe_purged, maybe_missing, .. } = *audited;
-    let grace = humantime::format_duration(audit.grace);
-    let examples = audited.other_examples.iter().cloned().collect::<Vec<_>>().join(", ");
-    let left_out = [
-        (
-            on_their_way,
-            format!(
-                "possibly still on their way, because they were published within the \
-                 last {grace} (see --grace)"
-            ),
-        ),
-        (
-            not_known,
-            "that cannot be judged, because they were published before the inbox began, or before the \
-             consumer first handled their type (see --since)"
-                .into(),
-        ),
-        (
-            other,
-            format!(
-                "of a type or destination that the consumer has never handled, such as {examples} (see \
-                 --type and --routing-key)"
-            ),
-        ),
-    ];
-    let parts: Vec<_> = left_out
-        .iter()
-        .filter(|(count, _)| *count > 0)
-        .map(|(count, why)| format!("{count} {why}"))
-        .collect();
-    if !parts.is_empty() {
-        print::error(format_args!(
-            "left out {}: {}",
-            events(on_their_way + not_known + other),
-            parts.join("; ")
+
+    let mut left_out = Vec::new();
+    if on_their_way > 0 {
+        let grace = humantime::format_duration(audit.grace);
+        left_out.push(format!(
+            "{on_their_way} possibly still on their way, because they were published within the last \
+             {grace} (see --grace)"
         ));
+    }
+    if not_known > 0 {
+        left_out.push(format!(
+            "{not_known} that cannot be judged, because they were published before the inbox began, or \
+             before the consumer first handled their type (see --since)"
+        ));
+    }
+    if other > 0 {
+        let examples = audited.other_examples.iter().cloned().collect::<Vec<_>>().join(", ");
+        left_out.push(format!(
+            "{other} of a type or destination that the consumer has never handled, such as {examples} \
+             (see --type and --routing-key)"
+        ));
+    }
+    if !left_out.is_empty() {
+        let total = events(on_their_way + not_known + other);
+        print::error(format_args!("left out {total}: {}", left_out.join("; ")));
     }
 
     let doubts = [
