@@ -23,10 +23,7 @@ const DRY_RUN: &str = "once --dry-run --payload";
 
 /// A source without an ordering key gets this setting, because most pollers publish on one channel, and so keep their
 /// order.
-const ONE_WORKER: &str = "\
-# One worker keeps most events in order, but only ordering_key guarantees it: \
-    see \"Keep the order\" in docs/migrating.md.
-workers = 1";
+const ONE_WORKER: &str = include_str!("adopt/one_worker.toml");
 
 /// Every source gets these remarks, because the table does not show which order its consumers rely on.
 const ORDER: &str = "\
@@ -35,25 +32,11 @@ const ORDER: &str = "\
 
 /// The commented-out `retention` setting that the proposal offers. Its text says where the line belongs, because TOML
 /// assigns every key that follows a table header to that table.
-const RETENTION: &str = "\
-# If your table keeps its sent rows, the setting below speeds up the relay by keeping no copies in the outbox.
-# But audit and replay then do not work. The setting applies to the whole outbox, \
-    so keep it above every source and route.
-# retention = \"0s\"";
+const RETENTION: &str = include_str!("adopt/retention.toml");
 
 /// The commented-out route that the proposal offers. It cannot be filled in, because the table does not show where the
 /// user's existing poller sends its rows.
-const ROUTE: &str = concat!(
-    r#"
-# Without a route, an event goes to the queue that is named after its type.
-# [[route]]
-# event_type = "*"
-# exchange = ""                   # your poller's exchange
-# routing_key = "{event_type}"    # your poller's routing key
-# declare = "topic"               # choose this if your poller declared the exchange; or direct, fanout, headers
-# unroutable = "accept"           # choose this if your poller did not set the mandatory flag; "#,
-    "without this line, an unroutable event becomes DEAD"
-);
+const ROUTE: &str = include_str!("adopt/route.toml");
 
 pub(super) fn adopt(database: &Database, table: &TableName) -> Exit {
     match propose(database, table) {
@@ -72,10 +55,10 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
     }
     print::line("interval = \"1s\"\nmin_age = \"0s\"");
     if proposal.guess.get(SourceKey::OrderingKey).is_none() {
-        print::line(ONE_WORKER);
+        print::text(ONE_WORKER);
     }
     if proposal.guess.may_keep_history() {
-        print::line(RETENTION);
+        print::text(RETENTION);
     }
 
     print::line("\n[[source]]");
@@ -87,7 +70,8 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
         print_line(line);
     }
     print::line(ORDER);
-    print::line(ROUTE);
+    print::line("");
+    print::text(ROUTE);
 }
 
 fn ask_about_the_message(possible_headers: &[String]) {
