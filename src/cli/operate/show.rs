@@ -20,8 +20,25 @@ use crate::shell;
 use crate::text;
 
 /// The fields that the text output shows, in the order of its lines.
-const LINES: &str = "id event_id event_type ordering_key status fail_count created_at available_at expired_at \
-    last_retried_at published_at last_error headers exchange routing_key payload route";
+const LINES: [&str; 17] = [
+    "id",
+    "event_id",
+    "event_type",
+    "ordering_key",
+    "status",
+    "fail_count",
+    "created_at",
+    "available_at",
+    "expired_at",
+    "last_retried_at",
+    "published_at",
+    "last_error",
+    "headers",
+    "exchange",
+    "routing_key",
+    "payload",
+    "route",
+];
 
 pub(super) fn command() -> Command {
     let names =
@@ -189,7 +206,7 @@ fn print(details: Details) {
     });
     let values = report::merged(columns(&shown), further);
 
-    for name in LINES.split(' ').chain(envelope.map(|_| "message")) {
+    for name in LINES.into_iter().chain(envelope.map(|_| "message")) {
         let value = match values.get(name) {
             None | Some(Value::Null) => "-".into(),
             Some(Value::String(text)) => print::one_line(text),

@@ -16,24 +16,24 @@ const HEADERS: [&str; 2] = ["route", "source"];
 
 /// Other programs' names for a setting, each paired with outboxd's name. A search by similar spelling would find no
 /// setting for these names, or the wrong one.
-const SETTING_SYNONYMS: [(&str, &str); 5] = [
-    ("db_url postgres_url postgresql_url pg_url dsn", "database_url"),
-    ("rabbitmq_url rabbit_url broker_url", "amqp_url"),
-    ("poll_interval polling_interval", "interval"),
-    ("batch_size", "batch_rows"),
-    ("retries max_retries attempts max_attempts", "max_failures"),
+const SETTING_SYNONYMS: [(&[&str], &str); 5] = [
+    (&["db_url", "postgres_url", "postgresql_url", "pg_url", "dsn"], "database_url"),
+    (&["rabbitmq_url", "rabbit_url", "broker_url"], "amqp_url"),
+    (&["poll_interval", "polling_interval"], "interval"),
+    (&["batch_size"], "batch_rows"),
+    (&["retries", "max_retries", "attempts", "max_attempts"], "max_failures"),
 ];
 
 /// Other programs' names for a route's keys, each paired with outboxd's name.
-const ROUTE_SYNONYMS: [(&str, &str); 4] = [
-    ("type pattern match", "event_type"),
-    ("key topic binding_key", "routing_key"),
-    ("exchange_type kind durable", "declare"),
-    ("mandatory", "unroutable"),
+const ROUTE_SYNONYMS: [(&[&str], &str); 4] = [
+    (&["type", "pattern", "match"], "event_type"),
+    (&["key", "topic", "binding_key"], "routing_key"),
+    (&["exchange_type", "kind", "durable"], "declare"),
+    (&["mandatory"], "unroutable"),
 ];
 
 /// The names that a user may write in an attempt to choose a queue. outboxd has no such setting.
-const QUEUE: &str = "queue queue_name";
+const QUEUE: &[&str] = &["queue", "queue_name"];
 
 /// Returns the error for an unknown setting.
 pub(super) fn setting(given: &Given) -> String {
@@ -69,14 +69,14 @@ pub(super) fn setting(given: &Given) -> String {
         )
     } else if is_among(&name, QUEUE) {
         Some("to send to one queue, set routing_key to its name, and set no exchange".into())
-    } else if is_among(&name, "url host port user username password vhost") {
+    } else if is_among(&name, &["url", "host", "port", "user", "username", "password", "vhost"]) {
         Some(
             "give the address and login as part of a URL: database_url for PostgreSQL, amqp_url for RabbitMQ"
                 .into(),
         )
-    } else if is_among(&name, "log log_level") {
+    } else if is_among(&name, &["log", "log_level"]) {
         Some("set the log level with -v or RUST_LOG".into())
-    } else if is_among(&name, "max_age maxage") {
+    } else if is_among(&name, &["max_age", "maxage"]) {
         did_you_mean("max_age")
     } else {
         // Names such as `max_delay` resemble `max_age`, but that setting would make events expire.
@@ -155,7 +155,7 @@ pub(super) fn normalized(written: &str) -> String {
     name.strip_prefix("outboxd_").unwrap_or(&name).into()
 }
 
-fn synonym(name: &str, synonyms: &[(&str, &'static str)]) -> Option<&'static str> {
+fn synonym(name: &str, synonyms: &[(&[&str], &'static str)]) -> Option<&'static str> {
     synonyms.iter().find(|(theirs, _)| is_among(name, theirs)).map(|(_, ours)| *ours)
 }
 

@@ -20,9 +20,22 @@ const HINT_SEPARATORS: &str = "has a password in the wrong place: write amqp://u
 
 /// These parameters tune an application's own AMQP client, and are ignored. outboxd uses its own settings and the
 /// broker's limits instead.
-const IGNORED: &str = "connection_timeout channel_max frame_max connect_timeout socket_timeout read_timeout \
-    write_timeout blocked_connection_timeout connection_attempts retry_delay locale name connection_name \
-    auto_setup";
+const IGNORED: &[&str] = &[
+    "connection_timeout",
+    "channel_max",
+    "frame_max",
+    "connect_timeout",
+    "socket_timeout",
+    "read_timeout",
+    "write_timeout",
+    "blocked_connection_timeout",
+    "connection_attempts",
+    "retry_delay",
+    "locale",
+    "name",
+    "connection_name",
+    "auto_setup",
+];
 
 /// RabbitMQ's default port for connections without TLS.
 const PORT: u16 = 5672;

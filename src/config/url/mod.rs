@@ -80,13 +80,17 @@ fn with_encoding_hint(reason: String, url: &str) -> String {
     if is_suspect && !reason.contains(HINT_ENCODE) { format!("{reason}; {HINT_ENCODE}") } else { reason }
 }
 
-/// Returns whether a name is in a list whose entries are separated by spaces or `|`. The comparison ignores case,
-/// spaces, `_` and `-`, so `sslmode`, `sslMode` and `SSL Mode` are equal.
-pub(crate) fn is_among(name: &str, list: &str) -> bool {
+/// Returns whether a name is in a list, in any spelling that [`is_same_name`] accepts.
+pub(crate) fn is_among(name: &str, list: &[&str]) -> bool {
+    list.iter().any(|entry| is_same_name(name, entry))
+}
+
+/// Returns whether two names are equal apart from case, spaces, `_` and `-`, as `sslmode` and `SSL Mode` are.
+fn is_same_name(one: &str, other: &str) -> bool {
     fn letters(name: &str) -> impl Iterator<Item = u8> {
         name.bytes().filter(|byte| !b" _-".contains(byte)).map(|byte| byte.to_ascii_lowercase())
     }
-    list.split([' ', '|']).any(|entry| letters(entry).eq(letters(name)))
+    letters(one).eq(letters(other))
 }
 
 /// Describes a parameter for an error message: by its name, or by its position if the name may be a piece of a

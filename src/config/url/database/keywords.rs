@@ -4,68 +4,151 @@
 
 use std::collections::BTreeMap;
 
-use crate::config::url::{describe_parameter, is_among, names_password};
+use crate::config::url::{describe_parameter, is_among, is_same_name, names_password};
 use crate::text::quoted;
 
 /// The value of each libpq keyword. If a keyword is repeated, its last value counts, except that repeated servers in a
 /// URL's query form a list.
 pub(crate) type Parameters = BTreeMap<&'static str, String>;
 
-/// The supported keywords, each followed by its aliases after `|`. All are libpq's keywords, except the last three.
-const KEYWORDS: &str = "host|server hostaddr port dbname|database|db user|username|user_id|uid \
-    password|pwd|psw passfile connect_timeout|timeout|login_timeout application_name options sslmode \
-    sslrootcert|root_certificate sslcert|ssl_certificate sslkey sslsni sslnegotiation channel_binding \
-    load_balance_hosts tcp_user_timeout target_session_attrs|target_session_attributes|target_server_type \
-    keepalives keepalives_idle keepalives_interval keepalives_retries|keepalives_count ssl \
-    search_path|current_schema";
+/// A name or a value as outboxd writes it, and the aliases that other drivers have for it.
+type Spellings = (&'static str, &'static [&'static str]);
+
+/// The supported keywords. All are libpq's keywords, except the last three.
+const KEYWORDS: &[Spellings] = &[
+    ("host", &["server"]),
+    ("hostaddr", &[]),
+    ("port", &[]),
+    ("dbname", &["database", "db"]),
+    ("user", &["username", "user_id", "uid"]),
+    ("password", &["pwd", "psw"]),
+    ("passfile", &[]),
+    ("connect_timeout", &["timeout", "login_timeout"]),
+    ("application_name", &[]),
+    ("options", &[]),
+    ("sslmode", &[]),
+    ("sslrootcert", &["root_certificate"]),
+    ("sslcert", &["ssl_certificate"]),
+    ("sslkey", &[]),
+    ("sslsni", &[]),
+    ("sslnegotiation", &[]),
+    ("channel_binding", &[]),
+    ("load_balance_hosts", &[]),
+    ("tcp_user_timeout", &[]),
+    ("target_session_attrs", &["target_session_attributes", "target_server_type"]),
+    ("keepalives", &[]),
+    ("keepalives_idle", &[]),
+    ("keepalives_interval", &[]),
+    ("keepalives_retries", &["keepalives_count"]),
+    ("ssl", &[]),
+    ("search_path", &["current_schema"]),
+];
+
+/// The values of these keywords are words, which other drivers spell in other ways.
+const KEYWORDS_WITH_WORDS: &[&str] =
+    &["ssl", "sslmode", "sslnegotiation", "channel_binding", "target_session_attrs", "load_balance_hosts"];
+
+/// The values of [`KEYWORDS_WITH_WORDS`] that differ between drivers in more than their letter case.
+const WORDS: &[Spellings] = &[
+    ("verify-full", &[]),
+    ("verify-ca", &[]),
+    ("require", &["no-verify"]),
+    ("disable", &["false", "0"]),
+    ("read-write", &[]),
+    ("read-only", &[]),
+    ("primary", &["master"]),
+];
 
 /// These parameters tune an application's own driver or pool, and are ignored. None of them affects the server, the
 /// schema, the login or TLS.
-const IGNORED: [&str; 6] = [
+#[rustfmt::skip]
+const IGNORED: &[&str] = &[
     // These size the pool, and limit the lifetime of its connections.
-    "pool pooling pool_size pool_count pool_timeout pool_recycle pool_pre_ping pool_max_conns pool_min_conns \
-     pool_min_idle_conns pool_max_conn_lifetime pool_max_conn_lifetime_jitter pool_max_conn_idle_time \
-     pool_health_check_period pool_ping_timeout connection_limit min_pool_size max_pool_size \
-     minimum_pool_size maximum_pool_size min_connections max_connections min_size max_size max_overflow \
-     connection_lifetime connection_idle_lifetime connection_pruning_interval max_connection_lifetime \
-     max_idle_connection_lifetime max_lifetime idle_timeout checkout_timeout reaping_frequency queue_target \
-     queue_interval conn_max_age max idle_timeout_millis connection_timeout_millis \
-     max_inactive_connection_lifetime max_queries pool_mode pool_use_lifo initial_size initial_pool_size \
-     max_idle_pool_size max_idle_time conn_health_checks no_reset_on_close multiplexing enlist",
+    "pool", "pooling", "pool_size", "pool_count", "pool_timeout", "pool_recycle", "pool_pre_ping",
+    "pool_max_conns", "pool_min_conns", "pool_min_idle_conns", "pool_max_conn_lifetime",
+    "pool_max_conn_lifetime_jitter", "pool_max_conn_idle_time", "pool_health_check_period",
+    "pool_ping_timeout", "connection_limit", "min_pool_size", "max_pool_size", "minimum_pool_size",
+    "maximum_pool_size", "min_connections", "max_connections", "min_size", "max_size", "max_overflow",
+    "connection_lifetime", "connection_idle_lifetime", "connection_pruning_interval",
+    "max_connection_lifetime", "max_idle_connection_lifetime", "max_lifetime", "idle_timeout",
+    "checkout_timeout", "reaping_frequency", "queue_target", "queue_interval", "conn_max_age", "max",
+    "idle_timeout_millis", "connection_timeout_millis", "max_inactive_connection_lifetime", "max_queries",
+    "pool_mode", "pool_use_lifo", "initial_size", "initial_pool_size", "max_idle_pool_size", "max_idle_time",
+    "conn_health_checks", "no_reset_on_close", "multiplexing", "enlist",
+
     // These say how the driver prepares and caches statements.
-    "statement_cache_size statement_cache_capacity statement_cache_mode statement_limit \
-     description_cache_capacity default_query_exec_mode prefer_simple_protocol prefer_query_mode \
-     prepared_statement_cache_size prepared_statement_cache_queries prepared_statement_cache_size_mib \
-     prepared_statements prepare prepare_threshold max_auto_prepare auto_prepare_min_usages",
+    "statement_cache_size", "statement_cache_capacity", "statement_cache_mode", "statement_limit",
+    "description_cache_capacity", "default_query_exec_mode", "prefer_simple_protocol", "prefer_query_mode",
+    "prepared_statement_cache_size", "prepared_statement_cache_queries", "prepared_statement_cache_size_mib",
+    "prepared_statements", "prepare", "prepare_threshold", "max_auto_prepare", "auto_prepare_min_usages",
+
     // These limit how long the application waits. The relay sets its own timeouts.
-    "socket_timeout command_timeout query_timeout statement_timeout lock_timeout \
-     idle_in_transaction_session_timeout cancellation_timeout keepalive tcp_keepalive",
+    "socket_timeout", "command_timeout", "query_timeout", "statement_timeout", "lock_timeout",
+    "idle_in_transaction_session_timeout", "cancellation_timeout", "keepalive", "tcp_keepalive",
+
     // These say how the driver encodes and transfers values.
-    "charset client_encoding encoding stringtype binary_parameters binary_transfer rewrite_batched_inserts \
-     default_row_fetch_size min_read_buffer_size",
+    "charset", "client_encoding", "encoding", "stringtype", "binary_parameters", "binary_transfer",
+    "rewrite_batched_inserts", "default_row_fetch_size", "min_read_buffer_size",
+
     // These describe the server or the platform to a driver. Supabase adds `supa` and `workaround` to its URLs.
-    "server_version assume_min_server_version pgbouncer supa workaround",
+    "server_version", "assume_min_server_version", "pgbouncer", "supa", "workaround",
+
     // `uselibpqcompat` makes node-postgres read `sslmode` as libpq does, and outboxd always does that.
-    "uselibpqcompat fallback_application_name include_error_detail persist_security_info",
+    "uselibpqcompat", "fallback_application_name", "include_error_detail", "persist_security_info",
 ];
 
 /// These parameters are accepted only with the listed values, which describe how outboxd behaves anyway.
-const ACCEPTED_DEFAULTS: &str = "gssencmode=disable gssencmode=prefer sslcompression=0 sslcertmode=allow \
-    trust_server_certificate=true integrated_security=false";
+const ACCEPTED_DEFAULTS: &[&str] = &[
+    "gssencmode=disable",
+    "gssencmode=prefer",
+    "sslcompression=0",
+    "sslcertmode=allow",
+    "trust_server_certificate=true",
+    "integrated_security=false",
+];
 
 /// These TLS parameters are not supported. Their error explains how to configure TLS instead.
-const UNSUPPORTED_TLS: &str = "sslaccept sslidentity sslfactory sslfactoryarg sslhostnameverifier sslcrl \
-    sslcrldir sslpassword sslcompression sslcertmode ssl_min_protocol_version ssl_max_protocol_version \
-    requiressl trust_server_certificate check_certificate_revocation gssencmode";
+const UNSUPPORTED_TLS: &[&str] = &[
+    "sslaccept",
+    "sslidentity",
+    "sslfactory",
+    "sslfactoryarg",
+    "sslhostnameverifier",
+    "sslcrl",
+    "sslcrldir",
+    "sslpassword",
+    "sslcompression",
+    "sslcertmode",
+    "ssl_min_protocol_version",
+    "ssl_max_protocol_version",
+    "requiressl",
+    "trust_server_certificate",
+    "check_certificate_revocation",
+    "gssencmode",
+];
 
 /// These parameters are not supported. They are well-known names and not pieces of a password, so an error may always
 /// quote them.
-const UNSUPPORTED_OTHER: &str =
-    "service require_auth requirepeer krbsrvname replication integrated_security timezone";
+const UNSUPPORTED_OTHER: &[&str] = &[
+    "service",
+    "require_auth",
+    "requirepeer",
+    "krbsrvname",
+    "replication",
+    "integrated_security",
+    "timezone",
+];
 
 /// Returns the keyword for a parameter name in any driver's spelling, or `None` if the name is not supported.
 pub(super) fn keyword(name: &str) -> Option<&'static str> {
-    KEYWORDS.split(' ').find(|names| is_among(name, names))?.split('|').next()
+    own_spelling(name, KEYWORDS)
+}
+
+/// Returns outboxd's spelling of `written`, or `None` if `known` has it neither as a word nor as an alias.
+fn own_spelling(written: &str, known: &[Spellings]) -> Option<&'static str> {
+    let (word, _) =
+        known.iter().find(|(word, aliases)| is_same_name(written, word) || is_among(written, aliases))?;
+    Some(word)
 }
 
 /// Adds the pairs to `found` under their libpq keywords. If `may_be_password` is true, a name may be a piece of a
@@ -80,8 +163,8 @@ pub(super) fn add(
         let (keyword, value) = match keyword(name) {
             Some(keyword) => (keyword, as_libpq(keyword, value)),
             // Prisma's `schema` is a single case-sensitive name and not a list, so it may need quotes in a search path.
-            None if is_among(name, "schema") => ("search_path", as_identifier(value)),
-            None if IGNORED.iter().any(|names| is_among(name, names)) => continue,
+            None if is_same_name(name, "schema") => ("search_path", as_identifier(value)),
+            None if is_among(name, IGNORED) => continue,
             None if is_among(&format!("{name}={value}"), ACCEPTED_DEFAULTS) => continue,
             None => return Err(unsupported(name, index, may_be_password)),
         };
@@ -94,15 +177,13 @@ pub(super) fn add(
 
 /// Translates another driver's spelling of a value into libpq's, such as `VerifyFull` into `verify-full`.
 pub(super) fn as_libpq(keyword: &str, value: String) -> String {
-    let keywords = "ssl sslmode sslnegotiation channel_binding target_session_attrs load_balance_hosts";
-    if !is_among(keyword, keywords) {
+    if !is_among(keyword, KEYWORDS_WITH_WORDS) {
         return value;
     }
-
-    let words = "verify-full verify-ca require|no-verify disable|false|0 read-write read-only primary|master";
-    let spellings = words.split(' ').find(|spellings| is_among(&value, spellings));
-    let word = spellings.and_then(|spellings| spellings.split('|').next());
-    word.map_or_else(|| value.to_ascii_lowercase(), Into::into)
+    match own_spelling(&value, WORDS) {
+        Some(word) => word.into(),
+        None => value.to_ascii_lowercase(),
+    }
 }
 
 fn as_identifier(name: String) -> String {

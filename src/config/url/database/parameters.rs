@@ -64,7 +64,8 @@ pub(super) fn reject_misplaced_password(parameters: &Parameters) -> Result<(), S
 /// `postgresql+asyncpg`.
 fn is_postgres(scheme: &str) -> bool {
     let (server, driver) = scheme.split_once('+').unwrap_or((scheme, ""));
-    is_among(server, "postgres postgresql pgsql pdo_pgsql postgis ecto") && !is_among(driver, "ssl tls")
+    is_among(server, &["postgres", "postgresql", "pgsql", "pdo_pgsql", "postgis", "ecto"])
+        && !is_among(driver, &["ssl", "tls"])
 }
 
 fn parse_url(rest: &str, is_jdbc: bool) -> Result<Parameters, String> {
