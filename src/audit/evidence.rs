@@ -107,7 +107,7 @@ impl Evidence {
         if self.destinations.len() < 2 * DESTINATIONS_MAX {
             self.destinations.extend([destination.clone(), event.destination.clone()]);
         }
-        if self.is_asked_for(event) {
+        if self.is_selected(event) {
             if !self.first_of.contains_key(&key) {
                 *self.keys_of_type.entry(event_type.clone()).or_default() += 1;
             }
@@ -130,7 +130,7 @@ impl Evidence {
         self.first.is_some().then(|| self.first_of.keys().map(|(event_type, _)| event_type.clone()).collect())
     }
 
-    pub(super) fn is_asked_for(&self, event: &Publication) -> bool {
+    pub(super) fn is_selected(&self, event: &Publication) -> bool {
         let fits =
             |all: &[Pattern], text: &str| all.is_empty() || all.iter().any(|pattern| pattern.matches(text));
         let (_, routing_key) = &event.destination;
@@ -390,7 +390,7 @@ mod tests {
     fn a_hash_wildcard_in_a_routing_key_matches_only_whole_words() {
         let event =
             Publication { destination: (String::new(), "eu.order.paid".into()), ..Publication::default() };
-        let fits = |pattern: &str| Evidence::new(&[], &[pattern.into()], None).is_asked_for(&event);
+        let fits = |pattern: &str| Evidence::new(&[], &[pattern.into()], None).is_selected(&event);
         assert_eq!(["#", "eu.#", "#.paid.#", "eu.*", "*.order.*"].map(fits), [true; 5]);
         assert_eq!(["", "eu", "e.#", "#.aid", "us.#"].map(fits), [false; 5]);
     }

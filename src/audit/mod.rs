@@ -232,7 +232,7 @@ fn run(
     let mut cursor = published::walk(outbox, &audit.filter, span)?;
     while let Some(ids) = cursor.next(outbox)? {
         let mut rows = publications(outbox, &ids, &mut audited.not_known)?;
-        rows.retain(|(_, publication)| evidence.is_asked_for(publication));
+        rows.retain(|(_, publication)| evidence.is_selected(publication));
         let handled = inbox.handled(rows.iter().map(|(event, _)| event.event_id.clone()).collect())?;
         if handled.len() < rows.len() {
             // The inbox may have been purged since the last page, which would make handled events look missing.

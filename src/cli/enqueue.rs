@@ -121,8 +121,8 @@ pub(super) fn command() -> Command {
 }
 
 /// Appends the event and prints its id.
-pub(crate) fn enqueue(target: &EnqueueSettings, asked: &ArgMatches) -> Exit {
-    let (event, warning) = match event(asked, target) {
+pub(crate) fn enqueue(target: &EnqueueSettings, matches: &ArgMatches) -> Exit {
+    let (event, warning) = match event(matches, target) {
         Ok(built) => built,
         Err(reason) => {
             print::error(reason);
@@ -142,14 +142,14 @@ pub(crate) fn enqueue(target: &EnqueueSettings, asked: &ArgMatches) -> Exit {
 }
 
 /// Builds the event from the command line. Returns the event with an optional warning, or the reason why it is invalid.
-fn event(asked: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Option<String>), String> {
-    let text = |id: &str| asked.get_one::<String>(id).cloned();
-    let headers = headers(asked)?;
+fn event(matches: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Option<String>), String> {
+    let text = |id: &str| matches.get_one::<String>(id).cloned();
+    let headers = headers(matches)?;
     let event_type = text("event_type").unwrap_or_default();
     let payload = PayloadInput::read(text("payload").unwrap_or_default(), target.payload_max)?;
 
     let routed = target.routing.as_ref().map(|routing| routing.route(&event_type).content_type.as_str());
-    let mut warning = if asked.get_flag("raw") { None } else { payload.check(headers.as_ref(), routed)? };
+    let mut warning = if matches.get_flag("raw") { None } else { payload.check(headers.as_ref(), routed)? };
     let is_type_json =
         serde_json::from_str::<Value>(&event_type).is_ok_and(|json| json.is_object() || json.is_array());
     if is_type_json {
@@ -162,7 +162,7 @@ fn event(asked: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Opti
     if let Some(headers) = headers {
         event = event.headers(headers);
     }
-    if asked.get_flag("ordered") {
+    if matches.get_flag("ordered") {
         event = event.ordered();
     }
     if let Some(key) = text("event_ordering_key") {
@@ -174,10 +174,10 @@ fn event(asked: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Opti
     if let Some(key) = text("event_routing_key") {
         event = event.routing_key(key);
     }
-    if let Some(life) = asked.get_one("event_expires_in").copied() {
+    if let Some(life) = matches.get_one("event_expires_in").copied() {
         event = event.expires_in(life);
     }
-    if let Some(delay) = asked.get_one("event_delay").copied() {
+    if let Some(delay) = matches.get_one("event_delay").copied() {
         event = event.available_in(delay);
     }
     event.check().map_err(|reason| format!("the event could never be sent: {reason}"))?;
@@ -185,8 +185,8 @@ fn event(asked: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Opti
 }
 
 /// Returns the value of `--headers`, with a reserved header for each flag that sets a property of the message.
-fn headers(asked: &ArgMatches) -> Result<Option<Value>, String> {
-    let mut headers = asked
+fn headers(matches: &ArgMatches) -> Result<Option<Value>, String> {
+    let mut headers = matches
         .get_one::<String>("event_headers")
         .map(|json| serde_json::from_str::<Value>(json))
         .transpose()
@@ -198,11 +198,11 @@ fn headers(asked: &ArgMatches) -> Result<Option<Value>, String> {
         }
     };
     for name in [CONTENT_TYPE, CONTENT_ENCODING, CORRELATION_ID, REPLY_TO] {
-        if let Some(text) = asked.get_one::<String>(name) {
+        if let Some(text) = matches.get_one::<String>(name) {
             insert(name, text.as_str().into());
         }
     }
-    if let Some(&priority) = asked.get_one::<u8>(PRIORITY) {
+    if let Some(&priority) = matches.get_one::<u8>(PRIORITY) {
         insert(PRIORITY, priority.into());
     }
     Ok(headers)

@@ -70,11 +70,11 @@ pub(super) fn read(matches: &ArgMatches, ignored_file: Option<Finding>) -> Once 
 }
 
 /// Publishes the due events, writes the metrics file if one is configured, and prints the summary.
-pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
+pub(crate) fn once(config: Settings, options: &Once) -> Exit {
     let began = Instant::now();
     let metrics_file = config.metrics_file.clone();
     let Settings { min_age, grace, .. } = config;
-    let run = relay(config, asked);
+    let run = relay(config, options);
     let (error, exit) = match &run {
         Some(run) => run.result(grace),
         None => (None, Exit::Internal),
@@ -99,8 +99,8 @@ pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
     }
 
     match run {
-        Some(run) if asked.json => print::line(run.json(asked, error.as_deref(), exit)),
-        Some(run) if run.tally.claimed > 0 || error.is_none() => print::line(run.text(asked, min_age)),
+        Some(run) if options.json => print::line(run.json(options, error.as_deref(), exit)),
+        Some(run) if run.tally.claimed > 0 || error.is_none() => print::line(run.text(options, min_age)),
         _ => {}
     }
     if let Some(error) = error {
@@ -110,11 +110,11 @@ pub(crate) fn once(config: Settings, asked: &Once) -> Exit {
 }
 
 /// Runs the relay once. Returns `None` if the run could not start or panicked; the reason has then been printed.
-fn relay(config: Settings, asked: &Once) -> Option<RunSummary> {
+fn relay(config: Settings, options: &Once) -> Option<RunSummary> {
     let (over, grace_is_over) = crossbeam_channel::bounded(1);
     let stop = signals::listen(config.grace, Manager::default(), Some(over))?;
-    let progress = start_progress(&config, asked);
-    match run::run(config, asked, stop, grace_is_over, progress.as_ref().map(Progress::count)) {
+    let progress = start_progress(&config, options);
+    match run::run(config, options, stop, grace_is_over, progress.as_ref().map(Progress::count)) {
         Ok(summary) => summary,
         Err(error) => {
             print::error(format_args!("starting a thread failed: {error}"));
@@ -133,10 +133,10 @@ fn overdue(grace: Duration, was_signalled: bool) -> String {
 
 /// Starts the progress line if standard error is a terminal. A second database session counts the due events in the
 /// background, to give the line its total.
-fn start_progress(config: &Settings, asked: &Once) -> Option<Progress> {
+fn start_progress(config: &Settings, options: &Once) -> Option<Progress> {
     let progress = Progress::start("relayed")?;
     let count = progress.count();
-    let max_events = asked.max_events.unwrap_or(u64::MAX);
+    let max_events = options.max_events.unwrap_or(u64::MAX);
     let mut outbox = Outbox::with(config);
     // If the thread cannot start or the count fails, the progress line shows no total.
     let _ = thread::Builder::new().name("outboxd-count".into()).spawn(move || {
@@ -185,7 +185,7 @@ impl RunSummary {
         }
     }
 
-    fn text(&self, asked: &Once, min_age: Duration) -> String {
+    fn text(&self, options: &Once, min_age: Duration) -> String {
         let left = if self.drained { "no more events are due" } else { "more events are due" };
         match &self.backlog {
             Some(Ok(sample)) => nothing_due(sample, min_age, &self.backoff_note),
@@ -194,14 +194,14 @@ impl RunSummary {
                 shell::command("status", None)
             ),
             _ if self.at_bound => {
-                let (flag, _) = asked.bound(&self.tally);
+                let (flag, _) = options.bound(&self.tally);
                 format!("{}; stopped by {flag}, {left}", self.tally)
             }
             _ => self.tally.to_string(),
         }
     }
 
-    fn json(&self, asked: &Once, error: Option<&str>, exit: Exit) -> Value {
+    fn json(&self, options: &Once, error: Option<&str>, exit: Exit) -> Value {
         let sample = self.backlog.as_ref().and_then(|backlog| backlog.as_ref().ok());
         let not_due = sample.map(|BacklogSample { backlog, .. }| {
             json!({
@@ -212,7 +212,7 @@ impl RunSummary {
                 "being_sent": backlog.due,
             })
         });
-        let (_, limit) = asked.bound(&self.tally);
+        let (_, limit) = options.bound(&self.tally);
         let summary = json!({
             "seconds": self.took.as_secs_f64(),
             "stopped": self.stopped,

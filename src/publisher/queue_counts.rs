@@ -69,7 +69,7 @@ impl Session {
         // A name outside Latin-1 is asked for on a connection of its own, so its question cannot stay open.
         let is_latin = non_latin::is_latin(queue);
         let mut question = Question::Ended(QueueState::Silent);
-        let asked = self.request_about(queue, no_queue(queue), |client| {
+        let result = self.request_about(queue, no_queue(queue), |client| {
             let answer = client.count_queue(queue)?;
             match answer.recv_timeout(if is_latin { TURN_MAX } else { ANSWER_LIMIT }) {
                 Ok(counted) => question = Question::Ended(state_of(Ok(counted?))),
@@ -78,7 +78,7 @@ impl Session {
             }
             Ok(())
         });
-        asked.map_or_else(|closed| Question::Ended(state_of(Err(closed))), |()| question)
+        result.map_or_else(|closed| Question::Ended(state_of(Err(closed))), |()| question)
     }
 }
 

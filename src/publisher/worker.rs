@@ -153,9 +153,9 @@ impl Session {
             WorkerRole::Probe(wait) => wait,
         };
         self.last_worker += 1;
-        let asked = Instant::now();
+        let started = Instant::now();
         let worker = self.client.on_new_channel(limit, |channel| {
-            self.window.answered(asked.elapsed());
+            self.window.answered(started.elapsed());
             // Both listeners are registered before the first publish, because the client library logs every confirm
             // and returned message that has no listener.
             let confirms = channel.listen_for_publisher_confirms()?;

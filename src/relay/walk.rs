@@ -306,12 +306,12 @@ impl Walk {
         }
     }
 
-    fn due_times_claimed(&mut self, batch: &Batch, asked_at: Instant, had_longest_span: bool) {
+    fn due_times_claimed(&mut self, batch: &Batch, requested_at: Instant, had_longest_span: bool) {
         self.adapt_span(batch);
         // If a whole span holds nothing that can be sent, the rest is left to the sweep.
         if batch.more_after.is_none() || (batch.events.is_empty() && had_longest_span) {
             self.due_times = Turn { is_wanted: false, not_before: clock::after(DUE_TIMES_PAUSE) };
-            self.due_since = asked_at;
+            self.due_since = requested_at;
             self.keys.ask_for_missed();
         }
     }
@@ -442,8 +442,8 @@ impl Cursor for Walk {
                 ScanKind::Sweep => self.sweep_claimed(batch),
             },
             ClaimScope::DueTimes { rows, .. } => {
-                let asked_at = clock::now().checked_sub(took).unwrap_or(self.due_since);
-                self.due_times_claimed(batch, asked_at, *rows >= SPAN_MAX);
+                let requested_at = clock::now().checked_sub(took).unwrap_or(self.due_since);
+                self.due_times_claimed(batch, requested_at, *rows >= SPAN_MAX);
             }
         }
         self.keys.met(batch);

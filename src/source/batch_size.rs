@@ -89,9 +89,9 @@ mod tests {
     fn lists_that_keep_timing_out_are_short_and_long_in_turn() {
         let mut size = BatchSize::default();
         for expected in [5000, FIRST_ROWS, 5000, FIRST_ROWS] {
-            let asked = size.listed_max.min(5000);
-            assert_eq!(asked, expected);
-            assert_eq!(size.shorten_list(asked), asked == 5000);
+            let requested = size.listed_max.min(5000);
+            assert_eq!(requested, expected);
+            assert_eq!(size.shorten_list(requested), requested == 5000);
         }
     }
 }

@@ -18,7 +18,7 @@ use crate::outbox::table::Queried;
 use crate::text::literal;
 
 /// One query checks this many tables for pending rows. If that query fails, each of its tables is examined separately.
-const ASKED_MAX: usize = 50;
+const TABLES_PER_QUERY: usize = 50;
 
 const LOOKING: &str = "looking for a source";
 
@@ -63,7 +63,7 @@ fn tables_with(client: &mut Client, prepared: &mut Prepared, name: &TableName) -
 /// Returns for each table whether it certainly has no pending row. Under row security that is never certain.
 pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> Result<Vec<bool>> {
     let mut idle = Vec::new();
-    for tables in tables.chunks(ASKED_MAX) {
+    for tables in tables.chunks(TABLES_PER_QUERY) {
         let mut questions: Vec<_> = tables.iter().map(|table| table.sql(source::HAS_PENDING)).collect();
         // The commit releases the locks of the last table.
         for question in questions.iter_mut().rev().skip(1) {

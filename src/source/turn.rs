@@ -80,8 +80,9 @@ impl Turn<'_> {
     pub(super) fn run(&mut self, limits: TurnLimits<'_>, goes_on: &dyn Fn(usize) -> bool) -> Tried<TurnEnd> {
         let began = Instant::now();
         let goal = self.moved.rows + limits.rows;
-        let asked = (limits.rows + self.held.expected() + 1).min(LISTED_MAX).min(self.batch_size.listed_max);
-        let listed = self.list(asked, limits.without_keys);
+        let requested =
+            (limits.rows + self.held.expected() + 1).min(LISTED_MAX).min(self.batch_size.listed_max);
+        let listed = self.list(requested, limits.without_keys);
         // A list that fails after `TURN_MAX` has probably timed out.
         let has_timed_out =
             matches!(listed, Err(Fault::Table(_) | Fault::Session(_))) && began.elapsed() > TURN_MAX;
@@ -89,7 +90,7 @@ impl Turn<'_> {
         // out, because the time is then spent on their rows.
         let is_ordinary = self.dry_run.is_none() && limits.without_keys.is_empty();
         if has_timed_out && is_ordinary {
-            let is_shorter = self.batch_size.shorten_list(asked);
+            let is_shorter = self.batch_size.shorten_list(requested);
             if is_shorter && matches!(listed, Err(Fault::Table(_))) {
                 return Ok(TurnEnd::Limit);
             }
@@ -122,7 +123,7 @@ impl Turn<'_> {
                 break;
             }
         }
-        Ok(if rest.is_empty() && listed.len() < asked { TurnEnd::LastRow } else { TurnEnd::Limit })
+        Ok(if rest.is_empty() && listed.len() < requested { TurnEnd::LastRow } else { TurnEnd::Limit })
     }
 
     /// Returns the first pending rows that are not held, in the order in which they have to be moved.

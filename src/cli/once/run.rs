@@ -58,19 +58,19 @@ pub(super) struct RunSummary {
 /// Fails if the thread cannot be started.
 pub(super) fn run(
     config: Settings,
-    asked: &Once,
+    options: &Once,
     stop: Stop,
     mut grace_is_over: Receiver<()>,
     count: Option<Arc<Count>>,
 ) -> std::io::Result<Option<RunSummary>> {
     let began = Instant::now();
-    let until = asked.max_duration.and_then(|limit| began.checked_add(limit.saturating_add(config.grace)));
+    let until = options.max_duration.and_then(|limit| began.checked_add(limit.saturating_add(config.grace)));
     let shared = Arc::default();
     let (running, thread_ended) = bounded::<()>(0);
-    let asked = asked.clone();
+    let options = options.clone();
     let theirs = Arc::clone(&shared);
     thread::Builder::new().name("outboxd-once".into()).spawn(move || {
-        relay(config, &asked, &stop, count, &theirs);
+        relay(config, &options, &stop, count, &theirs);
         drop(running);
     })?;
 
@@ -99,14 +99,14 @@ fn lock(run: &Mutex<RunSummary>) -> MutexGuard<'_, RunSummary> {
 
 fn relay(
     config: Settings,
-    asked: &Once,
+    options: &Once,
     stop: &Stop,
     count: Option<Arc<Count>>,
     run: &Arc<Mutex<RunSummary>>,
 ) {
     let wants_figures = config.metrics_file.is_some();
     let observed = Arc::clone(run);
-    let relay = Relay::with(config).observed_by(ignored_file::warn_at_refusal(asked.ignored_file.clone()));
+    let relay = Relay::with(config).observed_by(ignored_file::warn_at_refusal(options.ignored_file.clone()));
     let mut relay = relay.observed_by(move |happening| {
         if let Happening::Settled { tally, .. } = happening {
             if let Some(count) = &count {
@@ -120,7 +120,7 @@ fn relay(
     });
 
     let began = Instant::now();
-    let tick = relay.once(stop, asked.max_duration, asked.max_events);
+    let tick = relay.once(stop, options.max_duration, options.max_events);
     let mut trouble = tick.trouble.clone();
     let of_sources = grouped(relay.mover().into_iter().flat_map(Mover::findings));
     let silent = std::mem::take(&mut lock(run).silent);
@@ -148,13 +148,13 @@ fn relay(
         lock(run).trouble.clone_from(&trouble);
         // Counting the backlog reads every scheduled event. If there are many, the count is skipped, unless `--json` or
         // the metrics file needs the numbers.
-        let is_uncounted = !asked.json && !wants_figures && are_many_scheduled(relay.outbox()) == Ok(true);
+        let is_uncounted = !options.json && !wants_figures && are_many_scheduled(relay.outbox()) == Ok(true);
         if !is_uncounted {
             backlog = Some(sample_backlog(relay.outbox()));
         }
         lock(run).is_uncounted = is_uncounted;
         lock(run).backlog.clone_from(&backlog);
-        if !asked.json {
+        if !options.json {
             if let Some(Ok(sample)) = &backlog {
                 let note = events::backoff_note(relay.outbox(), &sample.backlog);
                 lock(run).backoff_note = note;

@@ -65,25 +65,25 @@ pub(super) fn command() -> Command {
         ))
 }
 
-pub(super) fn audit(asked: &ArgMatches, environment: &Environment) -> std::result::Result<Exit, Problems> {
-    let mut audit = Audit::new(filter::one::<String>(asked, "consumer").unwrap_or_default());
-    audit.filter = filter::read(asked);
+pub(super) fn audit(matches: &ArgMatches, environment: &Environment) -> std::result::Result<Exit, Problems> {
+    let mut audit = Audit::new(filter::one::<String>(matches, "consumer").unwrap_or_default());
+    audit.filter = filter::read(matches);
     if let Err(error) = filter::refuse_times(&audit.filter) {
         return Ok(super::ended(Err(error)));
     }
-    audit.routing_keys = filter::many(asked, ROUTING_KEY);
-    audit.grace = filter::one(asked, GRACE).unwrap_or(audit.grace);
-    audit.after = filter::one(asked, "after");
-    audit.limit = filter::limit(asked);
+    audit.routing_keys = filter::many(matches, ROUTING_KEY);
+    audit.grace = filter::one(matches, GRACE).unwrap_or(audit.grace);
+    audit.after = filter::one(matches, "after");
+    audit.limit = filter::limit(matches);
 
-    let operator = crate::cli::settings::gather("audit", asked, environment).read(Input::for_operator);
+    let operator = crate::cli::settings::gather("audit", matches, environment).read(Input::for_operator);
     let result = operator.and_then(|config| {
-        audit.inbox = inbox_url::read(asked, environment, &config.database)?;
-        Ok(list_missing(&mut Outbox::with(&config), &audit, asked.get_flag("json")))
+        audit.inbox = inbox_url::read(matches, environment, &config.database)?;
+        Ok(list_missing(&mut Outbox::with(&config), &audit, matches.get_flag("json")))
     });
 
     let mut done = Exit::Done;
-    if let Some(path) = filter::one::<PathBuf>(asked, METRICS_FILE) {
+    if let Some(path) = filter::one::<PathBuf>(matches, METRICS_FILE) {
         let audited = if let Ok(Ok(audited)) = &result { Some(audited) } else { None };
         if let Err(error) = file::write(&path, &of_audit(&audit.consumer, audited)) {
             print::error(error);

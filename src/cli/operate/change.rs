@@ -70,7 +70,7 @@ impl Verb {
 /// The result of a `retry`, `skip` or `purge` that has run but has not been printed yet.
 pub(super) struct Performed<'a> {
     verb: Verb,
-    asked: &'a ArgMatches,
+    matches: &'a ArgMatches,
     table: TableName,
     pub(super) scope: ChangeScope,
     pub(super) result: ChangeReport,
@@ -93,13 +93,13 @@ pub(super) fn flags(command: Command) -> Command {
 pub(super) fn perform<'a>(
     outbox: &mut Outbox,
     verb: Verb,
-    asked: &'a ArgMatches,
+    matches: &'a ArgMatches,
     mut filter: Filter,
     change: impl Fn(&mut Outbox, Filter, ChangeScope, bool, GoOn<'_>) -> Result<ChangeReport>,
 ) -> Result<Performed<'a>> {
     outbox.report_hidden_rows(verb.privileges())?;
     let scope =
-        ChangeScope { cause: filter::cause(asked), ..ChangeScope::begin(outbox, &filter, verb.grant())? };
+        ChangeScope { cause: filter::cause(matches), ..ChangeScope::begin(outbox, &filter, verb.grant())? };
     let names = filter::resolve(outbox, &mut filter)?;
     let rows: BTreeSet<i64> = filter
         .events
@@ -108,7 +108,7 @@ pub(super) fn perform<'a>(
         .collect();
     let mut left = listed(outbox, &Vec::from_iter(rows))?;
 
-    let dry_run = asked.get_flag("dry-run");
+    let dry_run = matches.get_flag("dry-run");
     let done = verb.past_tense();
     let mut progress = None;
     if !dry_run && progress::is_wanted() {
@@ -141,7 +141,7 @@ pub(super) fn perform<'a>(
     let hints = if has_no_match { no_match::hints(&filter) } else { Vec::new() };
     Ok(Performed {
         verb,
-        asked,
+        matches,
         table: outbox.table().clone(),
         scope,
         result,
@@ -174,7 +174,7 @@ impl Performed<'_> {
     /// Returns the number of events that were changed, or that a dry run would change.
     pub(super) fn count(&self) -> u64 {
         let Changes { matched, overdue, changed, .. } = self.result.changes;
-        if self.asked.get_flag("dry-run") { matched.saturating_sub(overdue) } else { changed }
+        if self.matches.get_flag("dry-run") { matched.saturating_sub(overdue) } else { changed }
     }
 
     /// Prints the result and returns the exit code. The command adds its own `sentences` to the text output, or its own
@@ -193,7 +193,7 @@ impl Performed<'_> {
                 format!("it is {}; see: {show}", event.status)
             }
         };
-        if self.asked.get_flag("json") {
+        if self.matches.get_flag("json") {
             print::line(report::merged(self.json(why_left), fields));
             for hint in &self.hints {
                 print::error(hint);
@@ -209,7 +209,7 @@ impl Performed<'_> {
 
     fn json(&self, why_left: impl Fn(&Listed) -> String) -> Value {
         let changes = &self.result.changes;
-        let dry_run = self.asked.get_flag("dry-run");
+        let dry_run = self.matches.get_flag("dry-run");
         let left = self.left.iter().map(|event| json!({ "id": event.id, "reason": why_left(event) }));
         json!({
             "command": self.verb.name(),
@@ -227,7 +227,7 @@ impl Performed<'_> {
 
     fn print(&self, why_left: impl Fn(&Listed) -> String, sentences: &[String]) {
         let changes = &self.result.changes;
-        let dry_run = self.asked.get_flag("dry-run");
+        let dry_run = self.matches.get_flag("dry-run");
         for sentence in &self.names.numeric_event_ids {
             print::line(sentence);
         }

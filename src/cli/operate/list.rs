@@ -26,17 +26,17 @@ pub(super) fn command() -> Command {
         ))
 }
 
-pub(super) fn list(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Error> {
+pub(super) fn list(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Error> {
     outbox.report_hidden_rows(&["select"])?;
-    let mut filter = filter::read(asked);
+    let mut filter = filter::read(matches);
     for message in filter::resolve(outbox, &mut filter)?.missing {
         print::error(message);
     }
 
-    let limit = filter::limit(asked).unwrap_or(LIMIT);
-    let after = filter::one(asked, "after");
-    let cause = filter::cause(asked);
-    let list = outbox::List { filter: filter.clone(), limit, newest: asked.get_flag("newest"), after };
+    let limit = filter::limit(matches).unwrap_or(LIMIT);
+    let after = filter::one(matches, "after");
+    let cause = filter::cause(matches);
+    let list = outbox::List { filter: filter.clone(), limit, newest: matches.get_flag("newest"), after };
     let listing = outbox.list_by_cause(&list, cause)?;
     if listing.events.is_empty() && after.is_none() {
         for hint in no_match::hints(&filter) {
@@ -44,7 +44,7 @@ pub(super) fn list(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
         }
     }
 
-    if asked.get_flag("json") {
+    if matches.get_flag("json") {
         let events: Vec<_> = listing.events.iter().map(report::event).collect();
         print::line(json!({ "events": events, "next_after": listing.next_after }));
         return Ok(Exit::Done);

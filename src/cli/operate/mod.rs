@@ -39,20 +39,20 @@ pub(super) fn commands() -> [Command; 7] {
 }
 
 /// Runs the command, and prints its result or its error.
-pub(super) fn perform(name: &str, asked: &ArgMatches, environment: &Environment) -> Result<Exit, Problems> {
+pub(super) fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Result<Exit, Problems> {
     match name {
-        "audit" => return audit::audit(asked, environment),
-        "replay" => return replay::replay(asked, environment),
+        "audit" => return audit::audit(matches, environment),
+        "replay" => return replay::replay(matches, environment),
         _ => {}
     }
-    let config = settings::gather(name, asked, environment).read(Input::for_operator)?;
+    let config = settings::gather(name, matches, environment).read(Input::for_operator)?;
     let outbox = &mut Outbox::with(&config);
     let result = match name {
-        "show" => show::show(outbox, &config.routing, asked),
-        "retry" => retry::retry(outbox, asked),
-        "skip" => skip::skip(outbox, asked),
-        "purge" => purge::purge(outbox, config.retention, asked),
-        _ => list::list(outbox, asked),
+        "show" => show::show(outbox, &config.routing, matches),
+        "retry" => retry::retry(outbox, matches),
+        "skip" => skip::skip(outbox, matches),
+        "purge" => purge::purge(outbox, config.retention, matches),
+        _ => list::list(outbox, matches),
     };
     Ok(ended(result))
 }

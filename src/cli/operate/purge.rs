@@ -30,9 +30,9 @@ pub(super) fn command() -> Command {
 pub(super) fn purge(
     outbox: &mut Outbox,
     retention: Option<Duration>,
-    asked: &ArgMatches,
+    matches: &ArgMatches,
 ) -> Result<Exit, Error> {
-    let mut filter = filter::read(asked);
+    let mut filter = filter::read(matches);
     // For `purge`, `--older-than` counts from when the event was finished, not from when it was created.
     let Some(finished_before) = filter.older_than.take().or(retention) else {
         return Err(Error::new(
@@ -50,8 +50,8 @@ pub(super) fn purge(
         _ => None,
     };
     let verb = Verb::Purge;
-    let limit = filter::limit(asked);
-    let purged = change::perform(outbox, verb, asked, filter, |outbox, filter, scope, dry_run, go_on| {
+    let limit = filter::limit(matches);
+    let purged = change::perform(outbox, verb, matches, filter, |outbox, filter, scope, dry_run, go_on| {
         let purge = outbox::Purge { filter, finished_before, limit, after: None, dry_run };
         outbox::purge(outbox, &purge, scope, go_on)
     })?;

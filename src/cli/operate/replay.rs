@@ -61,30 +61,30 @@ pub(super) fn command() -> Command {
         ))
 }
 
-pub(super) fn replay(asked: &ArgMatches, environment: &Environment) -> Result<Exit, Problems> {
-    let Some(queue) = filter::one::<String>(asked, "to") else {
-        let table = settings::gather("replay", asked, environment)
+pub(super) fn replay(matches: &ArgMatches, environment: &Environment) -> Result<Exit, Problems> {
+    let Some(queue) = filter::one::<String>(matches, "to") else {
+        let table = settings::gather("replay", matches, environment)
             .read(|input| TableName::from_given(&input.given))?;
         print::line(replay::schema_sql(&table).trim_end());
         return Ok(Exit::Done);
     };
-    let config = settings::gather("replay", asked, environment).read(Input::for_relay)?;
+    let config = settings::gather("replay", matches, environment).read(Input::for_relay)?;
     let mut replay = Replay::to(queue);
-    replay.filter = filter::read(asked);
-    replay.rate = filter::one(asked, "rate");
-    replay.allow_nonempty = asked.get_flag("allow-nonempty");
-    replay.no_deadline = asked.get_flag("no-deadline");
-    replay.restart = asked.get_flag("restart");
-    replay.dry_run = asked.get_flag("dry-run");
-    Ok(super::ended(perform(&config, replay, asked)))
+    replay.filter = filter::read(matches);
+    replay.rate = filter::one(matches, "rate");
+    replay.allow_nonempty = matches.get_flag("allow-nonempty");
+    replay.no_deadline = matches.get_flag("no-deadline");
+    replay.restart = matches.get_flag("restart");
+    replay.dry_run = matches.get_flag("dry-run");
+    Ok(super::ended(perform(&config, replay, matches)))
 }
 
-fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<Exit, Error> {
+fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Result<Exit, Error> {
     filter::refuse_times(&replay.filter)?;
     published::require_history(config)?;
     // Data on standard input suggests a forgotten `--ids -`. That check is skipped with `--id` or `--key`, because the
     // data then usually belongs to a shell's `while read` loop around this command.
-    if !["ids", "filter_id", "filter_key"].iter().any(|flag| asked.contains_id(flag)) {
+    if !["ids", "filter_id", "filter_key"].iter().any(|flag| matches.contains_id(flag)) {
         guards::refuse_input();
     }
     if !replay.dry_run {
@@ -99,14 +99,14 @@ fn perform(config: &Settings, mut replay: Replay, asked: &ArgMatches) -> Result<
     outbox.report_hidden_rows(&["select"])?;
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let names = std::mem::take(&mut replay.filter.events);
-    let path = filter::one::<PathBuf>(asked, "ids");
+    let path = filter::one::<PathBuf>(matches, "ids");
     let found = ids::find(outbox, &names, path.as_deref())?;
     replay.rows = (path.is_some() || !names.is_empty()).then_some(found.rows);
     let replayed = send(config, &replay)?;
 
     let not_found = found.not_found + replayed.gone;
     let (stop_reason, stop_message) = replayed.stopped.map(|why| explain(why, &replay.queue)).unzip();
-    if asked.get_flag("json") {
+    if matches.get_flag("json") {
         let more = json!({ "not_found": not_found, "stopped": stop_reason, "warnings": warnings });
         print::line(report::merged(as_json(&replay, &replayed), more));
     } else {

@@ -45,14 +45,14 @@ pub(super) fn command() -> Command {
     change::flags(command).after_help(format!("{ABOUT_SKIPPED}\n\n{examples}"))
 }
 
-pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Error> {
-    let filter = filter::read(asked);
-    let deadline = match filter::one(asked, "retry_expires_in") {
+pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Error> {
+    let filter = filter::read(matches);
+    let deadline = match filter::one(matches, "retry_expires_in") {
         Some(life) => Deadline::Within(life),
-        None if asked.get_flag("no-deadline") => Deadline::Drop,
+        None if matches.get_flag("no-deadline") => Deadline::Drop,
         None => Deadline::Keep,
     };
-    check(&filter, asked, deadline)?;
+    check(&filter, matches, deadline)?;
     if let Some(until) = filter.published_until {
         let now = outbox.now()?;
         let since = filter.published_since.map(|since| since.epoch(now));
@@ -62,15 +62,15 @@ pub(super) fn retry(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Err
     }
 
     let verb = Verb::Retry;
-    let limit = filter::limit(asked);
-    let rate = filter::one(asked, "rate");
+    let limit = filter::limit(matches);
+    let rate = filter::one(matches, "rate");
     let retried =
-        change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, scope, dry_run, go_on| {
+        change::perform(outbox, verb, matches, filter.clone(), |outbox, filter, scope, dry_run, go_on| {
             outbox::retry(outbox, &outbox::Retry { filter, deadline, rate, limit, dry_run }, scope, go_on)
         })?;
     let ChangeReport { changes, scheduled, due_too_late, .. } = &retried.result;
     if *due_too_late > 0 {
-        warn_of_deadlines(*due_too_late, asked.get_flag("dry-run"));
+        warn_of_deadlines(*due_too_late, matches.get_flag("dry-run"));
     }
 
     let mut sentences = Vec::new();
@@ -128,8 +128,8 @@ fn warn_of_deadlines(count: u64, dry_run: bool) {
 }
 
 /// Returns a usage error if no events are selected, or if the chosen statuses cannot be retried with the given flags.
-fn check(filter: &Filter, asked: &ArgMatches, deadline: Deadline) -> Result<(), Error> {
-    let is_unfiltered = filter.is_empty() && filter::cause(asked).is_none() && !asked.get_flag("all");
+fn check(filter: &Filter, matches: &ArgMatches, deadline: Deadline) -> Result<(), Error> {
+    let is_unfiltered = filter.is_empty() && filter::cause(matches).is_none() && !matches.get_flag("all");
     refuse_if(
         is_unfiltered,
         "retry: say which events to retry, or use --all for every DEAD event and every \

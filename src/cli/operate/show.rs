@@ -59,10 +59,10 @@ pub(super) fn command() -> Command {
         .after_help(examples("outboxd show 4711", "outboxd show 01JD5Z6Z3Y1Q2W3E4R5T6Y7V8W --json"))
 }
 
-pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches) -> Result<Exit, Error> {
+pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatches) -> Result<Exit, Error> {
     outbox.report_hidden_rows(&["select"])?;
-    let name: String = filter::one(asked, "show_id").unwrap_or_default();
-    let payload = asked.get_flag("payload");
+    let name: String = filter::one(matches, "show_id").unwrap_or_default();
+    let payload = matches.get_flag("payload");
     let rows = outbox.named(std::slice::from_ref(&name))?.concat();
     let first = match rows.first() {
         Some(&id) => outbox.show(&outbox::Show { event: Reference::Row(id), payload })?,
@@ -101,7 +101,7 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, asked: &ArgMatches
     }
 
     let details = Details { shown, rows, unreadable, message, envelope, why };
-    if asked.get_flag("json") {
+    if matches.get_flag("json") {
         print::line(for_output(&document(details, payload).to_string(), text::json_escape));
     } else {
         print(details);

@@ -39,15 +39,15 @@ pub(super) fn command() -> Command {
     change::flags(command).after_help(format!("{RELAYS_GO_ON}\n\n{examples}"))
 }
 
-pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Error> {
-    let filter = filter::read(asked);
+pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Error> {
+    let filter = filter::read(matches);
     let may_be_reason =
-        asked.index_of("reason").is_some_and(|reason| asked.index_of("filter_ids") > Some(reason));
+        matches.index_of("reason").is_some_and(|reason| matches.index_of("filter_ids") > Some(reason));
     report::refuse_if(
         may_be_reason,
         "skip: put the ids before --reason, and quote a reason of several words",
     )?;
-    let is_unfiltered = filter.is_empty() && filter::cause(asked).is_none() && !asked.get_flag("all");
+    let is_unfiltered = filter.is_empty() && filter::cause(matches).is_none() && !matches.get_flag("all");
     report::refuse_if(
         is_unfiltered,
         "skip: say which events to skip, or use --all for every WAITING, FAILED and DEAD event",
@@ -56,11 +56,11 @@ pub(super) fn skip(outbox: &mut Outbox, asked: &ArgMatches) -> Result<Exit, Erro
     filter::refuse(&filter, &SKIPPABLE, "events of this status are finished and cannot be skipped")?;
 
     let verb = Verb::Skip;
-    let limit = filter::limit(asked);
-    let head_only = asked.get_flag("head");
+    let limit = filter::limit(matches);
+    let head_only = matches.get_flag("head");
     let mut skipped =
-        change::perform(outbox, verb, asked, filter.clone(), |outbox, filter, scope, dry_run, go_on| {
-            let reason = filter::one(asked, "reason");
+        change::perform(outbox, verb, matches, filter.clone(), |outbox, filter, scope, dry_run, go_on| {
+            let reason = filter::one(matches, "reason");
             outbox::skip(outbox, &outbox::Skip { filter, head_only, reason, limit, dry_run }, scope, go_on)
         })?;
 

@@ -147,32 +147,32 @@ impl Search {
     /// Locks as many of the next due rows as fit into `batch_bytes`, and returns them in id order.
     fn lock(&mut self, queries: &mut impl ClaimQueries) -> Result<Vec<Locked>> {
         loop {
-            let asked = self.rows_max.min(self.batch.rows_fitting);
+            let requested = self.rows_max.min(self.batch.rows_fitting);
             if let ClaimScope::Keys(names)
             | ClaimScope::Events(names)
             | ClaimScope::HeldKeys { keys: names, .. } = &mut self.scope
             {
-                self.batch.overflow.extend(names.drain(asked.min(names.len())..));
+                self.batch.overflow.extend(names.drain(requested.min(names.len())..));
             }
-            let (mut rows, span) = queries.lock(&self.scope, asked)?;
+            let (mut rows, span) = queries.lock(&self.scope, requested)?;
             rows.sort_by_key(|row| row.id);
 
             let (fit, bytes) = count_fitting(&rows, self.bytes_max);
             // Stop if all rows fit into the byte limit. Also stop if only one row was asked for, because the request
             // cannot get any smaller. Such a request can still return too much, since one event id may match several
             // rows.
-            if fit == rows.len() || asked <= 1 {
+            if fit == rows.len() || requested <= 1 {
                 rows.truncate(fit);
                 self.batch.rows_fitting = self.rows_fitting(fit, bytes);
                 self.batch.span = span;
-                self.note_end(&rows, asked);
+                self.note_end(&rows, requested);
                 self.note_missed(&rows);
                 return Ok(rows);
             }
 
             // The rows beyond the byte limit are locked too, so other claims would skip them. Release all rows, and
             // lock fewer.
-            self.batch.rows_fitting = fit.min(asked - 1);
+            self.batch.rows_fitting = fit.min(requested - 1);
             queries.rollback()?;
             queries.begin()?;
         }
@@ -180,9 +180,9 @@ impl Search {
 
     /// Records where the next claim should continue. That is after the last locked row if this claim is full, and
     /// otherwise after the end of its span.
-    fn note_end(&mut self, locked: &[Locked], asked: usize) {
+    fn note_end(&mut self, locked: &[Locked], requested: usize) {
         let span = &self.batch.span;
-        if locked.len() >= asked {
+        if locked.len() >= requested {
             self.batch.more_after = locked.last().map(|row| row.id);
             return;
         }

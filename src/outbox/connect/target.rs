@@ -42,9 +42,9 @@ pub(super) struct LoginFacts {
 
 impl LoginFacts {
     pub(super) fn run(client: &mut Client) -> Result<Self, postgres::Error> {
-        let asked = Instant::now();
+        let started = Instant::now();
         let row = client.row(sql::session::FACTS, values![])?;
-        let round_trip = asked.elapsed();
+        let round_trip = started.elapsed();
 
         let is_standby: bool = row.try_get("is_standby")?;
         let is_read_only: bool = row.try_get("is_read_only")?;

@@ -80,11 +80,11 @@ impl Inspector {
     ) -> Result<T> {
         let session = self.session()?;
         let begin = session.begin();
-        let asked = session.call(what, move |client| work(client, &begin));
-        if asked.is_err() {
+        let result = session.call(what, move |client| work(client, &begin));
+        if result.is_err() {
             // The session may be in the middle of a transaction, so it is not used again.
             self.session = None;
         }
-        asked
+        result
     }
 }

@@ -158,10 +158,10 @@ fn clock(client: &mut Client) -> Queried<(Duration, f64)> {
     let mut shortest = Duration::MAX;
     let mut ahead_s = 0.0;
     for _ in 0..CLOCK_LOOKS {
-        let asked = Instant::now();
+        let started = Instant::now();
         let ours = SystemTime::now();
         let theirs: f64 = client.value(sql::session::NOW, values![])?;
-        let took = asked.elapsed();
+        let took = started.elapsed();
         let ours = ours.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default() + took / 2;
         if took < shortest {
             shortest = took;

@@ -161,8 +161,8 @@ impl Filter {
     /// Returns a copy of this filter that keeps only the statuses in `taken`. If the filter names no status, the copy
     /// gets the command's default statuses, `usual`. Returns `None` if no status remains, so that no event can match.
     pub(super) fn within(&self, taken: &[Status], usual: &[Status]) -> Option<Self> {
-        let asked = if self.statuses.is_empty() { usual } else { &self.statuses };
-        let statuses: Vec<_> = asked.iter().copied().filter(|status| taken.contains(status)).collect();
+        let requested = if self.statuses.is_empty() { usual } else { &self.statuses };
+        let statuses: Vec<_> = requested.iter().copied().filter(|status| taken.contains(status)).collect();
         (!statuses.is_empty()).then(|| Self { statuses, ..self.clone() })
     }
 

@@ -155,7 +155,7 @@ impl ClaimQueries for ModelQueries<'_, '_> {
         self.round_trip(|_| ())
     }
 
-    fn lock(&mut self, scope: &ClaimScope, asked: usize) -> Result<(Vec<Locked>, SpanSummary)> {
+    fn lock(&mut self, scope: &ClaimScope, requested: usize) -> Result<(Vec<Locked>, SpanSummary)> {
         let (config, session, relay) = (&self.wire.config, self.session, self.wire.relay);
         let (excluded, drain_age) =
             (&self.request.excluded.rows, micros(clock::since(self.request.drain_began)));
@@ -222,11 +222,13 @@ impl ClaimQueries for ModelQueries<'_, '_> {
             summary.took = self.time_of_search(scope, &summary);
         }
         let each = match scope {
-            ClaimScope::Keys(keys) | ClaimScope::HeldKeys { keys, .. } => (asked / keys.len().max(1)).max(1),
+            ClaimScope::Keys(keys) | ClaimScope::HeldKeys { keys, .. } => {
+                (requested / keys.len().max(1)).max(1)
+            }
             _ => usize::MAX,
         };
         let most =
-            if matches!(scope, ClaimScope::Keys(_) | ClaimScope::Events(_)) { usize::MAX } else { asked };
+            if matches!(scope, ClaimScope::Keys(_) | ClaimScope::Events(_)) { usize::MAX } else { requested };
         let lock = |rows: &mut ModelDatabase| {
             let mut locked: Vec<Locked> = Vec::new();
             for (id, key) in seen {

@@ -22,10 +22,10 @@ pub(super) fn believable(channel: &Channel, queue: &str) -> amiquip::Result<Opti
         if attempt == 1 {
             round_trip = shortest_round_trip(channel)?;
         }
-        let asked = Instant::now();
+        let started = Instant::now();
         let answer = channel.queue_declare_passive(queue)?;
         let counts = answer.declared_message_count().zip(answer.declared_consumer_count());
-        if counts != Some((0, 0)) || asked.elapsed() < round_trip + OWN_ANSWER_MAX {
+        if counts != Some((0, 0)) || started.elapsed() < round_trip + OWN_ANSWER_MAX {
             return Ok(counts);
         }
     }
@@ -35,10 +35,10 @@ pub(super) fn believable(channel: &Channel, queue: &str) -> amiquip::Result<Opti
 fn shortest_round_trip(channel: &Channel) -> amiquip::Result<Duration> {
     let mut shortest = Duration::MAX;
     for _ in 0..ROUND_TRIPS {
-        let asked = Instant::now();
+        let started = Instant::now();
         // This request sets the prefetch limit that the channel already has, and involves no queue.
         channel.qos(0, 0, false)?;
-        shortest = shortest.min(asked.elapsed());
+        shortest = shortest.min(started.elapsed());
     }
     Ok(shortest)
 }

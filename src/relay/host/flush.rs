@@ -38,7 +38,7 @@ pub(super) fn flush(relay: &Shared, limit: Duration) -> Result<()> {
     let mut reason = Error::new(Kind::Unpublished, "the outbox could not be read in time");
     loop {
         relay.stop.nudge();
-        let asked = Instant::now();
+        let started = Instant::now();
         match flush.read() {
             Some(Ok(left)) if left.is_empty() => return Ok(()),
             Some(Ok(left)) if left.iter().all(|group| group.cause != Cause::Due) => {
@@ -54,7 +54,7 @@ pub(super) fn flush(relay: &Shared, limit: Duration) -> Result<()> {
         }
 
         let pause_min = (began.elapsed() / 4).min(PAUSE_MAX);
-        let pause = READ_THROTTLE.pause_after(asked.elapsed()).max(pause_min);
+        let pause = READ_THROTTLE.pause_after(started.elapsed()).max(pause_min);
         thread::sleep(pause.min(until.saturating_duration_since(Instant::now())));
         if Instant::now() >= until {
             let timed_out = format!("the flush did not end within {}", text::duration(limit));

@@ -96,9 +96,9 @@ impl WaitingKeys {
         self.missed.clear();
     }
 
-    /// Records the result of a claim that asked for the resumed keys `asked`. The keys that did not fit into the claim
-    /// are queued again. Another relay has probably taken those of which the claim got nothing.
-    pub(super) fn claimed_by_name(&mut self, asked: &[String], batch: &Batch, took: Duration) {
+    /// Records the result of a claim that asked for the resumed `keys`. Those that did not fit into the claim
+    /// are queued again. Another relay has probably taken the keys of which the claim got nothing.
+    pub(super) fn claimed_by_name(&mut self, keys: &[String], batch: &Batch, took: Duration) {
         if batch.events.len() < FEW_EVENTS {
             self.small_claims.ran(took);
         }
@@ -106,7 +106,7 @@ impl WaitingKeys {
 
         let kept: HashSet<&String> =
             batch.chains.iter().map(|chain| &chain.key).chain(&batch.overflow).collect();
-        let missed = asked.iter().filter(|key| !kept.contains(key));
+        let missed = keys.iter().filter(|key| !kept.contains(key));
         add(&mut self.missed, missed.cloned().map(Head::OfKey));
     }
 

@@ -58,8 +58,8 @@ pub(crate) struct Proposal {
 /// table's columns.
 pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal> {
     let mut session = SessionOpener::default().open(database)?;
-    let asked = name.clone();
-    let found = session.within_limits(WHAT, move |client| source::tables(client, &asked))?;
+    let pattern = name.clone();
+    let found = session.within_limits(WHAT, move |client| source::tables(client, &pattern))?;
     let tables: Vec<_> = found.into_iter().filter(|table| table.exists).map(|table| table.name).collect();
     let table = tables.first().map(quoted_table);
     let mut columns: Vec<_> = session.within_limits(WHAT, |client| {

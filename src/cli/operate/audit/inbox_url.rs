@@ -21,13 +21,13 @@ pub(super) fn flag() -> Arg {
 /// Returns the inbox's database, or `None` if no URL is given. Error messages never contain the URL, which may hold a
 /// password.
 pub(super) fn read(
-    asked: &ArgMatches,
+    matches: &ArgMatches,
     environment: &Environment,
     outbox: &Database,
 ) -> Result<Option<Database>, Problems> {
     let problem = |source, why: &str| Problems(vec![Problem::new(source, why)]);
     let variable = |name| variable(environment, name);
-    let flag = filter::one::<String>(asked, VARIABLE);
+    let flag = filter::one::<String>(matches, VARIABLE);
     if let Some(url) = &flag {
         warn_of_password(url);
     }

@@ -55,7 +55,7 @@ impl TlsOptions {
     /// # Errors
     /// A value is invalid, or two parameters contradict each other. The error names parameters, and never their values.
     pub(crate) fn take(parameters: &mut Parameters) -> Result<Self, String> {
-        let asked = match parameters.remove("sslmode").as_deref() {
+        let requested = match parameters.remove("sslmode").as_deref() {
             None => None,
             Some("disable") => Some(TlsMode::Disable),
             // With `allow`, libpq tries an unencrypted connection first. Trying TLS first also satisfies `allow`, which
@@ -72,7 +72,7 @@ impl TlsOptions {
         };
 
         let root = parameters.remove("sslrootcert");
-        let mode = match (asked, root.as_deref()) {
+        let mode = match (requested, root.as_deref()) {
             (None | Some(TlsMode::VerifyFull), Some("system")) => TlsMode::VerifyFull,
             (Some(_), Some("system")) => {
                 return Err("sslrootcert=system needs sslmode=verify-full".into());
@@ -89,7 +89,7 @@ impl TlsOptions {
             // `verify-ca` does not check the host name, so with the system's CAs any publicly issued certificate would
             // pass.
             (Some(TlsMode::VerifyCa), None) => return Err("sslmode=verify-ca needs sslrootcert".into()),
-            (asked, _) => asked.unwrap_or(TlsMode::Prefer),
+            (requested, _) => requested.unwrap_or(TlsMode::Prefer),
         };
         let root = match root {
             Some(path) if path != "system" => RootCertificates::File(path),
