@@ -45,16 +45,17 @@ impl<'a> InboxReader<'a> {
         let mut reader =
             Self { session, audit, place, skew: 0.0, records_purges: false, after: String::new() };
 
-        let state = Fields(reader.ask(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);
+        let state =
+            Fields(reader.in_transaction(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);
         reader.records_purges = state.get::<Option<bool>>("may_record")?.is_some();
         if let Some(inbox) = TableName::parse("event_inbox") {
-            let hidden = reader.ask(move |client| row_security::hidden(client, &inbox))?;
+            let hidden = reader.in_transaction(move |client| row_security::hidden(client, &inbox))?;
             report_hidden(hidden, "the audit may count handled events as missing")?;
         }
         if audit.inbox.is_some() {
             // The inbox's clock is read first, so the delay between the two queries can only overstate the skew. That
             // may turn a missing event into "not known", but never the reverse.
-            let theirs: f64 = reader.ask(|client| client.value(sql::session::NOW, values![]))?;
+            let theirs: f64 = reader.in_transaction(|client| client.value(sql::session::NOW, values![]))?;
             reader.skew = outbox.now()? - theirs;
         }
         Ok(reader)
@@ -65,8 +66,9 @@ impl<'a> InboxReader<'a> {
     pub(super) fn next_page(&mut self) -> Result<HashMap<String, f64>> {
         let consumer = self.audit.consumer.clone();
         let after = self.after.clone();
-        let rows = self
-            .ask(|client| client.rows(sql::inbox::PAGE, values![consumer, after, page_rows = PAGE_ROWS]))?;
+        let rows = self.in_transaction(|client| {
+            client.rows(sql::inbox::PAGE, values![consumer, after, page_rows = PAGE_ROWS])
+        })?;
         if rows.is_empty() && self.after.is_empty() {
             let what = format!(
                 "event_inbox in database {} has no row of consumer {:?}",
@@ -89,7 +91,8 @@ impl<'a> InboxReader<'a> {
     /// Returns the ids among `event_ids` that are in the consumer's inbox.
     pub(super) fn handled(&mut self, event_ids: Vec<String>) -> Result<HashSet<String>> {
         let parameters = values![consumer = self.audit.consumer.clone(), event_ids];
-        let handled: Vec<String> = self.ask(|client| client.value(sql::inbox::HANDLED, parameters))?;
+        let handled: Vec<String> =
+            self.in_transaction(|client| client.value(sql::inbox::HANDLED, parameters))?;
         Ok(handled.into_iter().collect())
     }
 
@@ -98,11 +101,12 @@ impl<'a> InboxReader<'a> {
         if !self.records_purges {
             return Ok(None);
         }
-        let purged: Option<f64> = self.ask(|client| client.value(sql::inbox::PURGED, values![]))?;
+        let purged: Option<f64> =
+            self.in_transaction(|client| client.value(sql::inbox::PURGED, values![]))?;
         Ok(purged.map(|time| time + self.skew))
     }
 
-    fn ask<T: Send + 'static>(
+    fn in_transaction<T: Send + 'static>(
         &mut self,
         query: impl FnOnce(&mut Client) -> std::result::Result<T, postgres::Error> + Send + 'static,
     ) -> Result<T> {

@@ -65,7 +65,7 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
     print::line(entry("table", &table.to_string()));
     for line in &proposal.guess.lines {
         if line.key == SourceKey::Payload {
-            ask_about_the_message(&proposal.guess.possible_headers);
+            print_message_questions(&proposal.guess.possible_headers);
         }
         print_line(line);
     }
@@ -74,7 +74,7 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
     print::text(ROUTE);
 }
 
-fn ask_about_the_message(possible_headers: &[String]) {
+fn print_message_questions(possible_headers: &[String]) {
     print::line("# Does your poller wrap the payload or add headers? The table cannot show that.");
     if !possible_headers.is_empty() {
         let names = one_line(&possible_headers.join(", ")).to_string();

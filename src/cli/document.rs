@@ -47,9 +47,9 @@ fn unfinished() -> MutexGuard<'static, Option<OpenDocument>> {
 pub(super) fn expect(line: &[OsString], parsed: Result<&str, &clap::Error>) {
     let words = || line.iter().skip(1).filter_map(|word| word.to_str());
     let suggested = parsed.err().and_then(|error| error.get(ContextKind::SuggestedArg));
-    let asks_for_json = words().any(|word| word.split('=').next() == Some("--json"))
+    let wants_json = words().any(|word| word.split('=').next() == Some("--json"))
         || matches!(suggested, Some(ContextValue::String(flag)) if flag == "--json");
-    if !asks_for_json {
+    if !wants_json {
         return;
     }
 

@@ -158,12 +158,12 @@ mod tests {
 
     #[test]
     fn events_due_for_several_polls_cause_a_warning_that_no_relay_may_be_running() {
-        let asks = |seconds, interval| {
+        let warns = |seconds, interval| {
             let backlog =
                 Backlog { due: 1, oldest_due: Some(Duration::from_secs(seconds)), ..Backlog::default() };
             unattended(&backlog, &Settings { interval, ..Settings::defaults() }).is_some()
         };
-        assert_eq!([149, 151].map(|it| asks(it, Duration::from_secs(30))), [false, true]);
-        assert_eq!([59, 61].map(|it| asks(it, Duration::from_millis(10))), [false, true]);
+        assert_eq!([149, 151].map(|it| warns(it, Duration::from_secs(30))), [false, true]);
+        assert_eq!([59, 61].map(|it| warns(it, Duration::from_millis(10))), [false, true]);
     }
 }

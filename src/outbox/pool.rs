@@ -88,7 +88,7 @@ impl Outbox {
     }
 
     /// Runs `work` in a transaction with the session's time limits. It must be safe to repeat.
-    pub(crate) fn ask<T: Send + 'static>(
+    pub(crate) fn in_transaction<T: Send + 'static>(
         &mut self,
         what: &str,
         work: impl FnOnce(&mut postgres::Client) -> table::Queried<T> + Clone + Send + 'static,

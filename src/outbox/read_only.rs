@@ -26,6 +26,6 @@ pub(super) fn scope(client: &mut Client) -> Queried<Option<String>> {
 impl Outbox {
     /// Returns `database` or `server` if that is read-only by default for every role.
     pub(crate) fn read_only_scope(&mut self) -> Result<Option<String>> {
-        self.ask(WHAT, scope)
+        self.in_transaction(WHAT, scope)
     }
 }

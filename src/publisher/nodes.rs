@@ -228,8 +228,8 @@ fn resolve(host: &Host, share: TimeShare, remedy: &str) -> Result<Vec<SocketAddr
         return Ok(vec![SocketAddr::new(address, host.port)]);
     }
     let name = (host.name.clone(), host.port);
-    let ask = move || name.to_socket_addrs().map(Vec::from_iter);
-    let resolved = spawn_with_result("outboxd-broker-open", ask).map_err(no_thread)?;
+    let look_up = move || name.to_socket_addrs().map(Vec::from_iter);
+    let resolved = spawn_with_result("outboxd-broker-open", look_up).map_err(no_thread)?;
     let why = match resolved.recv_deadline(share.until) {
         Ok(Ok(addresses)) if !addresses.is_empty() => return Ok(addresses),
         Ok(Ok(_)) => "its name resolves to no address".into(),

@@ -15,7 +15,7 @@ use super::{Session, non_latin};
 const TURN_MAX: Duration = Duration::from_millis(500);
 
 /// No further queue is asked after this time. Then the open questions get `LATE_ANSWER_MAX` more.
-const ASKING_MAX: Duration = Duration::from_secs(25);
+const REQUEST_PHASE_MAX: Duration = Duration::from_secs(25);
 const LATE_ANSWER_MAX: Duration = Duration::from_secs(10);
 
 const ACCESS_REFUSED: u16 = 403;
@@ -49,10 +49,10 @@ impl Session {
         let began = Instant::now();
         let mut questions = Vec::new();
         for queue in queues {
-            questions.push(match began.elapsed() < ASKING_MAX {
-                true => self.ask_for_counts(queue),
+            questions.push(match began.elapsed() < REQUEST_PHASE_MAX {
+                true => self.request_counts(queue),
                 false => Question::Ended(QueueState::Failed(format!(
-                    "it was not asked for, because the queues before it took over {ASKING_MAX:?}"
+                    "it was not asked for, because the queues before it took over {REQUEST_PHASE_MAX:?}"
                 ))),
             });
         }
@@ -65,7 +65,7 @@ impl Session {
         questions.into_iter().map(state).collect()
     }
 
-    fn ask_for_counts(&mut self, queue: &str) -> Question {
+    fn request_counts(&mut self, queue: &str) -> Question {
         // A name outside Latin-1 is asked for on a connection of its own, so its question cannot stay open.
         let is_latin = non_latin::is_latin(queue);
         let mut question = Question::Ended(QueueState::Silent);

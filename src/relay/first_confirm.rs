@@ -19,7 +19,7 @@ use super::engine::Engine;
 use super::subject;
 
 /// The broker is asked at most this often, because it logs an error for each destination that it rejects.
-const ASK_THROTTLE: Throttle = Throttle::new(0, Duration::from_secs(2));
+const CHECK_THROTTLE: Throttle = Throttle::new(0, Duration::from_secs(2));
 
 #[derive(Debug)]
 pub(super) struct FirstConfirm {
@@ -30,7 +30,7 @@ pub(super) struct FirstConfirm {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum State {
     /// The broker has not been asked yet, or has rejected every destination.
-    Asking,
+    Checking,
     /// The broker has a usable destination, but has confirmed no event yet.
     Usable,
     Confirmed,
@@ -38,13 +38,13 @@ enum State {
 
 impl FirstConfirm {
     pub(super) fn new() -> Self {
-        Self { state: State::Asking, throttle: ASK_THROTTLE }
+        Self { state: State::Checking, throttle: CHECK_THROTTLE }
     }
 
     /// Asks the broker whether the configured destinations exist, unless it was asked recently or has a usable one. The
     /// caller reports an error from here as the error of the next tick.
     pub(super) fn before_tick(&mut self, engine: &mut Engine, stop: &Stop) -> Result<()> {
-        if self.state != State::Asking || !self.throttle.is_due() {
+        if self.state != State::Checking || !self.throttle.is_due() {
             return Ok(());
         }
 
@@ -82,8 +82,8 @@ impl FirstConfirm {
                 return engine.destinations.revisit == Some(Revisit::ToSend);
             }
             // The destination may have been deleted since the broker was asked.
-            _ if tally.failed > 0 => self.state = State::Asking,
-            State::Asking | State::Usable => {}
+            _ if tally.failed > 0 => self.state = State::Checking,
+            State::Checking | State::Usable => {}
         }
         false
     }

@@ -312,7 +312,7 @@ impl Walk {
         if batch.more_after.is_none() || (batch.events.is_empty() && had_longest_span) {
             self.due_times = Turn { is_wanted: false, not_before: clock::after(DUE_TIMES_PAUSE) };
             self.due_since = requested_at;
-            self.keys.ask_for_missed();
+            self.keys.request_missed();
         }
     }
 
@@ -353,7 +353,7 @@ impl Cursor for Walk {
         }
         if self.is_between_polls {
             if self.follows_missed_keys() {
-                self.keys.ask_for_missed();
+                self.keys.request_missed();
             }
             return;
         }
@@ -366,7 +366,7 @@ impl Cursor for Walk {
         // The end of a search by due time asks for the missed heads, but they must not wait for one that takes many
         // drains.
         if self.due_times.is_wanted && clock::since(self.due_times.not_before) > DUE_TIMES_PAUSE {
-            self.keys.ask_for_missed();
+            self.keys.request_missed();
         }
         self.due_times.is_wanted = true;
         // A thorough walk does not end before its sweep does, so it would never end if each drain asked for another.
@@ -452,7 +452,7 @@ impl Cursor for Walk {
     fn claim_failed(&mut self, scope: ClaimScope) {
         match scope {
             ClaimScope::Keys(keys) => self.keys.resume(keys),
-            ClaimScope::Heads(heads) => self.keys.ask_for(heads),
+            ClaimScope::Heads(heads) => self.keys.request(heads),
             _ => {}
         }
     }

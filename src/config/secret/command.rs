@@ -219,7 +219,7 @@ mod tests {
         assert!(redacted_stderr(&"word ".repeat(1000), "").len() < STDERR_CHARS_MAX + 30);
     }
 
-    fn ask(command: &PasswordCommand, server: Server, lifetime: Option<Duration>) -> String {
+    fn password_from(command: &PasswordCommand, server: Server, lifetime: Option<Duration>) -> String {
         command.password(server, lifetime, Instant::now() + Duration::from_secs(60)).unwrap().text
     }
 
@@ -233,8 +233,12 @@ mod tests {
             (Server::Broker, hour, false),
         ] {
             let command = PasswordCommand::new("echo $$".into(), String::new());
-            let first = ask(&command, server, lifetime);
-            assert_eq!(first == ask(&command, server, lifetime), is_reused, "{server} {lifetime:?}");
+            let first = password_from(&command, server, lifetime);
+            assert_eq!(
+                first == password_from(&command, server, lifetime),
+                is_reused,
+                "{server} {lifetime:?}"
+            );
         }
     }
 
@@ -244,7 +248,7 @@ mod tests {
         let together = Barrier::new(2);
         let open = || {
             together.wait();
-            ask(&command, Server::Database, None)
+            password_from(&command, Server::Database, None)
         };
         thread::scope(|scope| {
             let other = scope.spawn(open);
@@ -255,7 +259,7 @@ mod tests {
     #[test]
     fn the_previous_password_is_hidden_in_the_stderr_of_a_later_run() {
         let mut command = PasswordCommand::new("echo hunter2".into(), String::new());
-        ask(&command, Server::Broker, None);
+        password_from(&command, Server::Broker, None);
         command.script = "echo hunter2 has expired >&2; exit 1".into();
         let deadline = Instant::now() + Duration::from_secs(60);
         let error = command.password(Server::Broker, None, deadline).err().unwrap();

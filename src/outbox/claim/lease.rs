@@ -94,8 +94,8 @@ impl Claim {
             let what = "keeping the claimed events locked";
             let is_old = self.claimed.elapsed() >= YIELD_TO_MIGRATION_AFTER;
             self.touching = Some(self.pooled.session.start(what, move |client, _| {
-                let mut ask = |sql| client.value(sql, values![]).map_err(|error| failure(what, &error));
-                let blocks = ask(sql::claim::TOUCH)? && is_old && ask(sql::claim::BLOCKS_MIGRATION)?;
+                let mut query = |sql| client.value(sql, values![]).map_err(|error| failure(what, &error));
+                let blocks = query(sql::claim::TOUCH)? && is_old && query(sql::claim::BLOCKS_MIGRATION)?;
                 Ok((if blocks { Lease::BlocksMigration } else { Lease::Held }, Instant::now()))
             }));
             until += KEEP_ALIVE_WAIT;

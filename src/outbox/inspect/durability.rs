@@ -30,14 +30,14 @@ pub(crate) struct Durability {
 impl Inspector {
     pub(crate) fn durability(&mut self) -> Result<Durability> {
         let settings = self.config.clone();
-        self.ask(WHAT, move |client| read(client, &settings))
+        self.in_transaction(WHAT, move |client| read(client, &settings))
     }
 }
 
 impl Outbox {
     pub(crate) fn durability(&mut self) -> Result<Durability> {
         let settings = self.config.clone();
-        self.ask(WHAT, move |client| read(client, &settings))
+        self.in_transaction(WHAT, move |client| read(client, &settings))
     }
 }
 

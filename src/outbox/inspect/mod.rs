@@ -65,7 +65,7 @@ impl Inspector {
     }
 
     /// Runs `work` in a transaction of its own, with the session's time limits. `what` names the operation in errors.
-    pub(crate) fn ask<T: Send + 'static>(
+    pub(crate) fn in_transaction<T: Send + 'static>(
         &mut self,
         what: &'static str,
         work: impl FnOnce(&mut Client) -> Queried<T> + Send + 'static,

@@ -43,7 +43,7 @@ impl Inspector {
         let statement = self.statements().of(sql::inspect::KINDS);
         let kinds_max = i64::try_from(kinds_max).unwrap_or(i64::MAX);
         let left_out = self.unreadable.clone();
-        self.ask("looking for the types of events", move |client| {
+        self.in_transaction("looking for the types of events", move |client| {
             client.batch_execute(sql::session::BY_INDEX)?;
             let values = values![sample = SAMPLE_ROWS, kinds_max, left_out];
             let rows = client.rows(&statement, values)?;
@@ -54,7 +54,7 @@ impl Inspector {
     /// Searches for rows that cannot be read, and remembers them so that [`Inspector::kinds`] can skip them.
     pub(crate) fn unreadable(&mut self) -> Result<UnreadableRows> {
         let statements = self.statements();
-        let found = self.ask("reading the events", move |client| {
+        let found = self.in_transaction("reading the events", move |client| {
             client.batch_execute(sql::session::BY_INDEX)?;
             let mut found = UnreadableRows::default();
             found.search(client, &statements, UNFINISHED)?;

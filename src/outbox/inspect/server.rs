@@ -46,7 +46,7 @@ impl Inspector {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub fn server(&mut self) -> Result<ServerFacts> {
-        self.ask("reading the server's version and clock", |client| {
+        self.in_transaction("reading the server's version and clock", |client| {
             let row = client.row(sql::inspect::SERVER, values![])?;
             let (round_trip, clock_ahead_s) = clock(client)?;
             let major = row.try_get::<_, i32>("version_number")? / 10_000;
@@ -59,14 +59,14 @@ impl Inspector {
     /// # Errors
     /// Fails if the server cannot be reached or accepts no writes. The error gives the reason.
     pub fn try_writing(&mut self) -> Result<()> {
-        self.ask("beginning a read-write transaction", |client| {
+        self.in_transaction("beginning a read-write transaction", |client| {
             client.batch_execute(sql::session::READ_WRITE)
         })
     }
 
     /// Returns `database` or `server` if that is read-only by default for every role.
     pub(crate) fn read_only_scope(&mut self) -> Result<Option<String>> {
-        self.ask(read_only::WHAT, read_only::scope)
+        self.in_transaction(read_only::WHAT, read_only::scope)
     }
 
     /// Fails if a commit would wait for a synchronous standby that is gone or does not answer. Commits nothing itself.
@@ -75,7 +75,7 @@ impl Inspector {
             return Ok(());
         }
         let (names, needed, connected): (String, i64, i64) =
-            self.ask("looking for synchronous standbys", |client| {
+            self.in_transaction("looking for synchronous standbys", |client| {
                 let row = client.row(sql::inspect::STANDBYS, values![])?;
                 Ok((row.try_get("names")?, row.try_get("needed")?, row.try_get("connected")?))
             })?;
@@ -128,7 +128,7 @@ impl Inspector {
     /// Returns the sessions of the relays that work on this table, and for each whether it announces the same `facts`.
     pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Vec<Peer>> {
         let table = quoted_table(&self.database.table);
-        self.ask("looking for other relays", move |client| {
+        self.in_transaction("looking for other relays", move |client| {
             let (peers, _is_direct) = peers::show(client, &table, &facts, None)?;
             Ok(peers)
         })
@@ -149,7 +149,9 @@ impl Inspector {
         age: Duration,
         transactions: u64,
     ) -> Result<Vec<SnapshotHolder>> {
-        self.ask("looking for old snapshots", move |client| read_holders(client, age, transactions))
+        self.in_transaction("looking for old snapshots", move |client| {
+            read_holders(client, age, transactions)
+        })
     }
 }
 

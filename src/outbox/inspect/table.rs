@@ -104,7 +104,7 @@ impl Inspector {
     pub(crate) fn rights(&mut self, role: &str) -> Result<Vec<(Grants, Vec<String>)>> {
         let table = self.database.table.clone();
         let role = role.to_owned();
-        self.ask("looking at the role's privileges", move |client| {
+        self.in_transaction("looking at the role's privileges", move |client| {
             let read = shape::column_names();
             let rows = client.rows(
                 sql::inspect::PRIVILEGES,
@@ -118,7 +118,7 @@ impl Inspector {
     /// so are the schemas that the role may not use, which belong to other services.
     pub(crate) fn outboxes_in_other_schemas(&mut self) -> Result<Vec<TableName>> {
         let name = self.database.table.name.clone();
-        self.ask("looking for the table in other schemas", move |client| {
+        self.in_transaction("looking for the table in other schemas", move |client| {
             let mut outboxes = Vec::new();
             for row in client.rows(sql::table::IN_OTHER_SCHEMAS, values![name = &name])? {
                 let is_usable: bool = row.try_get("is_usable")?;
@@ -153,20 +153,20 @@ impl Inspector {
 
     pub(crate) fn sequence(&mut self) -> Result<Option<Sequence>> {
         let table = self.database.table.clone();
-        self.ask("looking at the sequence", move |client| sequence::read(client, &table))
+        self.in_transaction("looking at the sequence", move |client| sequence::read(client, &table))
     }
 
     /// Returns the name of the table's sequence if the role may not read it. This works without any privilege.
     pub(crate) fn unreadable_sequence(&mut self, table: &TableName) -> Result<Option<String>> {
         let table = quoted_table(table);
-        self.ask("looking at the sequence", move |client| {
+        self.in_transaction("looking at the sequence", move |client| {
             client.value(&sql::with_parts(sql::inspect::UNREADABLE_SEQUENCE), values![table])
         })
     }
 
     /// Returns the names of this database's migration tools that may drop the table, such as `Alembic or Prisma`.
     pub(crate) fn migration_tools(&mut self) -> Result<Option<String>> {
-        self.ask("looking for migration tools", |client| {
+        self.in_transaction("looking for migration tools", |client| {
             client.value(sql::inspect::MIGRATION_TOOLS, values![])
         })
     }
@@ -179,7 +179,7 @@ impl Inspector {
     pub fn onlookers(&mut self) -> Result<Vec<Onlooker>> {
         let table = self.database.table.clone();
         let deletes = self.config.deletes_confirmed();
-        self.ask("looking at the table's triggers", move |client| {
+        self.in_transaction("looking at the table's triggers", move |client| {
             let filters = !row_security::passes(client, &table, &["select", "update", "check"])?;
             let onlooker = |row: &Row| {
                 let kind: &str = row.try_get("kind")?;

@@ -20,7 +20,7 @@ impl Outbox {
             return Ok(());
         }
 
-        let (denial, sees_all) = self.ask(WHAT, move |client| {
+        let (denial, sees_all) = self.in_transaction(WHAT, move |client| {
             if lacks_policy(client, &table, commands)? {
                 return Ok((hidden_from(client, &table, commands)?, false));
             }

@@ -73,7 +73,9 @@ impl Outbox {
         age: Duration,
         transactions: u64,
     ) -> Result<Vec<SnapshotHolder>> {
-        self.ask("looking for old snapshots", move |client| read_holders(client, age, transactions))
+        self.in_transaction("looking for old snapshots", move |client| {
+            read_holders(client, age, transactions)
+        })
     }
 }
 

@@ -134,12 +134,12 @@ impl Client {
     pub(in crate::publisher) fn count_queue(&mut self, queue: &str) -> Result<Receiver<Counted>, Closed> {
         let channel = self.on_new_channel(ANSWER_LIMIT, Ok).map_err(|error| Closed::of(&error))?;
         let queue = queue.to_owned();
-        let ask = move || {
+        let declare = move || {
             let answer = queue_counts::believable(&channel, &queue);
             let closed = channel.close();
             answer.and_then(|counts| closed.map(|()| counts)).map_err(|error| Closed::of(&error))
         };
-        spawn_with_result("outboxd-broker-ask", ask)
+        spawn_with_result("outboxd-broker-ask", declare)
             .map_err(|source| Closed::of(&amiquip::Error::ForkFailed { source }))
     }
 
@@ -156,11 +156,11 @@ impl Client {
         }
         let channel = self.on_new_channel(ANSWER_LIMIT, Ok).map_err(|error| Closed::of(&error))?;
         let name = queue.to_owned();
-        let ask = move || {
+        let declare = move || {
             let answer = channel.queue_declare_passive(name).map(drop);
             answer.and(channel.close())
         };
-        let answer = spawn_with_result("outboxd-broker-ask", ask)
+        let answer = spawn_with_result("outboxd-broker-ask", declare)
             .map_err(|source| Closed::of(&amiquip::Error::ForkFailed { source }))?;
 
         let Ok(found) = answer.recv_timeout(limit) else {

@@ -215,14 +215,14 @@ impl ModelledConnection {
             return Presence::There;
         }
         let known = self.exchanges.known.entry(exchange.clone());
-        let ask = || match broker.nature(message) {
+        let look_up = || match broker.nature(message) {
             Nature::NoExchange => Presence::after(&ChannelError {
                 code: 404,
                 text: format!("NOT_FOUND - no exchange '{exchange}' in vhost '/'"),
             }),
             _ => Presence::There,
         };
-        known.or_insert_with(ask).clone()
+        known.or_insert_with(look_up).clone()
     }
 
     /// Advances the connection by one random step. On each channel the worker may publish, or the broker may read a

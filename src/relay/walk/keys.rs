@@ -77,7 +77,7 @@ impl WaitingKeys {
         self.resumed.extend(keys);
     }
 
-    pub(super) fn ask_for(&mut self, heads: impl IntoIterator<Item = Head>) {
+    pub(super) fn request(&mut self, heads: impl IntoIterator<Item = Head>) {
         add(&mut self.doubtful, heads);
     }
 
@@ -87,7 +87,7 @@ impl WaitingKeys {
     }
 
     /// Makes the next claims try again for the due events that earlier claims could not lock.
-    pub(super) fn ask_for_missed(&mut self) {
+    pub(super) fn request_missed(&mut self) {
         add(&mut self.doubtful, std::mem::take(&mut self.missed));
     }
 
@@ -117,7 +117,7 @@ impl WaitingKeys {
         add(&mut self.missed, batch.missed.iter().cloned());
         // A claim without events is never settled, so `settled` will not queue its blocked keys.
         if batch.events.is_empty() {
-            self.ask_for(batch.blocked_keys.iter().cloned().map(Head::OfKey));
+            self.request(batch.blocked_keys.iter().cloned().map(Head::OfKey));
         }
     }
 
@@ -131,7 +131,7 @@ impl WaitingKeys {
             self.doubtful.remove(&head);
             self.resumed.extend((state == KeyState::HasMore).then_some(key));
         }
-        self.ask_for(left.withheld.into_iter().map(Head::OfKey));
+        self.request(left.withheld.into_iter().map(Head::OfKey));
     }
 }
 
