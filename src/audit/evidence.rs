@@ -201,7 +201,7 @@ impl Evidence {
 
     /// Returns whether the event may predate the inbox's oldest row. The audit then cannot tell whether the event was
     /// never handled, or an unrecorded purge deleted its inbox row.
-    pub(super) fn doubts(&self, event: &Publication) -> bool {
+    pub(super) fn may_predate_inbox(&self, event: &Publication) -> bool {
         self.reaches(event) && earliest_receipt(event) < self.oldest
     }
 
@@ -249,7 +249,7 @@ mod tests {
         {
             let event = event(11, created, published);
             assert_eq!(
-                (evidence.covers(&event), evidence.doubts(&event)),
+                (evidence.covers(&event), evidence.may_predate_inbox(&event)),
                 (expected, !expected),
                 "{event:?}"
             );

@@ -168,12 +168,12 @@ impl Audited {
             }
         } else if !evidence.covers(event) {
             self.not_known += 1;
-            self.maybe_missing += u64::from(evidence.doubts(event));
+            self.maybe_missing += u64::from(evidence.may_predate_inbox(event));
         } else if event.published > grace_began {
             self.on_their_way += 1;
         } else {
             self.missing += 1;
-            self.maybe_purged += u64::from(evidence.doubts(event));
+            self.maybe_purged += u64::from(evidence.may_predate_inbox(event));
             self.unproven += u64::from(!evidence.proves(event));
             return true;
         }

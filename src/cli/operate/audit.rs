@@ -184,7 +184,7 @@ fn warn(audit: &Audit, audited: &Audited) {
         print::error(format_args!("left out {total}: {}", left_out.join("; ")));
     }
 
-    let doubts = [
+    let caveats = [
         (
             audited.new_keys,
             "as not meant for this consumer, which has never handled their routing keys; they may be \
@@ -208,9 +208,9 @@ fn warn(audit: &Audit, audited: &Audited) {
              add --since to list them",
         ),
     ];
-    for (count, doubt) in doubts {
+    for (count, caveat) in caveats {
         if count > 0 {
-            print::error(format_args!("warning: counted {} {doubt}", events(count)));
+            print::error(format_args!("warning: counted {} {caveat}", events(count)));
         }
     }
 

@@ -56,7 +56,7 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
                 }
             }
         }
-        Some((_, Counting::No)) | None => match doubtful_id(roles) {
+        Some((_, Counting::No)) | None => match possibly_unordered_id(roles) {
             Some(SourceColumn { name, .. }) => {
                 let why = format!(
                     "the application may reserve {name} in blocks, as Hibernate does, and a later row \
@@ -71,7 +71,7 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
 }
 
 /// Returns the id on which the order would rest, if the application may reserve its values in blocks.
-fn doubtful_id<'a>(roles: &Roles<'a>) -> Option<&'a SourceColumn> {
+fn possibly_unordered_id<'a>(roles: &Roles<'a>) -> Option<&'a SourceColumn> {
     match roles.serial {
         Some(serial) => serial.has_blocks.then_some(serial),
         None if roles.created.is_none() => roles.number,

@@ -30,9 +30,9 @@ const RECEIVER: &str = "target bus consumer consumergroup subscriber listener li
 pub(super) const EVERY_ROW: &str = "true";
 
 /// A reason to suspect that the poller selects its rows by more than an unset mark such as `published_at`.
-struct Doubt {
+struct Caveat {
     why: String,
-    /// The conditions that are offered for `pending` because of this doubt. Each is complete by itself.
+    /// The conditions that are offered for `pending` because of this caveat. Each is complete by itself.
     candidates: Vec<String>,
 }
 
@@ -47,15 +47,15 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
 
     let unset = all_unset(marks);
     let set = joined(marks, SourceColumn::set, ", ");
-    let mut doubts = Vec::new();
-    doubts.extend(doubt_of_marks(marks));
-    doubts.extend(roles.rest.iter().filter_map(|column| doubt_of_column(column, roles, &unset)));
-    doubts.extend(doubt_of_coverage(roles, coverage));
+    let mut caveats = Vec::new();
+    caveats.extend(caveat_about_marks(marks));
+    caveats.extend(roles.rest.iter().filter_map(|column| caveat_about_column(column, roles, &unset)));
+    caveats.extend(caveat_about_coverage(roles, coverage));
 
     // An empty table may be new, or its poller may delete each row that it has sent.
     let has_pending_rows = marks.iter().any(|mark| !mark.seen.pending.is_empty());
     let has_marked_rows = marks.iter().any(|mark| !mark.seen.done.is_empty());
-    let done = if has_marked_rows || (has_pending_rows && doubts.is_empty()) {
+    let done = if has_marked_rows || (has_pending_rows && caveats.is_empty()) {
         Line::filled(SourceKey::Done, set)
     } else {
         let why = "no row is marked as sent, so the poller may be deleting rows instead of marking them";
@@ -63,14 +63,14 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     };
 
     let remarks = remarks_on_prefilled(marks);
-    if doubts.is_empty() {
+    if caveats.is_empty() {
         return [
             Line::filled(SourceKey::Pending, unset).remarking(remarks).remarking(remark_on_filters(roles)),
             done,
         ];
     }
     let pending = Line { key: SourceKey::Pending, sql: None, remarks, candidates: Vec::new() };
-    [with_doubts(pending, doubts).offering([unset]), done]
+    [with_caveats(pending, caveats).offering([unset]), done]
 }
 
 /// Leaves `pending` and `done` without candidates, for a table whose `columns` disagree. Two such tables can have the
@@ -84,8 +84,8 @@ fn left_to_the_poller(columns: &[&SourceColumn]) -> [Line; 2] {
     ]
 }
 
-fn with_doubts(mut pending: Line, doubts: Vec<Doubt>) -> Line {
-    for Doubt { why, candidates } in doubts {
+fn with_caveats(mut pending: Line, caveats: Vec<Caveat>) -> Line {
+    for Caveat { why, candidates } in caveats {
         pending = pending.remarking([why]).offering(candidates);
     }
     pending
@@ -226,16 +226,16 @@ fn disagrees_with_a_mark(status: &SourceColumn, marks: &[&SourceColumn]) -> bool
     false
 }
 
-fn doubt_of_marks(marks: &[&SourceColumn]) -> Option<Doubt> {
+fn caveat_about_marks(marks: &[&SourceColumn]) -> Option<Caveat> {
     let flag = marks.iter().find(|mark| mark.is("bool"));
     let prefilled = marks.iter().find(|mark| may_be_prefilled(mark));
     if let (Some(flag), Some(time)) = (flag, prefilled) {
         let why = format!("no row shows whether the poller tests {} or {}", flag.name, time.name);
-        return Some(Doubt { why, candidates: vec![unset(flag)] });
+        return Some(Caveat { why, candidates: vec![unset(flag)] });
     }
     let mark = marks.iter().find(|mark| mark.has_zero_time())?;
     let why = format!("{} holds a time such as the year 1, which may mean \"not sent\"", mark.name);
-    Some(Doubt { why, candidates: Vec::new() })
+    Some(Caveat { why, candidates: Vec::new() })
 }
 
 /// The kinds of columns that a poller's query may test in addition to a mark such as `published_at`.
@@ -274,12 +274,12 @@ fn is_named_as_flag(column: &SourceColumn) -> bool {
     rest.is_some_and(|rest| rest.starts_with(|c: char| c == '_' || c.is_uppercase()))
 }
 
-/// Returns a `Doubt` if the column's values suggest that the poller's query filters on this column. `unsent` is the
+/// Returns a `Caveat` if the column's values suggest that the poller's query filters on this column. `unsent` is the
 /// condition for the rows that have not been sent.
 ///
-/// If the poller has no backlog, the only pending rows are those that it skips on purpose. So a flag also raises a
-/// doubt if all pending rows have one value and all sent rows another.
-fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, unsent: &str) -> Option<Doubt> {
+/// If the poller has no backlog, the only pending rows are those that it skips on purpose. So a flag also gets a caveat
+/// if all pending rows have one value and all sent rows another.
+fn caveat_about_column(column: &SourceColumn, roles: &Roles<'_>, unsent: &str) -> Option<Caveat> {
     let name = &column.name;
     let pending = column.pending_values();
     let done = column.done_values();
@@ -322,7 +322,7 @@ fn doubt_of_column(column: &SourceColumn, roles: &Roles<'_>, unsent: &str) -> Op
         ),
         _ => return None,
     };
-    Some(Doubt { why, candidates: conditions.iter().map(|condition| and(unsent, condition)).collect() })
+    Some(Caveat { why, candidates: conditions.iter().map(|condition| and(unsent, condition)).collect() })
 }
 
 /// Adds a condition to `pending`, which has no OR outside parentheses.
@@ -351,7 +351,7 @@ fn filter_names(roles: &Roles<'_>) -> Option<String> {
     (!filters.is_empty()).then(|| joined(&filters, |column| column.name.clone(), ", "))
 }
 
-fn doubt_of_coverage(roles: &Roles<'_>, coverage: &Coverage) -> Option<Doubt> {
+fn caveat_about_coverage(roles: &Roles<'_>, coverage: &Coverage) -> Option<Caveat> {
     let why = match coverage {
         Coverage::Unread(error) => {
             format!("the table's rows could not be read to verify this proposal: {error}")
@@ -362,7 +362,7 @@ fn doubt_of_coverage(roles: &Roles<'_>, coverage: &Coverage) -> Option<Doubt> {
         }
         Coverage::AllPendingRows => return None,
     };
-    Some(Doubt { why, candidates: Vec::new() })
+    Some(Caveat { why, candidates: Vec::new() })
 }
 
 /// Proposes `pending` and `done` for a table that has no clear mark such as `published_at`. Both are left for the user
@@ -394,8 +394,8 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         let values = status::candidates(column);
         if values.pending.is_empty() && !values.done.is_empty() {
             let time = marks.iter().find(|mark| may_be_prefilled(mark));
-            if let Some(doubt) = time.and_then(|time| doubt_of_new_rows(column, time)) {
-                pending = with_doubts(pending, vec![doubt]);
+            if let Some(caveat) = time.and_then(|time| caveat_about_new_rows(column, time)) {
+                pending = with_caveats(pending, vec![caveat]);
             }
         }
         // If some rows are marked as sent, but none of the status values means "sent", the poller evidently does not
@@ -423,15 +423,15 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
     [pending, done.offering([delete()])]
 }
 
-/// Returns the doubt about a table in which no row shows the status of a pending row, nor whether such a row has its
+/// Returns the caveat about a table in which no row shows the status of a pending row, nor whether such a row has its
 /// `time` set. The candidate selects none of the present rows, and finds a new one by either column.
-fn doubt_of_new_rows(status: &SourceColumn, time: &SourceColumn) -> Option<Doubt> {
+fn caveat_about_new_rows(status: &SourceColumn, time: &SourceColumn) -> Option<Caveat> {
     let why = format!(
         "no row shows which {} a new row has; the candidate with `not in` sends any new value, even \
          that of a cancelled row, so name your poller's values instead if you can",
         status.name
     );
-    Some(Doubt {
+    Some(Caveat {
         why,
         candidates: vec![format!("({} or {})", status::is_new_value(status)?, time.is_unset())],
     })
@@ -466,10 +466,10 @@ fn remark_on_only_value(column: &SourceColumn) -> Option<String> {
 fn offering_all_rows(pending: Line, roles: &Roles<'_>, given_up: &[&SourceColumn]) -> Line {
     let in_use: Vec<_> = given_up.iter().copied().filter(|column| !column.is_always_null()).collect();
     let unsent = if in_use.is_empty() { EVERY_ROW.into() } else { all_unset(&in_use) };
-    let doubts: Vec<_> =
-        roles.rest.iter().filter_map(|column| doubt_of_column(column, roles, &unsent)).collect();
-    let remark = if doubts.is_empty() { remark_on_filters(roles) } else { None };
-    with_doubts(pending, doubts).remarking(remark).offering([unsent, EVERY_ROW.into()])
+    let caveats: Vec<_> =
+        roles.rest.iter().filter_map(|column| caveat_about_column(column, roles, &unsent)).collect();
+    let remark = if caveats.is_empty() { remark_on_filters(roles) } else { None };
+    with_caveats(pending, caveats).remarking(remark).offering([unsent, EVERY_ROW.into()])
 }
 
 /// Returns candidates for `pending`: first the condition that all marks (such as `published_at`) are unset, then one
