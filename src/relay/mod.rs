@@ -113,9 +113,9 @@ const INSPECT_MAX: Duration = Duration::from_secs(50);
 /// A tick waits for the first probe after a timeout, so that a broker which is slow but well gets its events in the
 /// same tick. A process that exits afterwards also waits for the other probes, unless their queue is known to be
 /// silent.
-const AWAITED_BY_TICK: [DestinationState; 1] = [DestinationState::Doubted];
+const AWAITED_BY_TICK: [DestinationState; 1] = [DestinationState::PossiblySilent];
 const AWAITED_BEFORE_EXIT: [DestinationState; 3] =
-    [DestinationState::Doubted, DestinationState::Untried, DestinationState::Undecided];
+    [DestinationState::PossiblySilent, DestinationState::Untried, DestinationState::Undecided];
 
 /// The result of [`Relay::tick`] or [`Relay::drain`].
 // This struct must not gain a field, because released programs may list all of its fields.

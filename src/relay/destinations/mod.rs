@@ -102,7 +102,7 @@ pub(super) enum Revisit {
 pub(super) struct Destinations {
     routing: RouteTable,
     publish_timeout: Duration,
-    /// The destinations that are doubted or were probed, by [`Destination::key`]. The map is empty while all is well.
+    /// The destinations that may be silent or were probed, by [`Destination::key`]. The map is empty while all is well.
     tracked: BTreeMap<String, Tracked>,
     probes_max: usize,
     /// False after a timeout, until a probe is answered or a drain has seen all due events. Probes that are likely to
@@ -114,9 +114,9 @@ pub(super) struct Destinations {
     /// events. A working queue in the group of a silent one may then get no probe until the silence ends, another probe
     /// is answered, or the relay is restarted.
     has_tried_others: bool,
-    /// True if the next claimed event whose `last_error` names a timeout casts doubt on its destination. That is how a
-    /// relay learns from another relay, or from the previous run of `once`. One such event is enough for a backlog, so
-    /// the others are not slowed by their `last_error`.
+    /// True if the next claimed event whose `last_error` names a timeout marks its destination as possibly silent. That
+    /// is how a relay learns from another relay, or from the previous run of `once`. One such event is enough for a
+    /// backlog, so the others are not slowed by their `last_error`.
     trusts_last_error: bool,
     rejected: Rejected,
     pub(super) revisit: Option<Revisit>,
@@ -140,10 +140,10 @@ impl Destinations {
         }
     }
 
-    /// Sorts the ready events, because the first ones become probes. Doubted destinations come first, because they
-    /// decide whether the others need probes at all. The untried ones of a group that mostly works come last, because
-    /// there may be thousands. Otherwise the events with the fewest tries come first, so that one odd event cannot fail
-    /// every probe of its destination.
+    /// Sorts the ready events, because the first ones become probes. Possibly silent destinations come first, because
+    /// they decide whether the others need probes at all. The untried ones of a group that mostly works come last,
+    /// because there may be thousands. Otherwise the events with the fewest tries come first, so that one odd event
+    /// cannot fail every probe of its destination.
     pub(super) fn sort(&self, ready: &mut [Box<Row>]) {
         if self.tracked.is_empty() {
             return;
@@ -158,7 +158,7 @@ impl Destinations {
             let comes_last =
                 state == State::Untried && *groups.entry(destination.group).or_insert_with_key(mostly_works);
             let tries = last_error::unconfirmed_in_a_row(row.last_error.as_deref());
-            (state != State::Doubted, comes_last, tries)
+            (state != State::PossiblySilent, comes_last, tries)
         });
     }
 
@@ -235,7 +235,7 @@ impl Destinations {
         let group = &destination.group;
         match self.state(destination) {
             State::Confirming => false,
-            State::Doubted | State::Undecided | State::Silent => true,
+            State::PossiblySilent | State::Undecided | State::Silent => true,
             State::Untried if self.has_member(group, State::Confirming) => self.has_recent_silence(group),
             State::Untried => self.tracked.values().any(Tracked::is_alarming),
         }
@@ -348,20 +348,21 @@ impl Destinations {
 
 // These methods learn about destinations from rows and outcomes.
 impl Destinations {
-    /// Doubts the destination of the first claimed event whose last attempt has timed out, in this process or in
-    /// another. The first such event has waited longest, so the others may only have shared its connection.
+    /// Marks one destination as possibly silent: that of the first claimed event whose last attempt has timed out, in
+    /// this process or in another. The first such event has waited longest, so the others may only have shared its
+    /// connection.
     pub(super) fn claimed(&mut self, rows: &[Row]) {
         let timed_out = rows.iter().find(|row| last_error::timed_out(row.last_error.as_deref()));
         if let Some(row) = timed_out.filter(|_| self.trusts_last_error) {
             self.trusts_last_error = false;
-            self.doubt(row);
+            self.mark_possibly_silent(row);
         }
-        self.doubt_other_types(rows);
+        self.mark_other_types(rows);
     }
 
-    /// Doubts the untried destinations that differ from a silent one only in the type of their events. They lead to the
-    /// same queue, however many other destinations confirm.
-    fn doubt_other_types(&mut self, rows: &[Row]) {
+    /// Marks untried destinations as possibly silent if they differ from a silent one only in the type of their events.
+    /// They lead to the same queue, however many other destinations confirm.
+    fn mark_other_types(&mut self, rows: &[Row]) {
         let silent = self.tracked.values().filter(|tracked| tracked.state() == State::Silent);
         let silent: HashSet<Addresses> = silent.map(|tracked| tracked.addresses.clone()).collect();
         if silent.is_empty() {
@@ -372,7 +373,7 @@ impl Destinations {
             if self.state(&destination) == State::Untried
                 && silent.contains(&Addresses::of(row, &self.routing))
             {
-                self.track(destination, row).doubt();
+                self.track(destination, row).mark_possibly_silent();
             }
         }
     }
@@ -385,7 +386,7 @@ impl Destinations {
             (Some(_), _) => drop(self.end_probe(job, attempt)),
             (None, Some(Doubt::Overdue)) => {
                 self.forget_confirms();
-                self.doubt(event);
+                self.mark_possibly_silent(event);
             }
             (None, Some(Doubt::NothingConfirmed)) => self.forget_confirms(),
             // The wait has ended before any one message was overdue, so only the rows can name the oldest message.
@@ -398,10 +399,10 @@ impl Destinations {
         self.tracked.retain(|_, tracked| tracked.state() != State::Confirming);
     }
 
-    fn doubt(&mut self, event: &Event) {
+    fn mark_possibly_silent(&mut self, event: &Event) {
         self.has_tried_others = false;
-        self.track(Destination::of(event, &self.routing), event).doubt();
-        self.track(Destination::of_row(event.id), event).doubt();
+        self.track(Destination::of(event, &self.routing), event).mark_possibly_silent();
+        self.track(Destination::of_row(event.id), event).mark_possibly_silent();
     }
 
     /// Returns the entry of the event's destination. If the map is full, the entry that was idle longest makes room.
@@ -503,15 +504,15 @@ impl Destinations {
             return Some(version);
         }
 
-        // The answer ends the doubts about its own event and about the other destinations of its group. A silent
-        // destination has to answer for itself, unless it was only a sample of a silent group.
+        // The answer clears its own event and the other destinations of its group. A silent destination has to answer
+        // for itself, unless it was only a sample of a silent group.
         let of_event = Destination::of_row(job.row).group;
         let timeout = self.publish_timeout;
         self.tracked.retain(|_, tracked| match tracked.state() {
             _ if tracked.group != group && tracked.group != of_event => true,
             State::Confirming => true,
             State::Silent => tracked.idle_time() < timeout || (tracked.group == group && !was_group_silent),
-            State::Untried | State::Doubted | State::Undecided => tracked.probe().is_some(),
+            State::Untried | State::PossiblySilent | State::Undecided => tracked.probe().is_some(),
         });
         self.has_tried_others = true;
         self.revisit = Some(Revisit::ToSend);

@@ -1,16 +1,16 @@
 //! The state of one destination, and the probe that is running for it. This file does no I/O; it only reads the clock.
 //!
 //! ```text
-//!              ┌── a probe is answered, in any state ──► Confirming
-//!              │
-//! Untried ─────┼── a probe times out, while its connection confirms other messages ──► Silent
-//! Doubted ─────┤                                                                         ▲
-//!              └── a probe times out, and its connection confirms nothing ──► Undecided ─┘
+//!                   ┌── a probe is answered, in any state ──► Confirming
+//!                   │
+//! Untried ──────────┼── a probe times out, while its connection confirms other messages ──► Silent
+//! PossiblySilent ───┤                                                                         ▲
+//!                   └── a probe times out, and its connection confirms nothing ──► Undecided ─┘
 //! ```
 //!
-//! A timeout on an ordinary channel leads to `Doubted`. A destination is `Untried` again once the relay forgets it:
-//! after an answer in its group, after a long time without a probe, or to make room. A new timeout also makes the relay
-//! forget the destinations that were `Confirming`.
+//! A timeout on an ordinary channel leads to `PossiblySilent`. A destination is `Untried` again once the relay forgets
+//! it: after an answer in its group, after a long time without a probe, or to make room. A new timeout also makes the
+//! relay forget the destinations that were `Confirming`.
 
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ pub(in crate::relay) enum State {
     /// Nothing is known. This is also the state of every destination that the relay does not track.
     Untried,
     /// A message for the destination has timed out on an ordinary channel. The cause may have been the network.
-    Doubted,
+    PossiblySilent,
     /// A probe has timed out on a connection that confirmed nothing, so the fault lies with the queue or with the node.
     Undecided,
     /// A probe has timed out while its connection confirmed other messages, so the fault lies with the queue.
@@ -73,11 +73,11 @@ impl Tracked {
         }
     }
 
-    /// Moves to `Doubted`, unless a probe is about to tell more, or has already shown more.
-    pub(super) fn doubt(&mut self) {
+    /// Moves to `PossiblySilent`, unless a probe is about to tell more, or has already shown more.
+    pub(super) fn mark_possibly_silent(&mut self) {
         self.has_lost_probe = false;
         if self.probe.is_none() && !self.has_failed_probe() {
-            self.state = State::Doubted;
+            self.state = State::PossiblySilent;
             self.since = clock::now();
         }
     }
@@ -138,10 +138,10 @@ impl Tracked {
         matches!(self.state, State::Undecided | State::Silent)
     }
 
-    /// Returns whether the destination suggests that queues are silent now. A doubt counts only while it is being
-    /// probed, because another relay may have sent the destination's last event.
+    /// Returns whether the destination suggests that queues are silent now. A possibly silent one counts only while it
+    /// is being probed, because another relay may have sent the destination's last event.
     pub(super) fn is_alarming(&self) -> bool {
-        self.has_failed_probe() || (self.state == State::Doubted && self.probe.is_some())
+        self.has_failed_probe() || (self.state == State::PossiblySilent && self.probe.is_some())
     }
 
     /// Returns whether a probe has failed, or is still running although its claim has stopped waiting.

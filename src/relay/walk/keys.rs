@@ -24,7 +24,7 @@ pub(super) struct WaitingKeys {
     resumed: VecDeque<String>,
     /// The heads that the current drain asks for. They may be locked or blocked, so the claim leaves the later events
     /// of their keys alone.
-    doubtful: BTreeSet<Head>,
+    requested: BTreeSet<Head>,
     /// The due heads that a claim could not take. A later poll asks for them again, because the relay that is sending
     /// them may end at any time.
     missed: BTreeSet<Head>,
@@ -35,7 +35,7 @@ impl WaitingKeys {
     pub(super) fn new() -> Self {
         Self {
             resumed: VecDeque::new(),
-            doubtful: BTreeSet::new(),
+            requested: BTreeSet::new(),
             missed: BTreeSet::new(),
             small_claims: FEW_KEYS_THROTTLE,
         }
@@ -43,7 +43,7 @@ impl WaitingKeys {
 
     /// Returns whether the current drain has no key left to ask for.
     pub(super) fn is_empty(&self) -> bool {
-        self.resumed.is_empty() && self.doubtful.is_empty()
+        self.resumed.is_empty() && self.requested.is_empty()
     }
 
     pub(super) fn are_many(&self) -> bool {
@@ -58,7 +58,7 @@ impl WaitingKeys {
         self.resumed.len() < FEW_EVENTS && !self.small_claims.is_due()
     }
 
-    /// Returns a scope with up to `count` resumed keys, or else with doubtful heads. A key that an open claim has is
+    /// Returns a scope with up to `count` resumed keys, or else with requested heads. A key that an open claim has is
     /// dropped, because that claim's settle resumes it.
     pub(super) fn take(&mut self, count: usize, mut busy_keys: HashSet<String>) -> Option<ClaimScope> {
         let resumed = from_fn(|| self.resumed.pop_front());
@@ -68,8 +68,8 @@ impl WaitingKeys {
         }
 
         let is_busy = |head: &Head| matches!(head, Head::OfKey(key) if busy_keys.contains(key));
-        let doubtful = from_fn(|| self.doubtful.pop_first());
-        let heads: Vec<Head> = doubtful.filter(|head| !is_busy(head)).take(count).collect();
+        let requested = from_fn(|| self.requested.pop_first());
+        let heads: Vec<Head> = requested.filter(|head| !is_busy(head)).take(count).collect();
         (!heads.is_empty()).then_some(ClaimScope::Heads(heads))
     }
 
@@ -78,7 +78,7 @@ impl WaitingKeys {
     }
 
     pub(super) fn request(&mut self, heads: impl IntoIterator<Item = Head>) {
-        add(&mut self.doubtful, heads);
+        add(&mut self.requested, heads);
     }
 
     /// Returns whether a claim could not take the head of a key. A missed row without a key holds up no other event.
@@ -88,7 +88,7 @@ impl WaitingKeys {
 
     /// Makes the next claims try again for the due events that earlier claims could not lock.
     pub(super) fn request_missed(&mut self) {
-        add(&mut self.doubtful, std::mem::take(&mut self.missed));
+        add(&mut self.requested, std::mem::take(&mut self.missed));
     }
 
     /// Forgets the missed heads, because a pass over the whole table will find them again.
@@ -128,7 +128,7 @@ impl WaitingKeys {
             // A search also misses the keys that this relay is sending itself.
             let head = Head::OfKey(key.clone());
             self.missed.remove(&head);
-            self.doubtful.remove(&head);
+            self.requested.remove(&head);
             self.resumed.extend((state == KeyState::HasMore).then_some(key));
         }
         self.request(left.withheld.into_iter().map(Head::OfKey));
