@@ -5,7 +5,7 @@
 -- part: waiting_columns
 -- Lists the values of an unfinished event that `waits` needs.
 -- $reads_texts bool: if false, every event counts as having no ordering key and no last_error
--- $doubts text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
+-- $in_doubt text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
 id::bigint,
 case when $reads_texts then ordering_key::text end collate "C" as key,
 status = 'WAITING' as is_waiting,
@@ -13,7 +13,7 @@ case when {due} then coalesce({due_since}, created_at) end as due_at,
 -- The time overstates the wait of an event that was scheduled or retried by hand, which is why a first failure is left
 -- out. Nacks are not counted in the row, so a first nack cannot be told from a later one.
 case
-    when fail_count = 1 and not coalesce($reads_texts and (last_error::text collate "C") ^@ any($doubts), false) then null
+    when fail_count = 1 and not coalesce($reads_texts and (last_error::text collate "C") ^@ any($in_doubt), false) then null
     else {refused_since}
 end as refused_at
 
@@ -111,7 +111,7 @@ from (table outboxd_oldest union all table outboxd_newest) as both_ends
 -- The relay writes the time of an expiry into available_at.
 -- Index: primary key. Locks: none.
 -- $rows_max int8: how many of the newest rows to read
--- $doubts text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
+-- $in_doubt text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
 select
     count(*) as recent,
     count(*) filter (where has_expired) as expired,
@@ -127,7 +127,7 @@ from (
             id,
             status::text = 'EXPIRED' as has_expired,
             case when status::text = 'EXPIRED' then
-                fail_count > 0 or (last_retried_at is not null and (last_error::text collate "C") ^@ any($doubts))
+                fail_count > 0 or (last_retried_at is not null and (last_error::text collate "C") ^@ any($in_doubt))
             end as was_refused,
             case status::text
                 when 'EXPIRED' then coalesce(available_at, created_at)

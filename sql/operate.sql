@@ -148,7 +148,7 @@ order by id
 -- $reads_last_error bool: whether last_error can be read
 -- $retried text: the beginning of the new last_error
 -- $resent text: replaces $retried for an event that may have been delivered
--- $doubts text[]: an event may have been delivered if its last_error begins with one of these texts
+-- $in_doubt text[]: an event may have been delivered if its last_error begins with one of these texts
 -- $life float8: the new deadline in seconds after the due time, or null
 -- $drops_deadline bool
 with outboxd_free as materialized (
@@ -177,7 +177,7 @@ outboxd_changed as (
             from concat(
                 case
                     when outbox.status::text in ('PUBLISHED', 'SKIPPED') or not $reads_last_error then $resent
-                    when (outbox.last_error::text collate "C") ^@ any($doubts) then $resent
+                    when (outbox.last_error::text collate "C") ^@ any($in_doubt) then $resent
                     else $retried
                 end,
                 '; was ' || outbox.status::text,

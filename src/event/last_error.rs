@@ -26,7 +26,7 @@ pub(crate) const SKIPPED: &str = "skipped by hand";
 
 /// All prefixes which mean that a queue may already have the message. SQL statements take this list to recognise such
 /// rows.
-pub(crate) const DOUBTS: [&str; 4] = [UNCONFIRMED, RESENT, NACKED, IN_DOUBT];
+pub(crate) const IN_DOUBT_MARKS: [&str; 4] = [UNCONFIRMED, RESENT, NACKED, IN_DOUBT];
 
 /// The prefix of `last_error` after a nack. One queue rejected the message, but other queues may have accepted it.
 const NACKED: &str = "nacked by the broker";
@@ -41,7 +41,8 @@ pub(crate) const UNREADABLE: &str = "its row cannot be read";
 /// The words by which every version of the relay recognises a confirm that took too long, if they follow a colon.
 const TIMED_OUT: &str = "no confirm ";
 
-/// The end of the stored text for [`Doubt::WorkersStuck`]. Older relays write these words without [`TIMED_OUT`].
+/// The end of the stored text for [`MissingConfirm::WorkersStuck`]. Older relays write these words without
+/// [`TIMED_OUT`].
 const STUCK: &str = "its workers are stuck";
 
 /// The words by which a stored text shows that the broker had a memory or disk alarm.
@@ -54,7 +55,7 @@ pub(crate) const HAD_TO_GO_ON: &str = "no confirm before the relay had to go on"
 /// The reason why a sent message has no confirm. The text of each variant is stored in `last_error`, and decides how
 /// the event is sent the next time: see [`timed_out`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Doubt {
+pub(crate) enum MissingConfirm {
     /// This message's own confirm did not arrive in time.
     Overdue,
     /// The relay reset the connection, because some message had no confirm within `publish_timeout`.
@@ -68,14 +69,14 @@ pub(crate) enum Doubt {
     /// The connection ended for the given reason.
     ConnectionLost(String),
     /// The connection ended with the given error while the relay asked whether the message's exchange exists.
-    AskingForExchange(String),
+    ExchangeLookupFailed(String),
     /// The broker closed the message's channel.
     ChannelClosed,
     /// The relay stopped waiting for the given reason, such as an alarm or [`HAD_TO_GO_ON`].
     Abandoned(String),
 }
 
-impl Doubt {
+impl MissingConfirm {
     /// Returns a description of why the confirm is missing.
     pub(crate) fn cause(&self) -> String {
         match self {
@@ -84,7 +85,7 @@ impl Doubt {
             Self::Timeout(limit) => format!("no confirm within publish_timeout {limit:?}"),
             Self::SlowNacks => "no confirm on a channel that nacks slowly".into(),
             Self::WorkersStuck => format!("no confirm while {STUCK}"),
-            Self::AskingForExchange(error) => format!("asking for its exchange: {error}"),
+            Self::ExchangeLookupFailed(error) => format!("asking for its exchange: {error}"),
             Self::ChannelClosed => "its channel was closed before its confirm".into(),
             Self::ConnectionLost(why) | Self::Abandoned(why) => why.clone(),
         }
@@ -107,7 +108,9 @@ impl Doubt {
 
     pub(crate) fn reason(&self) -> Reason {
         match self {
-            Self::ConnectionLost(_) | Self::AskingForExchange(_) | Self::ChannelClosed => Reason::Connection,
+            Self::ConnectionLost(_) | Self::ExchangeLookupFailed(_) | Self::ChannelClosed => {
+                Reason::Connection
+            }
             _ => Reason::NoConfirm,
         }
     }
@@ -204,7 +207,7 @@ pub(crate) fn in_doubt(why: &str) -> String {
 
 /// Returns the new `last_error` that replaces `before`. If `before` says that a queue may already have the message, the
 /// new text says so too.
-pub(crate) fn keeping_doubt(before: Option<&str>, why: String) -> String {
+pub(crate) fn keeping_in_doubt_mark(before: Option<&str>, why: String) -> String {
     if may_be_duplicate(before) && !may_be_duplicate(Some(&why)) { in_doubt(&why) } else { why }
 }
 
@@ -349,27 +352,31 @@ mod tests {
     #[test]
     fn the_cause_of_a_missing_confirm_can_be_read_back_from_last_error() {
         let second = Duration::from_secs(1);
-        for (doubt, is_timeout) in [
-            (Doubt::Overdue, true),
-            (Doubt::Timeout(second), true),
-            (Doubt::NothingConfirmed, true),
-            (Doubt::SlowNacks, true),
-            (Doubt::WorkersStuck, true),
-            (Doubt::Abandoned(HAD_TO_GO_ON.into()), true),
-            (Doubt::ConnectionLost("reset".into()), false),
-            (Doubt::AskingForExchange("reset".into()), false),
-            (Doubt::ChannelClosed, false),
+        for (missing_confirm, is_timeout) in [
+            (MissingConfirm::Overdue, true),
+            (MissingConfirm::Timeout(second), true),
+            (MissingConfirm::NothingConfirmed, true),
+            (MissingConfirm::SlowNacks, true),
+            (MissingConfirm::WorkersStuck, true),
+            (MissingConfirm::Abandoned(HAD_TO_GO_ON.into()), true),
+            (MissingConfirm::ConnectionLost("reset".into()), false),
+            (MissingConfirm::ExchangeLookupFailed("reset".into()), false),
+            (MissingConfirm::ChannelClosed, false),
         ] {
-            let text = unconfirmed(2, &doubt.text());
+            let text = unconfirmed(2, &missing_confirm.text());
             let stored = Some(text.as_str());
             assert_eq!(timed_out(stored), is_timeout, "{text}");
-            assert_eq!(super::is_timeout(&doubt.text()), is_timeout, "{text}");
+            assert_eq!(super::is_timeout(&missing_confirm.text()), is_timeout, "{text}");
             assert_eq!(
                 text.contains(": no confirm "),
                 is_timeout,
                 "older relays look for these words: {text}"
             );
-            assert_eq!((unconfirmed_in_a_row(stored), reason(&text)), (2, doubt.reason()), "{text}");
+            assert_eq!(
+                (unconfirmed_in_a_row(stored), reason(&text)),
+                (2, missing_confirm.reason()),
+                "{text}"
+            );
             assert!(may_be_duplicate(stored), "{text}");
         }
     }

@@ -3,7 +3,7 @@
 
 use crate::confirm::Receipt;
 use crate::event::Outcome;
-use crate::event::last_error::Doubt;
+use crate::event::last_error::MissingConfirm;
 
 /// The outcome of one attempt to send an event, with its reason. The code that determines the outcome also sets the
 /// reason.
@@ -16,14 +16,14 @@ pub(crate) struct Attempt {
     /// when the connection was lost, or the message's destination confirms nothing at all.
     pub(crate) is_shared: bool,
     /// The reason why the broker's answer is missing or came too late, if it is or did.
-    pub(crate) doubt: Option<Doubt>,
+    pub(crate) missing_confirm: Option<MissingConfirm>,
 }
 
 impl Attempt {
     pub(crate) const UNSENT: Self = Self::new(Outcome::Unsent, None);
 
     pub(crate) const fn new(outcome: Outcome, reason: Option<Reason>) -> Self {
-        Self { outcome, reason, is_shared: false, doubt: None }
+        Self { outcome, reason, is_shared: false, missing_confirm: None }
     }
 
     pub(crate) fn confirmed(receipt: Receipt) -> Self {
@@ -50,8 +50,11 @@ impl Attempt {
         }
     }
 
-    pub(crate) fn unknown(doubt: &Doubt) -> Self {
-        Self { doubt: Some(doubt.clone()), ..Self::new(Outcome::Unknown(doubt.text()), Some(doubt.reason())) }
+    pub(crate) fn unknown(missing_confirm: &MissingConfirm) -> Self {
+        Self {
+            missing_confirm: Some(missing_confirm.clone()),
+            ..Self::new(Outcome::Unknown(missing_confirm.text()), Some(missing_confirm.reason()))
+        }
     }
 }
 

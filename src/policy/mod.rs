@@ -104,7 +104,7 @@ impl Settlement {
 pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settlement {
     let fail_count = event.fail_count;
     let before = event.last_error.as_deref();
-    let text = |why| last_error::keeping_doubt(before, why);
+    let text = |why| last_error::keeping_in_doubt_mark(before, why);
     match attempt.outcome {
         Outcome::Confirmed(receipt) => Settlement::Published(receipt),
         Outcome::Refused(why) if attempt.reason == Some(Reason::Unroutable) => {

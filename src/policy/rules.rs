@@ -22,7 +22,9 @@ pub(crate) const SUSPECT_AFTER: u32 = 3;
 pub(crate) fn end_unsent(event: &Row, config: &Settings) -> Option<Settlement> {
     let expired = |limit| {
         let why = format!("{limit} passed before it was published");
-        Some(Settlement::Expired { reason: last_error::keeping_doubt(event.last_error.as_deref(), why) })
+        Some(Settlement::Expired {
+            reason: last_error::keeping_in_doubt_mark(event.last_error.as_deref(), why),
+        })
     };
     if event.expires_in == Some(Duration::ZERO) {
         return expired("expired_at");

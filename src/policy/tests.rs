@@ -93,8 +93,10 @@ fn an_event_backs_off_from_its_third_consecutive_unconfirmed_attempt() {
 #[test]
 fn an_event_does_not_back_off_after_losing_a_connection_that_other_events_also_used() {
     let row = Row::from(event(0, Some("unconfirmed x7: connection lost: reset")));
-    let shared =
-        Attempt { is_shared: true, ..Attempt::unknown(&last_error::Doubt::ConnectionLost("reset".into())) };
+    let shared = Attempt {
+        is_shared: true,
+        ..Attempt::unknown(&last_error::MissingConfirm::ConnectionLost("reset".into()))
+    };
     let expected = "unconfirmed x8: connection lost: reset; it may have been delivered and is sent again";
     assert_eq!(
         decide(&row, shared, &Settings::defaults()),

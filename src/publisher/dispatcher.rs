@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::event::Outcome;
-use crate::event::last_error::Doubt;
+use crate::event::last_error::MissingConfirm;
 use crate::event::{Attempt, Reason};
 
 use super::amiquip::convert::ChannelError;
@@ -267,7 +267,7 @@ impl Dispatcher {
             if !self.is_probing(id) {
                 self.late.insert(id);
             }
-            let attempt = Attempt::unknown(&Doubt::Abandoned(reason.into()));
+            let attempt = Attempt::unknown(&MissingConfirm::Abandoned(reason.into()));
             self.results.push_back(JobResult::Attempt(id, attempt));
         }
         last_claim.map_or(0, |claim| claim.saturating_add(1))
@@ -275,11 +275,11 @@ impl Dispatcher {
 
     /// Reports every job without an outcome as unknown, because the connection has ended. No late confirm can come
     /// either.
-    pub(super) fn on_connection_lost(&mut self, doubt: &Doubt) {
+    pub(super) fn on_connection_lost(&mut self, missing_confirm: &MissingConfirm) {
         self.is_open = false;
         self.late.clear();
         let is_shared = self.outstanding.len() > 1;
-        let attempt = Attempt { is_shared, ..Attempt::unknown(doubt) };
+        let attempt = Attempt { is_shared, ..Attempt::unknown(missing_confirm) };
         let ids: BTreeSet<JobId> = self.outstanding.iter().chain(self.probes.keys()).copied().collect();
         for id in ids {
             self.record_outcome(id, attempt.clone());

@@ -60,7 +60,7 @@ use std::time::{Duration, Instant};
 
 use crate::config::url::broker::{self, BrokerAddress};
 use crate::confirm::{Ledger, Receipt, Verdict};
-use crate::event::last_error::{self, Doubt};
+use crate::event::last_error::{self, MissingConfirm};
 use crate::event::{Attempt, Reason};
 use crate::event::{Event, Outcome};
 use crate::message::{Message, POSSIBLE_DUPLICATE};
@@ -170,7 +170,7 @@ impl Job {
         if self.was_nacked {
             worker::attempt(self, Verdict::Nacked)
         } else if self.in_doubt {
-            Attempt::unknown(&Doubt::ChannelClosed)
+            Attempt::unknown(&MissingConfirm::ChannelClosed)
         } else {
             Attempt::UNSENT
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind};
-use crate::event::last_error::Doubt;
+use crate::event::last_error::MissingConfirm;
 use crate::event::{Attempt, Reason};
 use crate::message::{FRAME_MAX, Message, check_frame};
 
@@ -274,7 +274,7 @@ pub(super) fn preflight_failure(found: Result<Presence, Error>, was_open: bool) 
         // delays the event's retries if that keeps happening. But if the broker closed the connection because of its
         // limit on channels, the event is not at fault, and its job counts as unsent.
         Err(error) if was_open && !convert::names_limit(error.what()) => {
-            Some(Attempt::unknown(&Doubt::AskingForExchange(error.to_string())))
+            Some(Attempt::unknown(&MissingConfirm::ExchangeLookupFailed(error.to_string())))
         }
         Err(_) => Some(Attempt::UNSENT),
     }

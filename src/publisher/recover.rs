@@ -42,7 +42,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, unbounded};
 
 use crate::event::Attempt;
-use crate::event::last_error::{ALARM, Doubt};
+use crate::event::last_error::{ALARM, MissingConfirm};
 
 use super::amiquip::client::ANSWER_LIMIT;
 use super::amiquip::convert::{self, Closed};
@@ -144,18 +144,18 @@ impl Session {
             }
             (ExitCause::Stalled, WorkerRole::Probe(_)) => {
                 if in_flight.iter().any(|probe| self.dispatcher.has_confirmed_nothing_beside(probe.id)) {
-                    self.kill_connection(&Doubt::NothingConfirmed);
+                    self.kill_connection(&MissingConfirm::NothingConfirmed);
                 } else {
                     self.report_overdue(&in_flight);
                 }
             }
             (ExitCause::Stalled, _) => {
                 self.report_overdue(&in_flight);
-                self.kill_connection(&Doubt::Timeout(self.config.publish_timeout));
+                self.kill_connection(&MissingConfirm::Timeout(self.config.publish_timeout));
             }
-            (ExitCause::SlowNacks, _) => self.kill_connection(&Doubt::SlowNacks),
+            (ExitCause::SlowNacks, _) => self.kill_connection(&MissingConfirm::SlowNacks),
             (ExitCause::Panicked, _) => {
-                self.kill_connection(&Doubt::ConnectionLost("a channel worker panicked".into()))
+                self.kill_connection(&MissingConfirm::ConnectionLost("a channel worker panicked".into()))
             }
             (ExitCause::Closed(Closed::Connection(why)), _) => drop(self.on_connection_end(why)),
         }
@@ -165,7 +165,7 @@ impl Session {
     /// jobs, which may only have been waiting behind it.
     fn report_overdue(&mut self, in_flight: &[Job]) {
         let Some(job) = in_flight.first() else { return };
-        let overdue = Attempt::unknown(&Doubt::Overdue);
+        let overdue = Attempt::unknown(&MissingConfirm::Overdue);
         self.dispatcher.record_outcome(job.id, Attempt { is_shared: true, ..overdue });
     }
 
@@ -217,18 +217,18 @@ impl Session {
         if matches!(self.state, State::Blocked { .. }) {
             why = format!("{why} ({ALARM})");
         }
-        self.kill_connection(&Doubt::ConnectionLost(why.clone()));
+        self.kill_connection(&MissingConfirm::ConnectionLost(why.clone()));
         why
     }
 
     /// Resets the connection and gives every job its outcome. Confirms that the workers have already received still
-    /// count, unsent jobs are cancelled, and all other jobs become unknown with `doubt`.
-    pub(super) fn kill_connection(&mut self, doubt: &Doubt) {
+    /// count, unsent jobs are cancelled, and all other jobs become unknown, with `missing_confirm` as the cause.
+    pub(super) fn kill_connection(&mut self, missing_confirm: &MissingConfirm) {
         if matches!(self.state, State::Lost(_)) {
             return;
         }
         self.client.kill();
-        self.state = State::Lost(doubt.cause());
+        self.state = State::Lost(missing_confirm.cause());
         self.dispatcher.set_open(false);
         self.job_sender = None;
 
@@ -238,6 +238,6 @@ impl Session {
             self.apply(update);
         }
         self.recall();
-        self.dispatcher.on_connection_lost(doubt);
+        self.dispatcher.on_connection_lost(missing_confirm);
     }
 }

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, Sender, select_biased};
 
 use crate::event::Attempt;
-use crate::event::last_error::Doubt;
+use crate::event::last_error::MissingConfirm;
 
 use super::amiquip::client::Client;
 use super::dispatcher::Dispatcher;
@@ -144,7 +144,7 @@ impl Session {
                 recv(self.updates) -> update => self.apply(update.ok()?),
                 recv(self.client.alarms) -> alarm => self.on_alarm(alarm.ok()),
                 default(wait_until.saturating_duration_since(Instant::now())) => if stuck_at.is_some() {
-                    self.kill_connection(&Doubt::WorkersStuck);
+                    self.kill_connection(&MissingConfirm::WorkersStuck);
                 },
             }
         }

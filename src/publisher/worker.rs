@@ -17,7 +17,7 @@ use crossbeam_channel::{Receiver, Sender, TryRecvError, never, select};
 
 use crate::confirm::{Ledger, Verdict};
 use crate::event::Attempt;
-use crate::event::last_error::{self, Doubt};
+use crate::event::last_error::{self, MissingConfirm};
 
 use super::amiquip::client::ANSWER_LIMIT;
 use super::amiquip::convert::{self, Closed};
@@ -384,7 +384,7 @@ pub(super) fn attempt(job: &Job, verdict: Verdict) -> Attempt {
         Verdict::Confirmed(receipt) => Attempt::confirmed(receipt),
         Verdict::Returned(reply) => job.refused(returns::refusal(&job.message, &reply)),
         Verdict::Nacked => Attempt {
-            doubt: is_slow_nack(job).then_some(Doubt::Overdue),
+            missing_confirm: is_slow_nack(job).then_some(MissingConfirm::Overdue),
             ..Attempt::busy(last_error::nacked())
         },
     }

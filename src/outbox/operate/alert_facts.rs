@@ -5,7 +5,7 @@ use super::backlog::{BacklogSample, DUE_MIN, Wait, heads_due_for};
 use super::query::{Fields, Query, read_fact};
 use crate::error::Result;
 use crate::error::finding::Finding;
-use crate::event::last_error::DOUBTS;
+use crate::event::last_error::IN_DOUBT_MARKS;
 use crate::outbox::sql::{self, Fit, quoted_table, values};
 use crate::outbox::{Outbox, row_security};
 
@@ -78,7 +78,7 @@ impl AlertFacts {
         let mut facts = Self::read(outbox)?;
         // Without an index on id, a search for the newest rows would read the whole table.
         if fit(outbox)?.has_id_index {
-            let parameters = values![rows_max = HISTORY_ROWS, doubts = DOUBTS.to_vec()];
+            let parameters = values![rows_max = HISTORY_ROWS, in_doubt = IN_DOUBT_MARKS.to_vec()];
             let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
             facts.recent = row.count("recent")?;
             facts.expired = row.count("expired")?;
@@ -103,7 +103,7 @@ impl AlertFacts {
 
     fn read_waits(&mut self, outbox: &mut Outbox) -> Result<()> {
         let query = |reads_texts: bool| {
-            let parameters = values![reads_texts, doubts = DOUBTS.to_vec(), rows_max = SAMPLE_ROWS];
+            let parameters = values![reads_texts, in_doubt = IN_DOUBT_MARKS.to_vec(), rows_max = SAMPLE_ROWS];
             Query::new("looking for late events", sql::alerts::WAITS, parameters)
         };
         // A damaged ordering key or last_error makes the query fail. It is then repeated without reading those columns.

@@ -6,7 +6,7 @@ use super::filter::Status;
 use super::query::Query;
 use super::walk::{FilterCursor, Note, Selection, ids_with};
 use crate::error::Result;
-use crate::event::last_error::{DOUBTS, RESENT, RETRIED};
+use crate::event::last_error::{IN_DOUBT_MARKS, RESENT, RETRIED};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, seconds, values};
 
@@ -91,7 +91,7 @@ fn selection(retry: &Retry, scope: ChangeScope) -> Option<Selection> {
             also_scheduled = is_by_id && retry.rate.is_none(),
             retried = RETRIED,
             resent = RESENT,
-            doubts = DOUBTS.to_vec(),
+            in_doubt = IN_DOUBT_MARKS.to_vec(),
             rate = retry.rate,
             life,
             keeps_deadline = retry.deadline == Deadline::Keep,

@@ -175,8 +175,8 @@ fn a_nacked_job_that_is_cancelled_before_its_resend_counts_as_nacked() {
 fn a_lost_connection_ends_a_probe_for_which_nobody_waits() {
     let mut dispatcher = with_probe();
     let sent = dispatcher.next_probe().unwrap();
-    dispatcher.stop_waiting_for_probe(sent.id, Attempt::unknown(&Doubt::Overdue));
+    dispatcher.stop_waiting_for_probe(sent.id, Attempt::unknown(&MissingConfirm::Overdue));
     next_attempt(&mut dispatcher);
-    dispatcher.on_connection_lost(&Doubt::NothingConfirmed);
+    dispatcher.on_connection_lost(&MissingConfirm::NothingConfirmed);
     assert!(matches!(dispatcher.next_result(), Some(JobResult::ProbeEnded(..))));
 }

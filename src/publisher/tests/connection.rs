@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use crate::confirm::Ledger;
 use crate::event::Attempt;
-use crate::event::last_error::Doubt;
+use crate::event::last_error::MissingConfirm;
 use crate::message::Message;
 
 use super::broker::{ModelledBroker, Nature, queue_of};
@@ -166,7 +166,7 @@ impl ModelledConnection {
         self.dispatcher.accept(jobs);
         if let State::Lost(reason) = &self.state {
             self.dispatcher.cancel_unsent(Vec::new());
-            return self.dispatcher.on_connection_lost(&Doubt::ConnectionLost(reason.clone()));
+            return self.dispatcher.on_connection_lost(&MissingConfirm::ConnectionLost(reason.clone()));
         }
         if self.dispatcher.is_suspects_only() {
             self.take_back_unsent();
@@ -428,7 +428,7 @@ impl ModelledConnection {
             return self.all_workers_mut().for_each(|worker| worker.waiting_since = now);
         }
         let (timeout, limit) = (self.publish_timeout, Duration::from_micros(self.publish_timeout));
-        let overdue = Attempt { is_shared: true, ..Attempt::unknown(&Doubt::Overdue) };
+        let overdue = Attempt { is_shared: true, ..Attempt::unknown(&MissingConfirm::Overdue) };
         let stalled_job = |worker: &ModelledWorker, timeout: u64| {
             worker
                 .ledger
@@ -441,7 +441,7 @@ impl ModelledConnection {
             let wait = probe.ledger.outstanding().find_map(|job| job.probe_wait).unwrap_or_default();
             if let Some(id) = stalled_job(probe, u64::try_from(wait.as_micros()).unwrap()) {
                 if self.dispatcher.has_confirmed_nothing_beside(id) {
-                    return self.end(broker, &Doubt::NothingConfirmed);
+                    return self.end(broker, &MissingConfirm::NothingConfirmed);
                 }
                 let closed = std::mem::replace(probe, ModelledWorker::new(None, now));
                 broker.duplicates_max += 1;
@@ -452,7 +452,7 @@ impl ModelledConnection {
         let mut others = self.workers.iter().chain(self.resend.iter().map(|(worker, _)| worker));
         if let Some(id) = others.find_map(|worker| stalled_job(worker, timeout)) {
             self.dispatcher.record_outcome(id, overdue);
-            self.end(broker, &Doubt::Timeout(limit));
+            self.end(broker, &MissingConfirm::Timeout(limit));
         }
     }
 
@@ -471,10 +471,10 @@ impl ModelledConnection {
     /// Ends the connection. As on a real network, messages that were already sent may still arrive: on each channel, a
     /// random number of the oldest unread messages may reach the broker later, in order.
     pub(crate) fn lose(&mut self, broker: &mut ModelledBroker, reason: &str) {
-        self.end(broker, &Doubt::ConnectionLost(reason.into()));
+        self.end(broker, &MissingConfirm::ConnectionLost(reason.into()));
     }
 
-    fn end(&mut self, broker: &mut ModelledBroker, doubt: &Doubt) {
+    fn end(&mut self, broker: &mut ModelledBroker, missing_confirm: &MissingConfirm) {
         if self.is_lost() {
             return;
         }
@@ -484,10 +484,10 @@ impl ModelledConnection {
             let arrive = usize::try_from(arrive).unwrap();
             broker.in_transit.extend(worker.wire.drain(..arrive).map(|(_, message)| message));
         }
-        self.state = State::Lost(doubt.cause());
+        self.state = State::Lost(missing_confirm.cause());
         self.dispatcher.set_open(false);
         self.recall();
-        self.dispatcher.on_connection_lost(doubt);
+        self.dispatcher.on_connection_lost(missing_confirm);
     }
 
     pub(crate) fn news(&mut self) -> Option<JobResult> {

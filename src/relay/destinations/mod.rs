@@ -41,7 +41,7 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::config::Settings;
 use crate::diagnosis::broker::RejectedDestination;
-use crate::event::last_error::{self, Doubt};
+use crate::event::last_error::{self, MissingConfirm};
 use crate::event::{Attempt, Event, Reason, Row, Version};
 use crate::outbox::PausedDestinations;
 use crate::policy;
@@ -381,14 +381,14 @@ impl Destinations {
     /// Learns from the outcome that a claim gets for one of its events.
     pub(super) fn received(&mut self, job: JobId, event: &Event, attempt: &Attempt) {
         let probed = if self.is_probe(job, event) { self.probed_by(job) } else { None };
-        match (probed, &attempt.doubt) {
-            (Some(probed), Some(Doubt::Abandoned(_))) => probed.stop_waiting(),
+        match (probed, &attempt.missing_confirm) {
+            (Some(probed), Some(MissingConfirm::Abandoned(_))) => probed.stop_waiting(),
             (Some(_), _) => drop(self.end_probe(job, attempt)),
-            (None, Some(Doubt::Overdue)) => {
+            (None, Some(MissingConfirm::Overdue)) => {
                 self.forget_confirms();
                 self.mark_possibly_silent(event);
             }
-            (None, Some(Doubt::NothingConfirmed)) => self.forget_confirms(),
+            (None, Some(MissingConfirm::NothingConfirmed)) => self.forget_confirms(),
             // The wait has ended before any one message was overdue, so only the rows can name the oldest message.
             (None, _) => self.trusts_last_error |= attempt.reason == Some(Reason::NoConfirm),
         }
@@ -486,7 +486,7 @@ impl Destinations {
         let probe =
             self.probes().find(|probe| probe.awaited_until.is_some_and(|until| clock::now() >= until))?;
         // The event is not at fault, so it does not back off.
-        let gone_on = Attempt::unknown(&Doubt::Abandoned(last_error::HAD_TO_GO_ON.into()));
+        let gone_on = Attempt::unknown(&MissingConfirm::Abandoned(last_error::HAD_TO_GO_ON.into()));
         Some((probe.job, Attempt { is_shared: true, ..gone_on }))
     }
 
@@ -499,7 +499,7 @@ impl Destinations {
         let probed = self.probed_by(job)?;
         let version = probed.end_probe(attempt)?.version;
         if probed.state() != State::Confirming {
-            self.has_tried_others &= attempt.doubt != Some(Doubt::NothingConfirmed);
+            self.has_tried_others &= attempt.missing_confirm != Some(MissingConfirm::NothingConfirmed);
             self.revisit = self.revisit.max(Some(Revisit::ToProbe));
             return Some(version);
         }

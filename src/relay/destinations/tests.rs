@@ -31,7 +31,7 @@ impl Scene {
     fn after_a_timeout_of(routing_key: &str) -> Self {
         let mut scene = Self::new();
         let row = scene.row(routing_key);
-        scene.receive(&row, &Attempt::unknown(&Doubt::Overdue));
+        scene.receive(&row, &Attempt::unknown(&MissingConfirm::Overdue));
         scene
     }
 
@@ -39,7 +39,7 @@ impl Scene {
     fn beside_silent(routing_key: &str) -> (Self, JobId) {
         let mut scene = Self::after_a_timeout_of(routing_key);
         let first = scene.leave_probe(routing_key);
-        scene.time_out(first, Doubt::Overdue);
+        scene.time_out(first, MissingConfirm::Overdue);
         let next = scene.leave_probe(routing_key);
         (scene, next)
     }
@@ -128,8 +128,8 @@ impl Scene {
         job
     }
 
-    fn time_out(&mut self, probe: JobId, doubt: Doubt) {
-        self.destinations.end_probe(probe, &Attempt::unknown(&doubt));
+    fn time_out(&mut self, probe: JobId, missing_confirm: MissingConfirm) {
+        self.destinations.end_probe(probe, &Attempt::unknown(&missing_confirm));
     }
 
     fn silent_keys(&self) -> Vec<String> {
@@ -152,8 +152,8 @@ fn pass_time(time: Duration) {
     set_clock(Some(clock::after(time)));
 }
 
-fn with_last_error(mut row: Row, in_a_row: u32, doubt: &Doubt) -> Row {
-    row.event.last_error = Some(last_error::unconfirmed(in_a_row, &doubt.text()));
+fn with_last_error(mut row: Row, in_a_row: u32, missing_confirm: &MissingConfirm) -> Row {
+    row.event.last_error = Some(last_error::unconfirmed(in_a_row, &missing_confirm.text()));
     row
 }
 
@@ -194,7 +194,7 @@ fn a_confirm_that_comes_after_its_claim_has_gone_on_clears_the_group_although_ot
 fn a_connection_that_confirms_nothing_gets_no_queue_blamed() {
     let mut scene = Scene::after_a_timeout_of("a.1");
     for probe in ["a.1", "b.1", "c.1"].map(|routing_key| scene.leave_probe(routing_key)) {
-        scene.time_out(probe, Doubt::NothingConfirmed);
+        scene.time_out(probe, MissingConfirm::NothingConfirmed);
     }
     let silences = scene.destinations.silences();
     assert_eq!(Vec::from_iter(silences.iter().map(|it| it.is_queue_at_fault)), [false; 3]);
@@ -216,7 +216,9 @@ fn a_destination_whose_probes_always_end_with_an_older_probe_gets_the_first_turn
         let older = scene.leave_probe("silent.1");
         pass_time(PUBLISH_TIMEOUT - PATIENCE);
         let younger = scene.leave_probe("good.1");
-        [older, younger].into_iter().for_each(|probe| scene.time_out(probe, Doubt::NothingConfirmed));
+        [older, younger]
+            .into_iter()
+            .for_each(|probe| scene.time_out(probe, MissingConfirm::NothingConfirmed));
         scene.assert_paused("silent.1");
         let good = scene.row("good.1");
         if scene.admit(&good, &[], clock::now()) == Probe {
@@ -231,7 +233,7 @@ fn a_destination_whose_probes_always_end_with_an_older_probe_gets_the_first_turn
 fn only_the_first_and_the_longest_waiting_destination_go_before_the_untried_ones() {
     let mut scene = Scene::after_a_timeout_of("a.1");
     for probe in ["a.1", "b.1", "c.1"].map(|routing_key| scene.leave_probe(routing_key)) {
-        scene.time_out(probe, Doubt::NothingConfirmed);
+        scene.time_out(probe, MissingConfirm::NothingConfirmed);
         pass_time(PATIENCE);
     }
     pass_time(SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT);
@@ -247,7 +249,7 @@ fn the_time_for_opening_its_channel_does_not_count_towards_the_timeout_of_a_prob
         // From the second probe on, the claim has no patience, so the time in `leave_probe` is that of the opening.
         let probe = scene.leave_probe("good.1");
         pass_time(PUBLISH_TIMEOUT - PATIENCE);
-        scene.time_out(probe, Doubt::NothingConfirmed);
+        scene.time_out(probe, MissingConfirm::NothingConfirmed);
     }
     assert_eq!(scene.offer("good.1"), Probe, "its probes were cut short, so it gets the first turn");
 }
@@ -255,7 +257,7 @@ fn the_time_for_opening_its_channel_does_not_count_towards_the_timeout_of_a_prob
 #[test]
 fn a_silent_destination_stays_paused_between_two_probes_when_its_neighbour_answers() {
     let (mut scene, probe) = Scene::beside_silent("order.0");
-    scene.time_out(probe, Doubt::Overdue);
+    scene.time_out(probe, MissingConfirm::Overdue);
     scene.confirm_probe("order.1");
     assert_eq!(scene.silent_keys().len(), 1);
 
@@ -268,7 +270,7 @@ fn a_silent_destination_stays_paused_between_two_probes_when_its_neighbour_answe
 #[test]
 fn the_answer_of_a_neighbour_does_not_show_that_a_silent_destination_is_well() {
     let (mut scene, probe) = Scene::beside_silent("customer.0");
-    scene.time_out(probe, Doubt::Overdue);
+    scene.time_out(probe, MissingConfirm::Overdue);
     pass_time(PUBLISH_TIMEOUT);
     scene.confirm_probe("customer.1");
     assert_eq!(scene.silent_keys(), ["customer.0"]);
@@ -294,7 +296,7 @@ fn many_untried_destinations_need_no_probes_once_many_have_confirmed_for_each_un
 #[test]
 fn a_group_needs_probes_while_the_turn_of_its_silent_destination_has_gone_to_another() {
     let (mut scene, probe) = Scene::beside_silent("order.0");
-    scene.time_out(probe, Doubt::Overdue);
+    scene.time_out(probe, MissingConfirm::Overdue);
     scene.confirm_probe("order.1");
     scene.leave_probe("order.2");
     pass_time(PUBLISH_TIMEOUT);
@@ -304,7 +306,7 @@ fn a_group_needs_probes_while_the_turn_of_its_silent_destination_has_gone_to_ano
 #[test]
 fn the_running_probes_of_a_slow_broker_do_not_keep_a_group_probing_after_its_silence() {
     let (mut scene, probe) = Scene::beside_silent("order.0");
-    scene.time_out(probe, Doubt::Overdue);
+    scene.time_out(probe, MissingConfirm::Overdue);
     pass_time(PUBLISH_TIMEOUT);
     let [answered, _] = ["order.1", "order.2"].map(|routing_key| scene.leave_probe(routing_key));
     scene.destinations.end_probe(answered, &confirmed());
@@ -315,8 +317,8 @@ fn the_running_probes_of_a_slow_broker_do_not_keep_a_group_probing_after_its_sil
 fn the_silent_customer_and_other_groups_get_their_probes_before_the_untried_customers() {
     let (mut scene, probe) = Scene::beside_silent("customer.0");
     scene.confirm_probe("customer.1");
-    scene.time_out(probe, Doubt::Overdue);
-    let silent = with_last_error(scene.row("customer.0"), 2, &Doubt::Overdue);
+    scene.time_out(probe, MissingConfirm::Overdue);
+    let silent = with_last_error(scene.row("customer.0"), 2, &MissingConfirm::Overdue);
     let mut ready = [scene.row("customer.2"), silent, scene.row("mail.1")].map(Box::new);
     scene.destinations.sort(&mut ready);
     assert_eq!(ready.map(|row| row.routing_key.clone().unwrap()), ["mail.1", "customer.0", "customer.2"]);
@@ -413,7 +415,8 @@ fn claims_wait_for_the_probes_of_thirty_silent_destinations_for_about_a_second_i
 #[test]
 fn a_backlog_of_former_probes_costs_one_probe() {
     let mut scene = Scene::new();
-    let backlog = ["a.1", "b.1", "c.1"].map(|key| with_last_error(scene.row(key), 5, &Doubt::Overdue));
+    let backlog =
+        ["a.1", "b.1", "c.1"].map(|key| with_last_error(scene.row(key), 5, &MissingConfirm::Overdue));
     scene.destinations.claimed(&backlog);
     assert_eq!(scene.offer_row(&backlog[0]), Probe);
     scene.receive(&backlog[0], &confirmed());
@@ -433,7 +436,7 @@ fn a_few_silent_routing_keys_pause_their_whole_group_which_is_reported_as_one_pa
     scene.assert_paused("us.999");
     scene.confirm_probe("us.vip.1");
     assert_eq!(scene.offer("us.vip.2"), Send);
-    probes.into_iter().for_each(|probe| scene.time_out(probe, Doubt::Overdue));
+    probes.into_iter().for_each(|probe| scene.time_out(probe, MissingConfirm::Overdue));
     assert_eq!(scene.silent_keys(), ["us.*"]);
     assert!(scene.destinations.silences()[0].finding().text.contains("also those for queues that work"));
 
@@ -472,7 +475,7 @@ fn every_destination_gets_a_probe_however_many_others_are_silent() {
         let keys = Vec::from_iter((1..=2 * PROBES_MAX).map(|length| format!("{}.0", "a".repeat(length))));
         for key in &keys {
             let probe = scene.leave_probe(key);
-            scene.time_out(probe, Doubt::Overdue);
+            scene.time_out(probe, MissingConfirm::Overdue);
         }
         let (probed, without_room) = keys.split_at(scene.destinations.probes_max / 2);
         for key in probed {
@@ -489,21 +492,26 @@ fn every_destination_gets_a_probe_however_many_others_are_silent() {
 #[test]
 fn only_the_probe_of_a_silent_destination_waits_longer_than_publish_timeout() {
     let mut scene = Scene::after_a_timeout_of("billing");
-    let waits =
-        [Doubt::NothingConfirmed, Doubt::Overdue, Doubt::NothingConfirmed, Doubt::Overdue].map(|doubt| {
-            let row = scene.row("billing");
-            let wait = scene.destinations.begin_probe(job(&row), &row);
-            scene.time_out(job(&row), doubt);
-            wait.as_secs()
-        });
+    let waits = [
+        MissingConfirm::NothingConfirmed,
+        MissingConfirm::Overdue,
+        MissingConfirm::NothingConfirmed,
+        MissingConfirm::Overdue,
+    ]
+    .map(|missing_confirm| {
+        let row = scene.row("billing");
+        let wait = scene.destinations.begin_probe(job(&row), &row);
+        scene.time_out(job(&row), missing_confirm);
+        wait.as_secs()
+    });
     assert_eq!(waits, [15, 15, 60, 60]);
 }
 
 #[test]
 fn one_event_without_a_confirm_does_not_pause_a_destination_that_confirms_others() {
     let mut scene = Scene::new();
-    let odd = with_last_error(scene.row("orders"), 1, &Doubt::Overdue);
-    scene.receive(&odd, &Attempt::unknown(&Doubt::Overdue));
+    let odd = with_last_error(scene.row("orders"), 1, &MissingConfirm::Overdue);
+    scene.receive(&odd, &Attempt::unknown(&MissingConfirm::Overdue));
     let mut ready = [odd.clone(), scene.row("orders")].map(Box::new);
     scene.destinations.sort(&mut ready);
     assert_eq!([scene.offer_row(&ready[0]), scene.offer_row(&ready[1])], [Probe, Wait]);
@@ -513,19 +521,19 @@ fn one_event_without_a_confirm_does_not_pause_a_destination_that_confirms_others
     for _ in 0..2 {
         let probe = scene.leave_probe_of(&odd);
         assert_eq!(scene.offer("orders"), Send);
-        scene.time_out(probe, Doubt::Overdue);
+        scene.time_out(probe, MissingConfirm::Overdue);
     }
 }
 
 #[test]
 fn a_destination_needs_a_probe_only_after_its_own_timeout_or_a_slow_nack() {
     for (attempt, expected) in [
-        (Attempt::unknown(&Doubt::Overdue), Probe),
-        (Attempt { doubt: Some(Doubt::Overdue), ..Attempt::busy("nacked") }, Probe),
+        (Attempt::unknown(&MissingConfirm::Overdue), Probe),
+        (Attempt { missing_confirm: Some(MissingConfirm::Overdue), ..Attempt::busy("nacked") }, Probe),
         (Attempt::busy("nacked"), Send),
-        (Attempt::unknown(&Doubt::Timeout(PUBLISH_TIMEOUT)), Send),
-        (Attempt::unknown(&Doubt::Abandoned(last_error::HAD_TO_GO_ON.into())), Send),
-        (Attempt::unknown(&Doubt::ConnectionLost("reset".into())), Send),
+        (Attempt::unknown(&MissingConfirm::Timeout(PUBLISH_TIMEOUT)), Send),
+        (Attempt::unknown(&MissingConfirm::Abandoned(last_error::HAD_TO_GO_ON.into())), Send),
+        (Attempt::unknown(&MissingConfirm::ConnectionLost("reset".into())), Send),
     ] {
         let mut scene = Scene::new();
         let row = scene.row("orders");
@@ -541,7 +549,7 @@ fn a_silent_destination_is_forgotten_once_it_has_had_no_event_for_long() {
     pass_time(long);
     scene.destinations.drained(true);
     assert_eq!(scene.silent_keys(), ["billing"]);
-    scene.time_out(probe, Doubt::Overdue);
+    scene.time_out(probe, MissingConfirm::Overdue);
     pass_time(long);
     assert_eq!(scene.destinations.drained(true).len(), 1, "the log has to say that it was forgotten");
     assert!(scene.destinations.tracked.is_empty());
@@ -551,7 +559,7 @@ fn a_silent_destination_is_forgotten_once_it_has_had_no_event_for_long() {
 fn a_destination_that_answers_while_another_is_forgotten_is_not_reported_as_forgotten() {
     let mut scene = Scene::after_a_timeout_of("gone.1");
     for probe in ["gone.1", "back.1"].map(|routing_key| scene.leave_probe(routing_key)) {
-        scene.time_out(probe, Doubt::Overdue);
+        scene.time_out(probe, MissingConfirm::Overdue);
     }
     let mut reported = scene.destinations.silences();
     assert_eq!(reported.len(), 2);
@@ -567,7 +575,7 @@ fn a_destination_that_answers_while_another_is_forgotten_is_not_reported_as_forg
 fn a_destination_that_has_had_no_turn_for_long_counts_as_untried_again() {
     let mut scene = Scene::after_a_timeout_of("a.1");
     for probe in ["a.1", "b.1", "c.1"].map(|routing_key| scene.leave_probe(routing_key)) {
-        scene.time_out(probe, Doubt::NothingConfirmed);
+        scene.time_out(probe, MissingConfirm::NothingConfirmed);
         pass_time(PATIENCE);
     }
     pass_time(2 * SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT);
@@ -579,7 +587,7 @@ fn a_destination_that_has_had_no_turn_for_long_counts_as_untried_again() {
 #[test]
 fn the_number_of_tracked_destinations_is_limited_and_a_silent_one_does_not_make_room() {
     let (mut scene, probe) = Scene::beside_silent("order.0");
-    scene.time_out(probe, Doubt::Overdue);
+    scene.time_out(probe, MissingConfirm::Overdue);
     pass_time(PATIENCE);
     for order in 1..ENTRIES_MAX + 20 {
         let row = scene.row(&format!("order.{order}"));

@@ -5,7 +5,7 @@ use std::collections::HashSet;
 use std::iter::repeat_n;
 use std::sync::LazyLock;
 
-use crate::event::last_error::{self, Doubt};
+use crate::event::last_error::{self, MissingConfirm};
 use crate::outbox::tests::rows::{ModelDatabase, ModelRow, ModelStatus};
 use crate::publisher::tests::broker;
 use crate::testing::simulated::Chance;
@@ -173,7 +173,8 @@ impl Writers {
         let in_a_row =
             if chance.one_in(3) { usize::try_from(count).unwrap().div_ceil(keys.max(1)) } else { 1 };
         let attempts = if were_probes { chance.pick(&[1, 5]) } else { None };
-        let last_error = attempts.map(|attempts| last_error::unconfirmed(attempts, &Doubt::Overdue.text()));
+        let last_error =
+            attempts.map(|attempts| last_error::unconfirmed(attempts, &MissingConfirm::Overdue.text()));
         let mut keys = BACKLOG_KEYS[..keys].iter().flat_map(|key| repeat_n(key, in_a_row)).cycle();
         let mut rows = Vec::new();
         for _ in 0..count {
