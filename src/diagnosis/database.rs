@@ -59,7 +59,7 @@ pub(super) fn look(
              add --listen"
         }
     });
-    findings.extend([Finding::tried("time_zone", zone), Finding::tried("pooler", pooler)]);
+    findings.extend([Finding::from_result("time_zone", zone), Finding::from_result("pooler", pooler)]);
 
     match inspector.snapshot_holders(SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS) {
         Ok(old) if old.is_empty() => {

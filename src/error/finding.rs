@@ -52,7 +52,7 @@ impl Finding {
     }
 
     /// Converts a check's result into a finding: `Ok` into [`State::Ok`], and `Err` into [`State::Error`].
-    pub(crate) fn tried(item: &'static str, text: Result<impl Into<String>, Error>) -> Self {
+    pub(crate) fn from_result(item: &'static str, text: Result<impl Into<String>, Error>) -> Self {
         match text {
             Ok(text) => Self::ok(item, text),
             Err(error) => Self::of(item, &error),

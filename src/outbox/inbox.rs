@@ -40,7 +40,7 @@ use super::connect::cause::is_vetoed;
 use super::connect::failure::failure;
 use super::connect::session::SessionOpener;
 use super::sql::{self, Run, bigint, schema, values};
-use super::table::Queried;
+use super::table::QueryResult;
 
 const PURGING: &str = "purging event_inbox";
 const INIT: &str = "create it with: outboxd init --inbox";
@@ -123,7 +123,7 @@ pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u6
     purged.map_err(|error| with_inbox_remedy(failure(PURGING, &error), &error, INIT))
 }
 
-fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u64> {
+fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> QueryResult<u64> {
     let consumer: Option<&str> = None;
     let event_ids: Option<&[String]> = None;
     let mut purged = 0;
@@ -148,7 +148,7 @@ fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u6
 }
 
 /// Returns the ranges of ctids in which to look for old rows. `None` stands for the whole table.
-fn old_ranges(client: &mut Client, before: SystemTime, limit: u64) -> Queried<Vec<Option<Vec<String>>>> {
+fn old_ranges(client: &mut Client, before: SystemTime, limit: u64) -> QueryResult<Vec<Option<Vec<String>>>> {
     let values = values![before, rows_max = bigint(limit), batch_rows = bigint(BATCH)];
     let rows = match client.rows(sql::inbox::RANGES, values) {
         // The scan may outlast the caller's statement_timeout, within which single batches still make progress.
@@ -160,7 +160,7 @@ fn old_ranges(client: &mut Client, before: SystemTime, limit: u64) -> Queried<Ve
         }
         rows => rows?,
     };
-    let mut ranges = rows.iter().map(|row| row.try_get("places")).collect::<Queried<Vec<_>>>()?;
+    let mut ranges = rows.iter().map(|row| row.try_get("places")).collect::<QueryResult<Vec<_>>>()?;
     // If the search has stopped at the limit, further rows may have to stand in for locked ones.
     if ranges.len() as u64 * BATCH >= limit {
         ranges.push(None);
@@ -170,7 +170,7 @@ fn old_ranges(client: &mut Client, before: SystemTime, limit: u64) -> Queried<Ve
 
 /// Deletes the old rows that no foreign key or trigger protects. It reads them in primary key order, which is slower
 /// than a scan but meets each protected row only once.
-fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> Queried<u64> {
+fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> QueryResult<u64> {
     let mut purged = 0;
     let mut consumer = String::new();
     let mut event_id = String::new();
@@ -198,7 +198,7 @@ fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> Qu
 
 /// Records the purge's cutoff time and returns it. The time is recorded before any row is deleted, because the purge
 /// may die at any point.
-fn record_purge(client: &mut Client, older_than: Duration) -> Queried<SystemTime> {
+fn record_purge(client: &mut Client, older_than: Duration) -> QueryResult<SystemTime> {
     let age = older_than.min(AGE_MAX).as_secs_f64();
     let state = client.row(sql::inbox::STATE, values![age])?;
     let before: SystemTime = state.try_get("moment")?;

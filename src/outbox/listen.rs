@@ -13,7 +13,7 @@ use super::connect::failure::failure;
 use super::connect::session::{DatabaseSession, SessionOpener};
 use super::sql::{self, Run, filled, quoted, quoted_table, values};
 use super::table::function::Function;
-use super::table::{Queried, missing};
+use super::table::{QueryResult, missing};
 use crate::config::url::database::DatabaseAddress;
 
 /// A call on the session may exceed its own time limit by this much before it is abandoned.
@@ -135,7 +135,7 @@ impl Listener {
 
 /// Runs LISTEN on the table's channel. Returns the channel's name, or `None` if the table does not exist, and whether
 /// the table has the notify trigger.
-fn begin(client: &mut Client, table: &TableName) -> Queried<(Option<String>, bool)> {
+fn begin(client: &mut Client, table: &TableName) -> QueryResult<(Option<String>, bool)> {
     let values = values![table = quoted_table(table), function = Function::Notify.signature(table)];
     let row = client.row(sql::listen::CHANNEL, values)?;
     let channel: Option<String> = row.try_get("channel")?;

@@ -91,7 +91,7 @@ impl Outbox {
     pub(crate) fn in_transaction<T: Send + 'static>(
         &mut self,
         what: &str,
-        work: impl FnOnce(&mut postgres::Client) -> table::Queried<T> + Clone + Send + 'static,
+        work: impl FnOnce(&mut postgres::Client) -> table::QueryResult<T> + Clone + Send + 'static,
     ) -> Result<T> {
         self.with_session(|pooled| pooled.session.within_limits(what, work.clone()))
     }

@@ -6,13 +6,13 @@ use postgres::error::SqlState;
 
 use super::Outbox;
 use super::sql::{self, Run, values};
-use super::table::Queried;
+use super::table::QueryResult;
 use crate::error::Result;
 
 pub(super) const WHAT: &str = "reading default_transaction_read_only";
 
 /// Returns `database` or `server` if that is read-only by default for every role.
-pub(super) fn scope(client: &mut Client) -> Queried<Option<String>> {
+pub(super) fn scope(client: &mut Client) -> QueryResult<Option<String>> {
     if !client.value::<bool>(sql::session::READ_ONLY_BY_DEFAULT, values![])? {
         return Ok(None);
     }

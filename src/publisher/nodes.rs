@@ -121,7 +121,7 @@ impl Nodes {
     pub(super) fn next<T>(&mut self, open: impl Fn(&Node, TcpStream, TimeShare) -> Result<T>) -> Option<T> {
         while let Some(node) = self.untried.pop_front() {
             let share = self.share();
-            let tried = match node.address {
+            let result = match node.address {
                 None => resolve(&node.host, share, &self.remedy)
                     .map(|found| self.add(&node.host, found))
                     .map(|()| None),
@@ -130,7 +130,7 @@ impl Nodes {
                     open(&node, socket, share).map(Some)
                 }),
             };
-            match tried {
+            match result {
                 Ok(None) => {}
                 Ok(opened) => return opened,
                 Err(error) => {

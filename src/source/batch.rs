@@ -11,7 +11,7 @@ use postgres::error::SqlState;
 use serde_json::json;
 
 use super::describe::DescribedTable;
-use super::fault::{FIX_ROW, Fault, Tried, problem};
+use super::fault::{FIX_ROW, Fault, SourceResult, problem};
 use super::held::PendingRow;
 use super::table::SourceTable;
 use super::transaction::{self, Access};
@@ -70,7 +70,7 @@ impl SourceBatch {
         &self,
         pooled: &mut PooledSession,
         table: &DescribedTable,
-    ) -> Tried<Vec<RowOutcome>> {
+    ) -> SourceResult<Vec<RowOutcome>> {
         let mark = table.sql(if table.source.deletes() { "{delete_valid}" } else { "{update_valid}" });
         let batch = table.sql("{batch_in_setting}");
         let further = [("row_lock", row_lock(table)), ("mark", &mark), ("batch", &batch)];
@@ -98,7 +98,7 @@ impl SourceBatch {
         &self,
         client: &mut Client,
         table: &SourceTable,
-    ) -> Tried<Vec<RowOutcome>> {
+    ) -> SourceResult<Vec<RowOutcome>> {
         if !client.value::<bool>(&table.sql(source::LOCK_MOVER), values![])? {
             return Err(Fault::OtherRelay);
         }
@@ -141,7 +141,7 @@ impl SourceBatch {
         client: &mut Client,
         table: &SourceTable,
         lock: &str,
-    ) -> Tried<Vec<RowOutcome>> {
+    ) -> SourceResult<Vec<RowOutcome>> {
         let versions = self.versions(self.rows.len());
         let statement = table.sql_with(source::EXAMINE, &[("row_lock", lock), ("batch", &versions)]);
         let examined = client.rows(&statement, values![])?;
@@ -232,7 +232,7 @@ fn id_taken(event_id: &str, is_published: bool, outbox: &TableName) -> RowOutcom
 
 /// Converts an error from writing to the outbox into a fault. Its remedy never advises marking the row as done, as
 /// other faults do: the row has passed examination, so that would lose a good event.
-fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error) -> Tried<Fault> {
+fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error) -> SourceResult<Fault> {
     let outage = |what, remedy| Ok(Fault::Table(problem(what, remedy)));
     if error.code() == Some(&SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED) {
         let remedy =
@@ -262,7 +262,7 @@ fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error
 
 /// Applies `done` to the rows, and fails if any of them is still pending afterwards, because that row would be sent
 /// again and again.
-pub(super) fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> Tried<()> {
+pub(super) fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> SourceResult<()> {
     let changed = client.rows(&table.done(), values![rows])?;
     let unchanged = "a trigger or a row security policy prevents the source's `done` from changing the row";
     let mut faults: HashMap<_, _> = rows.iter().map(|version| (*version, unchanged)).collect();

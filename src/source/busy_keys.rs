@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use super::fault::Tried;
+use super::fault::SourceResult;
 use super::flow::Flow;
 use super::transaction::{self, Access};
 use crate::clock::Throttle;
@@ -75,7 +75,7 @@ impl BusyKeys {
 
 /// Returns the hashes of the busy keys among the `newest` unfinished events, and how many of those events have such a
 /// key.
-fn find(pooled: &mut PooledSession, newest: usize) -> Tried<(Vec<i64>, usize)> {
+fn find(pooled: &mut PooledSession, newest: usize) -> SourceResult<(Vec<i64>, usize)> {
     let statement = pooled.statements.of(source::BUSY_KEYS);
     transaction::run(pooled, Access::Scan, move |client, _| {
         client.batch_execute(session::BY_INDEX)?;

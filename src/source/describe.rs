@@ -6,7 +6,7 @@ use std::ops::Deref;
 
 use postgres::Client;
 
-use super::fault::{Fault, Tried, problem};
+use super::fault::{Fault, SourceResult, problem};
 use super::table::{SourceTable, tables};
 use super::transaction::{self, Access};
 use crate::config::{Source, TableName};
@@ -47,7 +47,7 @@ impl Deref for DescribedTable {
     }
 }
 
-pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Tried<DescribedTable> {
+pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> SourceResult<DescribedTable> {
     let unusable =
         |what| Fault::Table(problem(what, "check `table` in the [[source]]; the name is case-sensitive"));
     if !table.found.exists {
@@ -84,7 +84,7 @@ fn look_up(
     prepared: &mut Prepared,
     query: &str,
     values: Values<'_>,
-) -> Tried<Vec<postgres::Row>> {
+) -> SourceResult<Vec<postgres::Row>> {
     let rows = prepared.rows(client, query, values);
     rows.map_err(|error| match outdated("describing a source", &error, prepared) {
         Some(outdated) => Fault::Session(outdated),
@@ -93,7 +93,7 @@ fn look_up(
 }
 
 /// Fails if deleting a row of this table can delete rows of any source, which would then never be sent.
-fn refuse_cascade(client: &mut Client, prepared: &mut Prepared, table: &SourceTable) -> Tried<()> {
+fn refuse_cascade(client: &mut Client, prepared: &mut Prepared, table: &SourceTable) -> SourceResult<()> {
     let reached = look_up(client, prepared, source::CASCADE, table.names())?;
     if reached.is_empty() {
         return Ok(());

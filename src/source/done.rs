@@ -4,7 +4,7 @@
 
 use postgres::Client;
 
-use super::fault::{Fault, Tried, problem};
+use super::fault::{Fault, SourceResult, problem};
 use super::held::PendingRow;
 use super::table::SourceTable;
 use super::tokens::{Token, joined, split, tokens, unwrapped};
@@ -21,7 +21,7 @@ pub(super) fn flaw(
     pooled: &mut PooledSession,
     table: &SourceTable,
     rows: &[PendingRow],
-) -> Tried<Option<Error>> {
+) -> SourceResult<Option<Error>> {
     if rows.is_empty() {
         return Ok(None);
     }
@@ -46,7 +46,7 @@ fn predict(
     table: &SourceTable,
     assignments: Vec<(String, String)>,
     rows: Vec<String>,
-) -> Tried<Option<Error>> {
+) -> SourceResult<Option<Error>> {
     let (columns, expressions): (Vec<_>, Vec<_>) = assignments.into_iter().unzip();
     let values = values![columns, expressions, pending = table.expression("pending")];
     let described = client.row(survey::DESCRIBE_DONE, values.or(&table.names()))?;

@@ -6,7 +6,7 @@ use postgres::error::SqlState;
 use serde_json::json;
 
 use super::describe::{DescribedTable, describe};
-use super::fault::{FIX_ROW, FIX_SQL, Fault, Tried, problem};
+use super::fault::{FIX_ROW, FIX_SQL, Fault, SourceResult, problem};
 use super::held::{HELD_MAX, PendingRow};
 use super::table::SourceTable;
 use super::transaction::Access;
@@ -65,7 +65,7 @@ pub(super) fn with_key(pooled: &mut PooledSession, table: &SourceTable, fault: F
     }
 }
 
-fn first_rejected(client: &mut Client, table: &SourceTable) -> Tried<Option<Error>> {
+fn first_rejected(client: &mut Client, table: &SourceTable) -> SourceResult<Option<Error>> {
     // If the server cannot even plan a constant, no key is to blame.
     client.rows(&value_plan(table, "null", "text"), values![])?;
     for (key, form) in keys_set(table) {
@@ -115,7 +115,7 @@ pub(super) fn stuck_rows(
     pooled: &mut PooledSession,
     table: &DescribedTable,
     among: Among,
-) -> Tried<Vec<(PendingRow, Error)>> {
+) -> SourceResult<Vec<(PendingRow, Error)>> {
     let rows = match among {
         Among::Rows(rows) => Some(rows),
         Among::Unlistable => None,

@@ -9,7 +9,7 @@ use crate::outbox::connect::failure::{failure, function_frame, waited_for_table}
 use crate::outbox::connect::words::{is_inside, words};
 
 /// The result of a transaction on a source.
-pub(super) type Tried<T> = Result<T, Fault>;
+pub(super) type SourceResult<T> = Result<T, Fault>;
 
 pub(super) enum Fault {
     /// These row versions cannot be moved, each for the given reason.

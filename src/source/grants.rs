@@ -10,7 +10,7 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::sql::{Run, quoted_table, survey, values, with_parts};
-use crate::outbox::table::Queried;
+use crate::outbox::table::QueryResult;
 
 const WHAT: &str = "looking at the privileges on a source";
 
@@ -21,7 +21,7 @@ pub(super) fn missing(
     source: &Source,
     table: &TableName,
     outbox: &TableName,
-) -> Queried<Option<Error>> {
+) -> QueryResult<Option<Error>> {
     let values = values![
         source = quoted_table(table),
         outbox = quoted_table(outbox),

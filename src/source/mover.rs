@@ -12,7 +12,7 @@ use super::batch_size::BatchSize;
 use super::busy_keys::BusyKeys;
 use super::describe::describe;
 use super::expressions;
-use super::fault::{Fault, Tried};
+use super::fault::{Fault, SourceResult};
 use super::flow::Flow;
 use super::held::Held;
 use super::state::TableState;
@@ -270,7 +270,7 @@ impl TableMemory {
         limits: TurnLimits<'_>,
         moved: &mut Moved,
         between_batches: &dyn Fn(usize) -> bool,
-    ) -> Tried<TableState> {
+    ) -> SourceResult<TableState> {
         let table = &describe(pooled, table)?;
         let moved_before = moved.rows;
         let mut turn = Turn {

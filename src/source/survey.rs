@@ -8,7 +8,7 @@ use super::batch::{SourceBatch, mark};
 use super::batch_size::BatchSize;
 use super::describe::{DescribedTable, describe};
 use super::earlier::earlier;
-use super::fault::{Fault, Tried, problem};
+use super::fault::{Fault, SourceResult, problem};
 use super::held::{Held, PendingRow};
 use super::table::{SourceTable, are_idle};
 use super::tokens::{joined, sort_items, tokens};
@@ -159,7 +159,7 @@ fn as_event(
     table: &DescribedTable,
     version: String,
     even_if_not_due: bool,
-) -> Tried<Option<Row>> {
+) -> SourceResult<Option<Row>> {
     let too_old = table.sql("{state} = 'over_max_age'");
     let further = [("over_max_age", &*too_old), ("even_if_not_due", &even_if_not_due.to_string())];
     let sql = table.sql_with(survey::PREVIEW, &further);
@@ -192,7 +192,7 @@ fn each_table(
     outbox: &mut Outbox,
     sources: &[Source],
     also_idle: bool,
-    mut look: impl FnMut(&mut PooledSession, &SourceTable, &mut Survey) -> Tried<()>,
+    mut look: impl FnMut(&mut PooledSession, &SourceTable, &mut Survey) -> SourceResult<()>,
 ) -> Result<Vec<Survey>> {
     let config = outbox.config.clone();
     let mut surveys = Vec::new();
@@ -242,7 +242,7 @@ impl Survey {
         pooled: &mut PooledSession,
         table: &SourceTable,
         counting: Counting,
-    ) -> Tried<(DescribedTable, Vec<PendingRow>)> {
+    ) -> SourceResult<(DescribedTable, Vec<PendingRow>)> {
         let table = describe(pooled, table)?;
         let mut held = Held::default();
         let mut rows = Vec::new();
@@ -295,7 +295,7 @@ fn count_pending(
     pooled: &mut PooledSession,
     table: &SourceTable,
     unlistable: Vec<String>,
-) -> Tried<postgres::Row> {
+) -> SourceResult<postgres::Row> {
     with_created_at(pooled, table, move |client, table, created_at| {
         let written_at = written_at(client, table)?;
         let sql = table.sql_with(survey::COUNT, &[("written_at", &written_at), ("created_at", created_at)]);
@@ -308,7 +308,7 @@ fn count_late(
     table: &SourceTable,
     unlistable: Vec<String>,
     after: Duration,
-) -> Tried<Option<u64>> {
+) -> SourceResult<Option<u64>> {
     with_created_at(pooled, table, move |client, table, created_at| {
         // If no column looks like the time of writing, the row's times may all be old dates of the business.
         let times: String = match written_at(client, table)?.as_str() {
@@ -325,7 +325,7 @@ fn count_late(
 }
 
 /// Returns the column that probably has a row's time of writing, or the word null.
-fn written_at(client: &mut Client, table: &SourceTable) -> Tried<String> {
+fn written_at(client: &mut Client, table: &SourceTable) -> SourceResult<String> {
     let names = values![order_by = table.expression("order_by")].or(&table.names());
     Ok(client.value(survey::WRITTEN_AT, names)?)
 }
@@ -335,8 +335,8 @@ fn written_at(client: &mut Client, table: &SourceTable) -> Tried<String> {
 fn with_created_at<T: Send + 'static>(
     pooled: &mut PooledSession,
     table: &SourceTable,
-    count: impl FnOnce(&mut Client, &SourceTable, &str) -> Tried<T> + Clone + Send + 'static,
-) -> Tried<T> {
+    count: impl FnOnce(&mut Client, &SourceTable, &str) -> SourceResult<T> + Clone + Send + 'static,
+) -> SourceResult<T> {
     let mut run = |created_at: String| {
         let count = count.clone();
         table.transact(pooled, Access::Scan, move |client, table| count(client, table, &created_at))
@@ -344,7 +344,7 @@ fn with_created_at<T: Send + 'static>(
     run(table.expression("created_at")).or_else(|_| run("null".into()))
 }
 
-fn privileges(client: &mut Client, table: &SourceTable) -> Tried<()> {
+fn privileges(client: &mut Client, table: &SourceTable) -> SourceResult<()> {
     match grants::missing(client, &table.source, &table.found.name, &table.config.database.table)? {
         Some(error) => Err(Fault::Table(error)),
         None => Ok(()),
@@ -352,20 +352,20 @@ fn privileges(client: &mut Client, table: &SourceTable) -> Tried<()> {
 }
 
 /// Makes the server plan a table's expressions, without scanning the table. Returns the table's description.
-fn plan_events(pooled: &mut PooledSession, table: &SourceTable) -> Tried<DescribedTable> {
+fn plan_events(pooled: &mut PooledSession, table: &SourceTable) -> SourceResult<DescribedTable> {
     let table = describe(pooled, table)?;
     let batch = SourceBatch { rows: Vec::new(), rows_max: 0 };
     table.transact(pooled, Access::Read, move |client, table| batch.examine(client, table, ""))?;
     Ok(table)
 }
 
-fn plan_done(client: &mut Client, table: &SourceTable) -> Tried<()> {
+fn plan_done(client: &mut Client, table: &SourceTable) -> SourceResult<()> {
     let sql = table.sql_with(inspect::EXPLAIN, &[("statement", &table.done())]);
     client.rows(&sql, values![rows = Vec::<String>::new()])?;
     Ok(())
 }
 
-fn try_done(client: &mut Client, table: &SourceTable, row: PendingRow) -> Tried<()> {
+fn try_done(client: &mut Client, table: &SourceTable, row: PendingRow) -> SourceResult<()> {
     let batch = SourceBatch { rows: vec![(row.clone(), None)], rows_max: 1 };
     let outcomes = batch.examine(client, table, "for update skip locked")?;
     if outcomes.first().is_some_and(|outcome| outcome.is_moved()) {
@@ -378,7 +378,7 @@ fn advice(
     pooled: &mut PooledSession,
     table: &DescribedTable,
     rows: &[PendingRow],
-) -> Tried<Vec<TableFinding>> {
+) -> SourceResult<Vec<TableFinding>> {
     let rows: Vec<_> = rows.iter().map(|row| row.version.clone()).collect();
     let advice = [
         index::missing(pooled, table)?,
@@ -390,7 +390,7 @@ fn advice(
 
 /// Returns a warning if the payloads are the numbers of large objects. Hibernate stores a `@Lob` as a large object, and
 /// writes only its number into the column, even if that column has the type text.
-fn large_objects(client: &mut Client, table: &SourceTable, rows: Vec<String>) -> Tried<Option<Error>> {
+fn large_objects(client: &mut Client, table: &SourceTable, rows: Vec<String>) -> SourceResult<Option<Error>> {
     if rows.is_empty() || !client.value::<bool>(&table.sql(survey::ARE_LARGE_OBJECTS), values![rows])? {
         return Ok(None);
     }

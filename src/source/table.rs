@@ -6,7 +6,7 @@ use postgres::Client;
 use postgres::fallible_iterator::FallibleIterator;
 
 use super::TableFinding;
-use super::fault::Tried;
+use super::fault::SourceResult;
 use super::transaction::{self, Access};
 use crate::config::{Settings, Source, TableName};
 use crate::error::finding::{Finding, State};
@@ -14,7 +14,7 @@ use crate::error::{Error, Result, item};
 use crate::outbox::connect::failure::{failure, outdated};
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Prepared, Statements, Step, Values, filled, quoted_table, source, values};
-use crate::outbox::table::Queried;
+use crate::outbox::table::QueryResult;
 use crate::text::literal;
 
 /// One query checks this many tables for pending rows. If that query fails, each of its tables is examined separately.
@@ -43,11 +43,15 @@ pub(crate) struct FoundTable {
 }
 
 /// Returns the tables that match a name, which may have `*` in its schema.
-pub(crate) fn tables(client: &mut Client, name: &TableName) -> Queried<Vec<FoundTable>> {
+pub(crate) fn tables(client: &mut Client, name: &TableName) -> QueryResult<Vec<FoundTable>> {
     tables_with(client, &mut Prepared::default(), name)
 }
 
-fn tables_with(client: &mut Client, prepared: &mut Prepared, name: &TableName) -> Queried<Vec<FoundTable>> {
+fn tables_with(
+    client: &mut Client,
+    prepared: &mut Prepared,
+    name: &TableName,
+) -> QueryResult<Vec<FoundTable>> {
     let found = |row: &postgres::Row| {
         Ok(FoundTable {
             name: TableName { schema: row.try_get("schema")?, name: name.name.clone() },
@@ -195,8 +199,8 @@ impl SourceTable {
         &self,
         pooled: &mut PooledSession,
         access: Access,
-        work: impl FnOnce(&mut Client, &Self) -> Tried<T> + Send + 'static,
-    ) -> Tried<T> {
+        work: impl FnOnce(&mut Client, &Self) -> SourceResult<T> + Send + 'static,
+    ) -> SourceResult<T> {
         let table = self.clone();
         transaction::run(pooled, access, move |client, _| work(client, &table))
     }

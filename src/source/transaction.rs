@@ -5,7 +5,7 @@ use std::iter::once;
 
 use postgres::{Client, SimpleQueryRow};
 
-use super::fault::{Fault, Tried};
+use super::fault::{Fault, SourceResult};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Prepared, Step, session, source};
@@ -27,8 +27,8 @@ pub(super) enum Access {
 pub(super) fn run<T: Send + 'static>(
     pooled: &mut PooledSession,
     access: Access,
-    work: impl FnOnce(&mut Client, &mut Prepared) -> Tried<T> + Send + 'static,
-) -> Tried<T> {
+    work: impl FnOnce(&mut Client, &mut Prepared) -> SourceResult<T> + Send + 'static,
+) -> SourceResult<T> {
     let begin = begin(pooled, access);
     roll_back_on_fault(pooled, move |client, prepared| {
         client.batch_execute(&begin).map_err(|error| Fault::Session(failure(WHAT, &error)))?;
@@ -43,7 +43,7 @@ pub(super) fn run_at_once(
     pooled: &mut PooledSession,
     access: Access,
     steps: Vec<Step>,
-) -> Tried<Vec<SimpleQueryRow>> {
+) -> SourceResult<Vec<SimpleQueryRow>> {
     let first = Step::Text(begin(pooled, access));
     let last = Step::Text(commit(access).into());
     roll_back_on_fault(pooled, move |client, prepared| {
@@ -75,9 +75,9 @@ fn commit(access: Access) -> &'static str {
 
 fn roll_back_on_fault<T: Send + 'static>(
     pooled: &mut PooledSession,
-    work: impl FnOnce(&mut Client, &mut Prepared) -> Tried<T> + Send + 'static,
-) -> Tried<T> {
-    let tried =
+    work: impl FnOnce(&mut Client, &mut Prepared) -> SourceResult<T> + Send + 'static,
+) -> SourceResult<T> {
+    let result =
         pooled.session.call_with_prepared(WHAT, move |client, prepared| match work(client, prepared) {
             Err(Fault::Session(error)) => Err(error),
             Err(fault) => {
@@ -86,5 +86,5 @@ fn roll_back_on_fault<T: Send + 'static>(
             }
             done => Ok(done),
         });
-    tried.map_err(Fault::Session)?
+    result.map_err(Fault::Session)?
 }

@@ -11,7 +11,7 @@ use super::batch::{RowOutcome, SourceBatch};
 use super::batch_size::{BatchSize, FIRST_ROWS, batch_time};
 use super::describe::DescribedTable;
 use super::expressions::{self, Among};
-use super::fault::{Fault, Tried, problem};
+use super::fault::{Fault, SourceResult, problem};
 use super::held::{HELD_MAX, Held, PendingRow};
 use super::transaction::Access;
 use crate::error::Error;
@@ -77,7 +77,11 @@ columns!(Listed: version, key);
 impl Turn<'_> {
     /// Moves rows until none is left to try, or until a limit is reached. After each batch, `goes_on` is called with
     /// the total number of rows that all turns have moved, and returns whether another batch may follow.
-    pub(super) fn run(&mut self, limits: TurnLimits<'_>, goes_on: &dyn Fn(usize) -> bool) -> Tried<TurnEnd> {
+    pub(super) fn run(
+        &mut self,
+        limits: TurnLimits<'_>,
+        goes_on: &dyn Fn(usize) -> bool,
+    ) -> SourceResult<TurnEnd> {
         let began = Instant::now();
         let goal = self.moved.rows + limits.rows;
         let requested =
@@ -127,7 +131,7 @@ impl Turn<'_> {
     }
 
     /// Returns the first pending rows that are not held, in the order in which they have to be moved.
-    fn list(&mut self, rows_max: usize, without_keys: &[i64]) -> Tried<Vec<PendingRow>> {
+    fn list(&mut self, rows_max: usize, without_keys: &[i64]) -> SourceResult<Vec<PendingRow>> {
         match self.try_list(rows_max, without_keys) {
             Err(Fault::SomeRow(_)) => {}
             listed => return listed,
@@ -142,7 +146,7 @@ impl Turn<'_> {
         self.try_list(rows_max, without_keys)
     }
 
-    fn try_list(&mut self, rows_max: usize, without_keys: &[i64]) -> Tried<Vec<PendingRow>> {
+    fn try_list(&mut self, rows_max: usize, without_keys: &[i64]) -> SourceResult<Vec<PendingRow>> {
         if self.held.is_full() {
             let what = format!("more than {HELD_MAX} rows are locked or cannot be moved to the outbox");
             return Err(Fault::Table(problem(what, "fix the rows or the [[source]]")));
@@ -173,7 +177,7 @@ impl Turn<'_> {
         rows_max: usize,
         time_max: Duration,
         errors: &mut ErrorsAhead,
-    ) -> Tried<Vec<RowOutcome>> {
+    ) -> SourceResult<Vec<RowOutcome>> {
         loop {
             let size = self.batch_size.rows.min(self.table.config.batch_rows).min(rest.len()).max(1);
             let rows = rest.iter().take(size).map(|row| (row.clone(), self.outcome_beforehand(row, errors)));
@@ -232,7 +236,7 @@ impl Turn<'_> {
         is_stuck.then(|| RowOutcome::Stuck(error.cloned()))
     }
 
-    fn run_step_by_step(&mut self, batch: SourceBatch) -> Tried<Vec<RowOutcome>> {
+    fn run_step_by_step(&mut self, batch: SourceBatch) -> SourceResult<Vec<RowOutcome>> {
         let table = self.table;
         if self.dry_run.is_some() {
             table.transact(self.pooled, Access::Read, move |client, table| batch.examine(client, table, ""))
@@ -273,7 +277,7 @@ impl Turn<'_> {
     }
 
     /// Returns a warning for each stuck row that the log names, and one for row security that may hide rows.
-    pub(super) fn warnings(&mut self) -> Tried<Vec<TableFinding>> {
+    pub(super) fn warnings(&mut self) -> SourceResult<Vec<TableFinding>> {
         let logged = self.held.logged.clone();
         let stuck = self.held.stuck_count();
         if stuck == 0 && !self.table.found.has_row_security {

@@ -2,7 +2,7 @@
 
 use postgres::Client;
 
-use super::fault::{Tried, problem};
+use super::fault::{SourceResult, problem};
 use super::table::SourceTable;
 use super::tokens::{Token, tokens};
 use crate::error::Error;
@@ -21,7 +21,7 @@ const CLOCKS: [&str; 8] = [
 ];
 
 /// Returns a warning if the source reads a timestamp without time zone, and no setting names that timestamp's zone.
-pub(super) fn unnamed(client: &mut Client, table: &SourceTable) -> Tried<Option<Error>> {
+pub(super) fn unnamed(client: &mut Client, table: &SourceTable) -> SourceResult<Option<Error>> {
     if table.config.database.time_zone.is_some() {
         return Ok(None);
     }

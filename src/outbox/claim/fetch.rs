@@ -10,7 +10,7 @@ use postgres::types::{FromSql, Type};
 use crate::event::Row;
 use crate::event::{Event, Headers, Payload};
 use crate::outbox::sql::columns;
-use crate::outbox::table::Queried;
+use crate::outbox::table::QueryResult;
 
 columns!(Columns:
     id, event_id, event_type, ordering_key, headers_length, headers, exchange, routing_key, created_at,
@@ -19,12 +19,12 @@ columns!(Columns:
 
 /// Returns a function that converts each result row of one statement into an event's [`Row`]. For speed, the function
 /// looks up the columns by name only for the first row.
-pub(crate) fn reader() -> impl FnMut(&postgres::Row) -> Queried<Row> {
+pub(crate) fn reader() -> impl FnMut(&postgres::Row) -> QueryResult<Row> {
     let mut columns = None;
     move |row| read(row, columns.get_or_insert_with(|| Columns::of(row)))
 }
 
-fn read(row: &postgres::Row, at: &Columns) -> Queried<Row> {
+fn read(row: &postgres::Row, at: &Columns) -> QueryResult<Row> {
     let headers: Option<String> = row.try_get(at.headers)?;
     let headers = match (headers, row.try_get::<_, Option<i32>>(at.headers_length)?) {
         (Some(json), _) => Headers::Json(json),
@@ -65,7 +65,7 @@ fn read(row: &postgres::Row, at: &Columns) -> Queried<Row> {
 
 /// Reads a text column that was selected as bytes, and replaces invalid UTF-8. The server may have cut the text in the
 /// middle of a character.
-pub(crate) fn lossy(row: &postgres::Row, column: impl RowIndex + Display) -> Queried<Option<String>> {
+pub(crate) fn lossy(row: &postgres::Row, column: impl RowIndex + Display) -> QueryResult<Option<String>> {
     Ok(row.try_get::<_, Option<&[u8]>>(column)?.map(|bytes| String::from_utf8_lossy(bytes).into_owned()))
 }
 

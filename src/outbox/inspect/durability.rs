@@ -9,7 +9,7 @@ use crate::config::{Settings, Source};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, Run, filled, from_row, values};
-use crate::outbox::table::Queried;
+use crate::outbox::table::QueryResult;
 
 const WHAT: &str = "looking for unlogged tables and asynchronous commits";
 
@@ -41,10 +41,10 @@ impl Outbox {
     }
 }
 
-fn read(client: &mut Client, settings: &Settings) -> Queried<Durability> {
+fn read(client: &mut Client, settings: &Settings) -> QueryResult<Durability> {
     let mut tables = vec![settings.database.table.clone()];
     tables.extend(settings.sources.iter().filter_map(Source::table_name));
-    let mut for_all_tables = |statement, column| -> Queried<Vec<String>> {
+    let mut for_all_tables = |statement, column| -> QueryResult<Vec<String>> {
         let statement = filled(statement, &[("tables", sql::source::TABLES)]);
         // Two sources may read the same table, and one role may write to several tables.
         let mut found = BTreeSet::new();

@@ -17,7 +17,7 @@ use crate::error::Result;
 
 use super::connect::session::{DatabaseSession, SessionOpener, within_limits};
 use super::sql::Fit;
-use super::table::Queried;
+use super::table::QueryResult;
 
 pub(crate) use durability::Durability;
 pub(crate) use peers::{Peer, RelayFacts};
@@ -68,7 +68,7 @@ impl Inspector {
     pub(crate) fn in_transaction<T: Send + 'static>(
         &mut self,
         what: &'static str,
-        work: impl FnOnce(&mut Client) -> Queried<T> + Send + 'static,
+        work: impl FnOnce(&mut Client) -> QueryResult<T> + Send + 'static,
     ) -> Result<T> {
         self.on_session(what, move |client, begin| within_limits(client, begin, what, work))
     }

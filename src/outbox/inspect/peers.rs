@@ -7,7 +7,7 @@ use crate::config::Database;
 use crate::error::Result;
 use crate::outbox::PooledSession;
 use crate::outbox::sql::{self, Run, quoted_table, values};
-use crate::outbox::table::Queried;
+use crate::outbox::table::QueryResult;
 
 /// The facts that a relay announces to the other relays on its table.
 pub(crate) struct RelayFacts {
@@ -97,7 +97,7 @@ pub(super) fn show(
     table: &str,
     facts: &[String],
     application_name: Option<&str>,
-) -> Queried<(Vec<Peer>, bool)> {
+) -> QueryResult<(Vec<Peer>, bool)> {
     let mut peers = Vec::new();
     let mut is_direct = false;
     for row in client.rows(sql::status::PEERS, values![table, facts, application_name])? {

@@ -9,7 +9,7 @@ use super::{Inspector, Kind};
 use crate::error::Result;
 use crate::outbox::claim::fetch::lossy;
 use crate::outbox::sql::{self, Run, Statements, values};
-use crate::outbox::table::{Queried, attempt};
+use crate::outbox::table::{QueryResult, attempt};
 
 const UNFINISHED: &str = "'WAITING', 'FAILED'";
 const DEAD: &str = "'DEAD'";
@@ -68,7 +68,7 @@ impl Inspector {
 
 impl UnreadableRows {
     /// Reads the rows with these `statuses` page by page. A page that fails is bisected to find its unreadable rows.
-    fn search(&mut self, client: &mut Client, statements: &Statements, statuses: &str) -> Queried<()> {
+    fn search(&mut self, client: &mut Client, statements: &Statements, statuses: &str) -> QueryResult<()> {
         let next_page = statements.with(sql::inspect::PAGE, &[("statuses", statuses)]);
         let read_rows = statements.of(sql::inspect::READABLE);
         let read_event_id = statements.of(sql::inspect::EVENT_ID);
@@ -77,7 +77,7 @@ impl UnreadableRows {
         let mut from = Some(i64::MIN);
         while let Some(lowest) = from {
             let page = client.rows(&next_page, values![first_id = lowest])?;
-            let page = page.iter().map(|row| row.try_get("id")).collect::<Queried<Vec<i64>>>()?;
+            let page = page.iter().map(|row| row.try_get("id")).collect::<QueryResult<Vec<i64>>>()?;
             from = page.last().and_then(|id| id.checked_add(1));
 
             let mut pieces = vec![page.as_slice()];
@@ -106,7 +106,7 @@ impl UnreadableRows {
     }
 }
 
-fn kind(row: &Row) -> Queried<Kind> {
+fn kind(row: &Row) -> QueryResult<Kind> {
     let count = |column: &str| Ok(u64::try_from(row.try_get::<_, i64>(column)?).unwrap_or(0));
     Ok(Kind {
         event_type: lossy(row, "event_type")?.unwrap_or_default(),

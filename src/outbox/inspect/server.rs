@@ -7,7 +7,7 @@ use postgres::Client;
 
 use crate::config::Database;
 use crate::error::{Kind, Result};
-use crate::outbox::table::Queried;
+use crate::outbox::table::QueryResult;
 
 use super::Inspector;
 use super::peers::{self, Peer};
@@ -156,7 +156,7 @@ impl Inspector {
 }
 
 /// Returns the shortest round trip, and the number of seconds by which the server's clock is ahead of the local clock.
-fn clock(client: &mut Client) -> Queried<(Duration, f64)> {
+fn clock(client: &mut Client) -> QueryResult<(Duration, f64)> {
     let mut shortest = Duration::MAX;
     let mut ahead_s = 0.0;
     for _ in 0..CLOCK_LOOKS {

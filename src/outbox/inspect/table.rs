@@ -12,7 +12,7 @@ use crate::outbox::settle::probe::{PROBING, probe};
 use crate::outbox::sql::{
     self, Run, Statements, claim_values, filled, integer, quoted, quoted_table, suffixed, values,
 };
-use crate::outbox::table::Queried;
+use crate::outbox::table::QueryResult;
 use crate::outbox::table::advice::{self, Depth};
 use crate::outbox::table::sequence::{self, Sequence};
 use crate::outbox::table::{check, shape};
@@ -234,7 +234,8 @@ impl Inspector {
                     &[("among", "true"), ("is_paused", "false"), ("span_key", "ordering_key")],
                 );
                 let rows = client.rows(&explain, values.or(&claim_values(&settings)))?;
-                let lines = rows.iter().map(|row| row.try_get("QUERY PLAN")).collect::<Queried<Vec<_>>>()?;
+                let lines =
+                    rows.iter().map(|row| row.try_get("QUERY PLAN")).collect::<QueryResult<Vec<_>>>()?;
                 let uses_index =
                     partition_indexes.iter().chain([&index]).any(|name| goes_along(&lines, name));
                 Ok(Plan { uses_index, index })
@@ -248,7 +249,7 @@ impl Inspector {
     }
 }
 
-fn grants(row: &Row, name: &str, role: &str) -> Queried<(Grants, Vec<String>)> {
+fn grants(row: &Row, name: &str, role: &str) -> QueryResult<(Grants, Vec<String>)> {
     let schema: String = row.try_get("schema")?;
     let table = quoted_table(&TableName { schema: Some(schema.clone()), name: name.into() });
     let grant = |right: &str, on: &str| format!("grant {right} on {on} to {}", quoted(role));

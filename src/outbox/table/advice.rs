@@ -4,7 +4,7 @@ use postgres::Client;
 
 use super::ddl::Index;
 use super::shape::{Column, Home, Shape, column_names};
-use super::{Queried, check, function, ids, index, partition, row_security};
+use super::{QueryResult, check, function, ids, index, partition, row_security};
 use crate::config::Settings;
 use crate::config::{Database, TableName};
 use crate::error::finding::{Finding, State};
@@ -120,7 +120,7 @@ fn flaws_of(
     })
 }
 
-fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
+fn zoneless(client: &mut Client, shape: &Shape) -> QueryResult<Option<Finding>> {
     let mut names = column_names();
     let lacks_zone = |column: &Column| column.kind == "timestamp without time zone";
     names.retain(|name| shape.column(name).is_some_and(lacks_zone));
@@ -142,7 +142,7 @@ fn zoneless(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
     )))
 }
 
-fn exposed(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
+fn exposed(client: &mut Client, table: &TableName) -> QueryResult<Option<Finding>> {
     let row = client.row(&sql::with_parts(sql::inspect::EXPOSED), values![table = quoted_table(table)])?;
     let roles: Option<&str> = row.try_get("roles")?;
     let tables: &str = row.try_get("tables")?;

@@ -9,7 +9,7 @@ use postgres::Client;
 use postgres::error::SqlState;
 
 use super::shape::{Column, Home, OURS, Shape, column_names};
-use super::{Queried, attempt, elsewhere, ids, init_command, no_outbox};
+use super::{QueryResult, attempt, elsewhere, ids, init_command, no_outbox};
 use crate::config::TableName;
 use crate::error::finding::{Finding, State};
 use crate::error::{Error, Kind, Result, item};
@@ -157,7 +157,7 @@ enum Obstacle {
 }
 
 /// Returns a finding for each write that the table would reject. Runs in the caller's transaction.
-pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Queried<Vec<Finding>> {
+pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> QueryResult<Vec<Finding>> {
     let home = Home::read(client, &shape.table)?;
     let table = quoted_table(&home.table);
     let mut flaws = Vec::new();
@@ -195,7 +195,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
 }
 
 /// Returns a warning if the default of the column `status` is a status that the relay never claims.
-pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Option<Finding>> {
+pub(super) fn status_default(client: &mut Client, shape: &Shape) -> QueryResult<Option<Finding>> {
     let Some(Column { default: Some(default), base, .. }) = shape.column("status") else { return Ok(None) };
     let question = filled(sql::check::STATUS, &[("default", default), ("type", base)]);
     let Some(row) = attempt(client, &question, values![])?.unwrap_or_default().pop() else { return Ok(None) };
@@ -210,7 +210,12 @@ pub(super) fn status_default(client: &mut Client, shape: &Shape) -> Queried<Opti
     )))
 }
 
-fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]) -> Queried<Vec<Finding>> {
+fn of_column(
+    client: &mut Client,
+    home: &Home,
+    column: &Column,
+    writes: &[Write],
+) -> QueryResult<Vec<Finding>> {
     let mut refused = BTreeMap::<_, Vec<_>>::new();
     for write in writes {
         if let Some(obstacle) = obstacle(client, column, write)? {
@@ -257,7 +262,7 @@ fn of_column(client: &mut Client, home: &Home, column: &Column, writes: &[Write]
     Ok(flaws)
 }
 
-fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Option<Obstacle>> {
+fn obstacle(client: &mut Client, column: &Column, write: &Write) -> QueryResult<Option<Obstacle>> {
     let is_given = matches!(column.name.as_str(), "event_type" | "payload");
     let value = match write.value(column) {
         None if write.need != Need::Append => return Ok(None),
@@ -289,7 +294,12 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> Queried<Opti
 
 /// Returns a finding for each constraint that rejects a write. Columns with unknown values are tried once with nulls
 /// and once with sample values, and a write counts as rejected only if both tries fail.
-fn of_constraints(client: &mut Client, home: &Home, shape: &Shape, all: &[Write]) -> Queried<Vec<Finding>> {
+fn of_constraints(
+    client: &mut Client,
+    home: &Home,
+    shape: &Shape,
+    all: &[Write],
+) -> QueryResult<Vec<Finding>> {
     let mut flaws = Vec::new();
     let table = quoted_table(&home.table);
     for row in client.rows(sql::check::CONSTRAINTS, values![table = &table])? {

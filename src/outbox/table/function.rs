@@ -7,7 +7,7 @@ use crate::config::TableName;
 
 use super::ddl::dollar_quote;
 use super::shape::{Home, PayloadType, Shape};
-use super::{Queried, init_command};
+use super::{QueryResult, init_command};
 use crate::error::finding::Finding;
 use crate::error::item;
 use crate::outbox::sql::{self, Run, filled, quoted_table, schema, suffixed, values};
@@ -130,7 +130,7 @@ impl Function {
         client: &mut Client,
         table: &TableName,
         payload: PayloadType,
-    ) -> Queried<FunctionState> {
+    ) -> QueryResult<FunctionState> {
         let signature = self.signature(table);
         let rows =
             client.rows(sql::table::FUNCTION_STATE, values![signature, table = quoted_table(table)])?;
@@ -209,7 +209,7 @@ fn is_same_code(one: &str, other: &str) -> bool {
 
 /// Returns a warning about the first function that is broken. If none is, returns a warning that lists the missing
 /// additional functions (all except [`Function::Append`]), if there are any.
-pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<Option<Finding>> {
+pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> QueryResult<Option<Finding>> {
     let init = init_command(&shape.table);
     let mut earlier = Vec::new();
     for function in Function::all(shape.payload()) {
@@ -250,7 +250,7 @@ pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> Queried<O
 }
 
 /// Returns a warning if the application has a function of its own with the same name as the append function.
-pub(super) fn overload(client: &mut Client, home: &Home) -> Queried<Option<Finding>> {
+pub(super) fn overload(client: &mut Client, home: &Home) -> QueryResult<Option<Finding>> {
     let ours = Function::Append.signature(&home.table);
     let rows = client.rows(sql::table::FUNCTION_OVERLOAD, values![signature = &ours])?;
     let Some(row) = rows.first() else { return Ok(None) };

@@ -4,7 +4,7 @@
 use postgres::Client;
 
 use super::shape::Shape;
-use super::{Queried, attempt};
+use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, filled, quoted_table, values};
@@ -39,7 +39,7 @@ pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
 }
 
 /// Returns warnings about the unfinished rows whose id is null or shared with another row.
-pub(super) fn rows(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> {
+pub(super) fn rows(client: &mut Client, shape: &Shape) -> QueryResult<Vec<Finding>> {
     if !shape.fit().loose_ids {
         return Ok(Vec::new());
     }

@@ -4,7 +4,7 @@ use postgres::Client;
 
 use super::ddl::{Index, quoted_index};
 use super::shape::{Column, Shape};
-use super::{Queried, init_command};
+use super::{QueryResult, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::item;
@@ -33,7 +33,7 @@ pub(super) enum IndexAction {
 }
 
 /// Returns the optional indexes that the table lacks. An equivalent index with another name counts as present.
-pub(super) fn optional(client: &mut Client, shape: &Shape) -> Queried<Vec<Index>> {
+pub(super) fn optional(client: &mut Client, shape: &Shape) -> QueryResult<Vec<Index>> {
     let Some(column) = shape.column("event_id") else { return Ok(Vec::new()) };
     let row = client
         .row(&sql::with_parts(sql::table::INDEX_EVENT_ID), values![table = quoted_table(&shape.table)])?;
@@ -51,7 +51,7 @@ pub(super) fn optional(client: &mut Client, shape: &Shape) -> Queried<Vec<Index>
     Ok(lacking)
 }
 
-pub(super) fn state(client: &mut Client, table: &TableName, index: Index) -> Queried<IndexState> {
+pub(super) fn state(client: &mut Client, table: &TableName, index: Index) -> QueryResult<IndexState> {
     let values = values![index = quoted_index(table, index), table = quoted_table(table)];
     let rows = client.rows(sql::table::INDEX_STATE, values)?;
     let Some(row) = rows.first() else { return Ok(IndexState::Missing) };
@@ -64,7 +64,7 @@ pub(super) fn state(client: &mut Client, table: &TableName, index: Index) -> Que
     })
 }
 
-pub(super) fn flaws(client: &mut Client, table: &TableName, indexes: &[Index]) -> Queried<Vec<Finding>> {
+pub(super) fn flaws(client: &mut Client, table: &TableName, indexes: &[Index]) -> QueryResult<Vec<Finding>> {
     let mut flaws = Vec::new();
     for &index in indexes {
         let name = quoted_index(table, index);
@@ -92,7 +92,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, indexes: &[Index]) -
 
 /// Returns a warning for each index of the application that the statements cannot keep the planner from (see
 /// `sql/indexes.sql`).
-pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> Queried<Vec<Finding>> {
+pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> QueryResult<Vec<Finding>> {
     let table = quoted_table(&shape.table);
     let ours = Vec::from(Index::ALL.map(|index| quoted_index(&shape.table, index)));
     let goes_by_status = shape.fit().changed_rows == ChangedRows::Status;

@@ -24,7 +24,7 @@ use crate::shell;
 
 /// A result with the `postgres` crate's error. The caller that opened the transaction converts that error to an
 /// [`Error`].
-pub(crate) type Queried<T> = Result<T, postgres::Error>;
+pub(crate) type QueryResult<T> = Result<T, postgres::Error>;
 
 /// Runs a read-only statement that may fail, and keeps the transaction usable. The inner error is the server's answer
 /// to the statement. The outer error means that the server or the session failed, which says nothing about the table.
@@ -32,7 +32,7 @@ pub(crate) fn attempt(
     client: &mut Client,
     statement: &str,
     parameters: Values<'_>,
-) -> Queried<Queried<Vec<Row>>> {
+) -> QueryResult<QueryResult<Vec<Row>>> {
     client.batch_execute(sql::check::BEGIN)?;
     match client.rows(statement, parameters) {
         Err(error)

@@ -5,7 +5,7 @@ use postgres::Client;
 
 use super::ddl::{self, Index};
 use super::index::IndexAction;
-use super::{Queried, attempt};
+use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values, with_parts};
@@ -18,7 +18,7 @@ pub(super) fn index(
     table: &TableName,
     index: Index,
     action: IndexAction,
-) -> Queried<()> {
+) -> QueryResult<()> {
     let values = values![
         table = quoted_table(table),
         index = ddl::quoted_index(table, index),
@@ -40,7 +40,7 @@ pub(super) fn index(
     }
 }
 
-pub(super) fn flaws(client: &mut Client, table: &TableName) -> Queried<Vec<Finding>> {
+pub(super) fn flaws(client: &mut Client, table: &TableName) -> QueryResult<Vec<Finding>> {
     let quoted = quoted_table(table);
     let mut flaws = Vec::new();
     let mut warn = |what: String, remedy: &str| {

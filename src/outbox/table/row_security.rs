@@ -3,24 +3,24 @@
 
 use postgres::{Client, Row};
 
-use super::{Queried, attempt};
+use super::{QueryResult, attempt};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Kind, Server, item};
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
 
 /// Returns true if the role's policies allow every row for the SQL `commands`. Runs in the caller's transaction.
-pub(crate) fn passes(client: &mut Client, table: &TableName, commands: &[&str]) -> Queried<bool> {
+pub(crate) fn passes(client: &mut Client, table: &TableName, commands: &[&str]) -> QueryResult<bool> {
     Ok(filtering(client, &quoted_table(table), commands)?.is_none())
 }
 
 /// Works like [`hidden_from`], for a role that only selects rows.
-pub(crate) fn hidden(client: &mut Client, table: &TableName) -> Queried<Option<Finding>> {
+pub(crate) fn hidden(client: &mut Client, table: &TableName) -> QueryResult<Option<Finding>> {
     hidden_from(client, table, &["select"])
 }
 
 /// Works like [`hidden_from`], for the statements of a relay with these settings.
-pub(crate) fn hidden_from_relay(client: &mut Client, config: &Settings) -> Queried<Option<Finding>> {
+pub(crate) fn hidden_from_relay(client: &mut Client, config: &Settings) -> QueryResult<Option<Finding>> {
     let mut commands = vec!["select", "update"];
     if config.deletes_confirmed() {
         commands.push("delete");
@@ -34,7 +34,7 @@ pub(crate) fn hidden_from(
     client: &mut Client,
     table: &TableName,
     commands: &[&str],
-) -> Queried<Option<Finding>> {
+) -> QueryResult<Option<Finding>> {
     let quoted = quoted_table(table);
     let Some(policies) = filtering(client, &quoted, commands)? else { return Ok(None) };
     let role: &str = policies.try_get("role")?;
@@ -62,7 +62,7 @@ pub(crate) fn hidden_from(
 }
 
 /// Returns true if row security applies to the role, and no policy allows it one of the SQL `commands`.
-pub(crate) fn lacks_policy(client: &mut Client, table: &TableName, commands: &[&str]) -> Queried<bool> {
+pub(crate) fn lacks_policy(client: &mut Client, table: &TableName, commands: &[&str]) -> QueryResult<bool> {
     let policies =
         client.rows(sql::row_security::POLICIES, values![table = quoted_table(table), commands])?;
     let Some(row) = policies.first() else { return Ok(false) };
@@ -71,7 +71,7 @@ pub(crate) fn lacks_policy(client: &mut Client, table: &TableName, commands: &[&
 }
 
 /// Returns the result of `sql::row_security::POLICIES`, or `None` if the role's policies are known to allow every row.
-fn filtering(client: &mut Client, table: &str, commands: &[&str]) -> Queried<Option<Row>> {
+fn filtering(client: &mut Client, table: &str, commands: &[&str]) -> QueryResult<Option<Row>> {
     let Some(row) = client.rows(sql::row_security::POLICIES, values![table, commands])?.pop() else {
         return Ok(None);
     };

@@ -15,7 +15,7 @@ use super::function::{self, Function, FunctionState};
 use super::index::{self, IndexAction, IndexState};
 use super::shape::{Home, PayloadType, Shape};
 use super::wait::{self, PATIENCE, PAUSE};
-use super::{Queried, check, elsewhere, partition, sequence};
+use super::{QueryResult, check, elsewhere, partition, sequence};
 use crate::config::{Database, Settings, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
@@ -125,7 +125,7 @@ fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
 }
 
 /// Drops the invalid index that an interrupted build has left, if any. Then builds the index, if `action` says so.
-fn plain_index(client: &mut Client, table: &TableName, index: Index, action: IndexAction) -> Queried<()> {
+fn plain_index(client: &mut Client, table: &TableName, index: Index, action: IndexAction) -> QueryResult<()> {
     if index::state(client, table, index)? == IndexState::Invalid {
         client.batch_execute(&ddl::index_drop(table, index))?;
     }
@@ -137,7 +137,7 @@ fn plain_index(client: &mut Client, table: &TableName, index: Index, action: Ind
 
 /// Builds one index, and returns true if it was built. Returns false if the index is optional and a value is too long
 /// for it, or if it is for scheduled events and the role may not create it. [`upgrade`] explains why that is no error.
-fn build_index(client: &mut Client, home: &Home, index: Index) -> Queried<bool> {
+fn build_index(client: &mut Client, home: &Home, index: Index) -> QueryResult<bool> {
     let table = &home.table;
     let perform = if home.is_partitioned { partition::index } else { plain_index };
     match perform(client, table, index, IndexAction::Build) {
@@ -159,7 +159,7 @@ fn build_index(client: &mut Client, home: &Home, index: Index) -> Queried<bool> 
 /// Runs optional `statements`, and returns true if it changed anything. A missing privilege is not an error.
 /// Applications call `init` at startup, some with a role that may change nothing, and that call must also succeed on a
 /// table that an earlier release created.
-fn upgrade(client: &mut Client, statements: &[String]) -> Queried<bool> {
+fn upgrade(client: &mut Client, statements: &[String]) -> QueryResult<bool> {
     match client.batch_execute(&statements.join("\n")) {
         Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(false),
         done => done.map(|()| !statements.is_empty()),
@@ -350,7 +350,7 @@ impl Init<'_> {
 
     /// Runs `work`. After a lock timeout or a deadlock, waits for the transactions that use the table and tries again,
     /// for up to `PATIENCE`.
-    fn patiently<T>(&mut self, work: impl Fn(&mut Client) -> Queried<T>) -> Result<T> {
+    fn patiently<T>(&mut self, work: impl Fn(&mut Client) -> QueryResult<T>) -> Result<T> {
         let what = format!("init of table {}", self.table);
         let started = Instant::now();
         let remedy =

@@ -3,7 +3,7 @@
 
 use postgres::Client;
 
-use super::{Queried, init_command};
+use super::{QueryResult, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, Run, filled, quoted_table, values};
@@ -75,7 +75,7 @@ impl Sequence {
 }
 
 /// Reads the state of the table's id sequence. Returns `None` if the ids do not come from a sequence.
-pub(crate) fn read(client: &mut Client, table: &TableName) -> Queried<Option<Sequence>> {
+pub(crate) fn read(client: &mut Client, table: &TableName) -> QueryResult<Option<Sequence>> {
     let table = quoted_table(table);
     let rows = client.rows(sql::sequence::OF_TABLE, values![table = &table])?;
     let Some(row) = rows.first() else { return Ok(None) };

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use postgres::{Client, Row};
 
-use super::{Queried, no_outbox};
+use super::{QueryResult, no_outbox};
 use crate::config::TableName;
 use crate::error::Result;
 use crate::error::finding::Finding;
@@ -105,7 +105,7 @@ pub(super) struct Column {
 }
 
 impl Column {
-    fn read(row: &Row) -> Queried<Self> {
+    fn read(row: &Row) -> QueryResult<Self> {
         let length = row.try_get::<_, Option<i32>>("length")?.and_then(|length| usize::try_from(length).ok());
         Ok(from_row!(row => Self {
             name, kind, declared, base, holds_words, is_restricted, is_not_null, is_unique, child, is_generated,
@@ -282,7 +282,7 @@ pub(super) struct Home {
 }
 
 impl Home {
-    pub(super) fn read(client: &mut Client, table: &TableName) -> Queried<Self> {
+    pub(super) fn read(client: &mut Client, table: &TableName) -> QueryResult<Self> {
         let row = client.row(
             &sql::with_parts(sql::table::HOME),
             values![table = quoted_table(table), schema = &table.schema],

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{RecvTimeoutError, Sender, bounded};
 use postgres::Client;
 
-use super::Queried;
+use super::QueryResult;
 use crate::config::{Database, TableName};
 use crate::error::Result;
 use crate::outbox::connect::session::SessionOpener;
@@ -20,7 +20,7 @@ pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
 /// Waits until the transactions that currently use the table have ended. It polls for them, because requesting the
 /// table's lock again and again would stall writers each time.
-pub(super) fn for_holders(client: &mut Client, table: &TableName, started: Instant) -> Queried<()> {
+pub(super) fn for_holders(client: &mut Client, table: &TableName, started: Instant) -> QueryResult<()> {
     let holders = blockers(client, None, Some(table))?;
     for (_, who) in &holders {
         log::warn!("init waits for {who}, whose transaction uses table {table}");
@@ -69,7 +69,7 @@ fn blockers(
     client: &mut Client,
     pid: Option<i32>,
     table: Option<&TableName>,
-) -> Queried<Vec<(String, String)>> {
+) -> QueryResult<Vec<(String, String)>> {
     let rows =
         client.rows(&sql::with_parts(sql::init::BLOCKERS), values![pid, table = table.map(quoted_table)])?;
     rows.iter().map(|row| Ok((row.try_get("virtualtransaction")?, row.try_get("who")?))).collect()

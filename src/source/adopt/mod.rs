@@ -24,7 +24,7 @@ use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
 use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
 use crate::outbox::sql::{self, Run, from_row, quoted_table, values};
-use crate::outbox::table::Queried;
+use crate::outbox::table::QueryResult;
 use crate::outbox::table::shape::Shape;
 use crate::source;
 use column::{Seen, SourceColumn};
@@ -100,7 +100,7 @@ fn log_readers(database: &Database, tables: &[TableName]) -> Vec<String> {
     read.unwrap_or_else(|error| vec![format!("a slot or publication, which is not known ({})", error.what())])
 }
 
-fn column(row: &Row) -> Queried<SourceColumn> {
+fn column(row: &Row) -> QueryResult<SourceColumn> {
     Ok(from_row!(row => SourceColumn {
         name, kind, is_not_null, is_unique, is_serial, starts_set, has_clock_default, default_value,
         declared_values, cached_sequence, has_blocks; seen: Seen::default()

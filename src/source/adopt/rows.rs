@@ -11,7 +11,7 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::outbox::connect::session::DatabaseSession;
 use crate::outbox::sql::{self, Run, Values, bigint, filled, quoted_table, values};
-use crate::outbox::table::Queried;
+use crate::outbox::table::QueryResult;
 
 /// Reading the sample may take this long for all matching tables together. Counting the rows has the same limit.
 const READING_MAX: Duration = Duration::from_secs(10);
@@ -185,7 +185,7 @@ impl Reader {
         what: &str,
         statement: String,
         parameters: Values<'static>,
-        read: fn(&Row) -> Queried<T>,
+        read: fn(&Row) -> QueryResult<T>,
     ) -> Result<Vec<T>> {
         // The timeout is at least 1 ms, because PostgreSQL takes 0 to mean no timeout.
         let milliseconds = self.deadline.saturating_duration_since(Instant::now()).as_millis().max(1);
