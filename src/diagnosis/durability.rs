@@ -3,7 +3,7 @@
 
 use crate::error::finding::Finding;
 use crate::outbox::Durability;
-use crate::outbox::sql::{self, filled};
+use crate::outbox::sql::{self, render};
 
 const ITEM: &str = "durability";
 
@@ -47,7 +47,7 @@ fn unlogged(tables: &[String]) -> Option<Finding> {
         [table] => format!("table {table} is"),
         _ => format!("tables {} are", listed(tables)),
     };
-    let statements = statements(tables, |table| filled(sql::durability::SET_LOGGED, &[("table", table)]));
+    let statements = statements(tables, |table| render(sql::durability::SET_LOGGED, &[("table", table)]));
     Some(Finding::warning(
         ITEM,
         format!("{subject} UNLOGGED, so a crash or a failover loses the committed events that wait there"),

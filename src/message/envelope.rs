@@ -41,8 +41,8 @@ pub(crate) fn parse_body(text: &str) -> Result<String, String> {
     let known = [&PLACEHOLDERS[..], &[PAYLOAD]].concat();
     // The sample for `{payload}` is valid JSON only in place of a value, and the sample for the other placeholders only
     // within a string. A misplaced placeholder therefore makes the JSON invalid.
-    let filled = sample(text, &known, |name| if name == PAYLOAD { r#"["x"]"# } else { "x" })?;
-    if !is_json(&filled) {
+    let rendered = sample(text, &known, |name| if name == PAYLOAD { r#"["x"]"# } else { "x" })?;
+    if !is_json(&rendered) {
         return Err("the template is not JSON, given that {payload} stands without quotes, and other \
             placeholders within quotes"
             .into());

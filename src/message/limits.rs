@@ -38,8 +38,8 @@ pub(super) fn check_texts(event: &Event) -> Result<(), Attempt> {
 
 /// Returns the routing key that a route's template makes for the event.
 pub(super) fn routing_key(event: &Event, template: &Template) -> Result<String, Attempt> {
-    let filled = template.fill_all(&event.event_type, event.ordering_key.as_deref(), Some(&event.event_id));
-    let why = match filled {
+    let rendered = template.fill_all(&event.event_type, event.ordering_key.as_deref(), Some(&event.event_id));
+    let why = match rendered {
         Ok(key) if key.len() <= SHORT_STRING_MAX => return Ok(key),
         Ok(key) => format!(
             "the event gets a routing key of {} bytes from its route, but AMQP allows only \

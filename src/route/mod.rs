@@ -231,8 +231,8 @@ mod tests {
             ("{ordering_key}", None, Err("ordering_key")),
         ];
         for (template, key, expected) in cases {
-            let filled = Template::parse(template).unwrap().fill("order.paid", key);
-            assert_eq!(filled, expected.map(String::from), "{template}");
+            let rendered = Template::parse(template).unwrap().fill("order.paid", key);
+            assert_eq!(rendered, expected.map(String::from), "{template}");
         }
     }
 

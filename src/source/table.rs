@@ -13,7 +13,7 @@ use crate::error::finding::{Finding, State};
 use crate::error::{Error, Result, item};
 use crate::outbox::connect::failure::{failure, outdated};
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Prepared, Statements, Step, Values, filled, quoted_table, source, values};
+use crate::outbox::sql::{Prepared, Statements, Step, Values, quoted_table, render, source, values};
 use crate::outbox::table::QueryResult;
 use crate::text::literal;
 
@@ -71,7 +71,7 @@ pub(super) fn are_idle(pooled: &mut PooledSession, tables: &[&SourceTable]) -> R
         let mut questions: Vec<_> = tables.iter().map(|table| table.sql(source::HAS_PENDING)).collect();
         // The commit releases the locks of the last table.
         for question in questions.iter_mut().rev().skip(1) {
-            *question = filled(source::RELEASING_LOCKS, &[("statement", question)]);
+            *question = render(source::RELEASING_LOCKS, &[("statement", question)]);
         }
         let questions = questions.into_iter().map(Step::Text).collect();
         match transaction::run_at_once(pooled, Access::Scan, questions) {

@@ -149,15 +149,15 @@ pub fn template(template: &str, event_type: &str, ordering_key: Option<&str>) {
     let Ok(parsed) = Template::parse(template) else { return };
     let (types, keys) = ("{event_type}", "{ordering_key}");
     let (typed, keyed) = (template.matches(types).count(), template.matches(keys).count());
-    let Ok(filled) = parsed.fill(event_type, ordering_key) else {
+    let Ok(rendered) = parsed.fill(event_type, ordering_key) else {
         assert!((keyed > 0 && ordering_key.is_none()) || template.contains("{event_id}"));
         return;
     };
     let key = ordering_key.unwrap_or_default();
     let around = template.len() - typed * types.len() - keyed * keys.len();
-    assert_eq!(filled.len(), around + typed * event_type.len() + keyed * key.len(), "{template:?}");
+    assert_eq!(rendered.len(), around + typed * event_type.len() + keyed * key.len(), "{template:?}");
     let pieces = template.split(types).map(|piece| piece.replace(keys, key));
-    assert_eq!(filled, pieces.collect::<Vec<_>>().join(event_type));
+    assert_eq!(rendered, pieces.collect::<Vec<_>>().join(event_type));
 }
 
 /// Uses any text as a row's headers, and checks that they are either rejected as invalid or have the size that

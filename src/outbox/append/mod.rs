@@ -16,7 +16,7 @@ use crate::shell::DEFAULT_TABLE;
 use super::PooledSession;
 use super::connect::failure::failure;
 use super::connect::session::SessionOpener;
-use super::sql::{self, Run, filled, values};
+use super::sql::{self, Run, render, values};
 use super::table::function::Function;
 use super::table::{init_command, widen_event_id};
 use new_event::{Due, NewEvent};
@@ -99,7 +99,7 @@ impl Writer {
         if keys.is_empty() {
             return Ok(());
         }
-        let statement = filled(sql::append::LOCK, &[("function", &Function::LockKeys.name(&self.table))]);
+        let statement = render(sql::append::LOCK, &[("function", &Function::LockKeys.name(&self.table))]);
         let keys: Vec<_> = keys.into_iter().collect();
         transaction
             .rows(&statement, values![keys])
@@ -141,7 +141,7 @@ impl Writer {
             if is_id_too_long(events, &error) { ours.with_remedy(widen_event_id(&self.table)) } else { ours }
         };
         let words = [("append", &*function.name(&self.table)), ("payload_type", payload_type)];
-        transaction.rows(&filled(sql::append::EVENTS, &words), values.or(&payloads)).map_err(failed)?;
+        transaction.rows(&render(sql::append::EVENTS, &words), values.or(&payloads)).map_err(failed)?;
         Ok(ids)
     }
 }

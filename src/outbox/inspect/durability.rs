@@ -8,7 +8,7 @@ use super::Inspector;
 use crate::config::{Settings, Source};
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Run, filled, from_row, values};
+use crate::outbox::sql::{self, Run, from_row, render, values};
 use crate::outbox::table::QueryResult;
 
 const WHAT: &str = "looking for unlogged tables and asynchronous commits";
@@ -45,7 +45,7 @@ fn read(client: &mut Client, settings: &Settings) -> QueryResult<Durability> {
     let mut tables = vec![settings.database.table.clone()];
     tables.extend(settings.sources.iter().filter_map(Source::table_name));
     let mut for_all_tables = |statement, column| -> QueryResult<Vec<String>> {
-        let statement = filled(statement, &[("tables", sql::source::TABLES)]);
+        let statement = render(statement, &[("tables", sql::source::TABLES)]);
         // Two sources may read the same table, and one role may write to several tables.
         let mut found = BTreeSet::new();
         for table in &tables {

@@ -10,7 +10,7 @@ use super::Inspector;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::settle::probe::{PROBING, probe};
 use crate::outbox::sql::{
-    self, Run, Statements, claim_values, filled, integer, quoted, quoted_table, suffixed, values,
+    self, Run, Statements, claim_values, integer, quoted, quoted_table, render, suffixed, values,
 };
 use crate::outbox::table::QueryResult;
 use crate::outbox::table::advice::{self, Depth};
@@ -228,7 +228,7 @@ impl Inspector {
                     first_id = i64::MIN,
                     skipped = Vec::<i64>::new()
                 ];
-                let explain = filled(sql::inspect::EXPLAIN, &[("statement", sql::claim::SPAN_BY_ID)]);
+                let explain = render(sql::inspect::EXPLAIN, &[("statement", sql::claim::SPAN_BY_ID)]);
                 let explain = statements.with(
                     &explain,
                     &[("among", "true"), ("is_paused", "false"), ("span_key", "ordering_key")],

@@ -13,7 +13,7 @@ use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
-use crate::outbox::sql::{self, Run, Values, bigint, filled, quoted_replays, quoted_table, schema, values};
+use crate::outbox::sql::{self, Run, Values, bigint, quoted_replays, quoted_table, render, schema, values};
 use crate::shell;
 
 const WHAT: &str = "accessing the replay's checkpoint";
@@ -44,7 +44,7 @@ pub(crate) struct CheckpointStore {
 }
 
 pub(crate) fn schema_sql(table: &TableName) -> String {
-    filled(schema!("0011_replays"), &[("replays", &quoted_replays(table))])
+    render(schema!("0011_replays"), &[("replays", &quoted_replays(table))])
 }
 
 impl CheckpointStore {

@@ -9,7 +9,7 @@ use super::walk::{FilterCursor, Selection};
 use crate::error::Result;
 use crate::event::Reason;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, filled, values};
+use crate::outbox::sql::{self, render, values};
 
 /// These columns may hold unreadable values. `list` reads the columns in `LISTED`, and `show` also reads those in
 /// `SHOWN`.
@@ -121,7 +121,7 @@ fn try_columns(
 ) -> Result<Vec<(&'static str, &'static str)>> {
     let mut unreadable = Vec::new();
     for column in columns {
-        let text = filled(sql::show::READ_COLUMN, &[("column", column)]);
+        let text = render(sql::show::READ_COLUMN, &[("column", column)]);
         let query = Query::new("reading an event", text, values![id = row]);
         if let Err(bad) = query.attempt(outbox)? {
             unreadable.push((*column, bad.why));

@@ -6,7 +6,7 @@ use super::query::Query;
 use crate::error::Result;
 use crate::event::Reason;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Values, bigint, filled, values};
+use crate::outbox::sql::{self, Values, bigint, render, values};
 
 /// One statement examines at most this many rows, which form a page.
 const PAGE_ROWS: u64 = 5_000;
@@ -173,7 +173,7 @@ impl FilterCursor {
             matches_max = bigint(batch),
             index = index.name()
         ];
-        Query::new(what, filled(sql::operate::PAGE, &words), parameters.or(&self.filter).or(own))
+        Query::new(what, render(sql::operate::PAGE, &words), parameters.or(&self.filter).or(own))
     }
 
     fn advance(&mut self, rows: &[Match], page_last: Option<i64>, page_length: u64, ends: bool) {

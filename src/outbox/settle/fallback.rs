@@ -12,7 +12,7 @@ use crate::event::{Identity, Tally};
 use crate::outbox::connect::cause::{Cause, lacks_partition};
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::words::is_inside;
-use crate::outbox::sql::{self, Prepared, filled, integer, values};
+use crate::outbox::sql::{self, Prepared, integer, render, values};
 use crate::policy::{self, Settlement};
 
 use super::{OutcomeArrays, Settle, Settled, Unsettled, WHAT, confirms, settle_error};
@@ -307,7 +307,7 @@ impl Settle<'_> {
         limit: Duration,
         write: impl FnOnce(&mut Self) -> std::result::Result<T, postgres::Error>,
     ) -> Result<std::result::Result<T, postgres::Error>> {
-        self.execute(&filled(sql::settle::PART, &[("milliseconds", &limit.as_millis().to_string())]))?;
+        self.execute(&render(sql::settle::PART, &[("milliseconds", &limit.as_millis().to_string())]))?;
         match write(self) {
             Ok(written) => self.execute("release savepoint part").map(|()| Ok(written)),
             Err(error) => self.undo_part(error).map(Err),

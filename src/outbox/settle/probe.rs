@@ -11,7 +11,7 @@ use postgres::{Client, SimpleQueryMessage};
 use crate::error::{Error, Result};
 use crate::outbox::connect::cause::{Cause, lacks_partition};
 use crate::outbox::connect::failure::met_moved_row;
-use crate::outbox::sql::{self, Statements, filled, values, with_constant};
+use crate::outbox::sql::{self, Statements, render, values, with_constant};
 use crate::outbox::{Claim, WriteProbe};
 
 use super::fallback::{affects_every_row, rejection};
@@ -84,7 +84,7 @@ impl Settle<'_> {
     fn probe_row(&mut self, id: i64, is_strict: bool) -> Result<Option<(Error, bool)>> {
         // The id goes into the SQL text, because statements that share a round trip cannot have parameters.
         let ids = format!("'{{{id}}}'::int8[]");
-        let probe = filled(sql::settle::PROBE, &[("statement", self.confirming())]);
+        let probe = render(sql::settle::PROBE, &[("statement", self.confirming())]);
         let probe = with_constant(&self.statements.of(&probe), &ids);
 
         let is_kept =

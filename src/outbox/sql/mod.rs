@@ -153,7 +153,7 @@ impl Statements {
         let text = text
             .replace("{changed_rows ", self.fit.changed_rows.part())
             .replace("{changed_history ", self.fit.changed_history.part());
-        filled(&with_parts(&text), &values)
+        render(&with_parts(&text), &values)
     }
 }
 
@@ -172,7 +172,7 @@ pub(crate) fn with_parts(statement: &str) -> String {
 }
 
 /// Returns the text with each `{name}` replaced by the value of that name.
-pub(crate) fn filled(text: &str, values: &[(&str, &str)]) -> String {
+pub(crate) fn render(text: &str, values: &[(&str, &str)]) -> String {
     replaced(text, |name| values.iter().find(|(known, _)| *known == name).map(|(_, value)| *value))
 }
 
@@ -323,7 +323,7 @@ mod tests {
             ("{a}{b}{a b}", "{b}{a}{a}"),
             ("'{}' {c} {{a}} {", "'{}' {c} {{b}{a}} {"),
         ] {
-            assert_eq!(filled(text, &values), expected, "{text}");
+            assert_eq!(render(text, &values), expected, "{text}");
         }
     }
 

@@ -16,7 +16,7 @@ use crate::error::{Error, Kind, Result, item};
 use crate::outbox::connect::cause::lacks_replica_identity;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, Run, filled, quoted, quoted_table, values};
+use crate::outbox::sql::{self, Run, quoted, quoted_table, render, values};
 use crate::text::literal;
 
 /// The column `last_error` must hold at least this many characters, or the relay's marks for possible duplicates may be
@@ -181,7 +181,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
         ));
     }
 
-    let update = attempt(client, &filled(sql::check::UPDATE, &[("table", &table)]), values![])?;
+    let update = attempt(client, &render(sql::check::UPDATE, &[("table", &table)]), values![])?;
     let is_about_identity = |error: &postgres::Error| error.as_db_error().is_some_and(lacks_replica_identity);
     if let Some(error) = update.err().filter(is_about_identity) {
         let what = "the table is in a publication but has no usable replica identity, so PostgreSQL rejects \
@@ -197,7 +197,7 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
 /// Returns a warning if the default of the column `status` is a status that the relay never claims.
 pub(super) fn status_default(client: &mut Client, shape: &Shape) -> QueryResult<Option<Finding>> {
     let Some(Column { default: Some(default), base, .. }) = shape.column("status") else { return Ok(None) };
-    let question = filled(sql::check::STATUS, &[("default", default), ("type", base)]);
+    let question = render(sql::check::STATUS, &[("default", default), ("type", base)]);
     let Some(row) = attempt(client, &question, values![])?.unwrap_or_default().pop() else { return Ok(None) };
     let table = &shape.table;
     let status: &str = row.try_get("status")?;
@@ -283,7 +283,7 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> QueryResult<
     }
 
     let value = value.map_or("null".into(), literal);
-    let cast = filled(sql::check::VALUE, &[("value", &value), ("type", &column.declared)]);
+    let cast = render(sql::check::VALUE, &[("value", &value), ("type", &column.declared)]);
     let refused = attempt(client, &cast, values![])?.err();
     Ok(refused.as_ref().and_then(postgres::Error::as_db_error).and_then(|error| match *error.code() {
         SqlState::INVALID_TEXT_REPRESENTATION => Some(Obstacle::Enum),
@@ -316,7 +316,7 @@ fn of_constraints(
             let values = [("condition", condition.as_str()), ("first", &nulls), ("second", &samples)];
             // An error proves nothing about the constraint: the sample may not fit the column's type, or the role may
             // lack a privilege.
-            let answer = attempt(client, &filled(sql::check::ROW, &values), values![])?.unwrap_or_default();
+            let answer = attempt(client, &render(sql::check::ROW, &values), values![])?.unwrap_or_default();
             let Some(verdict) = answer.first() else { continue };
             if verdict.try_get("refuses")? {
                 refused.push(write);

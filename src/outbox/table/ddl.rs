@@ -2,7 +2,7 @@
 
 use crate::config::TableName;
 
-use crate::outbox::sql::{self, filled, quoted, quoted_table, schema, suffixed, without_comments};
+use crate::outbox::sql::{self, quoted, quoted_table, render, schema, suffixed, without_comments};
 use crate::text::literal;
 
 /// This SQL creates the table, or adds the columns that an existing table lacks. The earlier file `0001` is no longer
@@ -108,7 +108,7 @@ fn index_statement(index: Index) -> String {
 }
 
 pub(super) fn index_drop(table: &TableName, index: Index) -> String {
-    filled(sql::init::INDEX_DROP, &[("index", &quoted_index(table, index))])
+    render(sql::init::INDEX_DROP, &[("index", &quoted_index(table, index))])
 }
 
 /// Returns the quoted name of an index, in the table's schema.
@@ -121,7 +121,7 @@ pub(super) fn schema_create(table: &TableName) -> String {
     let Some(schema) = table.schema.as_deref().map(quoted) else { return String::new() };
     let name = literal(&schema);
     let outer = dollar_quote("do", table);
-    filled(sql::init::SCHEMA_CREATE, &[("schema", &schema), ("schema_name", &name), ("outer", &outer)])
+    render(sql::init::SCHEMA_CREATE, &[("schema", &schema), ("schema_name", &name), ("outer", &outer)])
         + "\n\n"
 }
 
@@ -134,7 +134,7 @@ pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> Str
         return statement(table);
     }
     let statement = statement(&TableName { schema: Some(UNKNOWN.into()), name: table.name.clone() });
-    filled(
+    render(
         sql::init::IN_SCHEMA,
         &[
             ("statement", &statement.replace('%', "%%").replace(&quoted(UNKNOWN), "%1$s")),
@@ -162,7 +162,7 @@ pub(super) fn named(text: &str, table: &TableName) -> String {
     let mut values =
         vec![("table", name.as_str()), ("table_name", &literal), ("concurrently", "concurrently")];
     values.extend(indexes.iter().map(|(place, index)| (place.as_str(), index.as_str())));
-    filled(&text.replace("$do$", &dollar_quote("do", table)), &values)
+    render(&text.replace("$do$", &dollar_quote("do", table)), &values)
 }
 
 #[cfg(test)]

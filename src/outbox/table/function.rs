@@ -10,7 +10,7 @@ use super::shape::{Home, PayloadType, Shape};
 use super::{QueryResult, init_command};
 use crate::error::finding::Finding;
 use crate::error::item;
-use crate::outbox::sql::{self, Run, filled, quoted_table, schema, suffixed, values};
+use crate::outbox::sql::{self, Run, quoted_table, render, schema, suffixed, values};
 use crate::text::literal;
 
 /// The dollar quote that encloses a function's body in the schema files.
@@ -78,7 +78,7 @@ impl Function {
 
     /// Returns the SQL that creates the function.
     pub(super) fn create(self, table: &TableName, payload: PayloadType) -> String {
-        self.fill(&self.text().replace(BODY, &dollar_quote("body", table)), table, payload)
+        self.render(&self.text().replace(BODY, &dollar_quote("body", table)), table, payload)
     }
 
     fn text(self) -> &'static str {
@@ -101,7 +101,7 @@ impl Function {
         }
     }
 
-    fn fill(self, text: &str, table: &TableName, payload: PayloadType) -> String {
+    fn render(self, text: &str, table: &TableName, payload: PayloadType) -> String {
         let quoted = quoted_table(table);
         let (payload_type, payload_value) = match self {
             // The `coalesce` fails if the payload column was changed to text. Without it, a text column would silently
@@ -109,7 +109,7 @@ impl Function {
             Self::AppendBytes => ("bytea", format!("coalesce(payload, (null::{quoted}).payload)")),
             _ => ("text", payload.of_text.into()),
         };
-        filled(
+        render(
             &text.replace("$name$", &dollar_quote("name", table)),
             &[
                 ("function", &self.name(table)),
@@ -144,7 +144,7 @@ impl Function {
         // A function may name the table without its schema, as the SQL that the first release prints does.
         let bare = TableName { schema: None, ..table.clone() };
         let is_made_by = |text: &str| {
-            let body = |table| self.fill(text.split(BODY).nth(1).unwrap_or_default(), table, payload);
+            let body = |table| self.render(text.split(BODY).nth(1).unwrap_or_default(), table, payload);
             is_same_code(found, &body(table)) || (has_path && is_same_code(found, &body(&bare)))
         };
         let target: Option<String> = row.try_get("target")?;
@@ -187,7 +187,7 @@ pub(super) fn unless_taken(table: &TableName, statements: &str) -> String {
     let bare = TableName { schema: None, ..table.clone() };
     let signatures: Vec<_> =
         Function::all(PayloadType::TEXT).map(|function| literal(&function.signature(&bare))).collect();
-    filled(
+    render(
         sql::init::UNLESS_TAKEN,
         &[
             ("statement", statements.trim_end()),

@@ -7,7 +7,7 @@ use super::shape::Shape;
 use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
-use crate::outbox::sql::{self, filled, quoted_table, values};
+use crate::outbox::sql::{self, quoted_table, render, values};
 
 /// The remedy for unfinished rows that share an id.
 pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence; in one transaction, \
@@ -44,7 +44,7 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> QueryResult<Vec<Findin
         return Ok(Vec::new());
     }
     let table = &shape.table;
-    let question = filled(sql::table::BAD_IDS, &[("table", &quoted_table(table))]);
+    let question = render(sql::table::BAD_IDS, &[("table", &quoted_table(table))]);
     client.batch_execute(sql::session::BY_INDEX)?;
     // An error is ignored here, because another check reports that the role may not read the table.
     let found = attempt(client, &question, values![])?.unwrap_or_default();

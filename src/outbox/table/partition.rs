@@ -8,7 +8,7 @@ use super::index::IndexAction;
 use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
-use crate::outbox::sql::{self, Run, filled, quoted_table, values, with_parts};
+use crate::outbox::sql::{self, Run, quoted_table, render, values, with_parts};
 use crate::text::literal;
 
 /// Builds one index without blocking writers, and continues an interrupted build. [`IndexAction::DropIncomplete`]
@@ -49,7 +49,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> QueryResult<Vec<F
 
     let mut plans = String::new();
     for status in ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"] {
-        let explain = filled(sql::partition::HOLDING, &[("table", &quoted), ("value", &literal(status))]);
+        let explain = render(sql::partition::HOLDING, &[("table", &quoted), ("value", &literal(status))]);
         // An error is ignored here, because other checks report a missing privilege or enum label.
         let Some(row) = attempt(client, &explain, values![])?.unwrap_or_default().pop() else { continue };
         let plan: &str = row.try_get(0)?;

@@ -7,7 +7,7 @@ use super::{QueryResult, attempt};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Kind, Server, item};
-use crate::outbox::sql::{self, Run, filled, quoted_table, values};
+use crate::outbox::sql::{self, Run, quoted_table, render, values};
 
 /// Returns true if the role's policies allow every row for the SQL `commands`. Runs in the caller's transaction.
 pub(crate) fn passes(client: &mut Client, table: &TableName, commands: &[&str]) -> QueryResult<bool> {
@@ -39,7 +39,7 @@ pub(crate) fn hidden_from(
     let Some(policies) = filtering(client, &quoted, commands)? else { return Ok(None) };
     let role: &str = policies.try_get("role")?;
     let fix: &str = policies.try_get("fix")?;
-    let hides_all = filled(sql::row_security::HIDES_ALL, &[("table", &quoted)]);
+    let hides_all = render(sql::row_security::HIDES_ALL, &[("table", &quoted)]);
     let text = |hides| {
         format!(
             "row security {hides} rows of table {table} from role {role}; if only outboxd uses that \
@@ -76,7 +76,7 @@ fn filtering(client: &mut Client, table: &str, commands: &[&str]) -> QueryResult
         return Ok(None);
     };
     let passes =
-        filled(sql::row_security::PASSES, &[("policies", row.try_get("condition")?), ("table", table)]);
+        render(sql::row_security::PASSES, &[("policies", row.try_get("condition")?), ("table", table)]);
     let allows_all = attempt(client, &passes, values![])?.is_ok_and(is_true);
     Ok(if allows_all { None } else { Some(row) })
 }

@@ -6,7 +6,7 @@ use postgres::Client;
 use super::{QueryResult, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
-use crate::outbox::sql::{self, Run, filled, quoted_table, values};
+use crate::outbox::sql::{self, Run, quoted_table, render, values};
 
 /// The state of the sequence that generates the table's row ids.
 pub(crate) struct Sequence {
@@ -88,14 +88,14 @@ pub(crate) fn read(client: &mut Client, table: &TableName) -> QueryResult<Option
     let mut behind = None;
     let mut advance = None;
     if is_readable && !falls {
-        let end_sql = filled(sql::sequence::END, &[("sequence", &name), ("id_bytes", &id_bytes.to_string())]);
+        let end_sql = render(sql::sequence::END, &[("sequence", &name), ("id_bytes", &id_bytes.to_string())]);
         if let Some(answer) = client.rows(&end_sql, values![])?.pop() {
             near_end = Some(answer.try_get("last_value")?);
         }
-        let behind_sql = filled(sql::sequence::BEHIND, &[("sequence", &name), ("table", &table)]);
+        let behind_sql = render(sql::sequence::BEHIND, &[("sequence", &name), ("table", &table)]);
         if let Some(answer) = client.rows(&behind_sql, values![])?.pop() {
             if answer.try_get("has_room")? {
-                advance = Some(filled(sql::sequence::ADVANCE, &[("behind", &behind_sql), ("table", &table)]));
+                advance = Some(render(sql::sequence::ADVANCE, &[("behind", &behind_sql), ("table", &table)]));
             }
             behind = Some(answer.try_get("highest")?);
         }

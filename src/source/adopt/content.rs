@@ -35,7 +35,7 @@ pub(super) fn event_type(roles: &Roles<'_>) -> Line {
                 format!("{} is null or empty in some rows, and the relay cannot send such rows", column.name);
             Line::open(SourceKey::EventType, why, [column.name.clone()]).offering(others)
         }
-        Some(column) => Line::filled(SourceKey::EventType, column.name.clone()),
+        Some(column) => Line::with_sql(SourceKey::EventType, column.name.clone()),
     }
 }
 
@@ -73,7 +73,7 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
         if large_objects > 0 && large_objects == values.len() && !is_ever_null(column) {
             let remark =
                 format!("{name} holds the OIDs of large objects; the relay sends the objects' contents");
-            return Line::filled(SourceKey::Payload, as_oid).remarking([remark]);
+            return Line::with_sql(SourceKey::Payload, as_oid).remarking([remark]);
         }
         open("may hold the OIDs of large objects rather than the payloads themselves", &[as_oid])
     } else if is_ever_null(column) {
@@ -100,7 +100,7 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
     } else if let Some(rival) = rival {
         open(&format!("and {} could each be the payload", rival.name), &[]).offering([rival.name.clone()])
     } else {
-        Line::filled(SourceKey::Payload, name.clone())
+        Line::with_sql(SourceKey::Payload, name.clone())
     }
 }
 
@@ -118,7 +118,7 @@ pub(super) fn headers(roles: &Roles<'_>) -> Option<Line> {
     let trace = format!("jsonb_strip_nulls(jsonb_build_object({}))", pairs.join(", "));
     let line = match own {
         Some(own) => own.map(|sql| merged(&trace, sql)),
-        None => Line::filled(SourceKey::Headers, trace),
+        None => Line::with_sql(SourceKey::Headers, trace),
     };
 
     if traceparent.is_always_null() && roles.headers.is_some() {
@@ -145,7 +145,7 @@ fn headers_column(column: &SourceColumn) -> Line {
         !values.is_empty() && values.iter().all(|value| is_object(value))
     };
     if are_objects {
-        return Line::filled(SourceKey::Headers, column.name.clone());
+        return Line::with_sql(SourceKey::Headers, column.name.clone());
     }
     Line::open(
         SourceKey::Headers,

@@ -81,6 +81,6 @@ pub(super) fn created_or_due(created: &SourceColumn, due: &SourceColumn) -> Line
         "the age of a scheduled event counts from {}, so that it is not late when it is due",
         due.name
     );
-    Line::filled(SourceKey::CreatedAt, format!("greatest({}, {})", created.value(), due.value()))
+    Line::with_sql(SourceKey::CreatedAt, format!("greatest({}, {})", created.value(), due.value()))
         .remarking([remark])
 }

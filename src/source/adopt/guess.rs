@@ -78,7 +78,7 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         Some(ordering_key),
         headers,
         match roles.exchange {
-            Some(column) => Some(Line::filled(SourceKey::Exchange, column.value())),
+            Some(column) => Some(Line::with_sql(SourceKey::Exchange, column.value())),
             None => destination(SourceKey::Exchange, roles),
         },
         match roles.routing_key {
@@ -165,7 +165,7 @@ fn event_id(roles: &Roles<'_>) -> Option<Line> {
         )
     });
     Some(match roles.event_id {
-        Some(unique) => Line::filled(SourceKey::EventId, unique.name.clone()).remarking(remark),
+        Some(unique) => Line::with_sql(SourceKey::EventId, unique.name.clone()).remarking(remark),
         None => Line::open(SourceKey::EventId, remark?, others.iter().map(|column| column.name.clone())),
     })
 }
@@ -176,7 +176,7 @@ fn created_at(roles: &Roles<'_>) -> Option<Line> {
     let created = roles.created.filter(|column| column.has_zone())?;
     Some(match roles.available {
         Some(due) => due::created_or_due(created, due),
-        None => Line::filled(SourceKey::CreatedAt, created.value()),
+        None => Line::with_sql(SourceKey::CreatedAt, created.value()),
     })
 }
 
@@ -193,7 +193,7 @@ fn ordering_key(roles: &Roles<'_>) -> Line {
         );
         return Line::open(SourceKey::OrderingKey, why, [format!("nullif({name}, '')")]);
     }
-    Line::filled(SourceKey::OrderingKey, name.clone())
+    Line::with_sql(SourceKey::OrderingKey, name.clone())
 }
 
 /// Proposes `routing_key`, and turns empty keys into null if the table has no exchange column. The relay ignores an
@@ -202,23 +202,23 @@ fn ordering_key(roles: &Roles<'_>) -> Line {
 fn routing_key(column: &SourceColumn, roles: &Roles<'_>) -> Line {
     let name = &column.name;
     if roles.exchange.is_some() || !column.all_values().contains(&Some("")) {
-        return Line::filled(SourceKey::RoutingKey, name.clone());
+        return Line::with_sql(SourceKey::RoutingKey, name.clone());
     }
     let remark = format!(
         "if a row's {name} is empty, the routing key comes from the route; to send an empty routing key \
          instead, as your poller may do, remove the call to nullif()"
     );
-    Line::filled(SourceKey::RoutingKey, format!("nullif({name}::text, '')")).remarking([remark])
+    Line::with_sql(SourceKey::RoutingKey, format!("nullif({name}::text, '')")).remarking([remark])
 }
 
 fn with_tenant(headers: Option<Line>) -> Line {
     let tenant = "jsonb_build_object('tenant', {schema})";
     match headers {
         Some(line) if line.sql.is_some() => line.map(|sql| content::merged(tenant, sql)),
-        Some(open) => Line::filled(SourceKey::Headers, tenant.into()).remarking(
+        Some(open) => Line::with_sql(SourceKey::Headers, tenant.into()).remarking(
             open.remarks.iter().map(|why| format!("only the tenant header is sent, because {why}")),
         ),
-        None => Line::filled(SourceKey::Headers, tenant.into()),
+        None => Line::with_sql(SourceKey::Headers, tenant.into()),
     }
 }
 
@@ -260,7 +260,7 @@ fn expired_at(column: &SourceColumn, roles: &Roles<'_>) -> Line {
             "once the time in {name} has passed, the row is no longer sent; remove expired_at if that \
              time is not a deadline for sending"
         );
-        Line::filled(SourceKey::ExpiredAt, sql).remarking([remark])
+        Line::with_sql(SourceKey::ExpiredAt, sql).remarking([remark])
     };
     line.remarking(column.zone_warning())
 }

@@ -60,7 +60,7 @@ pub(crate) struct Line {
 }
 
 impl Line {
-    pub(super) fn filled(key: SourceKey, sql: String) -> Self {
+    pub(super) fn with_sql(key: SourceKey, sql: String) -> Self {
         Self { key, sql: Some(sql), remarks: Vec::new(), candidates: Vec::new() }
     }
 

@@ -24,7 +24,7 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
     let others = match roles.serial {
         Some(serial) if serial.has_blocks => roles.created.into_iter().chain([serial]).collect(),
         Some(serial) if serial.cached_sequence.is_none() => {
-            return Some(Line::filled(SourceKey::OrderBy, serial.name.clone()));
+            return Some(Line::with_sql(SourceKey::OrderBy, serial.name.clone()));
         }
         Some(serial) => vec![serial],
         None => roles.created.into_iter().chain(roles.number).collect(),
@@ -33,7 +33,7 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
     let without_version = (!others.is_empty()).then(|| list(&others));
     let with_version = |version| list(&[&[version], others.as_slice()].concat());
     let line = match roles.version.map(|version| (version, counting(version, roles.ordering_key))) {
-        Some((version, Counting::Yes)) => Line::filled(SourceKey::OrderBy, with_version(version)),
+        Some((version, Counting::Yes)) => Line::with_sql(SourceKey::OrderBy, with_version(version)),
         Some((version, Counting::Unknown)) => {
             let why = format!(
                 "put {} first in order_by only if that column is a sequence number within each ordering key",
@@ -49,7 +49,7 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
                         "{why}; that matters because now() is the start of the transaction, so a later \
                          version can have an earlier time"
                     );
-                    Line::filled(SourceKey::OrderBy, list(&columns)).remarking([remark])
+                    Line::with_sql(SourceKey::OrderBy, list(&columns)).remarking([remark])
                 }
                 None => {
                     Line::open(SourceKey::OrderBy, why, without_version).offering([with_version(version)])
@@ -64,7 +64,7 @@ pub(super) fn order_by(roles: &Roles<'_>) -> Option<Line> {
                 );
                 Line::open(SourceKey::OrderBy, why, without_version).offering([name.clone()])
             }
-            None => Line::filled(SourceKey::OrderBy, without_version?),
+            None => Line::with_sql(SourceKey::OrderBy, without_version?),
         },
     };
     Some(line.remarking(roles.serial.and_then(cache_warning)))

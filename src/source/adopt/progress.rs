@@ -56,7 +56,7 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     let has_pending_rows = marks.iter().any(|mark| !mark.seen.pending.is_empty());
     let has_marked_rows = marks.iter().any(|mark| !mark.seen.done.is_empty());
     let done = if has_marked_rows || (has_pending_rows && caveats.is_empty()) {
-        Line::filled(SourceKey::Done, set)
+        Line::with_sql(SourceKey::Done, set)
     } else {
         let why = "no row is marked as sent, so the poller may be deleting rows instead of marking them";
         Line::open(SourceKey::Done, why.into(), [set, delete()])
@@ -65,7 +65,7 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
     let remarks = remarks_on_prefilled(marks);
     if caveats.is_empty() {
         return [
-            Line::filled(SourceKey::Pending, unset).remarking(remarks).remarking(remark_on_filters(roles)),
+            Line::with_sql(SourceKey::Pending, unset).remarking(remarks).remarking(remark_on_filters(roles)),
             done,
         ];
     }

@@ -10,7 +10,7 @@ use super::roles::Roles;
 use crate::config::TableName;
 use crate::error::Result;
 use crate::outbox::connect::session::DatabaseSession;
-use crate::outbox::sql::{self, Run, Values, bigint, filled, quoted_table, values};
+use crate::outbox::sql::{self, Run, Values, bigint, quoted_table, render, values};
 use crate::outbox::table::QueryResult;
 
 /// Reading the sample may take this long for all matching tables together. Counting the rows has the same limit.
@@ -89,7 +89,7 @@ pub(super) fn count(
                 row.try_get("examples")?,
             ))
         };
-        let statement = filled(
+        let statement = render(
             sql::adopt::COUNTS,
             &[
                 ("table", &quoted_table(table)),
@@ -146,7 +146,7 @@ impl Reader {
         let mut done_left = DONE_MAX;
         for table in tables {
             let read = |row: &Row| Ok((row.try_get("is_pending")?, row.try_get("texts")?));
-            let statement = filled(
+            let statement = render(
                 sql::adopt::SAMPLE,
                 &[("table", &quoted_table(table)), ("pending", &self.pending), ("values", &readings)],
             );
@@ -189,7 +189,7 @@ impl Reader {
     ) -> Result<Vec<T>> {
         // The timeout is at least 1 ms, because PostgreSQL takes 0 to mean no timeout.
         let milliseconds = self.deadline.saturating_duration_since(Instant::now()).as_millis().max(1);
-        let limits = filled(sql::adopt::LIMITS, &[("milliseconds", &milliseconds.to_string())]);
+        let limits = render(sql::adopt::LIMITS, &[("milliseconds", &milliseconds.to_string())]);
         self.session.within_limits(what, move |client| {
             client.batch_execute(&limits)?;
             client.rows(&statement, parameters)?.iter().map(read).collect()
