@@ -98,10 +98,10 @@ select array(
 explain (verbose, costs off, format yaml)
 select from {table} where status = {value} and ({value} <> 'PUBLISHED' or published_at = 'now')
 
--- name: flaws
--- Looks for two flaws, and returns the name of a partition with each flaw, or null. `ranged` is a range partition that
--- may hold unfinished or DEAD events. `unindexed` is a partition without an index on id.
--- Partitioning by a range of published_at is no flaw: that column is null in unfinished events, so they all go to the
+-- name: problems
+-- Looks for two problems, and returns the name of a partition with each problem, or null. `ranged` is a range partition
+-- that may hold unfinished or DEAD events. `unindexed` is a partition without an index on id.
+-- Partitioning by a range of published_at is no problem: that column is null in unfinished events, so they all go to the
 -- default partition.
 -- Reads the catalog only.
 -- $plans text: the query plans from the statement `holding`, which name the partitions for WAITING, FAILED and DEAD

@@ -199,7 +199,7 @@ fn print_alert(alert: &Finding) {
 }
 
 impl DatabaseView {
-    /// Returns the texts of all warnings, or `None` if the table's flaws could not be read.
+    /// Returns the texts of all warnings, or `None` if the findings about the table could not be read.
     fn warnings(&self) -> Option<Vec<String>> {
         Some(self.findings.as_ref().ok()?.iter().chain(&self.unattended).map(Finding::to_string).collect())
     }

@@ -57,7 +57,7 @@ pub(super) fn look(
     }
     // An error is ignored, because this warning is only about other tables.
     findings.extend(unread_outboxes(settings, inspector).unwrap_or_default());
-    findings.extend(or_unchecked(item::INDEXES, flaws(inspector)));
+    findings.extend(or_unchecked(item::INDEXES, schema_findings(inspector)));
 
     // The write probe is skipped after one of these errors, because it would fail for the same reason.
     let prevents_writes = |finding: &Finding| {
@@ -186,8 +186,8 @@ fn columns(table: &TableName, payload: &str) -> Finding {
     }
 }
 
-fn flaws(inspector: &mut Inspector) -> Result<Vec<Finding>> {
-    let mut findings = inspector.flaws()?;
+fn schema_findings(inspector: &mut Inspector) -> Result<Vec<Finding>> {
+    let mut findings = inspector.findings()?;
     for (item, text) in [
         (item::STATUS, "the status column accepts every status"),
         (

@@ -17,7 +17,7 @@ const FIX_DONE: &str = "fix `done` in the [[source]]; a row on which it fails is
 
 /// Returns why `done` would not work on some of `rows`.
 /// Returns `None` if `done` would work, or if no prediction is possible.
-pub(super) fn flaw(
+pub(super) fn predict_failure(
     pooled: &mut PooledSession,
     table: &SourceTable,
     rows: &[PendingRow],

@@ -76,7 +76,7 @@ pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source], counting: Counting
             Err(Fault::Table(error)) if error.kind() == DENIED => {}
             planned => planned?,
         }
-        survey.findings.extend(done::flaw(pooled, &table, &rows)?.map(|why| table.warning(why)));
+        survey.findings.extend(done::predict_failure(pooled, &table, &rows)?.map(|why| table.warning(why)));
         Ok(())
     })
 }
@@ -183,7 +183,7 @@ pub(crate) fn check(outbox: &mut Outbox, sources: &[Source], counting: Counting)
                 table.transact(pooled, Access::Write, |client, table| try_done(client, table, row))?;
             }
         }
-        survey.findings.extend(done::flaw(pooled, &table, &rows)?.map(|why| table.warning(why)));
+        survey.findings.extend(done::predict_failure(pooled, &table, &rows)?.map(|why| table.warning(why)));
         Ok(())
     })
 }

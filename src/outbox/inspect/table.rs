@@ -144,10 +144,10 @@ impl Inspector {
         Ok(shape.payload().name)
     }
 
-    pub(crate) fn flaws(&mut self) -> Result<Vec<Finding>> {
+    pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
         self.on_session("looking at the table", move |client, begin| {
-            advice::flaws(client, begin, &settings, Depth::Full)
+            advice::findings(client, begin, &settings, Depth::Full)
         })
     }
 

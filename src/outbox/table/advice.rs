@@ -1,4 +1,4 @@
-//! Collects the flaws of a table that has all columns, each with its remedy. This file only reads.
+//! Collects the findings about a table that has all columns, each with its remedy. This file only reads.
 
 use postgres::Client;
 
@@ -16,16 +16,16 @@ use crate::outbox::sql::{self, Run, quoted_table, values};
 const WHAT: &str = "looking at the table";
 
 impl Outbox {
-    /// Returns one sentence for each flaw of the table that is quick to find: timestamps without a time zone, missing
-    /// or unusable indexes, a status that the table rejects, and row security that hides events.
+    /// Returns one sentence for each problem of the table that is quick to find: timestamps without a time zone,
+    /// missing or unusable indexes, a status that the table rejects, and row security that hides events.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn advice(&mut self) -> Result<Vec<String>> {
-        Ok(self.flaws(Depth::Quick)?.iter().map(Finding::to_string).collect())
+        Ok(self.read_findings(Depth::Quick)?.iter().map(Finding::to_string).collect())
     }
 
-    /// Returns the flaws that are quick to find. If one of the findings is an error, the relay can send no event.
+    /// Returns the findings of the quick checks. If one of them is an error, the relay can send no event.
     /// The columns are not read again, because the session has read them when it was opened.
     pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
@@ -33,16 +33,18 @@ impl Outbox {
             let begin = pooled.session.begin();
             let shape = pooled.shape.clone();
             let settings = settings.clone();
-            pooled.session.call(WHAT, move |client| flaws_of(client, &begin, &shape, &settings, Depth::Quick))
+            pooled
+                .session
+                .call(WHAT, move |client| findings_of(client, &begin, &shape, &settings, Depth::Quick))
         })
     }
 
-    fn flaws(&mut self, depth: Depth) -> Result<Vec<Finding>> {
+    fn read_findings(&mut self, depth: Depth) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
         self.with_session(|pooled| {
             let begin = pooled.session.begin();
             let settings = settings.clone();
-            pooled.session.call(WHAT, move |client| flaws(client, &begin, &settings, depth))
+            pooled.session.call(WHAT, move |client| findings(client, &begin, &settings, depth))
         })
     }
 }
@@ -54,7 +56,7 @@ impl Outbox {
 #[doc(hidden)]
 pub fn advice(database: &Database) -> Result<Vec<String>> {
     let mut outbox = Outbox::with(&Settings { database: database.clone(), ..Settings::defaults() });
-    Ok(outbox.flaws(Depth::Full)?.iter().map(Finding::to_string).collect())
+    Ok(outbox.read_findings(Depth::Full)?.iter().map(Finding::to_string).collect())
 }
 
 /// Chooses how thoroughly the table is checked.
@@ -66,17 +68,17 @@ pub(crate) enum Depth {
     Full,
 }
 
-pub(crate) fn flaws(
+pub(crate) fn findings(
     client: &mut Client,
     begin: &str,
     config: &Settings,
     depth: Depth,
 ) -> Result<Vec<Finding>> {
     let shape = Shape::read(client, begin, &config.database.table)?;
-    flaws_of(client, begin, &shape, config, depth)
+    findings_of(client, begin, &shape, config, depth)
 }
 
-fn flaws_of(
+fn findings_of(
     client: &mut Client,
     begin: &str,
     shape: &Shape,
@@ -85,38 +87,38 @@ fn flaws_of(
 ) -> Result<Vec<Finding>> {
     let table = &config.database.table;
     within_limits(client, begin, WHAT, |client| {
-        let mut flaws = Vec::new();
-        flaws.extend(row_security::hidden_from_relay(client, config)?);
+        let mut findings = Vec::new();
+        findings.extend(row_security::hidden_from_relay(client, config)?);
         if config.database.time_zone.is_none() {
-            flaws.extend(zoneless(client, shape)?);
+            findings.extend(zoneless(client, shape)?);
         }
         if depth == Depth::Full || !shape.unlisted().is_empty() {
-            for flaw in check::flaws(client, shape, config.max_failures)? {
-                // A quick check reports these flaws only as warnings. The table has passed the check that every new
+            for finding in check::findings(client, shape, config.max_failures)? {
+                // A quick check reports these findings only as warnings. The table has passed the check that every new
                 // session runs, so the relay can still send some events.
-                let state = if depth == Depth::Quick { State::Warning } else { flaw.state };
-                flaws.push(Finding { text: format!("table {table}: {}", flaw.text), state, ..flaw });
+                let state = if depth == Depth::Quick { State::Warning } else { finding.state };
+                findings.push(Finding { text: format!("table {table}: {}", finding.text), state, ..finding });
             }
         }
 
         let mut indexes = Index::REQUIRED.to_vec();
         if depth == Depth::Full {
             let home = Home::read(client, table)?;
-            flaws.extend(function::flaw(client, shape, &home)?);
-            flaws.extend(function::overload(client, &home)?);
-            flaws.extend(check::status_default(client, shape)?);
-            flaws.extend(exposed(client, table)?);
+            findings.extend(function::finding(client, shape, &home)?);
+            findings.extend(function::overload(client, &home)?);
+            findings.extend(check::status_default(client, shape)?);
+            findings.extend(exposed(client, table)?);
             if home.is_partitioned {
-                flaws.extend(partition::flaws(client, table)?);
+                findings.extend(partition::findings(client, table)?);
             } else {
-                flaws.extend(ids::flaw(shape));
+                findings.extend(ids::finding(shape));
             }
-            flaws.extend(index::unguarded(client, shape)?);
+            findings.extend(index::unguarded(client, shape)?);
             indexes.extend(index::optional(client, shape)?);
         }
-        flaws.extend(ids::rows(client, shape)?);
-        flaws.extend(index::flaws(client, table, &indexes)?);
-        Ok(flaws)
+        findings.extend(ids::rows(client, shape)?);
+        findings.extend(index::findings(client, table, &indexes)?);
+        Ok(findings)
     })
 }
 

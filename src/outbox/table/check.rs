@@ -54,7 +54,7 @@ pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> R
 /// Fails if the table rejects the writes that the relay needs with any value of `max_failures`.
 pub(super) fn try_writes(client: &mut Client, begin: &str, shape: &Shape) -> Result<()> {
     let found = within_limits(client, begin, "checking which values the table accepts", |client| {
-        flaws(client, shape, 1)
+        findings(client, shape, 1)
     })?;
     refuse(&shape.table, found)
 }
@@ -157,21 +157,21 @@ enum Obstacle {
 }
 
 /// Returns a finding for each write that the table would reject. Runs in the caller's transaction.
-pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> QueryResult<Vec<Finding>> {
+pub(super) fn findings(client: &mut Client, shape: &Shape, max_failures: u32) -> QueryResult<Vec<Finding>> {
     let home = Home::read(client, &shape.table)?;
     let table = quoted_table(&home.table);
-    let mut flaws = Vec::new();
-    if let Some(flaw) = home.flaw() {
-        flaws.push(flaw.fatal_if(!shape.is_complete()));
+    let mut findings = Vec::new();
+    if let Some(finding) = home.finding() {
+        findings.push(finding.fatal_if(!shape.is_complete()));
     }
 
     let writes = writes(shape, max_failures);
     for column in &shape.columns {
-        flaws.extend(of_column(client, &home, column, &writes)?);
+        findings.extend(of_column(client, &home, column, &writes)?);
     }
-    flaws.extend(of_constraints(client, &home, shape, &writes)?);
+    findings.extend(of_constraints(client, &home, shape, &writes)?);
     if shape.last_error_max() < LAST_ERROR_MIN {
-        flaws.push(Finding::warning(
+        findings.push(Finding::warning(
             "columns",
             format!(
                 "column last_error holds fewer than {LAST_ERROR_MIN} characters, so the relay's note that \
@@ -187,11 +187,11 @@ pub(super) fn flaws(client: &mut Client, shape: &Shape, max_failures: u32) -> Qu
         let what = "the table is in a publication but has no usable replica identity, so PostgreSQL rejects \
             every update";
         let error = failure(what, &error);
-        flaws.push(
+        findings.push(
             Finding::warning(item::REPLICA_IDENTITY, what, error.remedy().unwrap_or_default()).fatal_if(true),
         );
     }
-    Ok(flaws)
+    Ok(findings)
 }
 
 /// Returns a warning if the default of the column `status` is a status that the relay never claims.
@@ -226,7 +226,7 @@ fn of_column(
     let Column { name, declared, .. } = column;
     let table = quoted_table(&home.table);
     let alter = |change: &str| format!("fix it with: alter table {table} alter {} {change}", quoted(name));
-    let mut flaws = Vec::new();
+    let mut findings = Vec::new();
     for (obstacle, writes) in refused {
         let (cause, fix) = match obstacle {
             Obstacle::Generated => ("it is a generated column".into(), alter("drop expression")),
@@ -253,13 +253,13 @@ fn of_column(
             let null_id = "appended events get a null id and are never sent";
             let effect = if column.is_not_null { APPEND_FAILS } else { null_id };
             let what = format!("column {name}: {cause}, so {effect}, unless a trigger fills the column");
-            flaws.push(Finding::warning(item::APPEND, what, fix));
+            findings.push(Finding::warning(item::APPEND, what, fix));
         } else {
             let may_pass = obstacle == Obstacle::NotNull && home.rewrites_updates;
-            flaws.extend(refusal(name, &writes, &cause, &fix, may_pass));
+            findings.extend(refusal(name, &writes, &cause, &fix, may_pass));
         }
     }
-    Ok(flaws)
+    Ok(findings)
 }
 
 fn obstacle(client: &mut Client, column: &Column, write: &Write) -> QueryResult<Option<Obstacle>> {
@@ -300,7 +300,7 @@ fn of_constraints(
     shape: &Shape,
     all: &[Write],
 ) -> QueryResult<Vec<Finding>> {
-    let mut flaws = Vec::new();
+    let mut findings = Vec::new();
     let table = quoted_table(&home.table);
     for row in client.rows(sql::check::CONSTRAINTS, values![table = &table])? {
         let names: Vec<&str> = row.try_get("columns")?;
@@ -345,14 +345,16 @@ fn of_constraints(
         let place = child.map(|child| format!(" in child table {child}")).unwrap_or_default();
         let cause = format!("constraint {name} rejects the row that outboxd writes{place}");
         let may_pass = home.rewrites_updates || names.iter().any(|column| !column_names().contains(column));
-        let Some(mut flaw) = refusal(&names.join(", "), &refused, &cause, &fix, may_pass) else { continue };
+        let Some(mut finding) = refusal(&names.join(", "), &refused, &cause, &fix, may_pass) else {
+            continue;
+        };
         // A child table may be an archive whose rows the relay never writes, so its constraints cause only a warning.
         if child.is_some() {
-            flaw.state = State::Warning;
+            finding.state = State::Warning;
         }
-        flaws.push(flaw);
+        findings.push(finding);
     }
-    Ok(flaws)
+    Ok(findings)
 }
 
 fn statuses(writes: &[&Write], written: impl Fn(&'static str) -> String) -> Vec<String> {

@@ -209,7 +209,7 @@ fn is_same_code(one: &str, other: &str) -> bool {
 
 /// Returns a warning about the first function that is broken. If none is, returns a warning that lists the missing
 /// additional functions (all except [`Function::Append`]), if there are any.
-pub(super) fn flaw(client: &mut Client, shape: &Shape, home: &Home) -> QueryResult<Option<Finding>> {
+pub(super) fn finding(client: &mut Client, shape: &Shape, home: &Home) -> QueryResult<Option<Finding>> {
     let init = init_command(&shape.table);
     let mut earlier = Vec::new();
     for function in Function::all(shape.payload()) {

@@ -20,7 +20,7 @@ pub(super) const ONE_SEQUENCE: &str =
     "all writers must take their ids from one sequence: make that sequence the default of the column id";
 
 /// Returns a warning if no unique index keeps two rows from having the same id.
-pub(super) fn flaw(shape: &Shape) -> Option<Finding> {
+pub(super) fn finding(shape: &Shape) -> Option<Finding> {
     let id = shape.column("id")?;
     let table = quoted_table(&shape.table);
     let (cause, fix) = match &id.child {
@@ -49,7 +49,7 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> QueryResult<Vec<Findin
     // An error is ignored here, because another check reports that the role may not read the table.
     let found = attempt(client, &question, values![])?.unwrap_or_default();
 
-    let mut flaws = Vec::new();
+    let mut findings = Vec::new();
     for row in found {
         let (which, remedy) = match row.try_get::<_, Option<i64>>("id")? {
             Some(id) => (format!("that share the id {id}"), renumber(Some(table))),
@@ -57,9 +57,9 @@ pub(super) fn rows(client: &mut Client, shape: &Shape) -> QueryResult<Vec<Findin
         };
         let count: i64 = row.try_get("count")?;
         let what = format!("table {table}: rows {which} are not sent ({count} found)");
-        flaws.push(Finding::warning("events", what, remedy));
+        findings.push(Finding::warning("events", what, remedy));
     }
-    Ok(flaws)
+    Ok(findings)
 }
 
 /// Returns [`RENUMBER`] with the full `outboxd init` command line, for a message to the operator. The constant itself

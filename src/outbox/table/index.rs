@@ -64,8 +64,12 @@ pub(super) fn state(client: &mut Client, table: &TableName, index: Index) -> Que
     })
 }
 
-pub(super) fn flaws(client: &mut Client, table: &TableName, indexes: &[Index]) -> QueryResult<Vec<Finding>> {
-    let mut flaws = Vec::new();
+pub(super) fn findings(
+    client: &mut Client,
+    table: &TableName,
+    indexes: &[Index],
+) -> QueryResult<Vec<Finding>> {
+    let mut findings = Vec::new();
     for &index in indexes {
         let name = quoted_index(table, index);
         let run = format!("run {}", init_command(table));
@@ -85,9 +89,9 @@ pub(super) fn flaws(client: &mut Client, table: &TableName, indexes: &[Index]) -
                 format!("rename it, then {run}"),
             ),
         };
-        flaws.push(Finding::warning(item::INDEXES, what, remedy));
+        findings.push(Finding::warning(item::INDEXES, what, remedy));
     }
-    Ok(flaws)
+    Ok(findings)
 }
 
 /// Returns a warning for each index of the application that the statements cannot keep the planner from (see
@@ -97,7 +101,7 @@ pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> QueryResult<Vec<F
     let ours = Vec::from(Index::ALL.map(|index| quoted_index(&shape.table, index)));
     let goes_by_status = shape.fit().changed_rows == ChangedRows::Status;
     let is_spread = shape.column("id").is_some_and(Column::spreads_unfinished_rows);
-    let mut flaws = Vec::new();
+    let mut findings = Vec::new();
     for row in client.rows(sql::table::INDEXES_ON_STATUS, values![table = &table, ours])? {
         let name: &str = row.try_get("name")?;
         let drop = drop_index(name);
@@ -114,7 +118,7 @@ pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> QueryResult<Vec<F
         } else {
             continue;
         };
-        flaws.push(Finding::warning(
+        findings.push(Finding::warning(
             item::INDEXES,
             format!("the index {name} can slow down a backlog: {reads}"),
             remedy,
@@ -129,10 +133,10 @@ pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> QueryResult<Vec<F
                 "the index {name} can slow down updates or a purge during a backlog: the server may take \
                  it for the primary key"
             );
-            flaws.push(Finding::warning(item::INDEXES, what, drop_index(name)));
+            findings.push(Finding::warning(item::INDEXES, what, drop_index(name)));
         }
     }
-    Ok(flaws)
+    Ok(findings)
 }
 
 fn drop_index(name: &str) -> String {

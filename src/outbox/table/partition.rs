@@ -1,5 +1,5 @@
-//! Builds indexes on a partitioned outbox table, and finds flaws in its partitioning. This file never creates or drops
-//! a partition.
+//! Builds indexes on a partitioned outbox table, and finds problems in its partitioning. This file never creates or
+//! drops a partition.
 
 use postgres::Client;
 
@@ -40,11 +40,11 @@ pub(super) fn index(
     }
 }
 
-pub(super) fn flaws(client: &mut Client, table: &TableName) -> QueryResult<Vec<Finding>> {
+pub(super) fn findings(client: &mut Client, table: &TableName) -> QueryResult<Vec<Finding>> {
     let quoted = quoted_table(table);
-    let mut flaws = Vec::new();
+    let mut findings = Vec::new();
     let mut warn = |what: String, remedy: &str| {
-        flaws.push(Finding::warning("partitions", format!("table {table}: {what}"), remedy));
+        findings.push(Finding::warning("partitions", format!("table {table}: {what}"), remedy));
     };
 
     let mut plans = String::new();
@@ -63,7 +63,7 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> QueryResult<Vec<F
         }
     }
 
-    let row = client.row(&with_parts(sql::partition::FLAWS), values![table = &quoted, plans])?;
+    let row = client.row(&with_parts(sql::partition::PROBLEMS), values![table = &quoted, plans])?;
     if let Some(name) = row.try_get::<_, Option<&str>>("ranged")? {
         let what =
             format!("dropping a range partition, such as {name}, also deletes the unsent events in it");
@@ -79,5 +79,5 @@ pub(super) fn flaws(client: &mut Client, table: &TableName) -> QueryResult<Vec<F
         );
         warn(what, "give each partition an index on id");
     }
-    Ok(flaws)
+    Ok(findings)
 }

@@ -190,7 +190,7 @@ impl Init<'_> {
         self.prepare_session()?;
         let shape = Shape::read(self.client, begin, table)?;
         let home = self.patiently(|client| Home::read(client, table))?;
-        check::refuse(table, home.flaw())?;
+        check::refuse(table, home.finding())?;
         if shape.exists() {
             check::try_writes(self.client, begin, &shape)?;
         }

@@ -293,7 +293,7 @@ impl Home {
 
     /// Returns an error finding if the relation is neither a plain nor a partitioned table, because `init` can complete
     /// only those.
-    pub(super) fn flaw(&self) -> Option<Finding> {
+    pub(super) fn finding(&self) -> Option<Finding> {
         let kind = self.unsupported.as_ref()?;
         let what = format!("{} is {kind}, which outboxd does not support", self.table);
         Some(Finding::warning("table", what, "name a plain table with --table").fatal_if(true))
