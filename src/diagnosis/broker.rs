@@ -9,7 +9,7 @@ use crate::error::{Kind, Result, Server};
 use crate::event::Reason;
 use crate::outbox::Inspector;
 use crate::publisher::{
-    self, ANSWER_LIMIT, BrokerInfo, CLOSE_MAX, ConnectedNode, NodeSurvey, Presence, Session,
+    self, ANSWER_LIMIT, BrokerInfo, CLOSE_MAX, ConnectedNode, LookupResult, NodeSurvey, Session,
 };
 use crate::route::{ExchangeType, RouteTable};
 use crate::text;
@@ -185,11 +185,11 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
     let mut findings = Vec::new();
     let exchanges: BTreeSet<_> = routes.iter().filter_map(exchange_of).collect();
     for exchange in exchanges {
-        let presence = session.find_exchange(&exchange)?;
+        let lookup = session.find_exchange(&exchange)?;
         let mut its_routes: Vec<_> =
             routes.iter_mut().filter(|route| exchange_of(route).as_ref() == Some(&exchange)).collect();
         let kind = its_routes.iter().find_map(|route| type_to_declare(routing, route));
-        if presence.is_missing() {
+        if lookup.is_missing() {
             if let Some(kind) = kind {
                 let needs_binding = its_routes.iter().any(|route| !route.accepts_unroutable);
                 findings.push((None, to_be_declared(session, &exchange, kind, needs_binding)?));
@@ -197,10 +197,10 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
             }
         }
         for route in &mut its_routes {
-            route.there = there(&presence);
+            route.there = there(&lookup);
         }
-        findings.push(match presence {
-            Presence::There => {
+        findings.push(match lookup {
+            LookupResult::Found => {
                 let warning = match kind {
                     Some(kind) => declared_otherwise(session, &exchange, kind)?,
                     None => None,
@@ -208,15 +208,15 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
                 let is_there = Finding::ok("exchange", format!("{exchange:?} is there"));
                 (Some(exchange.clone()), warning.unwrap_or(is_there))
             }
-            Presence::Hidden => (Some(exchange.clone()), hidden("exchange", "exchange", &exchange)),
-            Presence::Unusable(_, why) | Presence::NotDeclared(why) => (None, why),
+            LookupResult::Hidden => (Some(exchange.clone()), hidden("exchange", "exchange", &exchange)),
+            LookupResult::Unusable(_, why) | LookupResult::NotDeclared(why) => (None, why),
         });
     }
 
     let queues: BTreeSet<_> = routes.iter().filter_map(Routed::queue).map(str::to_owned).collect();
     let mut limit = ANSWER_LIMIT;
     for queue in queues {
-        let Some(presence) = session.find_queue(&queue, limit)? else {
+        let Some(lookup) = session.find_queue(&queue, limit)? else {
             // A busy queue gets time to answer, but the waits for many silent queues must not add up.
             limit = MISSING_QUEUE_LIMIT;
             let text = format!("it is not known whether queue {queue:?} works: it has not answered in time");
@@ -226,9 +226,9 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
             continue;
         };
         for route in routes.iter_mut().filter(|route| route.queue() == Some(&queue)) {
-            route.there = there(&presence);
+            route.there = there(&lookup);
         }
-        if presence == Presence::Hidden {
+        if lookup == LookupResult::Hidden {
             findings.push((None, hidden("route", "queue", &queue)));
         }
     }
@@ -300,7 +300,7 @@ pub(crate) fn rejected_destinations(
     let mut rejected = Vec::new();
     for ((exchange, queue), routed) in destinations {
         let whole = |finding| RejectedDestination { exchange: exchange.into(), queue: None, finding };
-        if let Presence::Unusable(Reason::NoExchange, why) | Presence::NotDeclared(why) =
+        if let LookupResult::Unusable(Reason::NoExchange, why) | LookupResult::NotDeclared(why) =
             session.find_exchange(exchange)?
         {
             rejected.push(whole(why));
@@ -320,8 +320,8 @@ pub(crate) fn rejected_destinations(
 fn missing_queue(session: &mut Session, routed: Option<&Routed>) -> Result<Option<Finding>> {
     let Some(routed) = routed else { return Ok(None) };
     let Some(queue) = routed.queue() else { return Ok(None) };
-    let Some(presence) = session.find_queue(queue, MISSING_QUEUE_LIMIT)? else { return Ok(None) };
-    Ok(Routed { there: there(&presence), ..routed.clone() }.finding())
+    let Some(lookup) = session.find_queue(queue, MISSING_QUEUE_LIMIT)? else { return Ok(None) };
+    Ok(Routed { there: there(&lookup), ..routed.clone() }.finding())
 }
 
 /// A destination that accepts messages but does not confirm them.
@@ -422,11 +422,11 @@ pub(crate) fn declared_otherwise(
     )))
 }
 
-fn there(presence: &Presence) -> There {
-    match presence {
-        Presence::There => There::Yes,
-        Presence::Hidden => There::NotKnown,
-        Presence::Unusable(..) | Presence::NotDeclared(_) => There::No,
+fn there(lookup: &LookupResult) -> There {
+    match lookup {
+        LookupResult::Found => There::Yes,
+        LookupResult::Hidden => There::NotKnown,
+        LookupResult::Unusable(..) | LookupResult::NotDeclared(_) => There::No,
     }
 }
 

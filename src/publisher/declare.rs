@@ -13,7 +13,7 @@ use crate::message::Message;
 use crate::route::ExchangeType;
 
 use super::amiquip::convert::{ChannelError, Closed};
-use super::{Job, Presence, Session, lost};
+use super::{Job, LookupResult, Session, lost};
 
 /// The reply code ACCESS_REFUSED.
 const DENIED: u16 = 403;
@@ -36,7 +36,7 @@ impl Session {
         let mut refusals = Vec::new();
         for (exchange, kind) in exchanges {
             if self.find_exchange(&exchange)?.is_missing() {
-                if let Presence::NotDeclared(why) = self.declare_exchange(&exchange, kind)? {
+                if let LookupResult::NotDeclared(why) = self.declare_exchange(&exchange, kind)? {
                     refusals.push(why);
                 }
             }
@@ -45,11 +45,11 @@ impl Session {
     }
 
     /// Returns whether the message's exchange exists, after declaring it if it was missing and a route asks for that.
-    pub(super) fn find_or_declare_exchange(&mut self, message: &Message) -> Result<Presence> {
-        let presence = self.find_exchange(&message.exchange)?;
-        match presence.is_missing().then(|| self.type_to_declare(message)).flatten() {
+    pub(super) fn find_or_declare_exchange(&mut self, message: &Message) -> Result<LookupResult> {
+        let lookup = self.find_exchange(&message.exchange)?;
+        match lookup.is_missing().then(|| self.type_to_declare(message)).flatten() {
             Some(kind) => self.declare_exchange(&message.exchange, kind),
-            None => Ok(presence),
+            None => Ok(lookup),
         }
     }
 
@@ -67,21 +67,21 @@ impl Session {
     }
 
     /// Declares an exchange that the broker has reported as missing, and caches the result.
-    pub(super) fn declare_exchange(&mut self, exchange: &str, kind: ExchangeType) -> Result<Presence> {
+    pub(super) fn declare_exchange(&mut self, exchange: &str, kind: ExchangeType) -> Result<LookupResult> {
         self.exchanges.known.remove(exchange);
         let denied = (DENIED, format!("probably ACCESS_REFUSED, but {UNREPORTED}"));
         let answer = self.request_about(exchange, denied, |client| client.declare_exchange(exchange, kind));
-        let presence = match self.refusal_of(answer)? {
+        let lookup = match self.refusal_of(answer)? {
             None => {
                 log::info!("declared exchange {exchange:?}, with the type {}", kind.name());
-                Presence::There
+                LookupResult::Found
             }
             // Another client may have declared the exchange in the meantime, with another type or other arguments.
-            Some(_) if self.find_exchange(exchange)? == Presence::There => Presence::There,
-            Some(error) => Presence::NotDeclared(explain(exchange, &error)),
+            Some(_) if self.find_exchange(exchange)? == LookupResult::Found => LookupResult::Found,
+            Some(error) => LookupResult::NotDeclared(explain(exchange, &error)),
         };
-        self.exchanges.known.insert(exchange.into(), presence.clone());
-        Ok(presence)
+        self.exchanges.known.insert(exchange.into(), lookup.clone());
+        Ok(lookup)
     }
 
     /// Checks whether the user has the permission to declare `exchange`, without creating the exchange. Returns the
@@ -115,7 +115,7 @@ impl Session {
         exchange: &str,
         kind: ExchangeType,
     ) -> Result<Option<String>> {
-        if self.find_exchange(exchange)? != Presence::There {
+        if self.find_exchange(exchange)? != LookupResult::Found {
             return Ok(None);
         }
         let unlike = (INVALID, format!("probably PRECONDITION_FAILED, but {UNREPORTED}"));

@@ -47,7 +47,7 @@ pub(crate) use self::amiquip::client::ANSWER_LIMIT;
 pub use self::amiquip::client::BrokerInfo;
 pub(crate) use nodes::NodeOrder;
 pub(crate) use open::{ConnectedNode, NodeSurvey};
-pub(crate) use preflight::Presence;
+pub(crate) use preflight::LookupResult;
 pub(crate) use queue_counts::QueueState;
 pub use session::Session;
 pub use state::{Alarms, State, blocked, lost};

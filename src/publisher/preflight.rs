@@ -19,8 +19,8 @@ pub(super) const NOT_FOUND: u16 = 404;
 
 /// The broker's answer to the question whether an exchange or a queue exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Presence {
-    There,
+pub(crate) enum LookupResult {
+    Found,
     /// The user lacks the permission to ask. Since RabbitMQ 4.2.6 a passive declare needs a permission.
     Hidden,
     /// The exchange or queue does not exist, or does not accept this user's messages.
@@ -29,7 +29,7 @@ pub(crate) enum Presence {
     NotDeclared(Finding),
 }
 
-impl Presence {
+impl LookupResult {
     pub(super) fn after(error: &ChannelError) -> Self {
         Self::Unusable(error.reason(), Finding::error("exchange", Kind::Configuration, error.to_string()))
     }
@@ -40,7 +40,7 @@ impl Presence {
         match self {
             Self::Unusable(reason, why) => Some(Attempt::refused(*reason, why.to_string())),
             Self::NotDeclared(why) => Some(Attempt::refused(Reason::NoExchange, why.to_string())),
-            Self::There | Self::Hidden => None,
+            Self::Found | Self::Hidden => None,
         }
     }
 
@@ -60,7 +60,7 @@ const DENIED_MAX: usize = 4096;
 /// Caches the broker's answers about exchanges and their routing keys, for the life of one connection.
 #[derive(Default)]
 pub(super) struct ExchangeCache {
-    pub(super) known: HashMap<String, Presence>,
+    pub(super) known: HashMap<String, LookupResult>,
     /// The pairs of exchange and routing key that a topic permission has denied, each with the broker's error. The
     /// error is dropped when a new claim begins, because the permission may have been granted since.
     denied_topics: HashMap<(String, String), Option<String>>,
@@ -74,7 +74,7 @@ impl ExchangeCache {
     /// Returns the failure to report for `message`, if its exchange is known to be missing or not writable, or its
     /// routing key is known to be denied.
     pub(super) fn refusal(&self, message: &Message) -> Option<Attempt> {
-        let of_exchange = self.known.get(&message.exchange).and_then(Presence::refusal);
+        let of_exchange = self.known.get(&message.exchange).and_then(LookupResult::refusal);
         if of_exchange.is_some() || self.denied_topics.is_empty() {
             return of_exchange;
         }
@@ -93,7 +93,7 @@ impl ExchangeCache {
     /// Records that the broker closed a channel with `error` because of `message`.
     pub(super) fn remember_refusal(&mut self, message: &Message, error: &ChannelError) {
         if error.is_about(&message.exchange) {
-            self.known.insert(message.exchange.clone(), Presence::after(error));
+            self.known.insert(message.exchange.clone(), LookupResult::after(error));
         } else if error.denies_topic_of(message) {
             if self.denied_topics.len() >= DENIED_MAX {
                 self.denied_topics.clear();
@@ -127,7 +127,7 @@ impl ExchangeCache {
     }
 
     fn forget_unusable(&mut self) {
-        self.known.retain(|_, presence| matches!(presence, Presence::There | Presence::Hidden));
+        self.known.retain(|_, lookup| matches!(lookup, LookupResult::Found | LookupResult::Hidden));
         self.denied_topics.values_mut().for_each(|error| *error = None);
     }
 }
@@ -170,33 +170,33 @@ impl Session {
     }
 
     /// Returns whether an exchange exists. The broker is asked only if the answer is not cached.
-    pub(crate) fn find_exchange(&mut self, exchange: &str) -> Result<Presence, Error> {
+    pub(crate) fn find_exchange(&mut self, exchange: &str) -> Result<LookupResult, Error> {
         if let Some(known) = self.exchanges.known.get(exchange) {
             return Ok(known.clone());
         }
         // The default exchange always exists, and the broker does not allow a passive declare of it.
         if exchange.is_empty() {
-            return Ok(Presence::There);
+            return Ok(LookupResult::Found);
         }
         let missing = (NOT_FOUND, format!("NOT_FOUND - no exchange '{exchange}'"));
         let answer =
             self.request_about(exchange, missing, |client| client.declare_exchange_passively(exchange));
-        let mut presence = self.presence_of(answer)?;
-        if let Presence::Unusable(Reason::NoExchange, why) = &mut presence {
+        let mut lookup = self.lookup_result(answer)?;
+        if let LookupResult::Unusable(Reason::NoExchange, why) = &mut lookup {
             why.remedy = Some(format!("declare exchange \"{exchange}\", or correct its name"));
         }
-        self.exchanges.known.insert(exchange.into(), presence.clone());
-        Ok(presence)
+        self.exchanges.known.insert(exchange.into(), lookup.clone());
+        Ok(lookup)
     }
 
     /// Returns whether a queue exists, or `None` if no answer comes within `limit`. The connection then goes on.
-    pub(crate) fn find_queue(&mut self, queue: &str, limit: Duration) -> Result<Option<Presence>, Error> {
+    pub(crate) fn find_queue(&mut self, queue: &str, limit: Duration) -> Result<Option<LookupResult>, Error> {
         let mut has_answered = true;
         let answer = self.request_about(queue, no_queue(queue), |client| {
             has_answered = client.look_for_queue(queue, limit)?;
             Ok(())
         });
-        Ok(has_answered.then_some(self.presence_of(answer)?))
+        Ok(has_answered.then_some(self.lookup_result(answer)?))
     }
 
     /// Returns whether the broker's auth backend (an LDAP server, for example) is able to check permissions, and kills
@@ -204,18 +204,18 @@ impl Session {
     /// publishes a test message with short names, whose error text would arrive whole.
     pub(super) fn auth_backend_works(&mut self) -> bool {
         let answer = self.client.publish_probe();
-        self.presence_of(answer).is_ok()
+        self.lookup_result(answer).is_ok()
     }
 
     /// Converts the broker's answer to a request into whether the exchange or queue exists. If the
     /// connection has ended instead, every job gets its outcome and an error is returned.
-    fn presence_of(&mut self, answer: Result<(), Closed>) -> Result<Presence, Error> {
+    fn lookup_result(&mut self, answer: Result<(), Closed>) -> Result<LookupResult, Error> {
         match answer {
             // The broker answers 405 (RESOURCE_LOCKED) for a queue that exists but is exclusive to another
             // connection.
-            Ok(()) | Err(Closed::Channel(ChannelError { code: 405, .. })) => Ok(Presence::There),
-            Err(Closed::Channel(ChannelError { code: 403, .. })) => Ok(Presence::Hidden),
-            Err(Closed::Channel(error)) => Ok(Presence::after(&error)),
+            Ok(()) | Err(Closed::Channel(ChannelError { code: 405, .. })) => Ok(LookupResult::Found),
+            Err(Closed::Channel(ChannelError { code: 403, .. })) => Ok(LookupResult::Hidden),
+            Err(Closed::Channel(error)) => Ok(LookupResult::after(&error)),
             Err(Closed::Connection(why)) => Err(lost(&self.on_connection_end(why))),
         }
     }
@@ -227,7 +227,7 @@ impl Session {
     /// # Errors
     /// Fails if the connection is lost.
     pub fn check_exchange(&mut self, exchange: &str) -> Result<Result<(), String>, Error> {
-        self.find_exchange(exchange).map(Presence::into_result)
+        self.find_exchange(exchange).map(LookupResult::into_result)
     }
 
     /// Checks that `queue` exists. The inner error is the broker's text if it does not. The check passes if the user
@@ -256,7 +256,7 @@ impl Session {
             counts = client.declare_queue_passively(queue)?;
             Ok(())
         });
-        Ok(self.presence_of(answer)?.into_result().map(|()| counts))
+        Ok(self.lookup_result(answer)?.into_result().map(|()| counts))
     }
 
     /// Forgets which exchanges were missing, so that the next check of such an exchange asks the broker again.
@@ -267,9 +267,9 @@ impl Session {
 
 /// Returns the outcome of a job that must not be sent, given the result of looking up its exchange. Returns `None` if
 /// the job may be sent. `was_open` says whether the connection was open before the lookup.
-pub(super) fn preflight_failure(found: Result<Presence, Error>, was_open: bool) -> Option<Attempt> {
+pub(super) fn preflight_failure(found: Result<LookupResult, Error>, was_open: bool) -> Option<Attempt> {
     match found {
-        Ok(presence) => presence.refusal(),
+        Ok(lookup) => lookup.refusal(),
         // The connection ended during the lookup, so this event's exchange name may be the cause. An unknown outcome
         // delays the event's retries if that keeps happening. But if the broker closed the connection because of its
         // limit on channels, the event is not at fault, and its job counts as unsent.

@@ -13,7 +13,7 @@ use crate::message::Message;
 
 use super::amiquip::AlarmNotification::{self, Blocked, Unblocked};
 use super::amiquip::convert;
-use super::{CLOSE_MAX, Job, JobId, JobResult, Presence, Session};
+use super::{CLOSE_MAX, Job, JobId, JobResult, LookupResult, Session};
 
 /// How long to wait for the confirm of the test message that [`Session::probe`] publishes. If the broker has a memory
 /// or disk alarm, it reports that within milliseconds of the publish.
@@ -132,7 +132,7 @@ impl Session {
         }
 
         self.answer_to(message)?;
-        let refusal = self.exchanges.known.get(exchange).and_then(Presence::refusal);
+        let refusal = self.exchanges.known.get(exchange).and_then(LookupResult::refusal);
         Ok(refusal.filter(|attempt| attempt.reason == Some(Reason::Denied)).map(Attempt::into_text))
     }
 

@@ -13,7 +13,7 @@ use super::broker::{ModelledBroker, Nature, queue_of};
 use crate::publisher::amiquip::client::ANSWER_LIMIT;
 use crate::publisher::amiquip::convert::ChannelError;
 use crate::publisher::dispatcher::Dispatcher;
-use crate::publisher::preflight::{ExchangeCache, Presence};
+use crate::publisher::preflight::{ExchangeCache, LookupResult};
 use crate::publisher::suspects::SuspectWindow;
 use crate::publisher::worker::attempt;
 use crate::publisher::{Job, JobResult, State};
@@ -209,18 +209,18 @@ impl ModelledConnection {
     }
 
     /// Returns whether a message's exchange exists. The broker is asked only if the answer is not cached.
-    pub(crate) fn find_exchange(&mut self, broker: &ModelledBroker, message: &Message) -> Presence {
+    pub(crate) fn find_exchange(&mut self, broker: &ModelledBroker, message: &Message) -> LookupResult {
         let exchange = &message.exchange;
         if exchange.is_empty() {
-            return Presence::There;
+            return LookupResult::Found;
         }
         let known = self.exchanges.known.entry(exchange.clone());
         let look_up = || match broker.nature(message) {
-            Nature::NoExchange => Presence::after(&ChannelError {
+            Nature::NoExchange => LookupResult::after(&ChannelError {
                 code: 404,
                 text: format!("NOT_FOUND - no exchange '{exchange}' in vhost '/'"),
             }),
-            _ => Presence::There,
+            _ => LookupResult::Found,
         };
         known.or_insert_with(look_up).clone()
     }

@@ -15,7 +15,7 @@ use crate::testing::simulated::{Pause, Wish};
 
 use super::broker::ModelledBroker;
 use super::connection::ModelledConnection;
-use crate::publisher::preflight::{Presence, preflight_failure};
+use crate::publisher::preflight::{LookupResult, preflight_failure};
 use crate::publisher::{Job, JobId, JobResult, State, lost};
 
 /// The modelled broker, together with all connections that are open to it.
@@ -105,10 +105,10 @@ impl Session<'_> {
         &self.state
     }
 
-    fn find_exchange(&mut self, exchange: &str) -> Result<Presence> {
+    fn find_exchange(&mut self, exchange: &str) -> Result<LookupResult> {
         let known = self.with(|it, _, _| it.exchanges.known.get(exchange).cloned());
         if exchange.is_empty() || known.is_some() {
-            return Ok(known.unwrap_or(Presence::There));
+            return Ok(known.unwrap_or(LookupResult::Found));
         }
         // The question needs a channel, which is opened and closed. On a lost connection it fails at once.
         if !matches!(self.state(), State::Lost(_)) {
