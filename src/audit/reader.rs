@@ -13,7 +13,7 @@ use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
 use crate::outbox::inbox::{check_name, with_inbox_remedy};
 use crate::outbox::operate::query::Fields;
-use crate::outbox::sql::{self, Run, values};
+use crate::outbox::sql::{self, ClientExt, values};
 use crate::outbox::{Outbox, describe, row_security};
 use crate::shell;
 

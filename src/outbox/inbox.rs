@@ -39,7 +39,7 @@ use super::bisect::Bisect;
 use super::connect::cause::is_vetoed;
 use super::connect::failure::failure;
 use super::connect::session::SessionOpener;
-use super::sql::{self, Run, bigint, schema, values};
+use super::sql::{self, ClientExt, bigint, schema, values};
 use super::table::QueryResult;
 
 const PURGING: &str = "purging event_inbox";

@@ -11,7 +11,7 @@ use crate::error::{Error, Kind, Result, Server};
 
 use super::connect::failure::failure;
 use super::connect::session::{DatabaseSession, SessionOpener};
-use super::sql::{self, Run, quoted, quoted_table, render, values};
+use super::sql::{self, ClientExt, quoted, quoted_table, render, values};
 use super::table::function::Function;
 use super::table::{QueryResult, missing};
 use crate::config::url::database::DatabaseAddress;

@@ -5,7 +5,7 @@ use postgres::Client;
 use postgres::error::SqlState;
 
 use super::Outbox;
-use super::sql::{self, Run, values};
+use super::sql::{self, ClientExt, values};
 use super::table::QueryResult;
 use crate::error::Result;
 

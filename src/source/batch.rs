@@ -19,7 +19,7 @@ use crate::config::TableName;
 use crate::error::Error;
 use crate::event::last_error::RESENT;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, Step, columns, source, values};
+use crate::outbox::sql::{ClientExt, Step, columns, source, values};
 use crate::outbox::table::{init_command, widen_event_id};
 use crate::shell;
 use crate::text::literal;

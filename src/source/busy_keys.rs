@@ -12,7 +12,7 @@ use super::transaction::{self, Access};
 use crate::clock::Throttle;
 use crate::error::Result;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, bigint, session, source, values};
+use crate::outbox::sql::{ClientExt, bigint, session, source, values};
 
 /// A key is busy if at least this many of its events wait in the outbox.
 const BUSY_MIN: usize = 1000;

@@ -11,7 +11,7 @@ use super::tokens::{Token, joined, split, tokens, unwrapped};
 use super::transaction::Access;
 use crate::error::Error;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, survey, values};
+use crate::outbox::sql::{ClientExt, survey, values};
 
 const FIX_DONE: &str = "fix `done` in the [[source]]; a row on which it fails is never sent";
 

@@ -14,7 +14,7 @@ use crate::error::{Error, Kind};
 use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::words;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, quoted_table, source, survey, values};
+use crate::outbox::sql::{ClientExt, quoted_table, source, survey, values};
 use crate::outbox::table::init_command;
 
 /// The kind of SQL that a key holds.

@@ -9,7 +9,7 @@ use crate::config::{Settings, Source, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::session::SessionOpener;
-use crate::outbox::sql::{Run, quoted_table, survey, values, with_parts};
+use crate::outbox::sql::{ClientExt, quoted_table, survey, values, with_parts};
 use crate::outbox::table::QueryResult;
 
 const WHAT: &str = "looking at the privileges on a source";

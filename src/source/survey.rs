@@ -22,7 +22,7 @@ use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
 use crate::outbox::pool::PooledSession;
-use crate::outbox::sql::{Run, claim_values, inspect, seconds, survey, values};
+use crate::outbox::sql::{ClientExt, claim_values, inspect, seconds, survey, values};
 
 /// A survey examines this many of each table's first pending rows. That is enough to find stuck rows, because they stay
 /// at the front while other rows are moved.

@@ -6,7 +6,7 @@ use super::fault::{SourceResult, problem};
 use super::table::SourceTable;
 use super::tokens::{Token, tokens};
 use crate::error::Error;
-use crate::outbox::sql::{Run, survey, values};
+use crate::outbox::sql::{ClientExt, survey, values};
 
 /// These words of SQL stand for the current date or time.
 const CLOCKS: [&str; 8] = [

@@ -16,7 +16,7 @@ use crate::shell::DEFAULT_TABLE;
 use super::PooledSession;
 use super::connect::failure::failure;
 use super::connect::session::SessionOpener;
-use super::sql::{self, Run, render, values};
+use super::sql::{self, ClientExt, render, values};
 use super::table::function::Function;
 use super::table::{init_command, widen_event_id};
 use new_event::{Due, NewEvent};

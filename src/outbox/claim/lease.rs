@@ -8,7 +8,7 @@ use crate::event::{Identity, Row};
 use crate::outbox::PooledSession;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::PendingCall;
-use crate::outbox::sql::{self, Run, values};
+use crate::outbox::sql::{self, ClientExt, values};
 
 /// The time between two keep-alive statements on a claim's session. The relay notices a lost claim within about this
 /// time.

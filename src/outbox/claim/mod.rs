@@ -24,7 +24,7 @@ use crate::error::Result;
 use crate::event::Identity;
 
 use super::Outbox;
-use super::sql::{self, Run, values};
+use super::sql::{self, ClientExt, values};
 use batch::{Batch, ClaimRequest, WriteProbe};
 use lease::Claim;
 use queries::PostgresQueries;

@@ -10,7 +10,7 @@ use postgres::{Client, NoTls};
 use crate::config::url::database::tls::TlsMode;
 use crate::config::url::database::{DatabaseAddress, DatabaseServer};
 use crate::error::{Error, Kind, Result};
-use crate::outbox::sql::{self, Run, values};
+use crate::outbox::sql::{self, ClientExt, values};
 
 use super::failure::{Connected, SCHEMA_AT_POOLER, failure, opening_failure};
 use super::passfile::{self, PasswordKey};

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use postgres::Client;
 
 use crate::config::url::database::SessionAttrs;
-use crate::outbox::sql::{self, Run, values};
+use crate::outbox::sql::{self, ClientExt, values};
 
 /// Says whether a server accepts writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -8,7 +8,7 @@ use super::Inspector;
 use crate::config::{Settings, Source};
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Run, from_row, render, values};
+use crate::outbox::sql::{self, ClientExt, from_row, render, values};
 use crate::outbox::table::QueryResult;
 
 const WHAT: &str = "looking for unlogged tables and asynchronous commits";

@@ -6,7 +6,7 @@ use postgres::Client;
 use crate::config::Database;
 use crate::error::Result;
 use crate::outbox::PooledSession;
-use crate::outbox::sql::{self, Run, quoted_table, values};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 use crate::outbox::table::QueryResult;
 
 /// The facts that a relay announces to the other relays on its table.

@@ -8,7 +8,7 @@ use postgres::{Client, Row};
 use super::{Inspector, Kind};
 use crate::error::Result;
 use crate::outbox::claim::fetch::lossy;
-use crate::outbox::sql::{self, Run, Statements, values};
+use crate::outbox::sql::{self, ClientExt, Statements, values};
 use crate::outbox::table::{QueryResult, attempt};
 
 const UNFINISHED: &str = "'WAITING', 'FAILED'";

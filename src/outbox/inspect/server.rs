@@ -16,7 +16,7 @@ use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::connect::target::Commits;
 use crate::outbox::operate::{OldSnapshot, SnapshotHolder, read_holders};
 use crate::outbox::read_only;
-use crate::outbox::sql::{self, Run, from_row, limits_begin, quoted_table, values};
+use crate::outbox::sql::{self, ClientExt, from_row, limits_begin, quoted_table, values};
 
 /// The server's clock is read this many times. The reading with the shortest round trip is used, as the most exact.
 const CLOCK_LOOKS: usize = 3;

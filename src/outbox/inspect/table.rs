@@ -10,7 +10,7 @@ use super::Inspector;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::settle::probe::{PROBING, probe};
 use crate::outbox::sql::{
-    self, Run, Statements, claim_values, integer, quoted, quoted_table, render, suffixed, values,
+    self, ClientExt, Statements, claim_values, integer, quoted, quoted_table, render, suffixed, values,
 };
 use crate::outbox::table::QueryResult;
 use crate::outbox::table::advice::{self, Depth};

@@ -13,7 +13,9 @@ use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
-use crate::outbox::sql::{self, Run, Values, bigint, quoted_replays, quoted_table, render, schema, values};
+use crate::outbox::sql::{
+    self, ClientExt, Values, bigint, quoted_replays, quoted_table, render, schema, values,
+};
 use crate::shell;
 
 const WHAT: &str = "accessing the replay's checkpoint";

@@ -12,7 +12,7 @@ use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;
 use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::failure::failure;
-use crate::outbox::sql::{self, Run, Values, claim_values};
+use crate::outbox::sql::{self, ClientExt, Values, claim_values};
 
 /// A statement and its own parameters. The parameters of the shared SQL parts come from the outbox's settings.
 pub(crate) struct Query {

@@ -9,7 +9,7 @@ use super::blocked::age;
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::Outbox;
-use crate::outbox::sql::{self, Run, bigint, from_row, seconds, values};
+use crate::outbox::sql::{self, ClientExt, bigint, from_row, seconds, values};
 
 /// A session, standby, prepared transaction or replication slot that keeps vacuum from removing dead rows.
 // This struct must not gain a field, because released programs may list all of its fields.

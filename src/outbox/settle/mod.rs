@@ -20,7 +20,7 @@ use crate::policy::Settlement;
 
 use super::connect::failure::failure;
 use super::connect::session::PendingCall;
-use super::sql::{self, Prepared, Run, Statements, Values, integer, values};
+use super::sql::{self, ClientExt, Prepared, Statements, Values, integer, values};
 use super::{Claim, PooledSession};
 use early::Attempts;
 

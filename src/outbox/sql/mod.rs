@@ -25,7 +25,7 @@ use crate::message::HEADERS_TEXT_MAX;
 use crate::text::literal;
 pub(super) use crate::text::quoted;
 
-pub(crate) use named::{Run, Values, columns, from_row, values, with_constant};
+pub(crate) use named::{ClientExt, Values, columns, from_row, values, with_constant};
 pub(crate) use prepared::{Prepared, Step};
 
 include!(concat!(env!("OUT_DIR"), "/topics.rs"));

@@ -118,8 +118,9 @@ fn type_named(name: &str) -> Option<Type> {
     Some(if name.ends_with("[]") { array.clone() } else { element.clone() })
 }
 
-/// Runs a statement in one round trip, without preparing it, so that it works through a transaction pooler.
-pub(crate) trait Run: GenericClient {
+/// Adds methods for statements with named parameters to a client or a transaction. Each method runs its statement in
+/// one round trip, without preparing it, so that it works through a transaction pooler.
+pub(crate) trait ClientExt: GenericClient {
     fn rows(&mut self, statement: &str, values: Values<'_>) -> Result<Vec<Row>, postgres::Error> {
         let (text, parameters) = values.bind(statement);
         self.query_typed(&text, &parameters)
@@ -143,4 +144,4 @@ pub(crate) trait Run: GenericClient {
     }
 }
 
-impl<C: GenericClient> Run for C {}
+impl<C: GenericClient> ClientExt for C {}

@@ -11,7 +11,7 @@ use crate::error::finding::{Finding, State};
 use crate::error::{Result, item};
 use crate::outbox::Outbox;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, Run, quoted_table, values};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 
 const WHAT: &str = "looking at the table";
 

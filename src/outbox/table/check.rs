@@ -16,7 +16,7 @@ use crate::error::{Error, Kind, Result, item};
 use crate::outbox::connect::cause::lacks_replica_identity;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, Run, quoted, quoted_table, render, values};
+use crate::outbox::sql::{self, ClientExt, quoted, quoted_table, render, values};
 use crate::text::literal;
 
 /// The column `last_error` must hold at least this many characters, or the relay's marks for possible duplicates may be

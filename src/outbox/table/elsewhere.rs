@@ -7,7 +7,7 @@ use super::{init_command, missing};
 use crate::config::TableName;
 use crate::error::Error;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, Run, values};
+use crate::outbox::sql::{self, ClientExt, values};
 use crate::shell;
 
 /// Returns the error for a table that does not exist. It names the outbox that may have been meant, if there is one.

@@ -10,7 +10,7 @@ use super::shape::{Home, PayloadType, Shape};
 use super::{QueryResult, init_command};
 use crate::error::finding::Finding;
 use crate::error::item;
-use crate::outbox::sql::{self, Run, quoted_table, render, schema, suffixed, values};
+use crate::outbox::sql::{self, ClientExt, quoted_table, render, schema, suffixed, values};
 use crate::text::literal;
 
 /// The dollar quote that encloses a function's body in the schema files.

@@ -8,7 +8,7 @@ use super::{QueryResult, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::item;
-use crate::outbox::sql::{self, ChangedRows, Run, quoted_table, values};
+use crate::outbox::sql::{self, ChangedRows, ClientExt, quoted_table, values};
 
 /// The state of one of outboxd's indexes in the database, which is looked up by its name.
 #[derive(Clone, Copy, PartialEq, Eq)]

@@ -19,7 +19,7 @@ use postgres::{Client, Row};
 use crate::config::TableName;
 use crate::error::{Error, Kind};
 use crate::outbox::connect::cause::Cause;
-use crate::outbox::sql::{self, Run, Values};
+use crate::outbox::sql::{self, ClientExt, Values};
 use crate::shell;
 
 /// A result with the `postgres` crate's error. The caller that opened the transaction converts that error to an

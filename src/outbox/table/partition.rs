@@ -8,7 +8,7 @@ use super::index::IndexAction;
 use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
-use crate::outbox::sql::{self, Run, quoted_table, render, values, with_parts};
+use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
 use crate::text::literal;
 
 /// Builds one index without blocking writers, and continues an interrupted build. [`IndexAction::DropIncomplete`]

@@ -7,7 +7,7 @@ use super::{QueryResult, attempt};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::{Kind, Server, item};
-use crate::outbox::sql::{self, Run, quoted_table, render, values};
+use crate::outbox::sql::{self, ClientExt, quoted_table, render, values};
 
 /// Returns true if the role's policies allow every row for the SQL `commands`. Runs in the caller's transaction.
 pub(crate) fn passes(client: &mut Client, table: &TableName, commands: &[&str]) -> QueryResult<bool> {

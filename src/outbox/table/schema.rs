@@ -20,7 +20,7 @@ use crate::config::{Database, Settings, TableName};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::SessionOpener;
-use crate::outbox::sql::{self, Run, quoted_table, values};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 use crate::shell;
 
 /// The time limit for a whole `init`. It is long because building indexes on a large, busy table is slow.

@@ -6,7 +6,7 @@ use postgres::Client;
 use super::{QueryResult, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
-use crate::outbox::sql::{self, Run, quoted_table, render, values};
+use crate::outbox::sql::{self, ClientExt, quoted_table, render, values};
 
 /// The state of the sequence that generates the table's row ids.
 pub(crate) struct Sequence {

@@ -12,7 +12,7 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, ChangedRows, Fit, Run, from_row, quoted_table, values};
+use crate::outbox::sql::{self, ChangedRows, ClientExt, Fit, from_row, quoted_table, values};
 use crate::shell;
 
 const TEXTS: &[&str] = &["text", "character varying", "character"];

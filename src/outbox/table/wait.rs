@@ -10,7 +10,7 @@ use super::QueryResult;
 use crate::config::{Database, TableName};
 use crate::error::Result;
 use crate::outbox::connect::session::SessionOpener;
-use crate::outbox::sql::{self, Run, quoted_table, values};
+use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 
 /// `init` waits at most this long for another session. `sql::init::WAIT_LONG` sets the same limit on the server.
 pub(super) const PATIENCE: Duration = Duration::from_secs(60 * 60);

@@ -23,7 +23,7 @@ use postgres::Row;
 use crate::config::{Database, TableName};
 use crate::error::{Error, Kind, Result};
 use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
-use crate::outbox::sql::{self, Run, from_row, quoted_table, values};
+use crate::outbox::sql::{self, ClientExt, from_row, quoted_table, values};
 use crate::outbox::table::QueryResult;
 use crate::outbox::table::shape::Shape;
 use crate::source;

@@ -10,7 +10,7 @@ use super::roles::Roles;
 use crate::config::TableName;
 use crate::error::Result;
 use crate::outbox::connect::session::DatabaseSession;
-use crate::outbox::sql::{self, Run, Values, bigint, quoted_table, render, values};
+use crate::outbox::sql::{self, ClientExt, Values, bigint, quoted_table, render, values};
 use crate::outbox::table::QueryResult;
 
 /// Reading the sample may take this long for all matching tables together. Counting the rows has the same limit.
