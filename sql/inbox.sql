@@ -48,14 +48,14 @@ order by batch
 -- Index: none, unless event ids are given. Locks: the deleted rows. Rows that are already locked are skipped.
 -- $before timestamptz
 -- $rows_max int8
--- $places text[]: if not null, only the rows between these two ctids are read
+-- $ctids text[]: if not null, only the rows between these two ctids are read
 -- $consumer text: if not null, only this consumer's rows with the given event ids are deleted
 -- $event_ids text[]
 with free as materialized (
     select tableoid as part, ctid as place
     from event_inbox
     where received_at < $before
-        and ($places is null or ctid between $places[1]::tid and $places[2]::tid)
+        and ($ctids is null or ctid between $ctids[1]::tid and $ctids[2]::tid)
         and ($consumer is null or (consumer = $consumer and event_id = any($event_ids)))
     limit $rows_max
     for update skip locked

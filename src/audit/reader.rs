@@ -28,7 +28,7 @@ pub(super) struct InboxReader<'a> {
     session: DatabaseSession,
     audit: &'a Audit,
     /// A description of the inbox's database, for error messages.
-    place: String,
+    address: String,
     /// The number of seconds by which the outbox's clock is ahead of the inbox's clock.
     skew: f64,
     records_purges: bool,
@@ -41,9 +41,9 @@ impl<'a> InboxReader<'a> {
         check_name("consumer", &audit.consumer)?;
         let database = audit.inbox.as_ref().unwrap_or(&outbox.database);
         let session = SessionOpener::default().open(database)?;
-        let place = describe(database);
+        let address = describe(database);
         let mut reader =
-            Self { session, audit, place, skew: 0.0, records_purges: false, after: String::new() };
+            Self { session, audit, address, skew: 0.0, records_purges: false, after: String::new() };
 
         let state =
             Fields(reader.in_transaction(|client| client.row(sql::inbox::STATE, values![age = 0.0]))?);
@@ -72,7 +72,7 @@ impl<'a> InboxReader<'a> {
         if rows.is_empty() && self.after.is_empty() {
             let what = format!(
                 "event_inbox in database {} has no row of consumer {:?}",
-                self.place, self.audit.consumer
+                self.address, self.audit.consumer
             );
             let remedy = "check --consumer and --inbox-url; if the consumer is new, use outboxd replay \
                           to send it the earlier events";
@@ -121,7 +121,7 @@ impl<'a> InboxReader<'a> {
         };
         let remedy = format!(
             "database {} has no inbox: {other}, or create the table event_inbox by running: {init}",
-            self.place
+            self.address
         );
         answer.map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, &remedy))
     }

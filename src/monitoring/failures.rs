@@ -82,7 +82,7 @@ impl Failures {
             group.became == new.became && group.reason == new.reason && group.event_type == new.event_type
         };
         let same = self.groups.iter().position(is_same);
-        if let Some(before) = same.and_then(|place| self.groups.remove(place)) {
+        if let Some(before) = same.and_then(|index| self.groups.remove(index)) {
             new.at = new.at.max(before.at);
             new.has_more |= before.has_more;
             new.ids = before.ids;
@@ -101,21 +101,21 @@ impl Failures {
         if self.groups.len() >= GROUPS_MAX && !self.make_room_for(new.became) {
             return;
         }
-        let place = self.groups.iter().take_while(|group| group.at > new.at).count();
-        self.groups.insert(place, new);
+        let index = self.groups.iter().take_while(|group| group.at > new.at).count();
+        self.groups.insert(index, new);
     }
 
     /// Drops the oldest of the least important groups, and returns whether it dropped one. Published events
     /// are the least important. DEAD events are the most important, because they need an operator.
     fn make_room_for(&mut self, became: Became) -> bool {
-        let place = match self.groups.iter().rposition(|group| group.became == Became::Published) {
-            Some(place) => place,
+        let index = match self.groups.iter().rposition(|group| group.became == Became::Published) {
+            Some(index) => index,
             None if became == Became::Published => return false,
             None => {
                 self.groups.iter().rposition(|group| group.became != Became::Dead).unwrap_or(GROUPS_MAX - 1)
             }
         };
-        self.groups.remove(place).is_some()
+        self.groups.remove(index).is_some()
     }
 }
 

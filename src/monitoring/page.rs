@@ -141,7 +141,7 @@ impl Page<'_> {
         ])
     }
 
-    fn server(&self, name: &str, place: &str, node: Option<&str>, record: &ServerRecord) -> Markup {
+    fn server(&self, name: &str, address: &str, node: Option<&str>, record: &ServerRecord) -> Markup {
         let (class, state) = match record.state {
             ServerState::Blocked(_) => ("bad", "blocked"),
             ServerState::Usable => ("good", "usable"),
@@ -150,7 +150,7 @@ impl Page<'_> {
         };
         html! { section.card {
             h3 { (name) span.pill.(class) { (state) } }
-            p { code { (place) } }
+            p { code { (address) } }
             @if !record.is_down() {
                 @if let Some(node) = node { p { "on node " code { (node) } } }
             }

@@ -143,8 +143,8 @@ impl Text {
     fn line(&mut self, name: &str, suffix: &str, labels: &[(&str, &str)], value: f64) {
         self.0.push_str(name);
         self.0.push_str(suffix);
-        for (place, (label, value)) in labels.iter().enumerate() {
-            let before = if place == 0 { '{' } else { ',' };
+        for (index, (label, value)) in labels.iter().enumerate() {
+            let before = if index == 0 { '{' } else { ',' };
             let value = value.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
             let _ = write!(self.0, "{before}{label}=\"{value}\"");
         }

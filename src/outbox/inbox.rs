@@ -127,10 +127,10 @@ fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> QueryResul
     let consumer: Option<&str> = None;
     let event_ids: Option<&[String]> = None;
     let mut purged = 0;
-    for places in &old_ranges(client, before, limit)? {
+    for ctids in &old_ranges(client, before, limit)? {
         while purged < limit {
             let batch = BATCH.min(limit - purged);
-            let values = values![before, rows_max = bigint(batch), places, consumer, event_ids];
+            let values = values![before, rows_max = bigint(batch), ctids, consumer, event_ids];
             let deleted = match client.changed(sql::inbox::PURGE, values) {
                 Err(error) if is_vetoed(&error) => {
                     log::warn!("{}", failure(PURGING, &error).after("some rows could not be purged"));
@@ -185,7 +185,7 @@ fn delete_unprotected(client: &mut Client, before: SystemTime, limit: u64) -> Qu
         let mut parts = Bisect::new(&old);
         while let Some(event_ids) = parts.next() {
             let values =
-                values![before, rows_max, places = None::<&[String]>, consumer = &consumer, event_ids];
+                values![before, rows_max, ctids = None::<&[String]>, consumer = &consumer, event_ids];
             match client.changed(sql::inbox::PURGE, values) {
                 Err(error) if is_vetoed(&error) => {
                     parts.split(event_ids);

@@ -232,8 +232,8 @@ impl Pool {
             }
         }
 
-        while let Some(place) = self.idle.iter().position(|pooled| pooled.opened.elapsed() >= SESSION_LIFE) {
-            let expired = self.idle.remove(place);
+        while let Some(index) = self.idle.iter().position(|pooled| pooled.opened.elapsed() >= SESSION_LIFE) {
+            let expired = self.idle.remove(index);
             // A pooler may let the next login wait until this session has ended.
             if expired.is_direct {
                 self.expired = Some(expired);

@@ -175,8 +175,8 @@ impl Nodes {
                 // The previous connection went to another address of this host, and was lost. Both addresses may lead
                 // to the same machine, so other hosts are tried first.
                 NodeOrder::Last(lost) if lost.host == *host => {
-                    let place = self.untried.iter().take_while(|other| other.host != *host).count();
-                    self.untried.insert(place, node);
+                    let index = self.untried.iter().take_while(|other| other.host != *host).count();
+                    self.untried.insert(index, node);
                 }
                 _ => self.untried.push_front(node),
             }

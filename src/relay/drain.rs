@@ -288,8 +288,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
     /// Starts writing and committing each claim whose events all have an outcome. A claim whose database session is
     /// lost cannot commit, and ends here.
     fn begin_settles(&mut self) {
-        while let Some(place) = self.claims.iter().position(OpenClaim::has_all_outcomes) {
-            let mut claim = self.claims.remove(place);
+        while let Some(index) = self.claims.iter().position(OpenClaim::has_all_outcomes) {
+            let mut claim = self.claims.remove(index);
             self.next_claim_at = clock::now();
             self.report.completed(claim.settlements.len(), claim.rows.locked_at);
             claim.rows.remember_outcomes(&claim.settlements);
@@ -307,8 +307,8 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
     /// be queued behind a migration that waits for their locks, or need a pooler's connection that one of them holds.
     fn receive_claim(&mut self, stop: &Stop) {
         let deadline = self.wake_up_deadline();
-        let Some(place) = self.claims.iter().position(OpenClaim::is_claiming) else { return };
-        let mut claim = self.claims.remove(place);
+        let Some(index) = self.claims.iter().position(OpenClaim::is_claiming) else { return };
+        let mut claim = self.claims.remove(index);
         match claim.wait_for_rows(self.table, deadline) {
             Some(Ok((transaction, batch))) => self.claim_succeeded(claim, transaction, batch),
             Some(Err(error)) => self.claim_failed(claim.scope, error),
@@ -334,19 +334,19 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         }
 
         let mut deadline = self.next_claim_at;
-        let mut place = 0;
-        while let Some(claim) = self.claims.get_mut(place) {
+        let mut index = 0;
+        while let Some(claim) = self.claims.get_mut(index) {
             if !claim.is_committing() {
-                place += 1;
+                index += 1;
                 continue;
             }
             match claim.wait_for_commit(self.table, deadline) {
                 Some(result) => {
-                    let claim = self.claims.remove(place);
+                    let claim = self.claims.remove(index);
                     self.next_claim_at = clock::now();
                     self.end_claim(claim, result);
                 }
-                None => place += 1,
+                None => index += 1,
             }
             // Only the oldest commit is waited for, so that its session can serve the next claim at once.
             deadline = clock::now();

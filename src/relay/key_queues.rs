@@ -17,7 +17,7 @@ pub(super) type EventQueue = VecDeque<Box<Row>>;
 pub(super) struct KeyQueues {
     keys: Vec<KeyQueue>,
     /// Maps the id of each row that has an ordering key to that key's index in `keys`.
-    places: HashMap<i64, usize>,
+    key_indexes: HashMap<i64, usize>,
     /// The ordering keys for which this claim has locked rows but may not send them, because the key's first event is
     /// not in this claim.
     withheld: Vec<String>,
@@ -56,23 +56,23 @@ impl KeyQueues {
     /// Returns the events that may be sent at once, and the queues of the events that must wait for them.
     pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, withheld: Vec<String>) -> (EventQueue, Self) {
         let mut keys = Vec::new();
-        let mut places = HashMap::new();
+        let mut key_indexes = HashMap::new();
         for Chain { key, ids, more } in chains {
-            places.extend(ids.into_iter().map(|id| (id, keys.len())));
+            key_indexes.extend(ids.into_iter().map(|id| (id, keys.len())));
             let state = if more { KeyState::HasMore } else { KeyState::Finished };
             keys.push(KeyQueue { name: key, waiting: EventQueue::new(), state });
         }
 
         let mut ready = EventQueue::with_capacity(events.len());
         for event in events {
-            let queue = match places.get(&event.id).and_then(|place| keys.get_mut(*place)) {
+            let queue = match key_indexes.get(&event.id).and_then(|index| keys.get_mut(*index)) {
                 Some(key) => &mut key.waiting,
                 None => &mut ready,
             };
             queue.push_back(Box::new(event));
         }
         ready.extend(keys.iter_mut().filter_map(|key| key.waiting.pop_front()));
-        (ready, Self { keys, places, withheld, is_released: false })
+        (ready, Self { keys, key_indexes, withheld, is_released: false })
     }
 
     /// Records the outcome of the event in `row`. Returns the next event with the same ordering key, if that one may be
@@ -83,8 +83,8 @@ impl KeyQueues {
         settlement: &Settlement,
         on_dead: OnDead,
     ) -> Option<Box<Row>> {
-        let place = *self.places.get(&row)?;
-        let key = self.keys.get_mut(place)?;
+        let index = *self.key_indexes.get(&row)?;
+        let key = self.keys.get_mut(index)?;
         if !policy::frees_key(settlement) {
             key.release();
         }

@@ -1,7 +1,7 @@
 //! Decides where the relay's next claim looks for due events. This file does no I/O; it only reads the clock.
 //!
 //! Every claim reads a bounded span of rows, so its cost does not depend on the backlog. The spans come from five
-//! places:
+//! searches:
 //!
 //! - **The pass** goes to the table's end in id order, at full speed. Each drain has one. Normally the pass begins at
 //!   the first row, and no other search is needed. If it reads many rows that cannot be sent, later passes begin at the
@@ -116,7 +116,7 @@ pub(super) struct Walk {
     newest: Throttle,
     claims_since_newest: u32,
     /// The search that had the last turn. The searches take turns, so that none starves another.
-    last_turn: Place,
+    last_turn: Search,
     /// The number of rows that the pass reads for each one that it may claim. It grows where few rows can be sent.
     span_factor: usize,
     /// True if the update of some rows had no effect during this drain. Those rows may still be due, so the searches
@@ -128,14 +128,14 @@ pub(super) struct Walk {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum Search {
     Pass,
     Keys,
     DueTimes,
     Sweep,
 }
 
-const PLACES: [Place; 4] = [Place::Pass, Place::Keys, Place::DueTimes, Place::Sweep];
+const SEARCHES: [Search; 4] = [Search::Pass, Search::Keys, Search::DueTimes, Search::Sweep];
 
 /// The schedule of the sweep, or of the search by due time: whether a poll has requested the search, and the earliest
 /// time at which it may run.
@@ -166,7 +166,7 @@ impl Walk {
             nudge_ends: clock::now(),
             newest: NEWEST_THROTTLE,
             claims_since_newest: 0,
-            last_turn: Place::Sweep,
+            last_turn: Search::Sweep,
             span_factor: 1,
             has_lost_writes: false,
             unsettled: Arc::default(),
@@ -224,38 +224,38 @@ impl Walk {
         earliest.filter(|_| !self.has_lost_writes)
     }
 
-    fn has_work(&self, place: Place) -> bool {
+    fn has_work(&self, search: Search) -> bool {
         let may_go_on =
             |not_before: Instant| !self.has_lost_writes && (self.is_thorough || clock::now() >= not_before);
-        match place {
-            Place::Pass => {
+        match search {
+            Search::Pass => {
                 self.pass.is_some()
                     || self.wants_revisit
                     || self.new_ids.skipped_until().is_some_and(may_go_on)
             }
-            Place::Keys => !self.keys.is_empty(),
-            Place::DueTimes => self.due_times.is_wanted && may_go_on(self.due_times.not_before),
-            Place::Sweep => {
+            Search::Keys => !self.keys.is_empty(),
+            Search::DueTimes => self.due_times.is_wanted && may_go_on(self.due_times.not_before),
+            Search::Sweep => {
                 (self.sweep.is_some() || self.sweeps.is_wanted) && may_go_on(self.sweeps.not_before)
             }
         }
     }
 
     /// Returns whether this search must let another search go first, although it has work to do.
-    fn must_wait(&self, place: Place) -> bool {
-        match place {
-            Place::Pass | Place::Sweep => self.keys.are_many(),
-            Place::DueTimes => self.keys.is_full(),
-            Place::Keys => self.keys.are_throttled(),
+    fn must_wait(&self, search: Search) -> bool {
+        match search {
+            Search::Pass | Search::Sweep => self.keys.are_many(),
+            Search::DueTimes => self.keys.is_full(),
+            Search::Keys => self.keys.are_throttled(),
         }
     }
 
-    fn next_place(&self) -> Option<Place> {
-        let after_the_last = PLACES.iter().cycle().skip_while(|place| **place != self.last_turn).skip(1);
-        let mut in_turn = after_the_last.take(PLACES.len()).copied();
+    fn next_search(&self) -> Option<Search> {
+        let after_the_last = SEARCHES.iter().cycle().skip_while(|search| **search != self.last_turn).skip(1);
+        let mut in_turn = after_the_last.take(SEARCHES.len()).copied();
         in_turn
-            .find(|place| self.has_work(*place) && !self.must_wait(*place))
-            .or(self.has_work(Place::Keys).then_some(Place::Keys))
+            .find(|search| self.has_work(*search) && !self.must_wait(*search))
+            .or(self.has_work(Search::Keys).then_some(Search::Keys))
     }
 
     /// Begins a pass at the first row. That pass finds all that the other searches would.
@@ -358,7 +358,7 @@ impl Cursor for Walk {
             return;
         }
 
-        self.last_turn = Place::Sweep;
+        self.last_turn = Search::Sweep;
         if self.pass.is_none() && (self.passes_whole_table || self.wants_revisit) {
             return self.begin_whole_pass();
         }
@@ -395,26 +395,26 @@ impl Cursor for Walk {
         if self.pass.is_none() && self.wants_revisit {
             self.begin_whole_pass();
         }
-        let place = self.next_place()?;
+        let search = self.next_search()?;
         let is_newest_due = self.claims_since_newest >= BACKLOG_CLAIMS_MIN && self.newest.is_due();
         if is_newest_due && !self.keys.is_full() && !self.has_lost_writes {
             return Some(ClaimScope::Newest);
         }
 
-        self.last_turn = place;
+        self.last_turn = search;
         let rows = rows_max.saturating_mul(self.span_factor).min(SPAN_MAX).max(rows_max);
-        Some(match place {
-            Place::Pass => {
+        Some(match search {
+            Search::Pass => {
                 let pass = self.pass.get_or_insert_with(|| self.new_ids.begin_pass(self.is_thorough));
                 pass.scope(rows, rows_max)
             }
-            Place::Keys => {
+            Search::Keys => {
                 self.keys.take(rows_max, busy_keys()).or_else(|| self.next(rows_max, busy_keys))?
             }
-            Place::DueTimes => {
+            Search::DueTimes => {
                 ClaimScope::DueTimes { within: clock::since(self.due_since) + COMMIT_DELAY, rows }
             }
-            Place::Sweep => {
+            Search::Sweep => {
                 if self.sweep.is_none() {
                     // A pass through a backlog may take minutes, and does not return to the rows that it has passed.
                     let passed = self.pass.map_or(START, |pass| pass.position);
@@ -466,7 +466,7 @@ impl Cursor for Walk {
     }
 
     fn is_over(&self) -> bool {
-        !PLACES.into_iter().any(|place| self.has_work(place))
+        !SEARCHES.into_iter().any(|search| self.has_work(search))
     }
 }
 

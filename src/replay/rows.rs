@@ -45,8 +45,8 @@ impl Extend<i64> for Rows {
         for id in ids {
             let lows = self.blocks.entry(id >> 16).or_default();
             let low = id as u16;
-            if let Err(place) = lows.binary_search(&low) {
-                lows.insert(place, low);
+            if let Err(index) = lows.binary_search(&low) {
+                lows.insert(index, low);
             }
         }
     }

@@ -67,8 +67,8 @@ impl ReplayWindow {
     }
 
     pub(super) fn decide(&mut self, row: i64, decided: Fate) {
-        let place = self.slots.binary_search_by_key(&row, |(event, _)| event.id);
-        if let Some((_, fate)) = place.ok().and_then(|place| self.slots.get_mut(place)) {
+        let index = self.slots.binary_search_by_key(&row, |(event, _)| event.id);
+        if let Some((_, fate)) = index.ok().and_then(|index| self.slots.get_mut(index)) {
             *fate = Some(decided);
         }
     }

@@ -22,8 +22,8 @@ pub(super) fn earlier(condition: &str, time: Duration) -> String {
 
     let mut sql = String::new();
     let mut copied = 0;
-    let mut place = 0;
-    while let Some(rest @ [first, ..]) = all.get(place..) {
+    let mut position = 0;
+    while let Some(rest @ [first, ..]) = all.get(position..) {
         let (length, replacement) = match clock_length(rest) {
             Some(length) => {
                 let (clock, _) = rest.split_at(length);
@@ -31,13 +31,13 @@ pub(super) fn earlier(condition: &str, time: Duration) -> String {
             }
             None if first.is("current_date") => (1, format!("cast(now() - {interval} as date)")),
             None => {
-                place += 1;
+                position += 1;
                 continue;
             }
         };
-        sql += &format!("{} {replacement} ", joined(all.get(copied..place).unwrap_or_default()));
-        place += length;
-        copied = place;
+        sql += &format!("{} {replacement} ", joined(all.get(copied..position).unwrap_or_default()));
+        position += length;
+        copied = position;
     }
     sql + &joined(all.get(copied..).unwrap_or_default())
 }

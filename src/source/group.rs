@@ -22,11 +22,11 @@ pub(crate) struct TableFinding {
 /// for all of them. The findings of one table must be adjacent.
 pub(crate) fn grouped<'a>(findings: impl IntoIterator<Item = &'a TableFinding>) -> Vec<Finding> {
     let mut groups: Vec<Vec<&TableFinding>> = Vec::new();
-    let mut places = HashMap::new();
+    let mut indexes = HashMap::new();
     for found in findings {
         let problem = (found.finding.is_error(), &found.table.name, &found.cause);
-        let place = *places.entry(problem).or_insert(groups.len());
-        match groups.get_mut(place) {
+        let index = *indexes.entry(problem).or_insert(groups.len());
+        match groups.get_mut(index) {
             Some(group) => group.push(found),
             None => groups.push(vec![found]),
         }

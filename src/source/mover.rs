@@ -185,16 +185,16 @@ impl Mover {
         // A new process does not know which tables the last one has served. So it takes them in a random order, or runs
         // of `once` that end early would never reach the last ones.
         let random = RandomState::new();
-        let random_place = |id: &TableId| {
+        let random_rank = |id: &TableId| {
             let (source_number, _) = id;
             (random.hash_one(tables.get(id).map(order_group)), *source_number)
         };
-        self.queue.make_contiguous().sort_by_cached_key(random_place);
+        self.queue.make_contiguous().sort_by_cached_key(random_rank);
         // Tables with a backlog come last, because they may have to wait for the drain. Among them, the table whose
         // last turn is longest ago goes first.
-        let place =
+        let rank =
             |id: &TableId| self.tables.get(id).map(|memory| (memory.state.has_more(), memory.last_turn));
-        self.queue.make_contiguous().sort_by_key(place);
+        self.queue.make_contiguous().sort_by_key(rank);
         Ok(())
     }
 

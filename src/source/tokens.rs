@@ -88,7 +88,7 @@ pub(super) fn sort_items<'a>(order_by: &'a [Token<'a>]) -> Vec<(&'a [Token<'a>],
         let tail = item.len() - words.count();
         // A column may be called `first` or `last`, so the direction begins at one of the other words.
         let direction = item.iter().skip(tail).position(|token| token.is_any(&["asc", "desc", "nulls"]));
-        item.split_at(direction.map_or(item.len(), |place| tail + place))
+        item.split_at(direction.map_or(item.len(), |index| tail + index))
     };
     split(unwrapped(order_by), ",").into_iter().map(parts).collect()
 }

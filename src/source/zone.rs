@@ -69,8 +69,8 @@ fn comparisons<'a>(condition: &'a [Token<'a>]) -> impl Iterator<Item = &'a [Toke
 
 /// Returns whether one of the columns is used for more than a test such as IS NULL, which no time zone changes.
 fn reads_value(comparison: &[Token<'_>], columns: &[String]) -> bool {
-    comparison.iter().enumerate().any(|(place, token)| {
-        let is_only_tested = comparison.get(place + 1).is_some_and(|next| next.is("is"));
+    comparison.iter().enumerate().any(|(index, token)| {
+        let is_only_tested = comparison.get(index + 1).is_some_and(|next| next.is("is"));
         !is_only_tested && token.name().is_some_and(|name| columns.contains(&name))
     })
 }

@@ -62,7 +62,7 @@ impl Chance {
     }
 
     pub(crate) fn pick<T: Copy>(&mut self, among: &[T]) -> Option<T> {
-        let place = self.below(u64::try_from(among.len()).unwrap_or(1).max(1));
-        usize::try_from(place).ok().and_then(|place| among.get(place)).copied()
+        let index = self.below(u64::try_from(among.len()).unwrap_or(1).max(1));
+        usize::try_from(index).ok().and_then(|index| among.get(index)).copied()
     }
 }

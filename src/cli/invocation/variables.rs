@@ -16,9 +16,9 @@ const OF_LIBPQ: [&str; 5] = ["PGHOST", "PGPORT", "PGDATABASE", "PGUSER", "PGOPTI
 /// A path such as `/dev/stdin` names another file in each process.
 const DEVICES: &str = "/dev";
 
-/// A place of a URL that a suggested command does not name by its flags.
+/// The location of a URL that a suggested command does not name by its flags.
 #[derive(PartialEq)]
-enum Place {
+enum UrlLocation {
     Variable,
     File(PathBuf),
     /// There is no URL, and `PGHOST` names the server.
@@ -27,12 +27,12 @@ enum Place {
 
 /// Returns the assignments for a command that takes these `urls`. Each assignment ends with a space.
 pub(super) fn assignments(process: &Process<'_>, urls: &[&Setting]) -> String {
-    let places: Vec<_> = urls.iter().filter_map(|url| Some((*url, place_of(process, url)?))).collect();
-    let finds_other_url = places.iter().any(|(url, place)| finds_other_url(process, url, place));
+    let locations: Vec<_> = urls.iter().filter_map(|url| Some((*url, location_of(process, url)?))).collect();
+    let finds_other_url = locations.iter().any(|(url, location)| finds_other_url(process, url, location));
 
     let mut assignments = Vec::new();
     if finds_other_url {
-        assignments.extend(places.iter().filter_map(|(url, place)| of_url(process, url, place)));
+        assignments.extend(locations.iter().filter_map(|(url, location)| of_url(process, url, location)));
     }
     if finds_other_url || has_lasting_database_url(process) {
         assignments.extend(OF_LIBPQ.iter().filter_map(|name| of_libpq(process, name)));
@@ -40,30 +40,32 @@ pub(super) fn assignments(process: &Process<'_>, urls: &[&Setting]) -> String {
     assignments.concat()
 }
 
-fn place_of(process: &Process<'_>, url: &Setting) -> Option<Place> {
+fn location_of(process: &Process<'_>, url: &Setting) -> Option<UrlLocation> {
     if process.flag(url.name).is_some() {
         return None;
     }
     if process.variable(&url.variable()).is_some() {
-        return Some(Place::Variable);
+        return Some(UrlLocation::Variable);
     }
     if let Some(path) = process.variable(&url.file_variable()) {
-        return Some(Place::File(std::path::absolute(path).ok()?));
+        return Some(UrlLocation::File(std::path::absolute(path).ok()?));
     }
     match effective(process.given, url.name) {
         // The credentials of a packaged unit are private copies of the files in the credential store.
         Some(given) if given.origin == Origin::Credential => match process.unit() {
-            Some(unit) => unit.url_files(process.etc, url.name).into_iter().next().map(Place::File),
-            None => Some(Place::File(given.path(process.given)?.into())),
+            Some(unit) => unit.url_files(process.etc, url.name).into_iter().next().map(UrlLocation::File),
+            None => Some(UrlLocation::File(given.path(process.given)?.into())),
         },
-        None if url.name == "database_url" && process.variable("PGHOST").is_some() => Some(Place::Libpq),
+        None if url.name == "database_url" && process.variable("PGHOST").is_some() => {
+            Some(UrlLocation::Libpq)
+        }
         _ => None,
     }
 }
 
 /// Returns whether a command without variables may find the URL elsewhere: in its configuration file, or among the
 /// package's files.
-fn finds_other_url(process: &Process<'_>, url: &Setting, place: &Place) -> bool {
+fn finds_other_url(process: &Process<'_>, url: &Setting, location: &UrlLocation) -> bool {
     let Some(file) = process.lasting_file() else { return false };
     let is_in_file = process
         .given
@@ -75,7 +77,7 @@ fn finds_other_url(process: &Process<'_>, url: &Setting, place: &Place) -> bool 
     });
     // Even the same URL may lead elsewhere without the variables that complete it.
     let has_libpq = OF_LIBPQ.iter().any(|name| process.variable(name).is_some());
-    is_in_file || stored.is_some_and(|path| has_libpq || *place != Place::File(path))
+    is_in_file || stored.is_some_and(|path| has_libpq || *location != UrlLocation::File(path))
 }
 
 /// Returns whether a command without variables has the database's URL of this process, from a flag or from its file.
@@ -84,20 +86,20 @@ fn has_lasting_database_url(process: &Process<'_>) -> bool {
         .is_some_and(|given| matches!(given.origin, Origin::Flag | Origin::File { .. }))
 }
 
-fn of_url(process: &Process<'_>, url: &Setting, place: &Place) -> Option<String> {
+fn of_url(process: &Process<'_>, url: &Setting, location: &UrlLocation) -> Option<String> {
     // A path that is no regular file may be a pipe, which cannot be read again, or a URL that was put there by mistake.
     // A unit's user may not look into the credential store.
     let can_be_shown = |path: &Path| {
         (path.is_file() && !path.starts_with(DEVICES))
             || (path.starts_with(process.etc.join(STORE)) && may_exist(path))
     };
-    match place {
-        Place::File(path) if can_be_shown(path) => {
+    match location {
+        UrlLocation::File(path) if can_be_shown(path) => {
             Some(assigned(&url.file_variable(), &path.to_string_lossy()))
         }
-        Place::File(_) => Some(required(&url.file_variable())),
-        Place::Variable => Some(required(&url.variable())),
-        Place::Libpq => None,
+        UrlLocation::File(_) => Some(required(&url.file_variable())),
+        UrlLocation::Variable => Some(required(&url.variable())),
+        UrlLocation::Libpq => None,
     }
 }
 

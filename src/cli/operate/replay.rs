@@ -170,9 +170,9 @@ fn send(config: &Settings, replay: &Replay) -> Result<Replayed, Error> {
 
 fn say_if_resumed(replayed: &Replayed) {
     if let Some(age) = replayed.resumed.map(humantime::format_duration) {
-        let place = replayed.resumed_after.map_or("at its start".into(), |row| format!("after row {row}"));
+        let position = replayed.resumed_after.map_or("at its start".into(), |row| format!("after row {row}"));
         print::error(format_args!(
-            "resuming an interrupted replay {place}; that replay began {age} ago, and a relative --since or \
+            "resuming an interrupted replay {position}; that replay began {age} ago, and a relative --since or \
              --until (such as 2h) counts back from then, not from now"
         ));
     }

@@ -77,10 +77,10 @@ impl Given {
 
     /// Formats the value's origin with its file for a message, such as `AMQP_URL_FILE (/run/secrets/amqp)`.
     pub(super) fn source(&self, given: &[Self]) -> String {
-        let place = self.origin.place(&self.name);
+        let label = self.origin.label(&self.name);
         match self.path(given) {
-            Some(path) => format!("{place} ({})", path.escape_debug()),
-            None => place,
+            Some(path) => format!("{label} ({})", path.escape_debug()),
+            None => label,
         }
     }
 }

@@ -197,7 +197,7 @@ impl<'d> FileReader<'d> {
             DeValue::Datetime(time) => time.to_string(),
             list @ DeValue::Array(_) if Setting::named(name).is_some_and(Setting::is_list) => to_json(list),
             DeValue::Array(_) | DeValue::Table(_) if is_known => {
-                let subject = origin.place(&describe_key(name));
+                let subject = origin.label(&describe_key(name));
                 self.problems.push(Problem::new(subject, "expected a single value, not a list or a table"));
                 return None;
             }
@@ -236,7 +236,7 @@ impl<'d> FileReader<'d> {
                     "this setting is below a [[route]] line, so TOML reads it as part of route {index}; \
                      {MOVE_ABOVE_ROUTES}"
                 );
-                self.problems.push(Problem::new(origin.place(name), why));
+                self.problems.push(Problem::new(origin.label(name), why));
                 continue;
             }
 
@@ -245,7 +245,7 @@ impl<'d> FileReader<'d> {
                     entries.push(Given { name: "headers".into(), value: to_json(headers), origin });
                 }
                 ("event_type", DeValue::Array(_)) => {
-                    let subject = origin.place(&format!("event_type of route {index}"));
+                    let subject = origin.label(&format!("event_type of route {index}"));
                     self.problems.push(Problem::new(subject, ONE_PATTERN));
                 }
                 _ => {
@@ -278,7 +278,7 @@ impl<'d> FileReader<'d> {
     }
 
     fn report_not_a_table(&mut self, name: &str, value: &SpannedValue<'d>) {
-        let subject = self.origin(&value.span()).place(name);
+        let subject = self.origin(&value.span()).label(name);
         let why = match value.get_ref() {
             DeValue::Table(_) => two_brackets(name),
             _ => format!("expected a table, headed [[{name}]]"),

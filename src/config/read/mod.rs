@@ -79,7 +79,7 @@ impl Input {
         let mut warnings = self.unexpanded_variables();
         // The only other setting that may be as long as a month is `retention`, for which months are usual.
         if let Some(given) = effective(&self.given, "max_age") {
-            warnings.extend(months::warning(&given.origin.place(&given.name), &given.value));
+            warnings.extend(months::warning(&given.origin.label(&given.name), &given.value));
         }
         warnings
     }
@@ -89,7 +89,7 @@ impl Input {
     fn unexpanded_variables(&self) -> Vec<Finding> {
         let warning = |setting: &Setting| {
             let given = effective(&self.given, setting.name).filter(|given| holds_variable(&given.value))?;
-            let text = format!("{} is {}", given.origin.place(&given.name), display_value(&given.value));
+            let text = format!("{} is {}", given.origin.label(&given.name), display_value(&given.value));
             Some(Finding::warning("configuration", text, NOT_EXPANDED))
         };
         SETTINGS
@@ -279,11 +279,11 @@ impl<'a> Reader<'a> {
     /// Formats a setting's origin and value for a problem. The value of a secret setting is left out.
     fn describe(&self, setting: &Setting) -> String {
         match effective(self.given, setting.name) {
-            Some(given) if setting.secret => given.origin.place(&given.name),
+            Some(given) if setting.secret => given.origin.label(&given.name),
             Some(given) if setting.hides(&given.value) => {
-                format!("{} (hidden)", given.origin.place(&given.name))
+                format!("{} (hidden)", given.origin.label(&given.name))
             }
-            Some(given) => format!("{} {}", given.origin.place(&given.name), display_value(&given.value)),
+            Some(given) => format!("{} {}", given.origin.label(&given.name), display_value(&given.value)),
             None => format!("{} {:?} (the default)", setting.name, setting.default.unwrap_or_default()),
         }
     }
@@ -292,7 +292,7 @@ impl<'a> Reader<'a> {
 /// Parses one route. It parses every key even after an error, so that all problems are reported at once.
 fn read_route(route: &GivenRoute, problems: &mut Vec<Problem>) -> Option<RouteEntry> {
     for entry in route.entries.iter().filter(|entry| RouteKey::named(&entry.name).is_none()) {
-        problems.push(Problem::new(route.place(&entry.name, &entry.origin), unknown::route_key(&entry.name)));
+        problems.push(Problem::new(route.label(&entry.name, &entry.origin), unknown::route_key(&entry.name)));
     }
 
     let event_type = read_key(route, "event_type", PATTERN.parse, problems);
@@ -331,16 +331,16 @@ fn type_conflict(
         "an earlier route declares this exchange with the type {}; declare the same type in both routes",
         earlier.name()
     );
-    Some(Problem::new(given.place("declare", &given.origin), why))
+    Some(Problem::new(given.label("declare", &given.origin), why))
 }
 
 fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut Vec<Problem>) -> Option<T> {
     let key = RouteKey::named(name)?;
     let entry = route.entries.iter().rfind(|entry| entry.name == name);
-    let place = route.place(name, entry.map_or(&route.origin, |entry| &entry.origin));
+    let label = route.label(name, entry.map_or(&route.origin, |entry| &entry.origin));
     let Some(text) = entry.map(|entry| entry.value.as_str()).or(key.default) else {
         let or_empty = if name == "exchange" { ", or \"\" for the default exchange" } else { "" };
-        problems.push(Problem::missing(place, format!("missing; expected {}{or_empty}", key.form)));
+        problems.push(Problem::missing(label, format!("missing; expected {}{or_empty}", key.form)));
         return None;
     };
 
@@ -354,11 +354,11 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
         // An application logs its errors, and headers or a body may hold a secret. The description of their form is
         // left out too, because its example is TOML.
         Err(Some(why)) if key.is_json() && route.origin == Origin::Code => {
-            problems.push(Problem::new(place, why));
+            problems.push(Problem::new(label, why));
             None
         }
         Err(why) => {
-            problems.push(malformed(format!("{place} {}", display_value(text)), text, why, key.form));
+            problems.push(malformed(format!("{label} {}", display_value(text)), text, why, key.form));
             None
         }
     }
@@ -367,10 +367,10 @@ fn read_key<T>(route: &GivenRoute, name: &str, parse: Parse<T>, problems: &mut V
 /// Checks a source for unknown, missing and empty keys, and for an invalid table name. Only the server can validate the
 /// SQL in the values.
 fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
-    let place = |key: &str, origin: &Origin| origin.place(&format!("{key} of source {number}"));
+    let label = |key: &str, origin: &Origin| origin.label(&format!("{key} of source {number}"));
     let entry_problem = |Given { name, value, origin }: &Given| {
         let why = match Source::keys().find(|key| key == name) {
-            None => return Some(Problem::new(place(name, origin), unknown::source_key(name, origin))),
+            None => return Some(Problem::new(label(name, origin), unknown::source_key(name, origin))),
             Some("table") if source.table_name().is_none() => {
                 "expected [schema.]table, with * only in the schema"
             }
@@ -379,11 +379,11 @@ fn source_problems(source: &Source, number: usize) -> Vec<Problem> {
             }
             _ => return None,
         };
-        Some(Problem::new(place(name, origin), why))
+        Some(Problem::new(label(name, origin), why))
     };
 
     let missing = Source::REQUIRED.into_iter().filter(|key| source.get(key).is_none());
-    let missing = missing.map(|key| Problem::new(place(key, &source.origin), "missing"));
+    let missing = missing.map(|key| Problem::new(label(key, &source.origin), "missing"));
     source.entries.iter().filter_map(entry_problem).chain(missing).collect()
 }
 
@@ -402,7 +402,7 @@ fn unknown_name(given: &Given) -> Option<Problem> {
     if setting_of(given).is_some() || is_fallback(given) || is_service_link(given) || given.is_path() {
         return None;
     }
-    Some(Problem::new(given.origin.place(&given.name), unknown::setting(given)))
+    Some(Problem::new(given.origin.label(&given.name), unknown::setting(given)))
 }
 
 fn malformed(subject: String, value: &str, why: Option<String>, form: &str) -> Problem {

@@ -3,11 +3,11 @@
 use crate::config::parse_duration;
 use crate::error::finding::Finding;
 
-/// Returns a warning if `value` is a duration with the unit `M`. `place` names its flag, variable or key.
-pub(crate) fn warning(place: &str, value: &str) -> Option<Finding> {
+/// Returns a warning if `value` is a duration with the unit `M`. `label` names its flag, variable or key.
+pub(crate) fn warning(label: &str, value: &str) -> Option<Finding> {
     if !value.contains('M') || parse_duration(value).is_none() {
         return None;
     }
-    let text = format!("{place} is {value:?}, and a capital M means months");
+    let text = format!("{label} is {value:?}, and a capital M means months");
     Some(Finding::warning("configuration", text, "write m for minutes, or write months in full"))
 }

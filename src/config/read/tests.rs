@@ -452,7 +452,7 @@ fn an_invalid_setting_invalidates_only_its_own_part_of_the_configuration() {
         [it.database.is_some(), claim, it.broker.is_some(), it.routing.is_some(), retention, listen]
     };
     assert_eq!(there(&[]), [true; 6]);
-    for (wrong, place) in [
+    for (wrong, index) in [
         (("database_url", ""), 0),
         (("database_url", "mysql://h"), 0),
         (("batch_rows", "0"), 1),
@@ -463,7 +463,7 @@ fn an_invalid_setting_invalidates_only_its_own_part_of_the_configuration() {
         (("listen_url", "mysql://h"), 5),
     ] {
         let mut expected = [true; 6];
-        expected[place] = false;
+        expected[index] = false;
         assert_eq!(there(&[wrong]), expected, "{wrong:?}");
     }
 }

@@ -120,11 +120,11 @@ pub(super) fn source_key(written: &str, origin: &Origin) -> String {
         return unknown(Some(format!("to send to one queue, {step}, and set no exchange")));
     }
     if RouteKey::named(&name).is_some() && Source::keys().all(|key| key != name) {
-        let place = match origin {
+        let location = match origin {
             Origin::Code => "to a route",
             _ => "below [[route]]",
         };
-        return unknown(Some(format!("this key belongs {place}")));
+        return unknown(Some(format!("this key belongs {location}")));
     }
     unknown(most_similar(&name, Source::keys()).map(|key| format!("did you mean {key}?")))
 }

@@ -66,7 +66,7 @@ impl Origin {
     }
 
     /// Formats a name together with this origin for a message, such as `window in outboxd.toml line 3`.
-    pub(crate) fn place(&self, what: &str) -> String {
+    pub(crate) fn label(&self, what: &str) -> String {
         let what = cut(what, SHOWN_CHARS_MAX);
         let what = what.escape_debug();
         match self {
@@ -179,8 +179,8 @@ impl Setting {
 
 impl GivenRoute {
     /// Formats a key of this route for a message, such as `key of route 2 in outboxd.toml line 9`.
-    pub(crate) fn place(&self, key: &str, origin: &Origin) -> String {
-        origin.place(&format!("{key} of route {}", self.index))
+    pub(crate) fn label(&self, key: &str, origin: &Origin) -> String {
+        origin.label(&format!("{key} of route {}", self.index))
     }
 }
 
@@ -220,7 +220,7 @@ pub fn origins(given: &[Given]) -> Vec<String> {
         |entry: &&Given| is_fallback(entry) && entry.name != "PGPASSFILE" && !entry.value.is_empty();
     in_effect
         .chain(given.iter().filter(is_set_fallback))
-        .map(|given| given.origin.place(&given.name))
+        .map(|given| given.origin.label(&given.name))
         .collect()
 }
 

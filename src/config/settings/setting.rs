@@ -146,7 +146,7 @@ macro_rules! settings {
     (@limits ($type:ty, $min:literal to $max:literal)) => { concat!($min, " to ", $max) };
     ([$($other:ident: $other_type:ty = $blank:expr,)*] $($group:ident {
         $($name:ident $(: $type:ty)? $(= $default:literal)?, $meaning:literal,
-            $form:ident $(! $limits:tt)? $(=> $($place:ident).+)?;)+
+            $form:ident $(! $limits:tt)? $(=> $($path:ident).+)?;)+
     })+) => {
         /// The complete configuration of a relay, and of every other part of the library. Create it with
         /// [`Settings::builder`]. It has no public fields, so that new settings can be added without breaking
@@ -193,7 +193,7 @@ macro_rules! settings {
         pub(crate) fn read_rows(reader: &mut impl Lookup, settings: &mut Settings) {
             $($(if let Some(value) = reader.setting(stringify!($name), $form $(! $limits)?.parse) {
                 $(settings.$name = <$type>::clone(&value);)?
-                $(settings.$($place).+ = value;)?
+                $(settings.$($path).+ = value;)?
             })+)+
         }
     };

@@ -32,7 +32,7 @@ impl Plot<'_> {
         let top = nice(most.unwrap_or(0.0));
         let oldest = points.first().map_or(0.0, |(ago, _)| *ago);
         let minutes = REACHES.into_iter().find(|minutes| oldest <= minutes * 60.0).unwrap_or(60.0);
-        let place = |ago: f64, value: Option<f64>| {
+        let position = |ago: f64, value: Option<f64>| {
             let x = 1.0 - ago / 60.0 / minutes;
             let y = 1.0 - value.unwrap_or_default() / top;
             format!("{:.1} {:.1}", WIDTH * x, HEIGHT * y)
@@ -46,9 +46,9 @@ impl Plot<'_> {
                 // A value that is not known leaves a gap in the line.
                 @for run in points.split(|(_, value)| value.is_none()) {
                     @if let (Some((first, _)), Some((last, _))) = (run.first(), run.last()) {
-                        @let places = run.iter().map(|&(ago, value)| place(ago, value));
-                        @let line = places.collect::<Vec<_>>().join("L");
-                        path.area d={ "M" (line) "L" (place(*last, None)) "L" (place(*first, None)) "Z" } {}
+                        @let positions = run.iter().map(|&(ago, value)| position(ago, value));
+                        @let line = positions.collect::<Vec<_>>().join("L");
+                        path.area d={ "M" (line) "L" (position(*last, None)) "L" (position(*first, None)) "Z" } {}
                         path.line d={ "M" (line) } {}
                     }
                 }

@@ -256,10 +256,10 @@ impl Search {
 /// fitting, or an oversized event could never be claimed.
 fn count_fitting(rows: &[Locked], bytes_max: usize) -> (usize, usize) {
     let mut bytes = 0_usize;
-    for (place, row) in rows.iter().enumerate() {
+    for (index, row) in rows.iter().enumerate() {
         let size = usize::try_from(row.bytes).unwrap_or(usize::MAX);
-        if bytes.saturating_add(size) > bytes_max && place > 0 {
-            return (place, bytes);
+        if bytes.saturating_add(size) > bytes_max && index > 0 {
+            return (index, bytes);
         }
         bytes = bytes.saturating_add(size);
     }

@@ -98,11 +98,11 @@ fn numbered(statement: &str) -> (String, Vec<(&str, Type)>) {
         text.push_str(sql);
         let Some((name, kind)) = pieces.next().and_then(|marker| marker.split_once(' ')) else { break };
         let parameter = (name, type_named(kind).unwrap_or(Type::VOID));
-        let place = parameters.iter().position(|known| *known == parameter).unwrap_or(parameters.len());
-        if place == parameters.len() {
+        let index = parameters.iter().position(|known| *known == parameter).unwrap_or(parameters.len());
+        if index == parameters.len() {
             parameters.push(parameter);
         }
-        text.push_str(&format!("${}", place + 1));
+        text.push_str(&format!("${}", index + 1));
     }
     (text, parameters)
 }

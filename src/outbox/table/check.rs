@@ -342,8 +342,8 @@ fn of_constraints(
         if names.is_empty() {
             continue;
         }
-        let place = child.map(|child| format!(" in child table {child}")).unwrap_or_default();
-        let cause = format!("constraint {name} rejects the row that outboxd writes{place}");
+        let location = child.map(|child| format!(" in child table {child}")).unwrap_or_default();
+        let cause = format!("constraint {name} rejects the row that outboxd writes{location}");
         let may_pass = home.rewrites_updates || names.iter().any(|column| !column_names().contains(column));
         let Some(mut finding) = refusal(&names.join(", "), &refused, &cause, &fix, may_pass) else {
             continue;

@@ -161,7 +161,7 @@ pub(super) fn named(text: &str, table: &TableName) -> String {
     let indexes = Index::ALL.map(|index| (index.placeholder(), quoted(&suffixed(table, index.suffix()))));
     let mut values =
         vec![("table", name.as_str()), ("table_name", &literal), ("concurrently", "concurrently")];
-    values.extend(indexes.iter().map(|(place, index)| (place.as_str(), index.as_str())));
+    values.extend(indexes.iter().map(|(placeholder, index)| (placeholder.as_str(), index.as_str())));
     render(&text.replace("$do$", &dollar_quote("do", table)), &values)
 }
 

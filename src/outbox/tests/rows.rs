@@ -203,17 +203,17 @@ impl ModelDatabase {
     }
 
     pub(crate) fn get(&self, id: i64) -> Option<&ModelRow> {
-        self.rows.binary_search_by_key(&id, |it| it.id).ok().map(|place| &self.rows[place])
+        self.rows.binary_search_by_key(&id, |it| it.id).ok().map(|index| &self.rows[index])
     }
 
     pub(super) fn get_mut(&mut self, id: i64) -> Option<&mut ModelRow> {
-        self.rows.binary_search_by_key(&id, |it| it.id).ok().map(|place| &mut self.rows[place])
+        self.rows.binary_search_by_key(&id, |it| it.id).ok().map(|index| &mut self.rows[index])
     }
 
     /// Adds a row as if its transaction had just committed.
     pub(crate) fn insert(&mut self, row: ModelRow) {
-        let place = self.rows.partition_point(|it| it.id < row.id);
-        self.rows.insert(place, row);
+        let index = self.rows.partition_point(|it| it.id < row.id);
+        self.rows.insert(index, row);
     }
 
     /// Ends a session on the server's side, and releases the rows that it has locked.

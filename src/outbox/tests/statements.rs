@@ -252,12 +252,12 @@ impl ClaimQueries for ModelQueries<'_, '_> {
     fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
         let (on_dead, confirmed) = (self.wire.config.on_dead, &self.request.excluded.confirmed);
         self.round_trip(|rows| {
-            let lists = keys.iter().zip(locked).enumerate().flat_map(|(place, (key, locked))| {
+            let lists = keys.iter().zip(locked).enumerate().flat_map(|(index, (key, locked))| {
                 let firsts = rows
                     .holding(key, on_dead)
                     .filter(|row| !confirmed.contains(&row.id))
                     .take(usize::try_from(*locked).unwrap() + 1);
-                firsts.map(|row| (place, row.id)).collect::<Vec<_>>()
+                firsts.map(|row| (index, row.id)).collect::<Vec<_>>()
             });
             lists.collect()
         })

@@ -315,7 +315,7 @@ impl ModelledConnection {
         match number.checked_sub(self.workers.len()) {
             None => self.workers.get_mut(number),
             Some(0) => self.resend.as_mut().map(|(worker, _)| worker),
-            Some(place) => self.probes.get_mut(place - 1),
+            Some(index) => self.probes.get_mut(index - 1),
         }
     }
 

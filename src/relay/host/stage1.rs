@@ -162,7 +162,7 @@ impl Stage1 {
             Some(Ok(())) if Instant::now() >= until => format!("no answer within {limit:?}"),
             _ => "stage 1 has ended".into(),
         };
-        let answer = |place| answers.remove(&place).unwrap_or_else(|| Answer::Left(why.clone()));
+        let answer = |index| answers.remove(&index).unwrap_or_else(|| Answer::Left(why.clone()));
         (0..event_ids.len()).map(answer).collect()
     }
 }

@@ -42,7 +42,7 @@ pub(super) fn after_each_step(world: &mut World) {
 pub(super) fn at_the_end(world: &World) -> u64 {
     let (rows, hub) = (world.servers.rows.borrow(), world.servers.hub.borrow());
     let received: HashMap<&str, usize> =
-        hub.broker.received.iter().enumerate().rev().map(|(place, id)| (id.as_str(), place)).collect();
+        hub.broker.received.iter().enumerate().rev().map(|(position, id)| (id.as_str(), position)).collect();
     let kind = world.faults.kind;
 
     // Only committed events are received.
@@ -83,9 +83,9 @@ pub(super) fn at_the_end(world: &World) -> u64 {
     // All other events must reach the broker in the order of their ids, for each key. Duplicates do not count.
     let mut last: HashMap<&str, (usize, i64)> = HashMap::new();
     for row in rows.rows.iter().filter(|it| !it.outside && !may_be_late(it.id)) {
-        let (Some(key), Some(place)) = (row.key, received.get(row.event_id().as_str())) else { continue };
-        if let Some((before, id)) = last.insert(key, (*place, row.id)) {
-            assert!(before < *place, "{} of key {key} was received before {id}", row.id);
+        let (Some(key), Some(position)) = (row.key, received.get(row.event_id().as_str())) else { continue };
+        if let Some((before, id)) = last.insert(key, (*position, row.id)) {
+            assert!(before < *position, "{} of key {key} was received before {id}", row.id);
         }
     }
 

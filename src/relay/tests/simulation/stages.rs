@@ -189,8 +189,8 @@ impl Stages {
     }
 
     fn make_calls(&mut self) {
-        while let Some(place) = self.coming.iter().position(|call| call.at <= self.world.now) {
-            let call = self.coming.remove(place);
+        while let Some(index) = self.coming.iter().position(|call| call.at <= self.world.now) {
+            let call = self.coming.remove(index);
             self.request(call.process, vec![event_id(call.row)]);
             self.made.push(call);
         }

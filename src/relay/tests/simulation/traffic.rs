@@ -192,8 +192,8 @@ impl Writers {
             let row = self.row(QUEUES[0], 0, chance);
             rows.push(ModelRow { key: Some(key), status: ModelStatus::Dead, outside: true, ..row });
         }
-        for place in 0..count {
-            let key = if place == freed { Some(FREED_KEY) } else { chance.pick(&BLOCKED_KEYS) };
+        for index in 0..count {
+            let key = if index == freed { Some(FREED_KEY) } else { chance.pick(&BLOCKED_KEYS) };
             rows.push(ModelRow { key, ..self.row(QUEUES[0], 0, chance) });
         }
         self.open.push(Open { rows, ends_at: 0, commits: true });
@@ -268,13 +268,13 @@ pub(super) fn meddle(chance: &mut Chance, rows: &mut ModelDatabase) -> u64 {
 pub(super) fn keep(chance: &mut Chance, rows: &mut ModelDatabase, relays: u64) -> u64 {
     let unfinished = rows.rows.iter_mut().filter(|it| it.is_unfinished());
     let mut unfinished: Vec<_> = unfinished.collect();
-    let places: Vec<usize> = (0..unfinished.len()).collect();
-    let Some(place) = chance.pick(&places) else { return 0 };
-    unfinished[place].is_kept = !unfinished[place].is_kept;
+    let indexes: Vec<usize> = (0..unfinished.len()).collect();
+    let Some(index) = chance.pick(&indexes) else { return 0 };
+    unfinished[index].is_kept = !unfinished[index].is_kept;
     // No relay can mark the row as PUBLISHED, so each may send the event once and then remember its confirm. All of
     // those messages but the first are duplicates. Once the trigger is off, a relay may still be stopped before its
     // next poll writes the confirm.
-    relays - 1 + u64::from(!unfinished[place].is_kept)
+    relays - 1 + u64::from(!unfinished[index].is_kept)
 }
 
 /// Models the operator after the faults have ended: DEAD events are retried, or skipped if they can never be sent. The
