@@ -16,7 +16,7 @@ const REASON_MAX: usize = 300;
 
 /// This relay's latest outcome for an event that has failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Became {
+pub(super) enum LastOutcome {
     Failed,
     Dead,
     Expired,
@@ -34,7 +34,8 @@ pub(super) struct FailureGroup {
     /// Whether the group may have more events than `ids` holds.
     pub(super) has_more: bool,
     pub(super) event_type: String,
-    pub(super) became: Became,
+    /// The outcome that the group's events share. The released `Debug` output of `Monitor` prints this field's name.
+    pub(super) became: LastOutcome,
     pub(super) reason: String,
 }
 
@@ -51,13 +52,13 @@ impl Failures {
     }
 
     /// Records a failure of an event, which replaces any earlier failure of the same event.
-    pub(super) fn record(&mut self, id: i64, event_type: &str, became: Became, reason: &str) {
+    pub(super) fn record(&mut self, id: i64, event_type: &str, outcome: LastOutcome, reason: &str) {
         let failed = FailureGroup {
             at: SystemTime::now(),
             ids: BTreeSet::from([id]),
             has_more: false,
             event_type: cut(event_type, REASON_MAX),
-            became,
+            became: outcome,
             reason: cut(reason, REASON_MAX),
         };
         self.insert(id, failed);
@@ -69,7 +70,7 @@ impl Failures {
         let published = FailureGroup {
             ids: BTreeSet::from([id]),
             event_type: group.event_type.clone(),
-            became: Became::Published,
+            became: LastOutcome::Published,
             reason: group.reason.clone(),
             ..*group
         };
@@ -107,13 +108,15 @@ impl Failures {
 
     /// Drops the oldest of the least important groups, and returns whether it dropped one. Published events
     /// are the least important. DEAD events are the most important, because they need an operator.
-    fn make_room_for(&mut self, became: Became) -> bool {
-        let index = match self.groups.iter().rposition(|group| group.became == Became::Published) {
+    fn make_room_for(&mut self, outcome: LastOutcome) -> bool {
+        let index = match self.groups.iter().rposition(|group| group.became == LastOutcome::Published) {
             Some(index) => index,
-            None if became == Became::Published => return false,
-            None => {
-                self.groups.iter().rposition(|group| group.became != Became::Dead).unwrap_or(GROUPS_MAX - 1)
-            }
+            None if outcome == LastOutcome::Published => return false,
+            None => self
+                .groups
+                .iter()
+                .rposition(|group| group.became != LastOutcome::Dead)
+                .unwrap_or(GROUPS_MAX - 1),
         };
         self.groups.remove(index).is_some()
     }
@@ -123,7 +126,7 @@ impl Failures {
 mod tests {
     use super::*;
 
-    fn listed(failures: &Failures) -> Vec<(Became, Vec<i64>)> {
+    fn listed(failures: &Failures) -> Vec<(LastOutcome, Vec<i64>)> {
         failures.groups().map(|group| (group.became, group.ids.iter().copied().collect())).collect()
     }
 
@@ -131,45 +134,45 @@ mod tests {
     fn an_event_is_listed_once_with_its_latest_status() {
         let mut failures = Failures::default();
         for (id, reason) in [(1, "full"), (2, "no queue"), (1, "no queue"), (2, "no queue")] {
-            failures.record(id, "t", Became::Failed, reason);
+            failures.record(id, "t", LastOutcome::Failed, reason);
         }
-        assert_eq!(listed(&failures), [(Became::Failed, vec![1, 2])]);
-        failures.record(1, "t", Became::Dead, "no queue");
+        assert_eq!(listed(&failures), [(LastOutcome::Failed, vec![1, 2])]);
+        failures.record(1, "t", LastOutcome::Dead, "no queue");
         failures.published(2);
         failures.published(3);
-        assert_eq!(listed(&failures), [(Became::Dead, vec![1]), (Became::Published, vec![2])]);
+        assert_eq!(listed(&failures), [(LastOutcome::Dead, vec![1]), (LastOutcome::Published, vec![2])]);
     }
 
     #[test]
     fn a_full_failure_list_drops_published_events_before_failing_ones() {
         let mut failures = Failures::default();
         for id in 0..20 {
-            failures.record(id, "t", Became::Failed, &format!("full {id}"));
+            failures.record(id, "t", LastOutcome::Failed, &format!("full {id}"));
         }
         failures.published(19);
-        failures.record(20, "t", Became::Failed, "no queue");
-        assert_eq!(failures.groups().filter(|it| it.became == Became::Failed).count(), GROUPS_MAX);
+        failures.record(20, "t", LastOutcome::Failed, "no queue");
+        assert_eq!(failures.groups().filter(|it| it.became == LastOutcome::Failed).count(), GROUPS_MAX);
     }
 
     #[test]
     fn the_list_of_failures_is_bounded() {
         let mut failures = Failures::default();
         for id in 0..100 {
-            failures.record(id, "t", Became::Dead, &format!("NO_ROUTE {id} {}", "é".repeat(1000)));
+            failures.record(id, "t", LastOutcome::Dead, &format!("NO_ROUTE {id} {}", "é".repeat(1000)));
         }
         assert!(failures.groups().all(|it| it.reason.chars().count() == REASON_MAX + "...".len()));
         // Equal failures form one group, so they push out only one older group.
         for id in 1000..2000 {
-            failures.record(id, "t", Became::Expired, "max_age passed");
+            failures.record(id, "t", LastOutcome::Expired, "max_age passed");
         }
         let kept = Vec::from_iter(failures.groups().map(|it| (it.ids.last(), it.ids.len(), it.has_more)));
         assert_eq!(kept[..2], [(Some(&1999), IDS_MAX, true), (Some(&99), 1, false)]);
         assert_eq!(kept.len(), GROUPS_MAX);
         // Groups of DEAD events stay, however many different failures follow.
         for id in 300..400 {
-            failures.record(id, "t", Became::Failed, &format!("full {id}"));
+            failures.record(id, "t", LastOutcome::Failed, &format!("full {id}"));
         }
-        let dead = failures.groups().filter(|it| it.became == Became::Dead).count();
+        let dead = failures.groups().filter(|it| it.became == LastOutcome::Dead).count();
         assert_eq!((dead, failures.groups().count()), (GROUPS_MAX - 1, GROUPS_MAX));
     }
 }

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::mem::discriminant;
 use std::time::{Duration, Instant, SystemTime};
 
-use super::failures::{Became, Failures};
+use super::failures::{Failures, LastOutcome};
 use super::figures::Figures;
 use super::histogram::{self, Histogram};
 use super::history::{History, Sample};
@@ -75,7 +75,7 @@ pub(super) struct Numbers {
     pub(super) failures: Failures,
     /// The relay's latest outcome for an event that it did not publish. The reason arrives in the next notification,
     /// and is counted under this outcome.
-    pub(super) last_decided: Option<Became>,
+    pub(super) last_decided: Option<LastOutcome>,
     pub(super) figures: Option<Figures>,
     /// A sentence that says why the table's newest DEAD events died.
     pub(super) dead_cause: Option<String>,
@@ -138,10 +138,10 @@ impl Numbers {
         match happening {
             Happening::Decided { event, settlement } => self.record_settlement(event, settlement),
             Happening::Unpublished { reason, .. } => match self.last_decided {
-                Some(Became::Failed) => *self.failed.entry(reason).or_default() += 1,
-                Some(Became::Dead) => *self.dead.entry(reason).or_default() += 1,
-                Some(Became::Unconfirmed) => *self.possible_duplicates.entry(reason).or_default() += 1,
-                Some(Became::Expired | Became::Published) | None => {}
+                Some(LastOutcome::Failed) => *self.failed.entry(reason).or_default() += 1,
+                Some(LastOutcome::Dead) => *self.dead.entry(reason).or_default() += 1,
+                Some(LastOutcome::Unconfirmed) => *self.possible_duplicates.entry(reason).or_default() += 1,
+                Some(LastOutcome::Expired | LastOutcome::Published) | None => {}
             },
             Happening::Claimed { events, took } => {
                 self.claimed += events;
@@ -216,16 +216,16 @@ impl Numbers {
     }
 
     fn record_settlement(&mut self, event: &Event, settlement: &Settlement) {
-        let (became, reason) = match settlement {
-            Settlement::Failed { reason, .. } => (Became::Failed, reason),
-            Settlement::Dead { reason, .. } => (Became::Dead, reason),
-            Settlement::Expired { reason } => (Became::Expired, reason),
-            Settlement::Unconfirmed { reason, .. } => (Became::Unconfirmed, reason),
+        let (outcome, reason) = match settlement {
+            Settlement::Failed { reason, .. } => (LastOutcome::Failed, reason),
+            Settlement::Dead { reason, .. } => (LastOutcome::Dead, reason),
+            Settlement::Expired { reason } => (LastOutcome::Expired, reason),
+            Settlement::Unconfirmed { reason, .. } => (LastOutcome::Unconfirmed, reason),
             Settlement::Published(_) => return self.failures.published(event.id),
             Settlement::Released => return,
         };
-        self.failures.record(event.id, &event.event_type, became, reason);
-        self.last_decided = Some(became);
+        self.failures.record(event.id, &event.event_type, outcome, reason);
+        self.last_decided = Some(outcome);
     }
 }
 

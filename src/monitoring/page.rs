@@ -9,7 +9,7 @@ use std::time::{Duration, Instant, SystemTime};
 
 use maud::{DOCTYPE, Markup, PreEscaped, html};
 
-use super::failures::{Became, FailureGroup};
+use super::failures::{FailureGroup, LastOutcome};
 use super::health;
 use super::numbers::{Numbers, ServerRecord};
 use crate::config::{Database, Secret, Settings, TableName};
@@ -320,7 +320,7 @@ impl Page<'_> {
             rest = others;
             rows.push(html! {
                 div.row {
-                    @for group in groups { (fate(group)) }
+                    @for group in groups { (group_status(group)) }
                     code { (event_type) }
                     span.when { (ago(*at, self.now)) " ago, " (clock(*at, self.now)) }
                 }
@@ -353,7 +353,7 @@ fn bounded(number: u64, is_lower_bound: bool) -> String {
 }
 
 /// Renders the status of a failure group, and the number of its events.
-fn fate(FailureGroup { ids, has_more, became, .. }: &FailureGroup) -> Markup {
+fn group_status(FailureGroup { ids, has_more, became, .. }: &FailureGroup) -> Markup {
     let number = count(ids.len() as u64);
     let last = ids.last().copied().unwrap_or_default();
     let which = match (ids.len(), has_more) {
@@ -361,14 +361,14 @@ fn fate(FailureGroup { ids, has_more, became, .. }: &FailureGroup) -> Markup {
         (_, false) => format!("{number} events, last {last}"),
         (_, true) => format!("{number} or more events, last {last}"),
     };
-    let (became, class) = match became {
-        Became::Failed => ("FAILED", "warn"),
-        Became::Dead => ("DEAD", "bad"),
-        Became::Expired => ("EXPIRED", "warn"),
-        Became::Unconfirmed => ("unconfirmed", "warn"),
-        Became::Published => ("PUBLISHED", "good"),
+    let (status, class) = match became {
+        LastOutcome::Failed => ("FAILED", "warn"),
+        LastOutcome::Dead => ("DEAD", "bad"),
+        LastOutcome::Expired => ("EXPIRED", "warn"),
+        LastOutcome::Unconfirmed => ("unconfirmed", "warn"),
+        LastOutcome::Published => ("PUBLISHED", "good"),
     };
-    html! { span.pill.(class) { (became) } span { (which) } }
+    html! { span.pill.(class) { (status) } span { (which) } }
 }
 
 /// Renders a definition list from rows of name, value and CSS class. A zero is never styled as an alarm.

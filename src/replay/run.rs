@@ -6,7 +6,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use super::start::Start;
-use super::window::{Fate, ReplayWindow};
+use super::window::{ReplayOutcome, ReplayWindow};
 use super::{Replay, Replayed, Rows, Stopped};
 use crate::config::OnDead;
 use crate::config::Settings;
@@ -304,7 +304,7 @@ impl ReplayRun<'_> {
             if self.replay.dry_run {
                 self.replayed.sent += count as u64;
                 for (row, _) in &ready {
-                    window.decide(*row, Fate::Sent);
+                    window.decide(*row, ReplayOutcome::Sent);
                 }
                 continue;
             }
@@ -315,9 +315,9 @@ impl ReplayRun<'_> {
             let mut nacks = 0;
             for _ in 0..count {
                 match self.receive()? {
-                    (row, Some(fate)) => {
-                        self.replayed.sent += u64::from(fate == Fate::Sent);
-                        window.decide(row, fate);
+                    (row, Some(outcome)) => {
+                        self.replayed.sent += u64::from(outcome == ReplayOutcome::Sent);
+                        window.decide(row, outcome);
                         last_progress = Instant::now();
                     }
                     (_, None) => nacks += 1,
@@ -356,7 +356,7 @@ impl ReplayRun<'_> {
 
     /// Waits for the broker's next answer, and returns the row id and its outcome, which is `None` if the event must be
     /// sent again, as after a nack. A failure that would hit all other events too is returned as an error.
-    fn receive(&mut self) -> Result<(i64, Option<Fate>)> {
+    fn receive(&mut self) -> Result<(i64, Option<ReplayOutcome>)> {
         // This loop needs no deadline, because the publisher itself times out when a confirm does not arrive.
         let (id, attempt) = loop {
             self.store.keep_lock(RENEWAL)?;
@@ -369,21 +369,21 @@ impl ReplayRun<'_> {
         let queue = &self.replay.queue;
         let failed =
             |kind, why: &str| Error::new(kind, format!("replaying to queue {queue:?} failed: {why}"));
-        let fate = match (attempt.outcome, attempt.reason) {
-            (Outcome::Confirmed(_), _) => Some(Fate::Sent),
+        let outcome = match (attempt.outcome, attempt.reason) {
+            (Outcome::Confirmed(_), _) => Some(ReplayOutcome::Sent),
             (Outcome::Busy(_), _) => None,
             (_, Some(Reason::Unroutable)) => no_queue(&mut self.store, self.replay, "the queue is gone")?,
             (Outcome::Refused(why), Some(Reason::Denied)) => {
                 return Err(failed(Kind::Denied(Server::Broker), &why).with_remedy(NEEDS_WRITE_PERMISSION));
             }
-            (Outcome::Refused(why) | Outcome::Invalid(why), _) => Some(Fate::Refused(why)),
+            (Outcome::Refused(why) | Outcome::Invalid(why), _) => Some(ReplayOutcome::Refused(why)),
             (Outcome::Unknown(why), _) => return Err(failed(Kind::Unavailable(Server::Broker), &why)),
             (Outcome::Unsent, _) => {
                 self.check_broker()?;
                 None
             }
         };
-        Ok((id.row, fate))
+        Ok((id.row, outcome))
     }
 
     fn check_broker(&mut self) -> Result<()> {
@@ -400,12 +400,12 @@ impl ReplayRun<'_> {
     /// outcome yet.
     fn count(&mut self, window: ReplayWindow) -> Result<()> {
         let Self { checkpoint, replayed, config, .. } = self;
-        for (event, fate) in window.finished() {
-            match fate {
-                Fate::Sent => {}
-                Fate::Expired => replayed.expired += 1,
-                Fate::HeldBack => replayed.held_back += 1,
-                Fate::Refused(why) => {
+        for (event, outcome) in window.finished() {
+            match outcome {
+                ReplayOutcome::Sent => {}
+                ReplayOutcome::Expired => replayed.expired += 1,
+                ReplayOutcome::HeldBack => replayed.held_back += 1,
+                ReplayOutcome::Refused(why) => {
                     let key = if config.on_dead == OnDead::Block { event.ordering_key } else { None };
                     if key.is_some() && checkpoint.held_keys.len() >= HELD_KEYS_MAX {
                         let what = format!(

@@ -15,7 +15,7 @@ use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
 
 /// The outcome of replaying one event.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Fate {
+pub(super) enum ReplayOutcome {
     Sent,
     Expired,
     Refused(String),
@@ -24,7 +24,7 @@ pub(super) enum Fate {
 
 pub(super) struct ReplayWindow {
     /// The window's events in id order, each with its outcome. An event without an outcome is still to be sent.
-    slots: Vec<(Row, Option<Fate>)>,
+    slots: Vec<(Row, Option<ReplayOutcome>)>,
 }
 
 impl ReplayWindow {
@@ -44,49 +44,52 @@ impl ReplayWindow {
         let mut ready = Vec::new();
         let mut leaving = HashSet::new();
         let mut refused = HashSet::new();
-        for (event, fate) in &mut self.slots {
+        for (event, outcome) in &mut self.slots {
             let key = event.ordering_key.as_ref();
-            if fate.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
+            if outcome.is_none() && !key.is_some_and(|key| leaving.contains(key)) {
                 let is_held = key.is_some_and(|key| held_keys.contains(key) || refused.contains(key));
                 let is_blocked = is_held && config.on_dead == OnDead::Block;
-                let built =
-                    if is_blocked { Err(Fate::HeldBack) } else { message(event, replay, config, age) };
+                let built = if is_blocked {
+                    Err(ReplayOutcome::HeldBack)
+                } else {
+                    message(event, replay, config, age)
+                };
                 match built {
                     Ok(message) => {
                         leaving.extend(key);
                         ready.push((event.id, message));
                     }
-                    Err(ended) => *fate = Some(ended),
+                    Err(ended) => *outcome = Some(ended),
                 }
             }
-            if matches!(fate, Some(Fate::Refused(_))) {
+            if matches!(outcome, Some(ReplayOutcome::Refused(_))) {
                 refused.extend(key);
             }
         }
         ready
     }
 
-    pub(super) fn decide(&mut self, row: i64, decided: Fate) {
+    pub(super) fn decide(&mut self, row: i64, decided: ReplayOutcome) {
         let index = self.slots.binary_search_by_key(&row, |(event, _)| event.id);
-        if let Some((_, fate)) = index.ok().and_then(|index| self.slots.get_mut(index)) {
-            *fate = Some(decided);
+        if let Some((_, outcome)) = index.ok().and_then(|index| self.slots.get_mut(index)) {
+            *outcome = Some(decided);
         }
     }
 
     /// Returns the events and their outcomes, up to the first event that has no outcome. The checkpoint may move past
     /// the returned events.
-    pub(super) fn finished(self) -> impl Iterator<Item = (Event, Fate)> {
-        self.slots.into_iter().map_while(|(row, fate)| Some((row.event, fate?)))
+    pub(super) fn finished(self) -> impl Iterator<Item = (Event, ReplayOutcome)> {
+        self.slots.into_iter().map_while(|(row, outcome)| Some((row.event, outcome?)))
     }
 }
 
 /// Builds the event's message as a relay would, but addressed only to the replay's queue. If the event cannot be sent,
 /// returns its outcome instead.
-fn message(event: &Row, replay: &Replay, config: &Settings, age: Duration) -> Result<Message, Fate> {
+fn message(event: &Row, replay: &Replay, config: &Settings, age: Duration) -> Result<Message, ReplayOutcome> {
     let expires_in =
         if replay.no_deadline { None } else { event.expires_in.map(|left| left.saturating_sub(age)) };
     if expires_in == Some(Duration::ZERO) {
-        return Err(Fate::Expired);
+        return Err(ReplayOutcome::Expired);
     }
 
     let mut row = event.clone();
@@ -94,8 +97,8 @@ fn message(event: &Row, replay: &Replay, config: &Settings, age: Duration) -> Re
     row.event.routing_key = Some(replay.queue.clone());
     row.event.expires_in = expires_in;
     let payload = row.take_payload();
-    let mut message =
-        Message::of(&row, payload, &config.routing).map_err(|error| Fate::Refused(error.into_text()))?;
+    let mut message = Message::of(&row, payload, &config.routing)
+        .map_err(|error| ReplayOutcome::Refused(error.into_text()))?;
 
     // The current route may fail to produce a routing key for an old event. The replay does not need that key, so the
     // `ORIGIN` headers are then left out.
@@ -134,10 +137,10 @@ mod tests {
             Vec::from_iter(ready.iter().map(|it| it.0))
         };
         assert_eq!(ready(&mut window), [1, 3, 4, 5]);
-        window.decide(3, Fate::Sent);
-        window.decide(5, Fate::Refused("too large".into()));
+        window.decide(3, ReplayOutcome::Sent);
+        window.decide(5, ReplayOutcome::Refused("too large".into()));
         assert_eq!(ready(&mut window), [1, 4], "these two were nacked");
-        window.decide(1, Fate::Sent);
+        window.decide(1, ReplayOutcome::Sent);
         assert_eq!(ready(&mut window), [2, 4]);
         assert_eq!(Vec::from_iter(window.finished().map(|it| it.0.id)), [1]);
     }

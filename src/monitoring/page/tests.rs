@@ -150,7 +150,7 @@ fn text_from_events_and_servers_is_html_escaped() {
     numbers.record(Happening::OtherBroker { is_certain: true, reason: EVIL });
     numbers.trouble = Some(EVIL.into());
     numbers.broker.state = ServerState::Blocked(EVIL.into());
-    numbers.failures.record(1, EVIL, Became::Dead, EVIL);
+    numbers.failures.record(1, EVIL, LastOutcome::Dead, EVIL);
     let page =
         html(&Deployment { table: TableName { schema: None, name: EVIL.into() }, ..deployment() }, &numbers);
     assert!(!page.contains("<script") && !page.contains('\u{202e}'), "{page}");
