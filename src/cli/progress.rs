@@ -139,14 +139,14 @@ fn draw(text: &str) {
     let width = text.chars().count();
     // If the previous line was longer, spaces overwrite the rest of it.
     let rest = SHOWN.swap(width, Ordering::Relaxed).saturating_sub(width);
-    write_whole(&mut out, &format!("{NO_WRAP}\r{text}{:rest$}{WRAP}", ""));
+    write_at_once(&mut out, &format!("{NO_WRAP}\r{text}{:rest$}{WRAP}", ""));
 }
 
 /// Erases the progress line, so that other output can be written. The next redraw puts the line below that output.
 pub(crate) fn clear(out: &mut StderrLock<'_>) {
     let width = SHOWN.swap(0, Ordering::Relaxed);
     if width > 0 {
-        write_whole(out, &format!("{NO_WRAP}\r{:width$}{WRAP}\r", ""));
+        write_at_once(out, &format!("{NO_WRAP}\r{:width$}{WRAP}\r", ""));
     }
 }
 
@@ -161,7 +161,7 @@ pub(crate) fn above(print: impl FnOnce()) {
 }
 
 /// Writes `text` in one call, so that killing the process cannot leave the terminal's line wrapping switched off.
-fn write_whole(out: &mut StderrLock<'_>, text: &str) {
+fn write_at_once(out: &mut StderrLock<'_>, text: &str) {
     let _ = out.write_all(text.as_bytes());
 }
 

@@ -299,15 +299,15 @@ pub(crate) fn rejected_destinations(
 
     let mut rejected = Vec::new();
     for ((exchange, queue), routed) in destinations {
-        let whole = |finding| RejectedDestination { exchange: exchange.into(), queue: None, finding };
+        let of_exchange = |finding| RejectedDestination { exchange: exchange.into(), queue: None, finding };
         if let LookupResult::Unusable(Reason::NoExchange, why) | LookupResult::NotDeclared(why) =
             session.find_exchange(exchange)?
         {
-            rejected.push(whole(why));
+            rejected.push(of_exchange(why));
         } else if let Some(why) = session.write_denial(exchange)? {
-            rejected.push(whole(denied(&why)));
+            rejected.push(of_exchange(denied(&why)));
         } else if let Some(finding) = missing_queue(session, routed)? {
-            rejected.push(RejectedDestination { queue: queue.map(Into::into), ..whole(finding) });
+            rejected.push(RejectedDestination { queue: queue.map(Into::into), ..of_exchange(finding) });
         } else {
             return Ok(Vec::new());
         }

@@ -40,8 +40,8 @@ pub(super) fn look(
         bytes = grants.bytes;
         findings.extend(rights(grants, names, role, settings.retention.is_some()));
         if !may_look {
-            let further = further_grants(settings, inspector, role, &grants.schema);
-            findings.extend(or_unchecked(item::GRANTS, further));
+            let extra = extra_grants(settings, inspector, role, &grants.schema);
+            findings.extend(or_unchecked(item::GRANTS, extra));
         }
     }
 
@@ -162,7 +162,7 @@ fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Fi
 
 /// Returns the missing privileges on the sequence and for the sources. Their usual checks need a readable outbox, so
 /// the user would have to ask the owner a second time.
-fn further_grants(
+fn extra_grants(
     settings: &Settings,
     inspector: &mut Inspector,
     role: &str,

@@ -94,7 +94,7 @@ pub(super) struct Walk {
     was_slow: bool,
     pass: Option<Scan>,
     /// True while a search of the whole table is cheap, or is needed. A pass then begins at the first row.
-    passes_whole_table: bool,
+    uses_full_passes: bool,
     /// True if a pass from the first row has to follow the running one. That one is not dropped, because a pass that
     /// kept starting over would never reach the events behind the paused ones.
     wants_revisit: bool,
@@ -153,7 +153,7 @@ impl Walk {
             is_between_polls: false,
             was_slow: false,
             pass: None,
-            passes_whole_table: true,
+            uses_full_passes: true,
             wants_revisit: false,
             expected: Expected::Unknown,
             new_ids: NewIds::after(START),
@@ -259,7 +259,7 @@ impl Walk {
     }
 
     /// Begins a pass at the first row. That pass finds all that the other searches would.
-    fn begin_whole_pass(&mut self) {
+    fn begin_full_pass(&mut self) {
         // Events are likely in a thorough drain, which an application may call right after its commit. They are also
         // likely after rows were moved from a source.
         if self.is_thorough || self.unsettled.get() > 0 {
@@ -301,7 +301,7 @@ impl Walk {
         let Some(pass) = self.pass.take_if(|_| is_over) else { return };
         self.new_ids.advance(&pass, batch.span.last_id);
         if pass.start == START {
-            self.passes_whole_table = pass.was_cheap();
+            self.uses_full_passes = pass.was_cheap();
             self.due_since = self.due_since.max(pass.began);
         }
     }
@@ -321,7 +321,7 @@ impl Walk {
         sweep.record(batch);
         let is_over = batch.more_after.is_none() || sweep.position >= self.sweep_end;
         if batch.more_after.is_none() {
-            self.passes_whole_table |= sweep.was_cheap();
+            self.uses_full_passes |= sweep.was_cheap();
             // If the last events in the table have lower ids than the start of the next pass, the id sequence may have
             // been reset, for example by a restore. Passes then begin at those events.
             if let Some(first) = batch.events.first().filter(|event| event.id <= self.new_ids.after) {
@@ -359,8 +359,8 @@ impl Cursor for Walk {
         }
 
         self.last_turn = Search::Sweep;
-        if self.pass.is_none() && (self.passes_whole_table || self.wants_revisit) {
-            return self.begin_whole_pass();
+        if self.pass.is_none() && (self.uses_full_passes || self.wants_revisit) {
+            return self.begin_full_pass();
         }
         self.pass.get_or_insert_with(|| self.new_ids.begin_pass(self.is_thorough));
         // The end of a search by due time asks for the missed heads, but they must not wait for one that takes many
@@ -385,7 +385,7 @@ impl Cursor for Walk {
 
     fn rewind(&mut self) {
         self.pass = None;
-        self.passes_whole_table = true;
+        self.uses_full_passes = true;
         self.is_between_polls = false;
         self.keys = WaitingKeys::new();
         self.expect_events();
@@ -393,7 +393,7 @@ impl Cursor for Walk {
 
     fn next(&mut self, rows_max: usize, busy_keys: &dyn Fn() -> HashSet<String>) -> Option<ClaimScope> {
         if self.pass.is_none() && self.wants_revisit {
-            self.begin_whole_pass();
+            self.begin_full_pass();
         }
         let search = self.next_search()?;
         let is_newest_due = self.claims_since_newest >= BACKLOG_CLAIMS_MIN && self.newest.is_due();

@@ -164,8 +164,8 @@ fn filters(replay: &Replay) -> impl Iterator<Item = Filter> {
     let mut rows = replay.rows.iter().flat_map(Rows::iter).map(Reference::Row);
     let batches = repeat_with(move || rows.by_ref().take(ROWS_AT_ONCE).collect::<Vec<_>>())
         .take_while(|batch| !batch.is_empty());
-    let whole = replay.rows.is_none().then(|| replay.filter.clone());
-    batches.map(|events| Filter { events, ..replay.filter.clone() }).chain(whole)
+    let own_filter = replay.rows.is_none().then(|| replay.filter.clone());
+    batches.map(|events| Filter { events, ..replay.filter.clone() }).chain(own_filter)
 }
 
 impl ReplayRun<'_> {

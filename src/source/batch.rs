@@ -73,10 +73,10 @@ impl SourceBatch {
     ) -> SourceResult<Vec<RowOutcome>> {
         let mark = table.sql(if table.source.deletes() { "{delete_valid}" } else { "{update_valid}" });
         let batch = table.sql("{batch_in_setting}");
-        let further = [("row_lock", row_lock(table)), ("mark", &mark), ("batch", &batch)];
+        let extra = [("row_lock", row_lock(table)), ("mark", &mark), ("batch", &batch)];
         let mut steps = vec![
             Step::Text(table.sql_with(source::SET_BATCH, &[("batch", &self.versions(self.rows_max))])),
-            Step::Frequent(table.sql_with(source::MOVE_ROWS, &further)),
+            Step::Frequent(table.sql_with(source::MOVE_ROWS, &extra)),
         ];
         if table.facts.may_have_triggers {
             steps.push(Step::Text(source::DEFERRED_TRIGGERS.into()));

@@ -161,8 +161,8 @@ fn as_event(
     even_if_not_due: bool,
 ) -> SourceResult<Option<Row>> {
     let too_old = table.sql("{state} = 'over_max_age'");
-    let further = [("over_max_age", &*too_old), ("even_if_not_due", &even_if_not_due.to_string())];
-    let sql = table.sql_with(survey::PREVIEW, &further);
+    let extra = [("over_max_age", &*too_old), ("even_if_not_due", &even_if_not_due.to_string())];
+    let sql = table.sql_with(survey::PREVIEW, &extra);
     let values = values![rows = vec![version]].or(&claim_values(&table.config));
     let fetched = table.transact(pooled, Access::Read, move |client, _| Ok(client.rows(&sql, values)?))?;
     Ok(fetched.first().map(fetch::reader()).transpose()?)
@@ -317,9 +317,9 @@ fn count_late(
             _ => client.value(survey::TIMES, table.names())?,
         };
         let was_pending = earlier(&table.expression("pending"), after);
-        let further = [("times", &*times), ("created_at", created_at), ("was_pending", &was_pending)];
+        let extra = [("times", &*times), ("created_at", created_at), ("was_pending", &was_pending)];
         let values = values![unlistable, late_after = seconds(after), rows_max = LATE_MAX];
-        let late: Option<i64> = client.value(&table.sql_with(survey::LATE, &further), values)?;
+        let late: Option<i64> = client.value(&table.sql_with(survey::LATE, &extra), values)?;
         Ok(late.map(i64::unsigned_abs))
     })
 }

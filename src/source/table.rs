@@ -172,11 +172,11 @@ impl SourceTable {
         self.sql_with(text, &[])
     }
 
-    /// Works like [`Self::sql`], and also fills in the placeholders of `further`, which take precedence over the
+    /// Works like [`Self::sql`], and also fills in the placeholders of `extra`, which take precedence over the
     /// table's.
-    pub(super) fn sql_with(&self, text: &str, further: &[(&str, &str)]) -> String {
+    pub(super) fn sql_with(&self, text: &str, extra: &[(&str, &str)]) -> String {
         let own = self.placeholders.iter().map(|(name, value)| (*name, value.as_str()));
-        self.statements.with(text, &further.iter().copied().chain(own).collect::<Vec<_>>())
+        self.statements.with(text, &extra.iter().copied().chain(own).collect::<Vec<_>>())
     }
 
     /// Returns the statement that applies `done` to given rows.

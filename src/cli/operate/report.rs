@@ -38,10 +38,10 @@ pub(super) fn missing(outbox: &Outbox, name: &str) -> String {
     format!("there is no event {name} in {}{hint}", outbox.table())
 }
 
-/// Returns the JSON object `document` with the fields of `further` added.
-pub(crate) fn merged(mut document: Value, further: Value) -> Value {
-    if let (Value::Object(document), Value::Object(further)) = (&mut document, further) {
-        document.extend(further);
+/// Returns the JSON object `document` with the fields of `extra` added.
+pub(crate) fn merged(mut document: Value, extra: Value) -> Value {
+    if let (Value::Object(document), Value::Object(extra)) = (&mut document, extra) {
+        document.extend(extra);
     }
     document
 }

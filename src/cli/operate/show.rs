@@ -78,14 +78,14 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatch
     // If the route has `headers` or a `body`, the output describes the message, which depends on the payload. So the
     // payload is fetched even without `--payload`.
     let fits = shown.payload_length.is_some_and(|length| length <= routing.payload_max as u64);
-    let whole = if route.has_envelope() && fits && !payload {
+    let with_payload = if route.has_envelope() && fits && !payload {
         outbox.show(&outbox::Show { event: Reference::Row(shown.listed.id), payload: true })?
     } else {
         None
     };
     let message = match unreadable.iter().find(|(column, _)| *column != "last_error") {
         Some((column, _)) => Err(format!("its {column} cannot be read")),
-        None => whole.as_ref().unwrap_or(&shown).message(routing),
+        None => with_payload.as_ref().unwrap_or(&shown).message(routing),
     };
     let envelope = match &message {
         Ok(message) if route.has_envelope() => Some(envelope_json(message, payload)),
@@ -143,8 +143,8 @@ fn envelope_json(message: &Message, with_body: bool) -> Value {
 }
 
 fn columns(shown: &Shown) -> Value {
-    let further = fields!(shown: last_retried_at, expired_at, published_at, exchange, routing_key);
-    report::merged(report::event(&shown.listed), further)
+    let extra = fields!(shown: last_retried_at, expired_at, published_at, exchange, routing_key);
+    report::merged(report::event(&shown.listed), extra)
 }
 
 fn document(details: Details, payload: bool) -> Value {
@@ -159,7 +159,7 @@ fn document(details: Details, payload: bool) -> Value {
         Headers::Json(text) => serde_json::from_str(text).unwrap_or_else(|_| json!(text)),
         Headers::TooLarge(length) => json!(format!("{length} bytes")),
     };
-    let further = json!({
+    let extra = json!({
         "headers": headers,
         "payload_bytes": shown.payload_length,
         "route": route,
@@ -170,7 +170,7 @@ fn document(details: Details, payload: bool) -> Value {
     });
     let (text, base64) = text_or_base64(shown.payload.as_deref());
     let payload = payload.then(|| json!({ "payload": text, "payload_base64": base64 }));
-    report::merged(report::merged(columns(&shown), further), payload.unwrap_or_default())
+    report::merged(report::merged(columns(&shown), extra), payload.unwrap_or_default())
 }
 
 fn print(details: Details) {
@@ -197,14 +197,14 @@ fn print(details: Details) {
         ),
         Err(reason) => format!("cannot be sent: {reason}"),
     };
-    let further = json!({
+    let extra = json!({
         "created_at": format!("{}{age}", listed.created_at.as_deref().unwrap_or("-")),
         "headers": headers,
         "payload": shown.payload_length.map_or("null".into(), |length| format!("{length} bytes")),
         "route": route,
         "message": envelope,
     });
-    let values = report::merged(columns(&shown), further);
+    let values = report::merged(columns(&shown), extra);
 
     for name in LINES.into_iter().chain(envelope.map(|_| "message")) {
         let value = match values.get(name) {

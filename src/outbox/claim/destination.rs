@@ -38,7 +38,7 @@ impl<'a> DestinationText<'a> {
     }
 
     /// Returns the whole text. The text ends with a newline, so that it is not the beginning of a longer key's text.
-    pub(crate) fn whole(&self) -> String {
+    pub(crate) fn full(&self) -> String {
         format!("{}{}{}\n", self.up_to_stem(), self.stem, self.rest)
     }
 }

@@ -38,8 +38,8 @@ pub(super) struct Edit<'a> {
 impl Edit<'_> {
     /// Runs the statement on no rows. An error here, such as a missing privilege, cannot be caused by a row, and a dry
     /// run reports it too. `grant` is the remedy if the statement needs more privileges than a relay has.
-    pub(super) fn check(&mut self, further: &Values<'static>, grant: Option<&str>) -> Result<()> {
-        self.query(&[], true, further).rows(self.outbox).map(drop).map_err(|error| if_denied(error, grant))
+    pub(super) fn check(&mut self, extra: &Values<'static>, grant: Option<&str>) -> Result<()> {
+        self.query(&[], true, extra).rows(self.outbox).map(drop).map_err(|error| if_denied(error, grant))
     }
 
     /// Passes each page's matches to `change`, until the search ends, its limit is reached, or `go_on` returns false.
@@ -86,17 +86,13 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Changes `rows`, unless this is a dry run. `further` returns the statement's parameters that depend on the
+    /// Changes `rows`, unless this is a dry run. `extra` returns the statement's parameters that depend on the
     /// changes so far.
-    pub(super) fn change(
-        &mut self,
-        rows: &[i64],
-        further: impl Fn(&Changes) -> Values<'static>,
-    ) -> Result<()> {
+    pub(super) fn change(&mut self, rows: &[i64], extra: impl Fn(&Changes) -> Values<'static>) -> Result<()> {
         self.report.changes.matched += rows.len() as u64;
         let mut parts = Bisect::new(if self.dry_run { &[] } else { rows });
         while let Some(part) = parts.next() {
-            let Some(error) = self.attempt(part, &further(&self.report.changes))? else { continue };
+            let Some(error) = self.attempt(part, &extra(&self.report.changes))? else { continue };
             let Some(&row) = parts.split(part) else { continue };
             self.report.why_kept.get_or_insert(error.after(&format!("row {row} was left unchanged")));
             self.report.rejected += 1;
@@ -115,12 +111,12 @@ impl Edit<'_> {
     }
 
     /// Runs the statement and counts its changes. Returns `Ok(Some(error))` if one of the rows makes it fail.
-    fn attempt(&mut self, rows: &[i64], further: &Values<'static>) -> Result<Option<Error>> {
-        let mut answer = self.query(rows, true, further).attempt(self.outbox)?;
+    fn attempt(&mut self, rows: &[i64], extra: &Values<'static>) -> Result<Option<Error>> {
+        let mut answer = self.query(rows, true, extra).attempt(self.outbox)?;
         if answer.is_err() && rows.len() == 1 && self.action != Action::Purge {
             // The damaged value may be the old `last_error`. That column is overwritten anyway, so the statement is
             // tried again without reading it.
-            answer = self.query(rows, false, further).attempt(self.outbox)?;
+            answer = self.query(rows, false, extra).attempt(self.outbox)?;
         }
         let result_rows = match answer {
             Ok(result_rows) => result_rows,
@@ -134,7 +130,7 @@ impl Edit<'_> {
         Ok(None)
     }
 
-    fn query(&self, rows: &[i64], reads_last_error: bool, further: &Values<'static>) -> Query {
+    fn query(&self, rows: &[i64], reads_last_error: bool, extra: &Values<'static>) -> Query {
         let Selection { what, filter, own, .. } = &self.selection;
         let event_ids = filter.events.iter().filter_map(|event| match event {
             Reference::Event(name) => Some([name, name.strip_prefix("event:").unwrap_or(name)]),
@@ -145,7 +141,7 @@ impl Edit<'_> {
             statuses = filter.status_names(),
             event_ids = event_ids.flatten().map(String::from).collect::<Vec<_>>()
         ];
-        let parameters = parameters.or(&values![reads_last_error]).or(further).or(own);
+        let parameters = parameters.or(&values![reads_last_error]).or(extra).or(own);
 
         let statement = match self.action {
             Action::Retry => sql::operate::RETRY,

@@ -101,9 +101,9 @@ pub(crate) fn fetch(outbox: &mut Outbox, rows: &[i64]) -> Result<Vec<Row>> {
 }
 
 impl Filter {
-    /// Returns a hash of this filter's conditions and of the bytes in `further`. Checkpoints store the hash to identify
+    /// Returns a hash of this filter's conditions and of the bytes in `extra`. Checkpoints store the hash to identify
     /// their selection of events, so it must stay the same between versions.
-    pub(crate) fn selection(&self, further: impl IntoIterator<Item = u8>) -> String {
+    pub(crate) fn selection(&self, extra: impl IntoIterator<Item = u8>) -> String {
         let to_seconds = |when| match when {
             When::Ago(ago) => -ago.as_secs_f64(),
             When::At(at) => at.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64(),
@@ -118,6 +118,6 @@ impl Filter {
 
         // The hash is FNV-1a, because the standard library's hash may change between Rust versions.
         let step = |hash: u64, byte: u8| (hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01b3);
-        format!("{:016x}", conditions.to_string().bytes().chain(further).fold(0xcbf2_9ce4_8422_2325, step))
+        format!("{:016x}", conditions.to_string().bytes().chain(extra).fold(0xcbf2_9ce4_8422_2325, step))
     }
 }

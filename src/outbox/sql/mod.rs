@@ -146,10 +146,10 @@ impl Statements {
         self.with(text, &[])
     }
 
-    /// Works like [`Statements::of`], and also fills in the placeholders in `further`, which take precedence.
-    pub(crate) fn with(&self, text: &str, further: &[(&str, &str)]) -> String {
+    /// Works like [`Statements::of`], and also fills in the placeholders in `extra`, which take precedence.
+    pub(crate) fn with(&self, text: &str, extra: &[(&str, &str)]) -> String {
         let own = self.values.iter().map(|(name, value)| (*name, value.as_str()));
-        let values: Vec<_> = further.iter().copied().chain(own).collect();
+        let values: Vec<_> = extra.iter().copied().chain(own).collect();
         let text = text
             .replace("{changed_rows ", self.fit.changed_rows.part())
             .replace("{changed_history ", self.fit.changed_history.part());
@@ -179,20 +179,20 @@ pub(crate) fn render(text: &str, values: &[(&str, &str)]) -> String {
 /// Replaces each placeholder for which `value_of` has a value. Replaced text is not scanned again, because a table's
 /// name may itself look like a placeholder.
 fn replaced<T: AsRef<str>>(text: &str, value_of: impl Fn(&str) -> Option<T>) -> String {
-    let mut whole = String::with_capacity(text.len());
+    let mut output = String::with_capacity(text.len());
     let mut rest = text;
     while let Some((before, after)) = rest.split_once('{') {
         let found = after.split_once('}').and_then(|(name, after)| Some((value_of(name)?, after)));
-        whole.push_str(before);
+        output.push_str(before);
         if let Some((value, after_placeholder)) = found {
-            whole.push_str(value.as_ref());
+            output.push_str(value.as_ref());
             rest = after_placeholder;
         } else {
-            whole.push('{');
+            output.push('{');
             rest = after;
         }
     }
-    whole + rest
+    output + rest
 }
 
 /// Returns, as a SQL list, the statuses in which an event blocks the later events of its key.

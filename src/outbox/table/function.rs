@@ -68,7 +68,7 @@ impl Function {
         };
         let name = match suffixed(table, suffix) {
             _ if table.name == "event_outbox" && self != Self::Notify => format!("outbox_{suffix}"),
-            whole if whole.starts_with(&table.name) => whole,
+            full if full.starts_with(&table.name) => full,
             // A long table name is truncated to make room for the suffix. The short suffix keeps more of the name, so
             // that two tables are less likely to get the same function name.
             _ => suffixed(table, short),

@@ -120,7 +120,7 @@ impl ModelQueries<'_, '_> {
     fn is_paused(&self, row: &ModelRow, now: u64) -> bool {
         let (config, paused) = (&self.wire.config, &self.request.paused);
         paused.beginnings.iter().any(|beginning| {
-            let text = DestinationText::of(&row.event(config, now)).whole();
+            let text = DestinationText::of(&row.event(config, now)).full();
             text.starts_with(beginning) && !paused.exceptions.contains(&text) && !row.is_over(config, now)
         })
     }

@@ -46,8 +46,8 @@ impl Destination {
 
         let (own_exchange, _) = route.overrides(event);
         let exchange = own_exchange.unwrap_or(&route.exchange);
-        let group = if exchange.is_empty() { text.whole() } else { text.up_to_stem() };
-        Self { group, key: text.whole() }
+        let group = if exchange.is_empty() { text.full() } else { text.up_to_stem() };
+        Self { group, key: text.full() }
     }
 
     /// Returns a destination to which only the event in this row goes. Its key is the beginning of no

@@ -150,7 +150,7 @@ impl Destinations {
         }
 
         let mostly_works =
-            |group: &String| self.has_member(group, State::Confirming) && !self.is_reported_whole(group);
+            |group: &String| self.has_member(group, State::Confirming) && !self.is_reported_as_group(group);
         let mut groups = HashMap::new();
         ready.sort_by_cached_key(|row| {
             let destination = Destination::of(row, &self.routing);
@@ -494,7 +494,7 @@ impl Destinations {
     pub(super) fn end_probe(&mut self, job: JobId, attempt: &Attempt) -> Option<Version> {
         let group = self.probed_by(job)?.group.clone();
         let failed_in_group = self.members(&group).filter(|member| member.has_failed_probe()).count();
-        let was_group_silent = failed_in_group > 1 && self.is_reported_whole(&group);
+        let was_group_silent = failed_in_group > 1 && self.is_reported_as_group(&group);
 
         let probed = self.probed_by(job)?;
         let version = probed.end_probe(attempt)?.version;

@@ -16,7 +16,7 @@ impl Destinations {
 
         let mut silences = BTreeSet::new();
         for group in groups {
-            let is_group = self.is_reported_whole(group);
+            let is_group = self.is_reported_as_group(group);
             let is_queue_at_fault = self.has_member(group, State::Silent);
             for Tracked { addresses, .. } in self.members(group).filter(|member| member.has_failed_probe()) {
                 let routing_key = if is_group { &addresses.pattern } else { &addresses.routing_key };
@@ -43,7 +43,7 @@ impl Destinations {
 
     /// Returns whether a group is reported under one pattern, such as `order.*`. That is so if its untried destinations
     /// have to wait too, or if several of its destinations are unconfirmed and none confirms.
-    pub(super) fn is_reported_whole(&self, group: &str) -> bool {
+    pub(super) fn is_reported_as_group(&self, group: &str) -> bool {
         let has_one_destination = self.tracked.contains_key(group);
         if has_one_destination {
             return false;

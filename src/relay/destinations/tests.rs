@@ -93,7 +93,7 @@ impl Scene {
     }
 
     fn is_left_out(&self, row: &Row) -> bool {
-        let (paused, text) = (self.destinations.paused(), DestinationText::of(row).whole());
+        let (paused, text) = (self.destinations.paused(), DestinationText::of(row).full());
         paused.beginnings.iter().any(|it| text.starts_with(it)) && !paused.exceptions.contains(&text)
     }
 

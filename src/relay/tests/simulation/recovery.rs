@@ -265,13 +265,13 @@ fn check_search_costs(world: &mut World, before: &Costs) {
     }
     let (hub, rows) = (world.servers.hub.borrow(), world.servers.rows.borrow());
     let old_rows = rows.weight * rows.rows.iter().filter(|it| it.created_at == 0).count();
-    let whole_table = rows.time_for_dead_rows + u64::try_from(old_rows).unwrap();
+    let full_scan = rows.time_for_dead_rows + u64::try_from(old_rows).unwrap();
     // A new relay reads the whole table twice, and its sweep may have just begun. A lost connection costs further
     // passes, and so does the probe after a timeout.
     let passes = (3 + u64::from(before.has_timeout)) * count(world.relays.iter())
         + 2 * (hub.opened - before.connections);
     // Each relay's sweep may use 2 % of the time.
-    let time_max = passes * whole_table + count(world.relays.iter()) * (world.now - before.at) / 45;
+    let time_max = passes * full_scan + count(world.relays.iter()) * (world.now - before.at) / 45;
     let time = rows.time_in_vain - before.time_in_vain;
     assert!(time <= time_max, "searches have spent {time} µs on old rows, but {time_max} µs are enough");
 }

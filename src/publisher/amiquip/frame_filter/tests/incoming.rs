@@ -103,9 +103,9 @@ fn a_truncated_utf8_character_in_a_close_reason_becomes_question_marks() {
             let payload = [&class_and_method[..], &[1, 147, length], reason, &[0, 60, 0, 40]].concat();
             frame(METHOD, &payload)
         };
-        let whole = "no exchange 'é' €";
-        let bytes = whole.as_bytes();
-        for (cut, expected) in [(0, whole), (1, "no exchange 'é' ??"), (2, "no exchange 'é' ?")] {
+        let full = "no exchange 'é' €";
+        let bytes = full.as_bytes();
+        for (cut, expected) in [(0, full), (1, "no exchange 'é' ??"), (2, "no exchange 'é' ?")] {
             let sent = close(&bytes[..bytes.len() - cut]);
             assert!(filtered(&sent).0 == close(expected.as_bytes()), "{expected}");
         }
