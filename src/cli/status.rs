@@ -60,7 +60,7 @@ struct DatabaseView {
 /// Prints the status. The exit code comes from the first outage found, in this order: database, broker, sources.
 pub(crate) fn status(config: Settings, as_json: bool, counts_history: bool) -> Exit {
     let min_age = humantime::format_duration(config.min_age).to_string();
-    let status = look(&config, counts_history);
+    let status = read_overview(&config, counts_history);
     if as_json {
         print::line(status.json());
     } else {
@@ -69,14 +69,14 @@ pub(crate) fn status(config: Settings, as_json: bool, counts_history: bool) -> E
     status.first_outage().map_or(Exit::Done, |error| error.kind().into())
 }
 
-fn look(config: &Settings, counts_history: bool) -> Overview {
+fn read_overview(config: &Settings, counts_history: bool) -> Overview {
     let broker = Session::with(config).map(|mut session| {
         let seen = BrokerView { info: session.broker(), node: session.node(), alarms: session.probe() };
         session.close(CLOSE_MAX);
         seen
     });
     let is_broker_usable = broker.as_ref().is_ok_and(|broker| broker.alarms.is_ok());
-    let database = look_at_database(config, is_broker_usable, counts_history);
+    let database = read_database(config, is_broker_usable, counts_history);
     Overview {
         table: config.database.table.clone(),
         database_address: outbox::describe(&config.database),
@@ -86,7 +86,7 @@ fn look(config: &Settings, counts_history: bool) -> Overview {
     }
 }
 
-fn look_at_database(config: &Settings, is_broker_usable: bool, counts_history: bool) -> Result<DatabaseView> {
+fn read_database(config: &Settings, is_broker_usable: bool, counts_history: bool) -> Result<DatabaseView> {
     let mut outbox = Outbox::with(config);
     let server = outbox.server()?;
     let mut findings = outbox.findings();

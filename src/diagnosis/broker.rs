@@ -44,7 +44,7 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
 }
 
 /// Returns the findings about the broker, and records in each route's `there` whether its destination exists.
-pub(super) fn look(subject: &Subject, routes: &mut [Routed], has_table: bool) -> Vec<Finding> {
+pub(super) fn check(subject: &Subject, routes: &mut [Routed], has_table: bool) -> Vec<Finding> {
     let settings = &subject.settings;
     let url = settings.amqp_url.expose();
     let began = Instant::now();

@@ -21,7 +21,7 @@ const CLOCK_MAX_S: f64 = 5.0;
 
 /// Adds the findings about the database server to `findings`. Returns the session's role, or `None` if the database
 /// cannot be reached.
-pub(super) fn look(
+pub(super) fn check(
     database: &Database,
     inspector: &mut Inspector,
     findings: &mut Vec<Finding>,

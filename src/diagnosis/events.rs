@@ -23,7 +23,7 @@ const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
 /// Returns the findings of `check` about the events. None is an error, because none keeps a relay from sending.
 /// `could_send` is true if the other checks found nothing that would stop a relay.
-pub(super) fn look(settings: &Settings, could_send: bool) -> Vec<Finding> {
+pub(super) fn check(settings: &Settings, could_send: bool) -> Vec<Finding> {
     let mut outbox = Outbox::with(settings);
     let failed = |error| vec![super::database::failed(ITEM, &error)];
     let findings = of_backlog(&mut outbox, settings, could_send).unwrap_or_else(failed);

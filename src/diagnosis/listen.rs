@@ -17,7 +17,7 @@ const HEARD_WITHIN: Duration = Duration::from_secs(5);
 /// The payload of the test notification.
 const TEST: &str = "outboxd check";
 
-pub(super) fn look(Settings { database, listen_url, sources, .. }: &Settings) -> Vec<Finding> {
+pub(super) fn check(Settings { database, listen_url, sources, .. }: &Settings) -> Vec<Finding> {
     let mut listener = Listener::new(database, listen_url.as_ref());
     let has_trigger = match listener.open() {
         Ok(has_trigger) => has_trigger,

@@ -86,19 +86,19 @@ pub(crate) fn check(subject: &Subject) -> Report {
     let mut kinds = None;
     if *has_database {
         let mut inspector = Inspector::with(settings);
-        match database::look(&settings.database, &mut inspector, &mut findings) {
+        match database::check(&settings.database, &mut inspector, &mut findings) {
             Some(_) if !subject.has_table => findings.push(table::unknown(&settings.database.table)),
             Some(role) => {
-                kinds = table::look(settings, &mut inspector, &role, &mut findings);
+                kinds = table::check(settings, &mut inspector, &role, &mut findings);
                 if settings.listen {
-                    findings.extend(listen::look(settings));
+                    findings.extend(listen::check(settings));
                 }
             }
             None => {}
         }
     }
     if let Some(kinds) = &mut kinds {
-        findings.extend(table::or_failure(item::SOURCE, sources::look(settings, kinds)));
+        findings.extend(table::or_failure(item::SOURCE, sources::check(settings, kinds)));
     }
 
     let mut routes = Vec::new();
@@ -108,14 +108,14 @@ pub(crate) fn check(subject: &Subject) -> Report {
         routes = routing::destinations(settings, kinds);
     }
     if *has_broker {
-        findings.extend(broker::look(subject, &mut routes, kinds.is_some()));
+        findings.extend(broker::check(subject, &mut routes, kinds.is_some()));
     }
     findings.extend(routes.iter().filter_map(Routed::finding));
 
     if kinds.is_some() {
         // The warning that no relay seems to run is left out if an error already explains why events wait.
         let could_send = *has_broker && subject.has_interval && !findings.iter().any(Finding::is_error);
-        findings.extend(events::look(settings, could_send));
+        findings.extend(events::check(settings, could_send));
     }
     Report { findings, routes }
 }

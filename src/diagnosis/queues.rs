@@ -22,7 +22,7 @@ pub(super) fn alerts(session: &mut Session, settings: &Settings) -> Vec<Alert> {
         };
         Some(Alert { finding: finding.fatal_if(true), queue: Some(queue.clone()) })
     };
-    look(session, settings).filter_map(alert).collect()
+    read_states(session, settings).filter_map(alert).collect()
 }
 
 /// Returns a finding for each queue. It is a warning if that queue would raise an alert.
@@ -34,7 +34,7 @@ pub(super) fn findings(session: &mut Session, settings: &Settings) -> Vec<Findin
         },
         Err(unknown) => unknown,
     };
-    look(session, settings).map(finding).collect()
+    read_states(session, settings).map(finding).collect()
 }
 
 /// Returns a warning if there is a limit, but no queue to which it applies.
@@ -44,7 +44,10 @@ pub(super) fn needless_max(settings: &Settings) -> Option<Finding> {
     is_needless.then(|| Finding::warning("alerts", text, "name the queues in alert_queues"))
 }
 
-fn look<'a>(session: &mut Session, settings: &'a Settings) -> impl Iterator<Item = (&'a String, QueueState)> {
+fn read_states<'a>(
+    session: &mut Session,
+    settings: &'a Settings,
+) -> impl Iterator<Item = (&'a String, QueueState)> {
     settings.alert_queues.iter().zip(session.count_queues(&settings.alert_queues))
 }
 

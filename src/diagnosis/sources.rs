@@ -29,7 +29,7 @@ pub(crate) fn survey(outbox: &mut Outbox, counting: Counting) -> Result<Vec<Surv
 
 /// Returns the findings of `check` about the sources' SQL expressions, privileges and indexes. Also counts the first
 /// pending rows into `kinds`, so that their routes are checked too.
-pub(super) fn look(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Vec<Finding>> {
+pub(super) fn check(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Vec<Finding>> {
     let mut outbox = Outbox::with(settings);
     source::preview(&mut outbox, &settings.sources, ROUTED_MAX, |row| {
         let Event { event_type, exchange, routing_key, ordering_key, .. } = row.event;

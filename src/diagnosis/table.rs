@@ -19,7 +19,7 @@ const NAMED_MAX: usize = 20;
 
 /// Adds the findings about the table to `findings`. Returns the kinds of the unfinished events, or `None` if they could
 /// not be read.
-pub(super) fn look(
+pub(super) fn check(
     settings: &Settings,
     inspector: &mut Inspector,
     role: &str,
@@ -33,13 +33,13 @@ pub(super) fn look(
             Vec::new()
         }
     };
-    let mut may_look = true;
+    let mut may_read = true;
     let mut bytes = 0;
     if let Some((grants, names)) = all_grants.iter().find(|(grants, _)| grants.is_meant) {
-        may_look = grants.missing.is_empty() && !matches!(grants.sees, Sees::None(_));
+        may_read = grants.missing.is_empty() && !matches!(grants.sees, Sees::None(_));
         bytes = grants.bytes;
         findings.extend(rights(grants, names, role, settings.retention.is_some()));
-        if !may_look {
+        if !may_read {
             let extra = extra_grants(settings, inspector, role, &grants.schema);
             findings.extend(or_unchecked(item::GRANTS, extra));
         }
@@ -49,7 +49,7 @@ pub(super) fn look(
         Ok(payload) => findings.push(columns(table, payload)),
         Err(error) => {
             // A permission error is left out if a finding above already names the missing privileges.
-            if may_look || error.kind() != Kind::Denied(Server::Database) {
+            if may_read || error.kind() != Kind::Denied(Server::Database) {
                 findings.push(failed("table", &error));
             }
             return None;
@@ -71,7 +71,7 @@ pub(super) fn look(
     }
     findings.extend(onlookers);
 
-    if !may_look {
+    if !may_read {
         return None;
     }
     findings.extend(or_unchecked("sequence", sequence(table, role, inspector)));

@@ -1,4 +1,4 @@
-//! Takes the one look of `outboxd alerts` at both servers, the table, the sources and the named queues. `alerts.rs` and
+//! Checks both servers, the table, the sources and the named queues once, for `outboxd alerts`. `alerts.rs` and
 //! `queues.rs` judge what it finds.
 
 use std::time::Duration;
@@ -21,10 +21,10 @@ pub(crate) struct Alert {
     pub(crate) queue: Option<String>,
 }
 
-/// The result of the look.
+/// The result of the check.
 pub(crate) struct Verdict {
     pub(crate) alerts: Vec<Alert>,
-    /// The errors that kept the look from seeing a server. Each also has an entry in `alerts`.
+    /// The errors that kept the check from seeing a server. Each also has an entry in `alerts`.
     pub(crate) failures: Vec<Error>,
 }
 
@@ -34,8 +34,8 @@ impl Verdict {
         let late_after = alerts::late_after(wait_max, settings.interval);
         let mut findings = Vec::new();
         let mut queue_alerts = Vec::new();
-        let database = look_at_database(settings, late_after, &mut findings);
-        let broker = look_at_broker(settings, &mut findings, &mut queue_alerts);
+        let database = check_database(settings, late_after, &mut findings);
+        let broker = check_broker(settings, &mut findings, &mut queue_alerts);
 
         let mut failures = Vec::new();
         for (server, error) in [("broker", broker.err()), ("database", database.err())] {
@@ -55,7 +55,7 @@ impl Verdict {
     }
 }
 
-fn look_at_database(settings: &Settings, late_after: Duration, findings: &mut Vec<Finding>) -> Result<()> {
+fn check_database(settings: &Settings, late_after: Duration, findings: &mut Vec<Finding>) -> Result<()> {
     let mut outbox = Outbox::with(settings);
     let table = &settings.database.table;
     if outbox.server()?.read_only {
@@ -80,7 +80,7 @@ fn look_at_database(settings: &Settings, late_after: Duration, findings: &mut Ve
     Ok(())
 }
 
-fn look_at_broker(
+fn check_broker(
     settings: &Settings,
     findings: &mut Vec<Finding>,
     queue_alerts: &mut Vec<Alert>,

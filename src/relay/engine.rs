@@ -121,12 +121,12 @@ impl<T: Store, B: Connector> Engine<T, B> {
         // The publisher suspends a probe's timeout during an alarm, so this wait needs a deadline of its own.
         let deadline = clock::after(2 * self.config.publish_timeout);
         while self.destinations.is_probing(states) {
-            let is_last_look = clock::now() >= deadline || self.limits.are_reached();
+            let is_last_check = clock::now() >= deadline || self.limits.are_reached();
             self.receive_late();
             if self.destinations.revisit == Some(Revisit::ToSend) {
                 return true;
             }
-            if is_last_look || stop.wait_until(clock::after(PROBE_CHECK_EVERY)) {
+            if is_last_check || stop.wait_until(clock::after(PROBE_CHECK_EVERY)) {
                 break;
             }
         }

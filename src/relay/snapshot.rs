@@ -24,9 +24,9 @@ impl SnapshotLog {
 
         // A younger snapshot may be that of another relay's claim, which waits for its confirms.
         let age_min = engine.config.publish_timeout;
-        let look = move |outbox: &mut Outbox| outbox.snapshot_holders(age_min, TRANSACTIONS_MIN);
+        let query = move |outbox: &mut Outbox| outbox.snapshot_holders(age_min, TRANSACTIONS_MIN);
         // An error is ignored, because the relay works without this query, and `outboxd check` reports the error.
-        let Some(Ok(holders)) = engine.table.lend_pool_and_wait(look, || stop.requested()) else { return };
+        let Some(Ok(holders)) = engine.table.lend_pool_and_wait(query, || stop.requested()) else { return };
 
         let is_gone = |named: &mut String| !holders.iter().any(|holder| holder.snapshot.owner() == *named);
         if let Some(owner) = self.named.take_if(is_gone) {

@@ -192,7 +192,7 @@ fn each_table(
     outbox: &mut Outbox,
     sources: &[Source],
     also_idle: bool,
-    mut look: impl FnMut(&mut PooledSession, &SourceTable, &mut Survey) -> SourceResult<()>,
+    mut examine: impl FnMut(&mut PooledSession, &SourceTable, &mut Survey) -> SourceResult<()>,
 ) -> Result<Vec<Survey>> {
     let config = outbox.config.clone();
     let mut surveys = Vec::new();
@@ -210,7 +210,7 @@ fn each_table(
             }
             let known_count = is_idle.then_some(0);
             let mut of_table = Survey { pending: known_count, late: known_count, ..Survey::default() };
-            if let Err(fault) = look(&mut pooled, table, &mut of_table) {
+            if let Err(fault) = examine(&mut pooled, table, &mut of_table) {
                 let fault = expressions::with_key(&mut pooled, table, fault);
                 of_table.findings.extend(fault.outage()?.map(|error| table.outage(error)));
             }

@@ -92,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unknown_alert_or_one_about_a_failed_look_cannot_be_switched_off() {
+    fn an_unknown_alert_or_one_about_a_failed_check_cannot_be_switched_off() {
         assert_eq!(alerts("Expired,due").unwrap(), ["expired", "due"]);
         for text in ["expird", "database", "broker", "queue", "due,"] {
             assert!(alerts(text).unwrap_err().unwrap().contains("expired"), "{text:?}");

@@ -19,7 +19,7 @@ use crate::outbox::read_only;
 use crate::outbox::sql::{self, ClientExt, from_row, limits_begin, quoted_table, values};
 
 /// The server's clock is read this many times. The reading with the shortest round trip is used, as the most exact.
-const CLOCK_LOOKS: usize = 3;
+const CLOCK_READINGS: usize = 3;
 
 /// Facts about the server and our session.
 // This struct must not gain a field, because released programs may list all of its fields.
@@ -159,7 +159,7 @@ impl Inspector {
 fn clock(client: &mut Client) -> QueryResult<(Duration, f64)> {
     let mut shortest = Duration::MAX;
     let mut ahead_s = 0.0;
-    for _ in 0..CLOCK_LOOKS {
+    for _ in 0..CLOCK_READINGS {
         let started = Instant::now();
         let ours = SystemTime::now();
         let theirs: f64 = client.value(sql::session::NOW, values![])?;

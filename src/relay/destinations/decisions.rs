@@ -19,7 +19,7 @@ use super::destination::Destination;
 use super::state::{State, Tracked};
 use super::{Admission, Destinations, PATIENCE, PROBES_MAX, PROBES_PER_GROUP, Revisit};
 
-/// The decisions for one look at a claim's ready events.
+/// The decisions for one pass over a claim's ready events.
 #[derive(Debug)]
 pub(in crate::relay) struct Decisions {
     locked_at: Instant,

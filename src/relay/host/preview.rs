@@ -17,7 +17,7 @@ use crate::relay::walk::START;
 
 /// A preview claims until it has enough events to list, but at most this many times. Events with blocked ordering keys
 /// are not listed, so a long run of them could otherwise take very many claims.
-const LOOKS_MAX: usize = 200;
+const CLAIMS_MAX: usize = 200;
 
 /// The result of a dry run: the first due events, and what the relay would do with each of them.
 // This struct must not gain a field, because released programs may list all of its fields.
@@ -146,12 +146,12 @@ pub(crate) fn preview_each(
         events.push(event);
     };
 
-    for look in 0..LOOKS_MAX {
+    for claim_number in 0..CLAIMS_MAX {
         let scope = ClaimScope::Span {
             scan: ScanKind::Pass,
             after,
             rows: SPAN_MAX.max(limit),
-            is_first: look == 0,
+            is_first: claim_number == 0,
             expected: Expected::Unknown,
         };
         let request = ClaimRequest::new(scope, limit, std::time::Instant::now());

@@ -20,7 +20,7 @@ use super::traffic::{skip_killers, stays_blocked};
 use super::world::{SECOND, World};
 
 /// The table is searched for sendable events this often.
-const LOOK_EVERY: u64 = SECOND / 5;
+const CHECK_EVERY: u64 = SECOND / 5;
 
 /// Plays the second half of a run, and checks its time and its costs.
 pub(super) fn check(world: &mut World) {
@@ -146,8 +146,8 @@ impl Wait {
             if world.now > self.since + limit + self.time_for_later_poison(world) {
                 return false;
             }
-            let next_look = world.now + LOOK_EVERY;
-            while world.now < next_look {
+            let next_check = world.now + CHECK_EVERY;
+            while world.now < next_check {
                 world.step();
                 limit_killers(world);
             }
