@@ -21,8 +21,8 @@ outbox.id between {column} and {column}
 
 -- part: rows_by_id
 -- True if a row of `outbox` has one of the given ids, and its status meets the condition {column}. An UPDATE or DELETE
--- writes `{changed_rows CONDITION}`, for which `Shape::fit` chooses this part or one of the next two. A statement that may
--- change PUBLISHED rows goes by ctid only in a table without partitions (`Column::changed_history`).
+-- writes `{changed_rows CONDITION}`, for which `Column::changed_rows` chooses this part or one of the next two. A
+-- statement that may change PUBLISHED rows goes by ctid only in a table without partitions (`Column::changed_history`).
 -- No index fits a condition that is wrapped in IS TRUE, which leaves the primary key.
 -- $ids int8[]
 outbox.id = any($ids) and ({column}) is true

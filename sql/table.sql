@@ -1,6 +1,6 @@
 -- These statements look up the table's columns, indexes and functions in the catalog.
 
--- name: shape
+-- name: columns
 -- Describes each column of the table, and returns no rows if the table does not exist. A domain counts as its base
 -- type.
 -- Reads the catalog only. Locks: ACCESS SHARE on the table, to print expressions, so the statement waits behind DDL.
@@ -93,7 +93,7 @@ cross join lateral (
 where attrelid = to_regclass($table) and attnum > 0 and not attisdropped
 order by attnum
 
--- name: home
+-- name: relation
 -- Returns the schema in which the table is or would be created, and the kind of relation that it is. The result is
 -- always one row. Reads the catalog only.
 -- $table text: the table's quoted name

@@ -17,7 +17,7 @@ use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, SessionOpener};
 use super::inspect::Peer;
 use super::sql::Statements;
-use super::table::shape::Shape;
+use super::table::definition::TableDefinition;
 use super::{Outbox, table};
 
 /// How long a session is reused after it was opened. Sessions must end regularly, because a smart shutdown of the
@@ -63,7 +63,7 @@ pub(crate) struct PooledSession {
     pub(crate) session: DatabaseSession,
     pub(crate) statements: Arc<Statements>,
     /// The table's columns, as they were when the session was opened.
-    pub(super) shape: Arc<Shape>,
+    pub(super) definition: Arc<TableDefinition>,
     opened: Instant,
     /// True if the session is known to reach the server without a pooler.
     pub(super) is_direct: bool,
@@ -296,18 +296,18 @@ impl PooledSession {
     fn new(mut session: DatabaseSession, database: &Database, claim: Option<&Settings>) -> Result<Self> {
         let table = database.table.clone();
         let begin = session.begin();
-        let shape = session
+        let definition = session
             .call("looking at the table", move |client| table::check::complete(client, &begin, &table))?;
 
         let on_dead = claim.map(|settings| settings.on_dead).unwrap_or_default();
         let deletes = claim.is_some_and(Settings::deletes_confirmed);
-        let mut statements = Statements::new(database, on_dead, shape.fit()).deleting(deletes);
+        let mut statements = Statements::new(database, on_dead, definition.capabilities()).deleting(deletes);
         statements.has_transaction_timeout = session.has_transaction_timeout;
         Ok(Self {
-            idle_polls: IdlePolls::new(database, statements.fit),
+            idle_polls: IdlePolls::new(database, statements.capabilities),
             session,
             statements: Arc::new(statements),
-            shape: Arc::new(shape),
+            definition: Arc::new(definition),
             opened: Instant::now(),
             is_direct: false,
             has_met_peers: false,

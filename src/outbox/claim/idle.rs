@@ -7,7 +7,7 @@ use postgres::error::Severity;
 use crate::config::Database;
 use crate::error::Result;
 use crate::outbox::connect::failure::{failure, outdated};
-use crate::outbox::sql::{self, Fit, Prepared, Statements, Step};
+use crate::outbox::sql::{self, Capabilities, Prepared, Statements, Step};
 
 use super::WHAT;
 
@@ -22,9 +22,9 @@ pub(in crate::outbox) struct IdlePolls {
 }
 
 impl IdlePolls {
-    pub(in crate::outbox) fn new(database: &Database, fit: Fit) -> Self {
+    pub(in crate::outbox) fn new(database: &Database, capabilities: Capabilities) -> Self {
         // Without a unique index on id, the plan may need the disabled sort, whose high cost causes JIT compilation.
-        let may_cause_jit = fit.loose_ids;
+        let may_cause_jit = capabilities.loose_ids;
         // A row security policy may compare times, and must show the poll the same rows as a claim.
         let has_time_zone = database.time_zone.is_some();
         Self { needs_guards: may_cause_jit || has_time_zone, may_update: false }

@@ -157,13 +157,13 @@ impl Search {
             let (mut rows, span) = queries.lock(&self.scope, requested)?;
             rows.sort_by_key(|row| row.id);
 
-            let (fit, bytes) = count_fitting(&rows, self.bytes_max);
+            let (fitting, bytes) = count_fitting(&rows, self.bytes_max);
             // Stop if all rows fit into the byte limit. Also stop if only one row was asked for, because the request
             // cannot get any smaller. Such a request can still return too much, since one event id may match several
             // rows.
-            if fit == rows.len() || requested <= 1 {
-                rows.truncate(fit);
-                self.batch.rows_fitting = self.rows_fitting(fit, bytes);
+            if fitting == rows.len() || requested <= 1 {
+                rows.truncate(fitting);
+                self.batch.rows_fitting = self.rows_fitting(fitting, bytes);
                 self.batch.span = span;
                 self.note_end(&rows, requested);
                 self.note_missed(&rows);
@@ -172,7 +172,7 @@ impl Search {
 
             // The rows beyond the byte limit are locked too, so other claims would skip them. Release all rows, and
             // lock fewer.
-            self.batch.rows_fitting = fit.min(requested - 1);
+            self.batch.rows_fitting = fitting.min(requested - 1);
             queries.rollback()?;
             queries.begin()?;
         }

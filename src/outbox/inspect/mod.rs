@@ -16,7 +16,7 @@ use crate::config::{Claim, Database};
 use crate::error::Result;
 
 use super::connect::session::{DatabaseSession, SessionOpener, within_limits};
-use super::sql::Fit;
+use super::sql::Capabilities;
 use super::table::QueryResult;
 
 pub(crate) use durability::Durability;
@@ -32,7 +32,7 @@ pub struct Inspector {
     session: Option<DatabaseSession>,
     /// The properties of the table that statements depend on. They are defaults until `payload_type` has read the
     /// table.
-    fit: Fit,
+    capabilities: Capabilities,
     /// The ids of the rows that the method `unreadable` could not read.
     unreadable: Vec<i64>,
 }
@@ -49,7 +49,7 @@ impl Inspector {
             config: settings.clone(),
             opening: SessionOpener::default(),
             session: None,
-            fit: Fit::default(),
+            capabilities: Capabilities::default(),
             unreadable: Vec::new(),
         }
     }

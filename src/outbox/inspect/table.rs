@@ -15,7 +15,7 @@ use crate::outbox::sql::{
 use crate::outbox::table::QueryResult;
 use crate::outbox::table::advice::{self, Depth};
 use crate::outbox::table::sequence::{self, Sequence};
-use crate::outbox::table::{check, shape};
+use crate::outbox::table::{check, definition};
 use crate::outbox::{WriteProbe, row_security};
 
 /// The columns that a relay writes.
@@ -105,7 +105,7 @@ impl Inspector {
         let table = self.database.table.clone();
         let role = role.to_owned();
         self.in_transaction("looking at the role's privileges", move |client| {
-            let read = shape::column_names();
+            let read = definition::column_names();
             let rows = client.rows(
                 sql::inspect::PRIVILEGES,
                 values![schema = &table.schema, name = &table.name, read, written = WRITTEN],
@@ -137,11 +137,11 @@ impl Inspector {
     /// Fails if the table is missing or unusable. The error says what the table lacks and how to fix that.
     pub fn payload_type(&mut self) -> Result<&'static str> {
         let table = self.database.table.clone();
-        let shape = self.on_session("looking at the table", move |client, begin| {
+        let definition = self.on_session("looking at the table", move |client, begin| {
             check::complete(client, begin, &table)
         })?;
-        self.fit = shape.fit();
-        Ok(shape.payload().name)
+        self.capabilities = definition.capabilities();
+        Ok(definition.payload().name)
     }
 
     pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
@@ -245,7 +245,8 @@ impl Inspector {
 
     pub(super) fn statements(&self) -> Statements {
         let database = crate::config::Database { time_zone: None, ..self.database.clone() };
-        Statements::new(&database, self.config.on_dead, self.fit).deleting(self.config.deletes_confirmed())
+        Statements::new(&database, self.config.on_dead, self.capabilities)
+            .deleting(self.config.deletes_confirmed())
     }
 }
 

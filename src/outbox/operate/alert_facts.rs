@@ -6,7 +6,7 @@ use super::query::{Fields, Query, read_fact};
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::event::last_error::IN_DOUBT_MARKS;
-use crate::outbox::sql::{self, Fit, quoted_table, values};
+use crate::outbox::sql::{self, Capabilities, quoted_table, values};
 use crate::outbox::{Outbox, row_security};
 
 /// This many unfinished events are read from each end of an index.
@@ -70,14 +70,18 @@ impl AlertFacts {
     /// Works like [`AlertFacts::read_with_history`], but leaves the history of a partitioned table alone. A search for
     /// its newest rows locks each partition and all their indexes, and may read them all.
     pub(crate) fn read_with_cheap_history(outbox: &mut Outbox) -> Result<Self> {
-        if fit(outbox)?.has_partitions { Self::read(outbox) } else { Self::read_with_history(outbox) }
+        if capabilities(outbox)?.has_partitions {
+            Self::read(outbox)
+        } else {
+            Self::read_with_history(outbox)
+        }
     }
 
     /// Works like [`AlertFacts::read`], and also reads the newest rows of any status.
     pub(crate) fn read_with_history(outbox: &mut Outbox) -> Result<Self> {
         let mut facts = Self::read(outbox)?;
         // Without an index on id, a search for the newest rows would read the whole table.
-        if fit(outbox)?.has_id_index {
+        if capabilities(outbox)?.has_id_index {
             let parameters = values![rows_max = HISTORY_ROWS, in_doubt = IN_DOUBT_MARKS.to_vec()];
             let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
             facts.recent = row.count("recent")?;
@@ -122,7 +126,7 @@ impl AlertFacts {
 
         // The wait of a key's first event includes the time for which the key was blocked. Subtracting that time needs
         // a read of finished rows, which a short wait is not worth, and which costs too much with partitions.
-        let Fit { has_id_index, has_partitions, .. } = fit(outbox)?;
+        let Capabilities { has_id_index, has_partitions, .. } = capabilities(outbox)?;
         let is_history_cheap = has_id_index && !has_partitions;
         if let Some(first) = head {
             if is_history_cheap && first.time > DUE_MIN {
@@ -151,8 +155,8 @@ impl Outbox {
     }
 }
 
-fn fit(outbox: &mut Outbox) -> Result<Fit> {
-    outbox.with_session(|pooled| Ok(pooled.statements.fit))
+fn capabilities(outbox: &mut Outbox) -> Result<Capabilities> {
+    outbox.with_session(|pooled| Ok(pooled.statements.capabilities))
 }
 
 fn wait(row: &Fields) -> Result<Wait> {

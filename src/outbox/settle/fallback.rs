@@ -172,7 +172,8 @@ impl Settle<'_> {
 
     /// Returns the error to report for a row whose update was silently undone.
     pub(super) fn silent_rejection(&self) -> Error {
-        let duplicate = if self.statements.fit.loose_ids { ", or another row has its id" } else { "" };
+        let duplicate =
+            if self.statements.capabilities.loose_ids { ", or another row has its id" } else { "" };
         let remedy = format!(
             "a trigger, rule or policy of the table keeps the row unchanged{duplicate}: remove that \
              cause, or correct the row"

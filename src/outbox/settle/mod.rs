@@ -77,7 +77,7 @@ pub(crate) struct Settling {
 pub(super) fn begin(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settling {
     let Claim { mut pooled, claimed, rows, .. } = claim;
     let statements = Arc::clone(&pooled.statements);
-    let attempts = Attempts::of(&settlements, statements.fit.last_retried_at_rounding);
+    let attempts = Attempts::of(&settlements, statements.capabilities.last_retried_at_rounding);
     let result = pooled.session.start(WHAT, move |client, prepared| {
         let mut settle = Settle { client, statements: &statements, began: Instant::now() };
         // A trigger or a constraint may reject one row, which fails the bulk write. The fallback then writes the other
@@ -191,7 +191,7 @@ impl Settle<'_> {
 
     /// Returns `reason` in a form that fits into the column `last_error`.
     fn storable(&self, reason: &str) -> String {
-        last_error::fitted(reason, self.statements.fit.last_error_max)
+        last_error::fitted(reason, self.statements.capabilities.last_error_max)
     }
 
     /// Returns the statement for confirmed events, which deletes them if `retention` is zero and otherwise marks them

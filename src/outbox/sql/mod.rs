@@ -50,7 +50,7 @@ const PARTS: &[(&str, &str)] = include!(concat!(env!("OUT_DIR"), "/parts.rs"));
 
 /// The facts about a table's columns and indexes to which the statements are adapted.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Fit {
+pub(crate) struct Capabilities {
     /// A SQL expression for the payload, whose `octet_length` is the size of the published message body.
     pub(super) payload_text: &'static str,
     /// The maximum number of characters that `last_error` can store.
@@ -91,7 +91,7 @@ impl ChangedRows {
     }
 }
 
-impl Default for Fit {
+impl Default for Capabilities {
     fn default() -> Self {
         Self {
             payload_text: "payload",
@@ -111,7 +111,7 @@ impl Default for Fit {
 /// Fills in the placeholders of statements for one table.
 #[derive(Debug, Clone)]
 pub(crate) struct Statements {
-    pub(super) fit: Fit,
+    pub(super) capabilities: Capabilities,
     /// True if a settle deletes confirmed events instead of marking them as PUBLISHED.
     pub(super) deletes: bool,
     /// True if the server has the setting `transaction_timeout`, which a claim must disable.
@@ -120,21 +120,21 @@ pub(crate) struct Statements {
 }
 
 impl Statements {
-    pub(super) fn new(database: &Database, on_dead: OnDead, fit: Fit) -> Self {
+    pub(super) fn new(database: &Database, on_dead: OnDead, capabilities: Capabilities) -> Self {
         let values = vec![
             ("table", quoted_table(&database.table)),
             ("replays", quoted_replays(&database.table)),
             ("holding", holding(on_dead).into()),
-            ("payload_text", fit.payload_text.into()),
-            ("last_error_max", fit.last_error_max.to_string()),
-            ("loose_ids", fit.loose_ids.to_string()),
-            ("has_due_indexes", fit.has_due_indexes.to_string()),
-            ("created_at_rounding", seconds(fit.created_at_rounding).to_string()),
-            ("last_retried_at_rounding", seconds(fit.last_retried_at_rounding).to_string()),
+            ("payload_text", capabilities.payload_text.into()),
+            ("last_error_max", capabilities.last_error_max.to_string()),
+            ("loose_ids", capabilities.loose_ids.to_string()),
+            ("has_due_indexes", capabilities.has_due_indexes.to_string()),
+            ("created_at_rounding", seconds(capabilities.created_at_rounding).to_string()),
+            ("last_retried_at_rounding", seconds(capabilities.last_retried_at_rounding).to_string()),
             ("claim_max_idle_ms", database.claim_max_idle.as_millis().to_string()),
             ("time_zone", time_zone(database)),
         ];
-        Self { fit, deletes: false, has_transaction_timeout: false, values }
+        Self { capabilities, deletes: false, has_transaction_timeout: false, values }
     }
 
     pub(super) fn deleting(self, deletes: bool) -> Self {
@@ -151,8 +151,8 @@ impl Statements {
         let own = self.values.iter().map(|(name, value)| (*name, value.as_str()));
         let values: Vec<_> = extra.iter().copied().chain(own).collect();
         let text = text
-            .replace("{changed_rows ", self.fit.changed_rows.part())
-            .replace("{changed_history ", self.fit.changed_history.part());
+            .replace("{changed_rows ", self.capabilities.changed_rows.part())
+            .replace("{changed_history ", self.capabilities.changed_history.part());
         render(&with_parts(&text), &values)
     }
 }
@@ -306,7 +306,8 @@ mod tests {
         let of = |name: &str| {
             let database = Database { table: table(name), ..database(None) };
             let all = claim::FETCH.to_owned() + status::HAS_DUE;
-            Statements::new(&database, OnDead::Block, Fit::default()).with(&all, &[("over_max_age", "false")])
+            Statements::new(&database, OnDead::Block, Capabilities::default())
+                .with(&all, &[("over_max_age", "false")])
         };
         assert!(!of("zz").contains('{') && !of("zz").contains("--"), "{}", of("zz"));
         for odd in ["{time_zone}", "{table}", "{due}{state}"] {

@@ -3,7 +3,7 @@
 use postgres::Client;
 
 use super::ddl::Index;
-use super::shape::{Column, Home, Shape, column_names};
+use super::definition::{Column, Relation, TableDefinition, column_names};
 use super::{QueryResult, check, function, ids, index, partition, row_security};
 use crate::config::Settings;
 use crate::config::{Database, TableName};
@@ -31,11 +31,11 @@ impl Outbox {
         let settings = self.config.clone();
         self.with_session(|pooled| {
             let begin = pooled.session.begin();
-            let shape = pooled.shape.clone();
+            let definition = pooled.definition.clone();
             let settings = settings.clone();
             pooled
                 .session
-                .call(WHAT, move |client| findings_of(client, &begin, &shape, &settings, Depth::Quick))
+                .call(WHAT, move |client| findings_of(client, &begin, &definition, &settings, Depth::Quick))
         })
     }
 
@@ -74,14 +74,14 @@ pub(crate) fn findings(
     config: &Settings,
     depth: Depth,
 ) -> Result<Vec<Finding>> {
-    let shape = Shape::read(client, begin, &config.database.table)?;
-    findings_of(client, begin, &shape, config, depth)
+    let definition = TableDefinition::read(client, begin, &config.database.table)?;
+    findings_of(client, begin, &definition, config, depth)
 }
 
 fn findings_of(
     client: &mut Client,
     begin: &str,
-    shape: &Shape,
+    definition: &TableDefinition,
     config: &Settings,
     depth: Depth,
 ) -> Result<Vec<Finding>> {
@@ -90,10 +90,10 @@ fn findings_of(
         let mut findings = Vec::new();
         findings.extend(row_security::hidden_from_relay(client, config)?);
         if config.database.time_zone.is_none() {
-            findings.extend(zoneless(client, shape)?);
+            findings.extend(zoneless(client, definition)?);
         }
-        if depth == Depth::Full || !shape.unlisted().is_empty() {
-            for finding in check::findings(client, shape, config.max_failures)? {
+        if depth == Depth::Full || !definition.unlisted().is_empty() {
+            for finding in check::findings(client, definition, config.max_failures)? {
                 // A quick check reports these findings only as warnings. The table has passed the check that every new
                 // session runs, so the relay can still send some events.
                 let state = if depth == Depth::Quick { State::Warning } else { finding.state };
@@ -103,35 +103,35 @@ fn findings_of(
 
         let mut indexes = Index::REQUIRED.to_vec();
         if depth == Depth::Full {
-            let home = Home::read(client, table)?;
-            findings.extend(function::finding(client, shape, &home)?);
-            findings.extend(function::overload(client, &home)?);
-            findings.extend(check::status_default(client, shape)?);
+            let relation = Relation::read(client, table)?;
+            findings.extend(function::finding(client, definition, &relation)?);
+            findings.extend(function::overload(client, &relation)?);
+            findings.extend(check::status_default(client, definition)?);
             findings.extend(exposed(client, table)?);
-            if home.is_partitioned {
+            if relation.is_partitioned {
                 findings.extend(partition::findings(client, table)?);
             } else {
-                findings.extend(ids::finding(shape));
+                findings.extend(ids::finding(definition));
             }
-            findings.extend(index::unguarded(client, shape)?);
-            indexes.extend(index::optional(client, shape)?);
+            findings.extend(index::unguarded(client, definition)?);
+            indexes.extend(index::optional(client, definition)?);
         }
-        findings.extend(ids::rows(client, shape)?);
+        findings.extend(ids::rows(client, definition)?);
         findings.extend(index::findings(client, table, &indexes)?);
         Ok(findings)
     })
 }
 
-fn zoneless(client: &mut Client, shape: &Shape) -> QueryResult<Option<Finding>> {
+fn zoneless(client: &mut Client, definition: &TableDefinition) -> QueryResult<Option<Finding>> {
     let mut names = column_names();
     let lacks_zone = |column: &Column| column.kind == "timestamp without time zone";
-    names.retain(|name| shape.column(name).is_some_and(lacks_zone));
+    names.retain(|name| definition.column(name).is_some_and(lacks_zone));
     if names.is_empty() {
         return Ok(None);
     }
 
     let zone: String = client.row(sql::session::ZONE, values![])?.try_get("name")?;
-    let table = &shape.table;
+    let table = &definition.table;
     let columns = names.join(", ");
     let what = format!(
         "table {table} has timestamp columns without a time zone ({columns}); their values are read in the \

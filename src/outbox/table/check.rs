@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use postgres::Client;
 use postgres::error::SqlState;
 
-use super::shape::{Column, Home, OURS, Shape, column_names};
+use super::definition::{Column, OURS, Relation, TableDefinition, column_names};
 use super::{QueryResult, attempt, elsewhere, ids, init_command, no_outbox};
 use crate::config::TableName;
 use crate::error::finding::{Finding, State};
@@ -34,29 +34,32 @@ const VARYING: &str = "id event_id event_type payload created_at expired_at fail
 /// # Errors
 /// Fails with [`Kind::Configuration`] if the table is unusable. The error says what the table lacks and how to fix
 /// that.
-pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> Result<Shape> {
-    let shape = Shape::read(client, begin, table)?;
-    if !shape.exists() {
+pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> Result<TableDefinition> {
+    let definition = TableDefinition::read(client, begin, table)?;
+    if !definition.exists() {
         return Err(elsewhere::not_found(client, begin, table));
     }
     // The schema check takes many round trips, so a new session runs it only if the table's definition looks
     // incomplete.
-    if !shape.is_complete() || shape.unlisted().iter().any(|status| status != "SKIPPED") {
-        try_writes(client, begin, &shape)?;
+    if !definition.is_complete() || definition.unlisted().iter().any(|status| status != "SKIPPED") {
+        try_writes(client, begin, &definition)?;
     }
-    if shape.is_complete() {
-        return Ok(shape);
+    if definition.is_complete() {
+        return Ok(definition);
     }
-    Err(Error::new(Kind::Configuration, format!("table {table} lacks {}", shape.lacking(OURS).join(", ")))
-        .with_remedy(format!("add what is missing with: {}", init_command(table))))
+    Err(Error::new(
+        Kind::Configuration,
+        format!("table {table} lacks {}", definition.lacking(OURS).join(", ")),
+    )
+    .with_remedy(format!("add what is missing with: {}", init_command(table))))
 }
 
 /// Fails if the table rejects the writes that the relay needs with any value of `max_failures`.
-pub(super) fn try_writes(client: &mut Client, begin: &str, shape: &Shape) -> Result<()> {
+pub(super) fn try_writes(client: &mut Client, begin: &str, definition: &TableDefinition) -> Result<()> {
     let found = within_limits(client, begin, "checking which values the table accepts", |client| {
-        findings(client, shape, 1)
+        findings(client, definition, 1)
     })?;
-    refuse(&shape.table, found)
+    refuse(&definition.table, found)
 }
 
 /// Fails with one combined error if any of `findings` is an error.
@@ -87,8 +90,8 @@ struct Write {
 
 /// Lists the writes to check. Keep the list in line with the settle statements, `sql::operate::RETRY`,
 /// `sql::operate::SKIP` and the append function.
-fn writes(shape: &Shape, max_failures: u32) -> Vec<Write> {
-    let reason = |length: usize| "x".repeat(length.min(shape.last_error_max()));
+fn writes(definition: &TableDefinition, max_failures: u32) -> Vec<Write> {
+    let reason = |length: usize| "x".repeat(length.min(definition.last_error_max()));
     let short = reason(16);
     let long = reason(1000);
     let limit = max_failures.to_string();
@@ -157,20 +160,24 @@ enum Obstacle {
 }
 
 /// Returns a finding for each write that the table would reject. Runs in the caller's transaction.
-pub(super) fn findings(client: &mut Client, shape: &Shape, max_failures: u32) -> QueryResult<Vec<Finding>> {
-    let home = Home::read(client, &shape.table)?;
-    let table = quoted_table(&home.table);
+pub(super) fn findings(
+    client: &mut Client,
+    definition: &TableDefinition,
+    max_failures: u32,
+) -> QueryResult<Vec<Finding>> {
+    let relation = Relation::read(client, &definition.table)?;
+    let table = quoted_table(&relation.table);
     let mut findings = Vec::new();
-    if let Some(finding) = home.finding() {
-        findings.push(finding.fatal_if(!shape.is_complete()));
+    if let Some(finding) = relation.finding() {
+        findings.push(finding.fatal_if(!definition.is_complete()));
     }
 
-    let writes = writes(shape, max_failures);
-    for column in &shape.columns {
-        findings.extend(of_column(client, &home, column, &writes)?);
+    let writes = writes(definition, max_failures);
+    for column in &definition.columns {
+        findings.extend(of_column(client, &relation, column, &writes)?);
     }
-    findings.extend(of_constraints(client, &home, shape, &writes)?);
-    if shape.last_error_max() < LAST_ERROR_MIN {
+    findings.extend(of_constraints(client, &relation, definition, &writes)?);
+    if definition.last_error_max() < LAST_ERROR_MIN {
         findings.push(Finding::warning(
             "columns",
             format!(
@@ -195,11 +202,16 @@ pub(super) fn findings(client: &mut Client, shape: &Shape, max_failures: u32) ->
 }
 
 /// Returns a warning if the default of the column `status` is a status that the relay never claims.
-pub(super) fn status_default(client: &mut Client, shape: &Shape) -> QueryResult<Option<Finding>> {
-    let Some(Column { default: Some(default), base, .. }) = shape.column("status") else { return Ok(None) };
+pub(super) fn status_default(
+    client: &mut Client,
+    definition: &TableDefinition,
+) -> QueryResult<Option<Finding>> {
+    let Some(Column { default: Some(default), base, .. }) = definition.column("status") else {
+        return Ok(None);
+    };
     let question = render(sql::check::STATUS, &[("default", default), ("type", base)]);
     let Some(row) = attempt(client, &question, values![])?.unwrap_or_default().pop() else { return Ok(None) };
-    let table = &shape.table;
+    let table = &definition.table;
     let status: &str = row.try_get("status")?;
     Ok(Some(Finding::warning(
         item::STATUS,
@@ -212,7 +224,7 @@ pub(super) fn status_default(client: &mut Client, shape: &Shape) -> QueryResult<
 
 fn of_column(
     client: &mut Client,
-    home: &Home,
+    relation: &Relation,
     column: &Column,
     writes: &[Write],
 ) -> QueryResult<Vec<Finding>> {
@@ -224,7 +236,7 @@ fn of_column(
     }
 
     let Column { name, declared, .. } = column;
-    let table = quoted_table(&home.table);
+    let table = quoted_table(&relation.table);
     let alter = |change: &str| format!("fix it with: alter table {table} alter {} {change}", quoted(name));
     let mut findings = Vec::new();
     for (obstacle, writes) in refused {
@@ -255,7 +267,7 @@ fn of_column(
             let what = format!("column {name}: {cause}, so {effect}, unless a trigger fills the column");
             findings.push(Finding::warning(item::APPEND, what, fix));
         } else {
-            let may_pass = obstacle == Obstacle::NotNull && home.rewrites_updates;
+            let may_pass = obstacle == Obstacle::NotNull && relation.rewrites_updates;
             findings.extend(refusal(name, &writes, &cause, &fix, may_pass));
         }
     }
@@ -296,16 +308,16 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> QueryResult<
 /// and once with sample values, and a write counts as rejected only if both tries fail.
 fn of_constraints(
     client: &mut Client,
-    home: &Home,
-    shape: &Shape,
+    relation: &Relation,
+    definition: &TableDefinition,
     all: &[Write],
 ) -> QueryResult<Vec<Finding>> {
     let mut findings = Vec::new();
-    let table = quoted_table(&home.table);
+    let table = quoted_table(&relation.table);
     for row in client.rows(sql::check::CONSTRAINTS, values![table = &table])? {
         let names: Vec<&str> = row.try_get("columns")?;
         let condition: String = row.try_get("condition")?;
-        let columns: Vec<_> = names.iter().filter_map(|name| shape.column(name)).collect();
+        let columns: Vec<_> = names.iter().filter_map(|name| definition.column(name)).collect();
         let applies = |write: &&Write| {
             write.need == Need::Append || columns.iter().any(|column| write.value(column).is_some())
         };
@@ -344,7 +356,8 @@ fn of_constraints(
         }
         let location = child.map(|child| format!(" in child table {child}")).unwrap_or_default();
         let cause = format!("constraint {name} rejects the row that outboxd writes{location}");
-        let may_pass = home.rewrites_updates || names.iter().any(|column| !column_names().contains(column));
+        let may_pass =
+            relation.rewrites_updates || names.iter().any(|column| !column_names().contains(column));
         let Some(mut finding) = refusal(&names.join(", "), &refused, &cause, &fix, may_pass) else {
             continue;
         };

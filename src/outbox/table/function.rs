@@ -6,7 +6,7 @@ use postgres::Client;
 use crate::config::TableName;
 
 use super::ddl::dollar_quote;
-use super::shape::{Home, PayloadType, Shape};
+use super::definition::{PayloadType, Relation, TableDefinition};
 use super::{QueryResult, init_command};
 use crate::error::finding::Finding;
 use crate::error::item;
@@ -209,12 +209,16 @@ fn is_same_code(one: &str, other: &str) -> bool {
 
 /// Returns a warning about the first function that is broken. If none is, returns a warning that lists the missing
 /// additional functions (all except [`Function::Append`]), if there are any.
-pub(super) fn finding(client: &mut Client, shape: &Shape, home: &Home) -> QueryResult<Option<Finding>> {
-    let init = init_command(&shape.table);
+pub(super) fn finding(
+    client: &mut Client,
+    definition: &TableDefinition,
+    relation: &Relation,
+) -> QueryResult<Option<Finding>> {
+    let init = init_command(&definition.table);
     let mut earlier = Vec::new();
-    for function in Function::all(shape.payload()) {
-        let name = function.name(&home.table);
-        let (what, first) = match function.state(client, &home.table, shape.payload())? {
+    for function in Function::all(definition.payload()) {
+        let name = function.name(&relation.table);
+        let (what, first) = match function.state(client, &relation.table, definition.payload())? {
             FunctionState::Current => continue,
             FunctionState::Earlier => {
                 earlier.push(name);
@@ -250,8 +254,8 @@ pub(super) fn finding(client: &mut Client, shape: &Shape, home: &Home) -> QueryR
 }
 
 /// Returns a warning if the application has a function of its own with the same name as the append function.
-pub(super) fn overload(client: &mut Client, home: &Home) -> QueryResult<Option<Finding>> {
-    let ours = Function::Append.signature(&home.table);
+pub(super) fn overload(client: &mut Client, relation: &Relation) -> QueryResult<Option<Finding>> {
+    let ours = Function::Append.signature(&relation.table);
     let rows = client.rows(sql::table::FUNCTION_OVERLOAD, values![signature = &ours])?;
     let Some(row) = rows.first() else { return Ok(None) };
     let theirs: &str = row.try_get("signature")?;

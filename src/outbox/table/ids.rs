@@ -3,7 +3,7 @@
 
 use postgres::Client;
 
-use super::shape::Shape;
+use super::definition::TableDefinition;
 use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
@@ -20,9 +20,9 @@ pub(super) const ONE_SEQUENCE: &str =
     "all writers must take their ids from one sequence: make that sequence the default of the column id";
 
 /// Returns a warning if no unique index keeps two rows from having the same id.
-pub(super) fn finding(shape: &Shape) -> Option<Finding> {
-    let id = shape.column("id")?;
-    let table = quoted_table(&shape.table);
+pub(super) fn finding(definition: &TableDefinition) -> Option<Finding> {
+    let id = definition.column("id")?;
+    let table = quoted_table(&definition.table);
     let (cause, fix) = match &id.child {
         _ if !id.is_unique => {
             ("id alone".into(), format!(", or fix it with: create unique index concurrently on {table} (id)"))
@@ -33,17 +33,17 @@ pub(super) fn finding(shape: &Shape) -> Option<Finding> {
     let what = format!(
         "table {}: no unique index covers {cause}, so two rows can get the same id; unsent events that \
          share an id become DEAD",
-        shape.table
+        definition.table
     );
     Some(Finding::warning("columns", what, format!("make sure that no id is used twice{fix}")))
 }
 
 /// Returns warnings about the unfinished rows whose id is null or shared with another row.
-pub(super) fn rows(client: &mut Client, shape: &Shape) -> QueryResult<Vec<Finding>> {
-    if !shape.fit().loose_ids {
+pub(super) fn rows(client: &mut Client, definition: &TableDefinition) -> QueryResult<Vec<Finding>> {
+    if !definition.capabilities().loose_ids {
         return Ok(Vec::new());
     }
-    let table = &shape.table;
+    let table = &definition.table;
     let question = render(sql::table::BAD_IDS, &[("table", &quoted_table(table))]);
     client.batch_execute(sql::session::BY_INDEX)?;
     // An error is ignored here, because another check reports that the role may not read the table.

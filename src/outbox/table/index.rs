@@ -3,7 +3,7 @@
 use postgres::Client;
 
 use super::ddl::{Index, quoted_index};
-use super::shape::{Column, Shape};
+use super::definition::{Column, TableDefinition};
 use super::{QueryResult, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
@@ -33,10 +33,12 @@ pub(super) enum IndexAction {
 }
 
 /// Returns the optional indexes that the table lacks. An equivalent index with another name counts as present.
-pub(super) fn optional(client: &mut Client, shape: &Shape) -> QueryResult<Vec<Index>> {
-    let Some(column) = shape.column("event_id") else { return Ok(Vec::new()) };
-    let row = client
-        .row(&sql::with_parts(sql::table::INDEX_EVENT_ID), values![table = quoted_table(&shape.table)])?;
+pub(super) fn optional(client: &mut Client, definition: &TableDefinition) -> QueryResult<Vec<Index>> {
+    let Some(column) = definition.column("event_id") else { return Ok(Vec::new()) };
+    let row = client.row(
+        &sql::with_parts(sql::table::INDEX_EVENT_ID),
+        values![table = quoted_table(&definition.table)],
+    )?;
 
     let mut lacking = Vec::new();
     if !row.try_get::<_, bool>("by_column")? {
@@ -45,7 +47,7 @@ pub(super) fn optional(client: &mut Client, shape: &Shape) -> QueryResult<Vec<In
     if column.kind == "character" && !row.try_get::<_, bool>("by_text")? {
         lacking.push(Index::EventText);
     }
-    if !shape.fit().has_due_indexes {
+    if !definition.capabilities().has_due_indexes {
         lacking.extend(Index::FOR_SCHEDULED);
     }
     Ok(lacking)
@@ -96,11 +98,11 @@ pub(super) fn findings(
 
 /// Returns a warning for each index of the application that the statements cannot keep the planner from (see
 /// `sql/indexes.sql`).
-pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> QueryResult<Vec<Finding>> {
-    let table = quoted_table(&shape.table);
-    let ours = Vec::from(Index::ALL.map(|index| quoted_index(&shape.table, index)));
-    let goes_by_status = shape.fit().changed_rows == ChangedRows::Status;
-    let is_spread = shape.column("id").is_some_and(Column::spreads_unfinished_rows);
+pub(super) fn unguarded(client: &mut Client, definition: &TableDefinition) -> QueryResult<Vec<Finding>> {
+    let table = quoted_table(&definition.table);
+    let ours = Vec::from(Index::ALL.map(|index| quoted_index(&definition.table, index)));
+    let goes_by_status = definition.capabilities().changed_rows == ChangedRows::Status;
+    let is_spread = definition.column("id").is_some_and(Column::spreads_unfinished_rows);
     let mut findings = Vec::new();
     for row in client.rows(sql::table::INDEXES_ON_STATUS, values![table = &table, ours])? {
         let name: &str = row.try_get("name")?;
@@ -126,7 +128,7 @@ pub(super) fn unguarded(client: &mut Client, shape: &Shape) -> QueryResult<Vec<F
     }
 
     // A partition is often empty when it is analysed, and then any index with id seems free.
-    if shape.column("id").is_some_and(Column::is_partitioned) {
+    if definition.column("id").is_some_and(Column::is_partitioned) {
         for row in client.rows(sql::table::INDEXES_WITH_LATER_ID, values![table])? {
             let name: &str = row.try_get("name")?;
             let what = format!(

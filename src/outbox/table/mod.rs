@@ -3,6 +3,7 @@
 pub(super) mod advice;
 pub(super) mod check;
 mod ddl;
+pub(crate) mod definition;
 mod elsewhere;
 pub(super) mod function;
 pub(super) mod ids;
@@ -11,7 +12,6 @@ mod partition;
 pub(crate) mod row_security;
 pub(super) mod schema;
 pub(super) mod sequence;
-pub(crate) mod shape;
 mod wait;
 
 use postgres::{Client, Row};

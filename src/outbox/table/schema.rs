@@ -11,9 +11,9 @@ use postgres::Client;
 use postgres::error::SqlState;
 
 use super::ddl::{self, Index};
+use super::definition::{PayloadType, Relation, TableDefinition};
 use super::function::{self, Function, FunctionState};
 use super::index::{self, IndexAction, IndexState};
-use super::shape::{Home, PayloadType, Shape};
 use super::wait::{self, PATIENCE, PAUSE};
 use super::{QueryResult, check, elsewhere, partition, sequence};
 use crate::config::{Database, Settings, TableName};
@@ -137,9 +137,9 @@ fn plain_index(client: &mut Client, table: &TableName, index: Index, action: Ind
 
 /// Builds one index, and returns true if it was built. Returns false if the index is optional and a value is too long
 /// for it, or if it is for scheduled events and the role may not create it. [`upgrade`] explains why that is no error.
-fn build_index(client: &mut Client, home: &Home, index: Index) -> QueryResult<bool> {
-    let table = &home.table;
-    let perform = if home.is_partitioned { partition::index } else { plain_index };
+fn build_index(client: &mut Client, relation: &Relation, index: Index) -> QueryResult<bool> {
+    let table = &relation.table;
+    let perform = if relation.is_partitioned { partition::index } else { plain_index };
     match perform(client, table, index, IndexAction::Build) {
         Err(error) if !index.is_required() && error.code() == Some(&SqlState::PROGRAM_LIMIT_EXCEEDED) => {
             perform(client, table, index, IndexAction::DropIncomplete)?;
@@ -188,18 +188,19 @@ impl Init<'_> {
     fn run(&mut self, database: &Database, begin: &str) -> Result<Initialised> {
         let table = self.table;
         self.prepare_session()?;
-        let shape = Shape::read(self.client, begin, table)?;
-        let home = self.patiently(|client| Home::read(client, table))?;
-        check::refuse(table, home.finding())?;
-        if shape.exists() {
-            check::try_writes(self.client, begin, &shape)?;
+        let definition = TableDefinition::read(self.client, begin, table)?;
+        let relation = self.patiently(|client| Relation::read(client, table))?;
+        check::refuse(table, relation.finding())?;
+        if definition.exists() {
+            check::try_writes(self.client, begin, &definition)?;
         }
-        let indexes = self.indexes_to_build(&shape, &home)?;
-        if indexes.contains(&Index::Keys) && shape.column("ordering_key").is_some() {
+        let indexes = self.indexes_to_build(&definition, &relation)?;
+        if indexes.contains(&Index::Keys) && definition.column("ordering_key").is_some() {
             self.refuse_long_keys()?;
         }
-        let FunctionChanges { required, upgrades, replaced } = self.function_changes(&shape, &home)?;
-        let changes = [self.table_changes(&shape, &home)?, required].concat();
+        let FunctionChanges { required, upgrades, replaced } =
+            self.function_changes(&definition, &relation)?;
+        let changes = [self.table_changes(&definition, &relation)?, required].concat();
 
         // PostgreSQL runs the statements of one `batch_execute` in a single transaction.
         self.patiently(|client| client.batch_execute(&changes.join("\n")))?;
@@ -209,7 +210,7 @@ impl Init<'_> {
             );
         }
         let is_upgraded = self.patiently(|client| upgrade(client, &upgrades))?;
-        if !shape.exists() {
+        if !definition.exists() {
             return Ok(Initialised::Created);
         }
 
@@ -217,13 +218,13 @@ impl Init<'_> {
         let _logging = wait::log_blockers(database.clone(), pid);
         self.patiently(|client| client.batch_execute(&ddl::named(ddl::VALIDATION, table)))?;
         let mut is_changed = is_upgraded || !changes.is_empty();
-        if !home.has_autovacuum {
+        if !relation.has_autovacuum {
             // Every new partition lacks the autovacuum parameters. Setting them is optional, so that an application
             // whose role may not do so still starts.
-            is_changed |= self.patiently(|client| upgrade(client, &[ddl::autovacuum(&home.table)]))?;
+            is_changed |= self.patiently(|client| upgrade(client, &[ddl::autovacuum(&relation.table)]))?;
         }
         for index in indexes {
-            is_changed |= self.patiently(|client| build_index(client, &home, index))?;
+            is_changed |= self.patiently(|client| build_index(client, &relation, index))?;
         }
         Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
     }
@@ -265,11 +266,11 @@ impl Init<'_> {
         Ok(())
     }
 
-    fn indexes_to_build(&mut self, shape: &Shape, home: &Home) -> Result<Vec<Index>> {
+    fn indexes_to_build(&mut self, definition: &TableDefinition, relation: &Relation) -> Result<Vec<Index>> {
         let mut to_build = Vec::new();
-        let optional = self.patiently(|client| index::optional(client, shape))?;
+        let optional = self.patiently(|client| index::optional(client, definition))?;
         for index in Index::REQUIRED.into_iter().chain(optional) {
-            match self.patiently(|client| index::state(client, &home.table, index))? {
+            match self.patiently(|client| index::state(client, &relation.table, index))? {
                 IndexState::Missing | IndexState::Invalid => to_build.push(index),
                 IndexState::Foreign if index.is_required() => {
                     let name = ddl::quoted_index(self.table, index);
@@ -281,14 +282,14 @@ impl Init<'_> {
         Ok(to_build)
     }
 
-    fn table_changes(&mut self, shape: &Shape, home: &Home) -> Result<Vec<String>> {
-        let table = &home.table;
-        if !shape.exists() {
+    fn table_changes(&mut self, definition: &TableDefinition, relation: &Relation) -> Result<Vec<String>> {
+        let table = &relation.table;
+        if !definition.exists() {
             return Ok(vec![ddl::schema_create(table), ddl::create(table)]);
         }
 
         let mut changes = Vec::new();
-        if !shape.is_complete() {
+        if !definition.is_complete() {
             changes.push(ddl::named(ddl::COLUMNS, table));
         }
         let Some(sequence) = self.patiently(|client| sequence::read(client, table))? else {
@@ -308,9 +309,13 @@ impl Init<'_> {
         Ok(changes)
     }
 
-    fn function_changes(&mut self, shape: &Shape, home: &Home) -> Result<FunctionChanges> {
-        let table = &home.table;
-        let payload = shape.payload();
+    fn function_changes(
+        &mut self,
+        definition: &TableDefinition,
+        relation: &Relation,
+    ) -> Result<FunctionChanges> {
+        let table = &relation.table;
+        let payload = definition.payload();
         let mut changes = FunctionChanges::default();
         for function in Function::all(payload).chain(self.notifies.then_some(Function::Notify)) {
             let name = function.name(table);

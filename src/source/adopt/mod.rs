@@ -25,7 +25,7 @@ use crate::error::{Error, Kind, Result};
 use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
 use crate::outbox::sql::{self, ClientExt, from_row, quoted_table, values};
 use crate::outbox::table::QueryResult;
-use crate::outbox::table::shape::Shape;
+use crate::outbox::table::definition::TableDefinition;
 use crate::source;
 use column::{Seen, SourceColumn};
 use guess::Guess;
@@ -73,7 +73,8 @@ pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal>
     let is_taken = name.name == database.table.name || is_foreign(&mut session, &database.table)?;
     let own_name = if is_taken { OTHER_NAME } else { &database.table.name };
     let outbox = TableName { schema: database.table.schema.clone(), name: own_name.into() };
-    let outbox_exists = outbox_shape(&mut session, &outbox)?.is_some_and(|shape| shape.exists());
+    let outbox_exists =
+        outbox_definition(&mut session, &outbox)?.is_some_and(|definition| definition.exists());
     let is_outbox = tables.len() == 1 && !is_foreign(&mut session, first)?;
 
     let coverage = rows::sample(session, &tables, &mut columns);
@@ -120,15 +121,15 @@ fn not_found(session: &mut DatabaseSession, table: &TableName) -> Result<Error> 
 
 /// Returns whether the table exists and does not have the columns of an outbox.
 fn is_foreign(session: &mut DatabaseSession, table: &TableName) -> Result<bool> {
-    Ok(outbox_shape(session, table)?.is_none())
+    Ok(outbox_definition(session, table)?.is_none())
 }
 
-/// Returns the table's shape, or `None` if its columns are not those of an outbox.
-fn outbox_shape(session: &mut DatabaseSession, table: &TableName) -> Result<Option<Shape>> {
+/// Returns the table's definition, or `None` if its columns are not those of an outbox.
+fn outbox_definition(session: &mut DatabaseSession, table: &TableName) -> Result<Option<TableDefinition>> {
     let begin = session.begin();
     let table = table.clone();
-    match session.call(WHAT, move |client| Shape::read(client, &begin, &table)) {
+    match session.call(WHAT, move |client| TableDefinition::read(client, &begin, &table)) {
         Err(error) if error.kind() != Kind::Configuration => Err(error),
-        shape => Ok(shape.ok()),
+        definition => Ok(definition.ok()),
     }
 }

@@ -12,7 +12,7 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::error::finding::Finding;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, ChangedRows, ClientExt, Fit, from_row, quoted_table, values};
+use crate::outbox::sql::{self, Capabilities, ChangedRows, ClientExt, from_row, quoted_table, values};
 use crate::shell;
 
 const TEXTS: &[&str] = &["text", "character varying", "character"];
@@ -67,7 +67,7 @@ impl PayloadType {
     const JSONB: Self = Self { name: "jsonb", as_text: "payload::text", of_text: "payload::jsonb" };
 }
 
-/// One column of the table, as `sql::table::SHAPE` describes it.
+/// One column of the table, as `sql::table::COLUMNS` describes it.
 pub(super) struct Column {
     pub(super) name: String,
     /// The base type, without a length.
@@ -175,24 +175,24 @@ impl Column {
     }
 }
 
-/// The columns of a table. The list is empty if the table does not exist.
-pub(crate) struct Shape {
+/// A table's name and columns. The list of columns is empty if the table does not exist.
+pub(crate) struct TableDefinition {
     pub(super) table: TableName,
     pub(super) columns: Vec<Column>,
 }
 
-impl Shape {
+impl TableDefinition {
     /// Reads the table's columns. Fails if the table exists but lacks a column of an outbox, or has one of the wrong
     /// type.
     pub(crate) fn read(client: &mut Client, begin: &str, table: &TableName) -> Result<Self> {
         let columns = within_limits(client, begin, "reading the table's columns", |client| {
-            let rows = client.rows(sql::table::SHAPE, values![table = quoted_table(table)])?;
+            let rows = client.rows(sql::table::COLUMNS, values![table = quoted_table(table)])?;
             rows.iter().map(Column::read).collect()
         })?;
-        let shape = Self { table: table.clone(), columns };
-        let reasons = shape.mismatches();
-        if !shape.exists() || reasons.is_empty() {
-            return Ok(shape);
+        let definition = Self { table: table.clone(), columns };
+        let reasons = definition.mismatches();
+        if !definition.exists() || reasons.is_empty() {
+            return Ok(definition);
         }
         let remedy = format!("name another table with --table{}", or_adopt(table));
         Err(no_outbox(table, &reasons.join("; "), &remedy))
@@ -216,7 +216,9 @@ impl Shape {
     }
 
     pub(super) fn last_error_max(&self) -> usize {
-        self.column("last_error").and_then(|column| column.length).unwrap_or(Fit::default().last_error_max)
+        self.column("last_error")
+            .and_then(|column| column.length)
+            .unwrap_or(Capabilities::default().last_error_max)
     }
 
     pub(crate) fn payload(&self) -> PayloadType {
@@ -225,11 +227,11 @@ impl Shape {
         types.into_iter().find(|payload| payload.name == column.kind).unwrap_or(PayloadType::TEXT)
     }
 
-    pub(crate) fn fit(&self) -> Fit {
+    pub(crate) fn capabilities(&self) -> Capabilities {
         let id = self.column("id");
         let has_due_indexes = self.columns.iter().any(|column| column.has_due_indexes);
         let rounding = |name| self.column(name).map_or(Duration::ZERO, Column::rounding);
-        Fit {
+        Capabilities {
             payload_text: self.payload().as_text,
             last_error_max: self.last_error_max(),
             loose_ids: id.is_some_and(Column::has_loose_ids),
@@ -271,7 +273,7 @@ impl Shape {
 }
 
 /// The schema in which the table is or will be created, and the kind of relation that the table is.
-pub(super) struct Home {
+pub(super) struct Relation {
     /// The table's name with its schema, so that statements do not depend on the search path.
     pub(super) table: TableName,
     pub(super) is_partitioned: bool,
@@ -281,10 +283,10 @@ pub(super) struct Home {
     unsupported: Option<String>,
 }
 
-impl Home {
+impl Relation {
     pub(super) fn read(client: &mut Client, table: &TableName) -> QueryResult<Self> {
         let row = client.row(
-            &sql::with_parts(sql::table::HOME),
+            &sql::with_parts(sql::table::RELATION),
             values![table = quoted_table(table), schema = &table.schema],
         )?;
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
