@@ -5,20 +5,20 @@ use std::collections::BTreeSet;
 use crate::diagnosis::broker::Silence;
 
 use super::destination::{Addresses, Destination};
-use super::state::{State, Tracked};
+use super::state::{Entry, State};
 use super::{Admission, Destinations, PROBES_PER_GROUP};
 
 impl Destinations {
     /// Returns the destinations whose probes have timed out, without duplicates.
     pub(in crate::relay) fn silences(&self) -> Vec<Silence> {
-        let failed = self.tracked.values().filter(|tracked| tracked.has_failed_probe());
-        let groups: BTreeSet<&String> = failed.map(|tracked| &tracked.group).collect();
+        let failed = self.entries.values().filter(|entry| entry.has_failed_probe());
+        let groups: BTreeSet<&String> = failed.map(|entry| &entry.group).collect();
 
         let mut silences = BTreeSet::new();
         for group in groups {
             let is_group = self.is_reported_as_group(group);
             let is_queue_at_fault = self.has_member(group, State::Silent);
-            for Tracked { addresses, .. } in self.members(group).filter(|member| member.has_failed_probe()) {
+            for Entry { addresses, .. } in self.members(group).filter(|member| member.has_failed_probe()) {
                 let routing_key = if is_group { &addresses.pattern } else { &addresses.routing_key };
                 silences.insert(Silence {
                     exchange: addresses.exchange.clone(),
@@ -37,14 +37,14 @@ impl Destinations {
         let is_named = |Addresses { exchange, routing_key, pattern }: &Addresses| {
             *exchange == silence.exchange && [routing_key, pattern].contains(&&silence.routing_key)
         };
-        let mut failed = self.tracked.values().filter(|tracked| tracked.has_failed_probe());
-        forgotten.iter().any(is_named) && !failed.any(|tracked| is_named(&tracked.addresses))
+        let mut failed = self.entries.values().filter(|entry| entry.has_failed_probe());
+        forgotten.iter().any(is_named) && !failed.any(|entry| is_named(&entry.addresses))
     }
 
     /// Returns whether a group is reported under one pattern, such as `order.*`. That is so if its untried destinations
     /// have to wait too, or if several of its destinations are unconfirmed and none confirms.
     pub(super) fn is_reported_as_group(&self, group: &str) -> bool {
-        let has_one_destination = self.tracked.contains_key(group);
+        let has_one_destination = self.entries.contains_key(group);
         if has_one_destination {
             return false;
         }

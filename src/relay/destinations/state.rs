@@ -36,9 +36,9 @@ pub(in crate::relay) enum State {
     Confirming,
 }
 
-/// A destination that the relay tracks.
+/// The relay's record of one destination that it tracks.
 #[derive(Debug)]
-pub(super) struct Tracked {
+pub(super) struct Entry {
     pub(super) group: String,
     pub(super) addresses: Addresses,
     state: State,
@@ -61,7 +61,7 @@ pub(super) struct Probe {
     pub(super) overdue_at: Instant,
 }
 
-impl Tracked {
+impl Entry {
     pub(super) fn new(group: String, addresses: Addresses) -> Self {
         Self {
             group,
