@@ -331,7 +331,7 @@ impl Walk {
         self.sweep.take_if(|_| is_over);
 
         if is_sparse(batch) || self.sweep.is_none() {
-            let for_rows = SWEEP_PAUSE_PER_ROW * u32::try_from(batch.rows_in_vain).unwrap_or(u32::MAX);
+            let for_rows = SWEEP_PAUSE_PER_ROW * u32::try_from(batch.wasted_rows).unwrap_or(u32::MAX);
             let for_time = (SWEEP_PAUSE_FACTOR * batch.span.took).min(SWEEP_PAUSE_MAX);
             self.sweeps.not_before = clock::after(for_rows.max(for_time));
         }
@@ -340,7 +340,7 @@ impl Walk {
 
 /// Returns whether most of the rows that a claim has read could not be sent.
 fn is_sparse(batch: &Batch) -> bool {
-    batch.events.is_empty() || batch.rows_in_vain > batch.events.len()
+    batch.events.is_empty() || batch.wasted_rows > batch.events.len()
 }
 
 impl Cursor for Walk {

@@ -104,7 +104,7 @@ pub(super) fn run(
 
     let reached_end = run.all(objection);
     run.replayed.unaccounted = run.replayed.skipped.saturating_sub(skipped_max);
-    let is_spent = reached_end == Ok(true) || run.was_in_vain(&reached_end);
+    let is_spent = reached_end == Ok(true) || run.were_all_rejected(&reached_end);
     run.session.close(CLOSE_MAX);
     if is_spent {
         run.store.delete()?;
@@ -216,7 +216,7 @@ impl ReplayRun<'_> {
 
     /// Returns whether the broker rejected every message of a new replay, so that its checkpoint can be deleted. A lost
     /// connection does not count, because messages may then have arrived without a confirm.
-    fn was_in_vain(&self, ended: &Result<bool>) -> bool {
+    fn were_all_rejected(&self, ended: &Result<bool>) -> bool {
         let is_turned_away = match ended {
             Ok(_) => self.replayed.stopped == Some(Stopped::QueueFull),
             Err(error) => error.kind() == Kind::Denied(Server::Broker),

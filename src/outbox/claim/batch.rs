@@ -207,7 +207,7 @@ pub(crate) struct Batch {
     pub(crate) more_after: Option<i64>,
     pub(crate) span: SpanSummary,
     /// The number of rows that the claim read and could not take. This is zero for a claim that is full.
-    pub(crate) rows_in_vain: usize,
+    pub(crate) wasted_rows: usize,
     /// An estimate of how many rows the next claim can take within `batch_bytes`.
     pub(crate) rows_fitting: usize,
 }

@@ -95,7 +95,7 @@ impl Outbox {
             return Ok((None, batch));
         }
         // More sessions help only with a backlog. A few events among many rows that cannot be sent are not a backlog.
-        if batch.more_after.is_some() && batch.rows_in_vain == 0 {
+        if batch.more_after.is_some() && batch.wasted_rows == 0 {
             self.preopen_sessions();
         }
         let mut claim = Claim::new(pooled, &batch.events);

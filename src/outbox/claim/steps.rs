@@ -187,7 +187,7 @@ impl Search {
             return;
         }
 
-        self.batch.rows_in_vain = span.rows.saturating_sub(locked.len());
+        self.batch.wasted_rows = span.rows.saturating_sub(locked.len());
         self.batch.more_after = match self.scope {
             ClaimScope::Span { rows, .. } | ClaimScope::DueTimes { rows, .. } => {
                 span.last_id.filter(|_| span.rows >= rows)
@@ -367,7 +367,7 @@ mod tests {
             [(Expected::Nothing, 0), (Expected::Few, 0), (Expected::Few, 1), (Expected::Few, 3)]
         {
             let (_, batch) = poll(expected, rows, Duration::ZERO);
-            assert_eq!((batch.span.rows, batch.rows_in_vain, batch.more_after), (rows, 0, None));
+            assert_eq!((batch.span.rows, batch.wasted_rows, batch.more_after), (rows, 0, None));
             assert!(batch.span.took < CHEAP_TIME && !batch.span.skips_scheduled, "{batch:?}");
         }
     }

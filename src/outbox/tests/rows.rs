@@ -157,7 +157,7 @@ pub(crate) struct ModelDatabase {
     /// A search from the table's start needs this long to step over the rows that vacuum may not remove.
     pub(crate) time_for_dead_rows: u64,
     /// The time that searches have spent on dead rows, and on the rows that were blocked when the run began.
-    pub(crate) time_in_vain: u64,
+    pub(crate) wasted_time: u64,
     /// A statement and its answer each take this much longer than on a local network.
     pub(crate) distance: u64,
     pub(crate) backends: BTreeMap<u64, Backend>,
@@ -187,7 +187,7 @@ impl ModelDatabase {
             rows: Vec::new(),
             weight: 1,
             time_for_dead_rows: 0,
-            time_in_vain: 0,
+            wasted_time: 0,
             distance: 0,
             backends: BTreeMap::new(),
             is_up: true,

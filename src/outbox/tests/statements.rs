@@ -110,7 +110,7 @@ impl ModelQueries<'_, '_> {
         let is_from_start = matches!(scope, ClaimScope::Span { after: i64::MIN, .. });
         let for_dead_rows = if is_from_start { rows.time_for_dead_rows } else { 0 };
         let is_old = summary.last_id.and_then(|id| rows.get(id)).is_some_and(|row| row.created_at == 0);
-        rows.time_in_vain += for_dead_rows + if is_old { for_rows } else { 0 };
+        rows.wasted_time += for_dead_rows + if is_old { for_rows } else { 0 };
         // One search in five is reported as slow. That makes a relay skip the older rows, even in a small table.
         let for_chance = if rows.chance.one_in(5) { 30_000 } else { 0 };
         Duration::from_micros(for_rows + for_dead_rows + for_chance)

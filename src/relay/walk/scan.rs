@@ -31,9 +31,9 @@ pub(super) struct Scan {
     pub(super) start: i64,
     /// The next claim looks after this id.
     pub(super) position: i64,
-    rows_in_vain: usize,
+    wasted_rows: usize,
     /// The time that the scan's queries have taken beyond [`TIME_PER_ROW`] for each of their events.
-    time_in_vain: Duration,
+    wasted_time: Duration,
     /// The id of the first row that was younger than `min_age`, was already tried during this drain, or that a claim by
     /// range may have skipped. No other search would find such a row soon, so the next pass must begin before it.
     first_left: Option<i64>,
@@ -51,8 +51,8 @@ impl Scan {
             began: clock::now(),
             start,
             position: start,
-            rows_in_vain: 0,
-            time_in_vain: Duration::ZERO,
+            wasted_rows: 0,
+            wasted_time: Duration::ZERO,
             first_left: None,
             is_amid_backlog: false,
             expected: Expected::Unknown,
@@ -87,16 +87,16 @@ impl Scan {
         let open_keys = batch.chains.iter().filter(|chain| chain.more).count();
         let are_ids_dense = (1..batch.events.len() as u64 * 5 / 4).contains(&ids_passed);
         self.is_amid_backlog =
-            are_ids_dense && batch.rows_in_vain == 0 && open_keys <= batch.events.len() / FEW_EVENTS;
+            are_ids_dense && batch.wasted_rows == 0 && open_keys <= batch.events.len() / FEW_EVENTS;
 
         self.position = position;
         self.expected = Expected::Unknown;
-        self.rows_in_vain += batch.rows_in_vain;
-        self.time_in_vain += batch.span.took.saturating_sub(time_for(batch.events.len()));
+        self.wasted_rows += batch.wasted_rows;
+        self.wasted_time += batch.span.took.saturating_sub(time_for(batch.events.len()));
     }
 
     pub(super) fn was_cheap(&self) -> bool {
-        self.rows_in_vain < CHEAP_ROWS && self.time_in_vain < CHEAP_TIME
+        self.wasted_rows < CHEAP_ROWS && self.wasted_time < CHEAP_TIME
     }
 }
 

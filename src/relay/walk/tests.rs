@@ -22,7 +22,7 @@ fn batch_of_span(span: &[i64], rows: usize, locked: &[i64], rows_max: usize) -> 
     let mut batch = Batch {
         events: locked.iter().copied().map(event).collect(),
         more_after: if is_full { locked.last() } else { span.last().filter(|_| span.len() >= rows) }.copied(),
-        rows_in_vain: if is_full { 0 } else { span.len() - locked.len() },
+        wasted_rows: if is_full { 0 } else { span.len() - locked.len() },
         ..Batch::default()
     };
     (batch.span.rows, batch.span.last_id) = (span.len(), span.last().copied());
@@ -34,7 +34,7 @@ fn batch_of_span(span: &[i64], rows: usize, locked: &[i64], rows_max: usize) -> 
 fn end_range(batch: &mut Batch, scope: &ClaimScope, rows_max: usize) {
     if let ClaimScope::Range { after, .. } = *scope {
         let last = batch.events.get(rows_max - 1).map(|event| event.id);
-        (batch.more_after, batch.rows_in_vain) = (last.or(Some(after)), 0);
+        (batch.more_after, batch.wasted_rows) = (last.or(Some(after)), 0);
         batch.span = Batch::default().span;
     }
 }

@@ -210,7 +210,7 @@ struct Costs {
     connections: u64,
     repeats: u64,
     unfinished: u64,
-    time_in_vain: u64,
+    wasted_time: u64,
     /// True if an event has timed out in the first half, so that its destination may still get a probe.
     has_timeout: bool,
 }
@@ -224,7 +224,7 @@ impl Costs {
             connections: world.servers.hub.borrow().opened,
             repeats: world.repeats,
             unfinished: count(rows.rows.iter().filter(was_sent)),
-            time_in_vain: rows.time_in_vain,
+            wasted_time: rows.wasted_time,
             has_timeout: rows.rows.iter().any(|it| last_error::timed_out(it.last_error.as_deref())),
         }
     }
@@ -272,7 +272,7 @@ fn check_search_costs(world: &mut World, before: &Costs) {
         + 2 * (hub.opened - before.connections);
     // Each relay's sweep may use 2 % of the time.
     let time_max = passes * full_scan + count(world.relays.iter()) * (world.now - before.at) / 45;
-    let time = rows.time_in_vain - before.time_in_vain;
+    let time = rows.wasted_time - before.wasted_time;
     assert!(time <= time_max, "searches have spent {time} µs on old rows, but {time_max} µs are enough");
 }
 
