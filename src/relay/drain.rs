@@ -261,7 +261,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             }
         }
         // During a memory or disk alarm a probe is not even sent, so its claim keeps waiting like any other.
-        if let Some((job, attempt)) = self.destinations.probe_past_patience() {
+        if let Some((job, attempt)) = self.destinations.probe_past_wait_deadline() {
             if *self.broker.state() == State::Open {
                 self.broker.stop_waiting_for_probe(job, attempt);
             }
@@ -276,8 +276,10 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             return;
         }
         let has_other_work = self.is_claiming() || self.claims.iter().any(OpenClaim::has_all_outcomes);
-        let until =
-            self.destinations.end_of_patience().map_or(self.next_claim_at, |at| at.min(self.next_claim_at));
+        let until = self
+            .destinations
+            .probe_wait_deadline()
+            .map_or(self.next_claim_at, |at| at.min(self.next_claim_at));
         let mut next = self.broker.receive(if has_other_work { clock::now() } else { until });
         while let Some(result) = next {
             self.apply(result);

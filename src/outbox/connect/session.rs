@@ -39,7 +39,8 @@ type Call = Box<dyn FnOnce(&mut Client, &mut Prepared) + Send>;
 /// waits for that same attempt again. Clones share these attempts.
 ///
 /// An attempt may never be answered, although its address leads to a working server by now. So once the attempt is
-/// overdue, a fresh one begins beside it, and the first answer counts. [`patience`] bounds the number of their threads.
+/// overdue, a fresh one begins beside it, and the first answer counts. [`overdue_after`] bounds the number of their
+/// threads.
 #[derive(Default, Clone)]
 pub(crate) struct SessionOpener {
     pending: Arc<Mutex<Vec<Connecting>>>,
@@ -67,7 +68,7 @@ impl Connecting {
 ///
 /// `blocked_logins` also includes the logins that hang from earlier silences. Those count only once they are many, so
 /// that they do not delay the next recovery, and still cannot pile up.
-fn patience(unanswered: usize, blocked_logins: usize) -> Duration {
+fn overdue_after(unanswered: usize, blocked_logins: usize) -> Duration {
     let steps = unanswered.max(blocked_logins.saturating_sub(MANY_LOGINS));
     // The cap only keeps the time from overflowing.
     (0..steps.min(MANY_LOGINS)).fold(CALL_MAX, |time, _| time + time / 2)
@@ -241,7 +242,7 @@ fn spawn(
     logins: &Arc<()>,
     unanswered: usize,
 ) -> Result<Connecting> {
-    let overdue_at = Instant::now() + patience(unanswered, Arc::weak_count(logins));
+    let overdue_at = Instant::now() + overdue_after(unanswered, Arc::weak_count(logins));
     let running_login = Arc::downgrade(logins);
     let (report_opened, opened) = bounded(1);
     let (calls, queued_calls) = bounded::<Call>(2);
@@ -549,20 +550,20 @@ mod tests {
             }
             let mut pending = opener.lock_pending();
             assert_eq!(pending.len(), earlier + 1);
-            assert!(pending[earlier].overdue_at >= began + patience(earlier, earlier));
+            assert!(pending[earlier].overdue_at >= began + overdue_after(earlier, earlier));
             pending[earlier].overdue_at = began;
         }
     }
 
     #[test]
     fn a_day_of_silence_blocks_at_most_twenty_threads() {
-        let time: Duration = (0..20).map(|logins| patience(logins, logins)).sum();
+        let time: Duration = (0..20).map(|logins| overdue_after(logins, logins)).sum();
         assert!(time > DAY);
     }
 
     #[test]
     fn a_day_of_short_silences_blocks_at_most_sixty_threads() {
-        let time: Duration = (0..60).map(|logins| patience(0, logins)).sum();
+        let time: Duration = (0..60).map(|logins| overdue_after(0, logins)).sum();
         assert!(time > DAY);
     }
 

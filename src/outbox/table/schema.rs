@@ -14,7 +14,7 @@ use super::ddl::{self, Index};
 use super::definition::{PayloadType, Relation, TableDefinition};
 use super::function::{self, Function, FunctionState};
 use super::index::{self, IndexAction, IndexState};
-use super::wait::{self, PATIENCE, PAUSE};
+use super::wait::{self, PAUSE, WAIT_MAX};
 use super::{QueryResult, check, elsewhere, partition, sequence};
 use crate::config::{Database, Settings, TableName};
 use crate::error::{Error, Kind, Result, Server};
@@ -189,7 +189,7 @@ impl Init<'_> {
         let table = self.table;
         self.prepare_session()?;
         let definition = TableDefinition::read(self.client, begin, table)?;
-        let relation = self.patiently(|client| Relation::read(client, table))?;
+        let relation = self.retry_on_lock_timeout(|client| Relation::read(client, table))?;
         check::refuse(table, relation.finding())?;
         if definition.exists() {
             check::try_writes(self.client, begin, &definition)?;
@@ -203,35 +203,37 @@ impl Init<'_> {
         let changes = [self.table_changes(&definition, &relation)?, required].concat();
 
         // PostgreSQL runs the statements of one `batch_execute` in a single transaction.
-        self.patiently(|client| client.batch_execute(&changes.join("\n")))?;
+        self.retry_on_lock_timeout(|client| client.batch_execute(&changes.join("\n")))?;
         for name in replaced {
             log::warn!(
                 "init has replaced function {name}; if you had edited that function, repeat your edit"
             );
         }
-        let is_upgraded = self.patiently(|client| upgrade(client, &upgrades))?;
+        let is_upgraded = self.retry_on_lock_timeout(|client| upgrade(client, &upgrades))?;
         if !definition.exists() {
             return Ok(Initialised::Created);
         }
 
-        let pid = self.patiently(|client| client.row(sql::init::WAIT_LONG, values![])?.try_get("pid"))?;
+        let pid =
+            self.retry_on_lock_timeout(|client| client.row(sql::init::WAIT_LONG, values![])?.try_get("pid"))?;
         let _logging = wait::log_blockers(database.clone(), pid);
-        self.patiently(|client| client.batch_execute(&ddl::named(ddl::VALIDATION, table)))?;
+        self.retry_on_lock_timeout(|client| client.batch_execute(&ddl::named(ddl::VALIDATION, table)))?;
         let mut is_changed = is_upgraded || !changes.is_empty();
         if !relation.has_autovacuum {
             // Every new partition lacks the autovacuum parameters. Setting them is optional, so that an application
             // whose role may not do so still starts.
-            is_changed |= self.patiently(|client| upgrade(client, &[ddl::autovacuum(&relation.table)]))?;
+            is_changed |=
+                self.retry_on_lock_timeout(|client| upgrade(client, &[ddl::autovacuum(&relation.table)]))?;
         }
         for index in indexes {
-            is_changed |= self.patiently(|client| build_index(client, &relation, index))?;
+            is_changed |= self.retry_on_lock_timeout(|client| build_index(client, &relation, index))?;
         }
         Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
     }
 
     fn refuse_long_keys(&mut self) -> Result<()> {
         let question = ddl::named(sql::table::INDEX_LONG_KEY, self.table);
-        let row: Option<i64> = self.patiently(|client| client.value(&question, values![]))?;
+        let row: Option<i64> = self.retry_on_lock_timeout(|client| client.value(&question, values![]))?;
         let Some(row) = row else { return Ok(()) };
         let what = format!("table {}: the ordering_key of row {row} is too long for an index", self.table);
         Err(Error::new(Kind::Configuration, what)
@@ -242,21 +244,21 @@ impl Init<'_> {
     fn prepare_session(&mut self) -> Result<()> {
         // A transaction pooler would pass the session's lock and time limits on to other clients. No pooler reveals its
         // mode, so `init` rejects all poolers.
-        if !self.patiently(|client| client.value::<bool>(sql::session::DIRECT, values![]))? {
+        if !self.retry_on_lock_timeout(|client| client.value::<bool>(sql::session::DIRECT, values![]))? {
             let print = self.command(" --print");
             return Err(Error::new(Kind::Configuration, "init cannot run through a connection pooler")
                 .with_remedy(format!("connect to the server directly, or apply the output of: {print}")));
         }
-        self.patiently(|client| client.batch_execute(sql::init::BEGIN))?;
+        self.retry_on_lock_timeout(|client| client.batch_execute(sql::init::BEGIN))?;
 
         let name = quoted_table(self.table);
         let started = Instant::now();
         let lock = |client: &mut Client| client.value::<bool>(sql::init::LOCK, values![table = &name]);
-        if !self.patiently(lock)? {
+        if !self.retry_on_lock_timeout(lock)? {
             log::info!("init waits for another outboxd init on table {}", self.table);
         }
-        while !self.patiently(lock)? {
-            if started.elapsed() > PATIENCE {
+        while !self.retry_on_lock_timeout(lock)? {
+            if started.elapsed() > WAIT_MAX {
                 let what =
                     format!("another outboxd init has been running on table {} for over an hour", self.table);
                 return Err(Error::new(Kind::Unavailable(Server::Database), what));
@@ -268,9 +270,9 @@ impl Init<'_> {
 
     fn indexes_to_build(&mut self, definition: &TableDefinition, relation: &Relation) -> Result<Vec<Index>> {
         let mut to_build = Vec::new();
-        let optional = self.patiently(|client| index::optional(client, definition))?;
+        let optional = self.retry_on_lock_timeout(|client| index::optional(client, definition))?;
         for index in Index::REQUIRED.into_iter().chain(optional) {
-            match self.patiently(|client| index::state(client, &relation.table, index))? {
+            match self.retry_on_lock_timeout(|client| index::state(client, &relation.table, index))? {
                 IndexState::Missing | IndexState::Invalid => to_build.push(index),
                 IndexState::Foreign if index.is_required() => {
                     let name = ddl::quoted_index(self.table, index);
@@ -292,7 +294,7 @@ impl Init<'_> {
         if !definition.is_complete() {
             changes.push(ddl::named(ddl::COLUMNS, table));
         }
-        let Some(sequence) = self.patiently(|client| sequence::read(client, table))? else {
+        let Some(sequence) = self.retry_on_lock_timeout(|client| sequence::read(client, table))? else {
             return Ok(changes);
         };
         if let Some(advance) = sequence.advance {
@@ -320,7 +322,7 @@ impl Init<'_> {
         for function in Function::all(payload).chain(self.notifies.then_some(Function::Notify)) {
             let name = function.name(table);
             let create = function.create(table, payload);
-            match self.patiently(|client| function.state(client, table, payload))? {
+            match self.retry_on_lock_timeout(|client| function.state(client, table, payload))? {
                 FunctionState::Current => {}
                 FunctionState::Earlier => changes.upgrades.push(create),
                 FunctionState::Missing => changes.required.push(create),
@@ -354,8 +356,8 @@ impl Init<'_> {
     }
 
     /// Runs `work`. After a lock timeout or a deadlock, waits for the transactions that use the table and tries again,
-    /// for up to `PATIENCE`.
-    fn patiently<T>(&mut self, work: impl Fn(&mut Client) -> QueryResult<T>) -> Result<T> {
+    /// for up to `WAIT_MAX`.
+    fn retry_on_lock_timeout<T>(&mut self, work: impl Fn(&mut Client) -> QueryResult<T>) -> Result<T> {
         let what = format!("init of table {}", self.table);
         let started = Instant::now();
         let remedy =
@@ -364,7 +366,7 @@ impl Init<'_> {
         let blocked = [Some(&SqlState::LOCK_NOT_AVAILABLE), Some(&SqlState::T_R_DEADLOCK_DETECTED)];
         loop {
             match work(self.client) {
-                Err(error) if blocked.contains(&error.code()) && started.elapsed() < PATIENCE => {
+                Err(error) if blocked.contains(&error.code()) && started.elapsed() < WAIT_MAX => {
                     wait::for_holders(self.client, self.table, started).map_err(failed)?;
                 }
                 done => return done.map_err(failed),

@@ -13,7 +13,7 @@ use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 
 /// `init` waits at most this long for another session. `sql::init::WAIT_LONG` sets the same limit on the server.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60 * 60);
+pub(super) const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 
 /// `init` sleeps this long before it checks again whether another session has finished.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
@@ -27,7 +27,7 @@ pub(super) fn for_holders(client: &mut Client, table: &TableName, started: Insta
     }
     loop {
         thread::sleep(PAUSE);
-        if started.elapsed() > PATIENCE {
+        if started.elapsed() > WAIT_MAX {
             return Ok(());
         }
         let current = blockers(client, None, Some(table))?;

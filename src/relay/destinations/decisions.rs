@@ -2,7 +2,7 @@
 //! dozen. This file does no I/O; it only reads the clock.
 //!
 //! Beside a silent queue, each untried destination needs a probe, and the probes take turns. Once a claim is older than
-//! [`PATIENCE`], the number of its untried destinations decides what becomes of them:
+//! [`PROBE_WAIT`], the number of its untried destinations decides what becomes of them:
 //!
 //! - More than [`PROBES_PER_GROUP`] are sent without probes, if nearly all others have confirmed. For destinations
 //!   that are each a group of their own, the threshold is [`PROBES_MAX`].
@@ -17,7 +17,7 @@ use crate::event::Row;
 
 use super::destination::Destination;
 use super::state::{Entry, State};
-use super::{Admission, Destinations, PATIENCE, PROBES_MAX, PROBES_PER_GROUP, Revisit};
+use super::{Admission, Destinations, PROBE_WAIT, PROBES_MAX, PROBES_PER_GROUP, Revisit};
 
 /// The decisions for one pass over a claim's ready events.
 #[derive(Debug)]
@@ -38,9 +38,9 @@ impl Destinations {
     }
 
     /// Returns whether a claim's events go on waiting without a new decision. They do while any claim waits for a
-    /// probe, until their own claim is older than [`PATIENCE`].
+    /// probe, until their own claim is older than [`PROBE_WAIT`].
     pub(in crate::relay) fn keeps_waiting(&self, locked_at: Instant) -> bool {
-        clock::since(locked_at) <= PATIENCE && self.entries.values().any(Entry::is_awaited)
+        clock::since(locked_at) <= PROBE_WAIT && self.entries.values().any(Entry::is_awaited)
     }
 
     pub(super) fn decide(&mut self, destination: &Destination, decisions: &mut Decisions) -> Admission {
@@ -51,7 +51,7 @@ impl Destinations {
         }
 
         let admission = match self.admission(destination) {
-            admission if clock::since(*locked_at) <= PATIENCE => admission,
+            admission if clock::since(*locked_at) <= PROBE_WAIT => admission,
             Admission::Probe | Admission::Wait if self.may_skip_probe(destination, *untried) => {
                 Admission::Send
             }

@@ -57,7 +57,7 @@ use state::{Entry, Probe};
 /// A claim waits this long for the confirm of a probe, and not at all if the probe is likely to fail. The wait can be
 /// short, because a later confirm still counts. It is divided by the number of running probes, so that a queue that
 /// works gets its turn before the probes of many silent ones have timed out.
-const PATIENCE: Duration = Duration::from_millis(250);
+const PROBE_WAIT: Duration = Duration::from_millis(250);
 
 /// A probe of a silent destination waits for this many times `publish_timeout`. The wait is long, because the confirm
 /// comes as soon as the queue is back, and each further probe leaves a duplicate there.
@@ -463,12 +463,12 @@ impl Destinations {
             && self.probes().count() < self.probes_max / 2;
         let timeout = if waits_long { self.long_wait() } else { self.publish_timeout };
         let running = u32::try_from(self.probes().count()).unwrap_or(0);
-        let patience = if is_likely_to_fail { Duration::ZERO } else { PATIENCE / (running + 1) };
+        let wait = if is_likely_to_fail { Duration::ZERO } else { PROBE_WAIT / (running + 1) };
 
         let probe = Probe {
             job,
             version: row.version(),
-            awaited_until: Some(clock::after(patience)),
+            awaited_until: Some(clock::after(wait)),
             overdue_at: clock::after(timeout),
         };
         self.track(destination, row).begin_probe(probe);
@@ -476,12 +476,12 @@ impl Destinations {
     }
 
     /// Returns the moment at which a claim will stop waiting for its probe, if that moment is still to come.
-    pub(super) fn end_of_patience(&self) -> Option<Instant> {
+    pub(super) fn probe_wait_deadline(&self) -> Option<Instant> {
         self.probes().find_map(|probe| probe.awaited_until).filter(|until| *until > clock::now())
     }
 
     /// Returns the probe whose claim should stop waiting now, with the outcome that the claim writes to the table.
-    pub(super) fn probe_past_patience(&self) -> Option<(JobId, Attempt)> {
+    pub(super) fn probe_past_wait_deadline(&self) -> Option<(JobId, Attempt)> {
         let probe =
             self.probes().find(|probe| probe.awaited_until.is_some_and(|until| clock::now() >= until))?;
         // The event is not at fault, so it does not back off.

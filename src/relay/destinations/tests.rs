@@ -120,8 +120,8 @@ impl Scene {
 
     fn leave_probe_of(&mut self, row: &Row) -> JobId {
         assert_eq!(self.offer_row(row), Probe, "{:?}", row.routing_key);
-        pass_time(PATIENCE);
-        let (job, attempt) = self.destinations.probe_past_patience().unwrap();
+        pass_time(PROBE_WAIT);
+        let (job, attempt) = self.destinations.probe_past_wait_deadline().unwrap();
         assert!(attempt.is_shared, "the event of a probe must not back off");
         self.receive(row, &attempt);
         self.destinations.drained(true);
@@ -214,7 +214,7 @@ fn a_destination_whose_probes_always_end_with_an_older_probe_gets_the_first_turn
     let mut scene = Scene::after_a_timeout_of("silent.1");
     for _ in 0..=SILENT_PROBE_TIMEOUTS + 1 {
         let older = scene.leave_probe("silent.1");
-        pass_time(PUBLISH_TIMEOUT - PATIENCE);
+        pass_time(PUBLISH_TIMEOUT - PROBE_WAIT);
         let younger = scene.leave_probe("good.1");
         [older, younger]
             .into_iter()
@@ -234,7 +234,7 @@ fn only_the_first_and_the_longest_waiting_destination_go_before_the_untried_ones
     let mut scene = Scene::after_a_timeout_of("a.1");
     for probe in ["a.1", "b.1", "c.1"].map(|routing_key| scene.leave_probe(routing_key)) {
         scene.time_out(probe, MissingConfirm::NothingConfirmed);
-        pass_time(PATIENCE);
+        pass_time(PROBE_WAIT);
     }
     pass_time(SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT);
     let admissions = ["c.1", "b.1", "a.1", "untried.1"].map(|routing_key| scene.offer(routing_key));
@@ -246,9 +246,9 @@ fn the_time_for_opening_its_channel_does_not_count_towards_the_timeout_of_a_prob
     let mut scene = Scene::after_a_timeout_of("good.1");
     for _ in 0..=SILENT_PROBE_TIMEOUTS {
         scene.destinations.drained(true);
-        // From the second probe on, the claim has no patience, so the time in `leave_probe` is that of the opening.
+        // From the second probe on, the claim does not wait, so the time in `leave_probe` is that of the opening.
         let probe = scene.leave_probe("good.1");
-        pass_time(PUBLISH_TIMEOUT - PATIENCE);
+        pass_time(PUBLISH_TIMEOUT - PROBE_WAIT);
         scene.time_out(probe, MissingConfirm::NothingConfirmed);
     }
     assert_eq!(scene.offer("good.1"), Probe, "its probes were cut short, so it gets the first turn");
@@ -282,7 +282,7 @@ fn many_untried_destinations_need_no_probes_once_many_have_confirmed_for_each_un
     let (mut scene, _) = Scene::beside_silent("customer.0");
     scene.leave_probe("customer.1");
     let (locked_at, many) = (clock::now(), scene.customers(PROBES_PER_GROUP + 1));
-    pass_time(2 * PATIENCE);
+    pass_time(2 * PROBE_WAIT);
     for customer in 0..PROBES_MAX {
         assert_eq!(scene.admit(&many[0], &many, locked_at), Probe);
         scene.confirm_probe(&format!("customer.2{customer}"));
@@ -329,7 +329,7 @@ fn the_confirms_of_one_group_spare_no_other_group_its_probe() {
     let (mut scene, _) = Scene::beside_silent("customer.0");
     (1..=PROBES_MAX / 2).for_each(|customer| scene.confirm_probe(&format!("customer.{customer}")));
     let (locked_at, many, mail) = (clock::now(), scene.customers(PROBES_MAX), scene.row("mail.1"));
-    pass_time(2 * PATIENCE);
+    pass_time(2 * PROBE_WAIT);
     assert_eq!([&many[0], &mail].map(|row| scene.admit(row, &many, locked_at)), [Send, Probe]);
 }
 
@@ -343,7 +343,7 @@ fn the_confirms_of_many_types_spare_very_many_new_types_their_probes_but_not_a_n
     }
     let (locked_at, customer) = (clock::now(), scene.row("customer.1"));
     let new_types = Vec::from_iter((PROBES_MAX..=2 * PROBES_MAX).map(of_type));
-    pass_time(2 * PATIENCE);
+    pass_time(2 * PROBE_WAIT);
     assert_eq!(scene.admit(&new_types[0], &new_types[..PROBES_MAX], locked_at), Probe);
 
     let ready = Vec::from_iter(new_types.into_iter().map(Box::new));
@@ -368,7 +368,7 @@ fn another_type_for_a_silent_routing_key_needs_a_probe_although_its_group_confir
 fn the_events_of_an_old_claim_get_a_new_decision_although_a_probe_is_awaited() {
     let (mut scene, _) = Scene::beside_silent("customer.0");
     let locked_at = clock::now();
-    pass_time(2 * PATIENCE);
+    pass_time(2 * PROBE_WAIT);
     assert_eq!(scene.offer("mail.1"), Probe);
     assert!(scene.destinations.keeps_waiting(clock::now()));
     assert!(!scene.destinations.keeps_waiting(locked_at));
@@ -390,7 +390,7 @@ fn an_old_claim_waits_for_the_probes_of_a_few_destinations_and_leaves_many_to_th
     let (mut scene, _) = Scene::beside_silent("customer.0");
     scene.confirm_probe("customer.1");
     let (locked_at, many) = (clock::now(), scene.customers(PROBES_MAX));
-    pass_time(2 * PATIENCE);
+    pass_time(2 * PROBE_WAIT);
     assert_eq!([scene.offer("customer.2"), scene.admit(&many[0], &many, clock::now())], [Probe, Wait]);
     scene.destinations.revisit = None;
     assert_eq!(scene.admit(&many[0], &many[..PROBES_MAX / 2], locked_at), Wait);
@@ -405,11 +405,11 @@ fn claims_wait_for_the_probes_of_thirty_silent_destinations_for_about_a_second_i
     for letters in 1..=30 {
         let row = scene.row(&format!("{}.1", "a".repeat(letters)));
         assert_eq!(scene.offer_row(&row), Probe);
-        set_clock(scene.destinations.end_of_patience());
-        let (_, attempt) = scene.destinations.probe_past_patience().unwrap();
+        set_clock(scene.destinations.probe_wait_deadline());
+        let (_, attempt) = scene.destinations.probe_past_wait_deadline().unwrap();
         scene.receive(&row, &attempt);
     }
-    assert!(clock::since(began) < 4 * PATIENCE, "{:?}", clock::since(began));
+    assert!(clock::since(began) < 4 * PROBE_WAIT, "{:?}", clock::since(began));
 }
 
 #[test]
@@ -576,7 +576,7 @@ fn a_destination_that_has_had_no_turn_for_long_counts_as_untried_again() {
     let mut scene = Scene::after_a_timeout_of("a.1");
     for probe in ["a.1", "b.1", "c.1"].map(|routing_key| scene.leave_probe(routing_key)) {
         scene.time_out(probe, MissingConfirm::NothingConfirmed);
-        pass_time(PATIENCE);
+        pass_time(PROBE_WAIT);
     }
     pass_time(2 * SILENT_PROBE_TIMEOUTS * PUBLISH_TIMEOUT);
     assert_eq!([scene.offer("a.1"), scene.offer("c.1")], [Probe, Pause]);
@@ -588,7 +588,7 @@ fn a_destination_that_has_had_no_turn_for_long_counts_as_untried_again() {
 fn the_number_of_tracked_destinations_is_limited_and_a_silent_one_does_not_make_room() {
     let (mut scene, probe) = Scene::beside_silent("order.0");
     scene.time_out(probe, MissingConfirm::Overdue);
-    pass_time(PATIENCE);
+    pass_time(PROBE_WAIT);
     for order in 1..ENTRIES_MAX + 20 {
         let row = scene.row(&format!("order.{order}"));
         scene.destinations.begin_probe(job(&row), &row);
