@@ -32,7 +32,7 @@ regexp_replace(pg_get_indexdef({column}), '^.* USING | WITH [(][^)]*[)]|::(text|
 -- $table text: the table's quoted name
 -- $index text: the index's quoted name, with the schema
 -- $definition text: the columns and the predicate
--- $gives_up bool: whether to drop the incomplete index instead of completing it
+-- $drops bool: whether to drop the incomplete index instead of completing it
 with lacking as (
     select parent.indexrelid::regclass as parent, child.oid::regclass as child, child.relkind, alike.*
     from pg_index as parent
@@ -54,7 +54,7 @@ with lacking as (
         and is_attached is not true
 ), steps (step) as (
     select format('create index %I on only %s %s', (parse_ident($index))[2], $table, $definition)
-    where to_regclass($index) is null and not $gives_up
+    where to_regclass($index) is null and not $drops
     union all
     select case
         when is_broken then format('drop index concurrently %s', index)
@@ -63,14 +63,14 @@ with lacking as (
         else format('create index concurrently on %s %s', child, $definition)
     end
     from lacking
-    where is_broken or not $gives_up
+    where is_broken or not $drops
     union all
     -- The parent's index is dropped if it is invalid although every partition has its index attached. Only attaching an
     -- index makes the parent's index valid, so it would stay invalid for ever. This happens if the last partition
     -- without the index was dropped.
     select format('drop index %s', $index)
     from pg_index
-    where indexrelid = to_regclass($index) and not indisvalid and ($gives_up or not exists (table lacking))
+    where indexrelid = to_regclass($index) and not indisvalid and ($drops or not exists (table lacking))
 )
 select array(
     select case when step ~ '^(create|drop) index concurrently ' then step else 'set local lock_timeout = ''1s''; ' || step end

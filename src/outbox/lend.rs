@@ -15,7 +15,7 @@ use super::Outbox;
 
 /// While [`Outbox::lend_pool_and_wait`] waits for background work, it asks its caller at this interval whether to stop
 /// waiting.
-const GIVE_UP_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A handle for work on a background thread that has borrowed the idle sessions. If the handle is dropped, those
 /// sessions close when the work ends.
@@ -58,27 +58,27 @@ impl Outbox {
         }
     }
 
-    /// Runs `work` as [`Outbox::lend_pool`] does, and waits for its result. Returns `None` if `gives_up` returns true
-    /// first. The abandoned work then keeps the pool, keeps running, and may still commit.
+    /// Runs `work` as [`Outbox::lend_pool`] does, and waits for its result. Returns `None` if `is_cancelled` returns
+    /// true first. The abandoned work then keeps the pool, keeps running, and may still commit.
     pub(crate) fn lend_pool_and_wait<T: Send + 'static>(
         &mut self,
         work: impl FnOnce(&mut Self) -> Result<T> + Send + 'static,
-        mut gives_up: impl FnMut() -> bool,
+        mut is_cancelled: impl FnMut() -> bool,
     ) -> Option<Result<T>> {
         let task = self.lend_pool(work);
         loop {
-            let result = self.take_back_pool(&task, Instant::now() + GIVE_UP_CHECK_INTERVAL);
-            if result.is_some() || gives_up() {
+            let result = self.take_back_pool(&task, Instant::now() + CANCEL_CHECK_INTERVAL);
+            if result.is_some() || is_cancelled() {
                 return result;
             }
         }
     }
 
     /// Opens a session unless one is idle, and returns whether a session is available. The pool is lent for the login,
-    /// so that this method can stop waiting and return false as soon as `gives_up` returns true.
-    pub(crate) fn open_session(&mut self, gives_up: impl FnMut() -> bool) -> bool {
+    /// so that this method can stop waiting and return false as soon as `is_cancelled` returns true.
+    pub(crate) fn open_session(&mut self, is_cancelled: impl FnMut() -> bool) -> bool {
         let open = |outbox: &mut Self| outbox.with_session(|_| Ok(()));
-        self.pool.has_session() || matches!(self.lend_pool_and_wait(open, gives_up), Some(Ok(())))
+        self.pool.has_session() || matches!(self.lend_pool_and_wait(open, is_cancelled), Some(Ok(())))
     }
 
     /// Makes a second `Outbox`, so that background work can use the database while this `Outbox` goes on claiming. The

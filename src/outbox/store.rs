@@ -50,9 +50,9 @@ pub(crate) trait Store {
 
     /// Writes the confirms that could not be written during their claim, which marks their events as published, and
     /// waits for the result.
-    /// `gives_up` is called regularly during the wait; if it returns true, this method stops waiting and returns
+    /// `is_cancelled` is called regularly during the wait; if it returns true, this method stops waiting and returns
     /// `None`.
-    fn write_late(&mut self, due: Vec<LateConfirm>, gives_up: &dyn Fn() -> bool) -> Option<Result<Late>>;
+    fn write_late(&mut self, due: Vec<LateConfirm>, is_cancelled: &dyn Fn() -> bool) -> Option<Result<Late>>;
 
     /// Sets the relay's id and the description of its broker and its routes, which each new database session makes
     /// visible to other relays. Relays on one table compare these facts to notice that they publish
@@ -102,8 +102,8 @@ impl Store for Outbox {
         Some(result)
     }
 
-    fn write_late(&mut self, due: Vec<LateConfirm>, gives_up: &dyn Fn() -> bool) -> Option<Result<Late>> {
-        self.lend_pool_and_wait(move |outbox| late::write_confirms(outbox, &due), gives_up)
+    fn write_late(&mut self, due: Vec<LateConfirm>, is_cancelled: &dyn Fn() -> bool) -> Option<Result<Late>> {
+        self.lend_pool_and_wait(move |outbox| late::write_confirms(outbox, &due), is_cancelled)
     }
 
     fn show_to_peers(&mut self, facts: Vec<String>) {

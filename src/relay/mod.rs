@@ -264,9 +264,9 @@ impl Relay {
             self.inspect(&tick, stop);
 
             let next = self.engine.next_tick(&self.walk, &tick, &mut next_poll);
-            let put_off = self.walk.put_off_until().filter(|at| *at < next && tick.trouble.is_none());
-            let is_woken = self.idle(&tick, put_off.unwrap_or(next), stop);
-            self.walk.set_between_polls(put_off.is_some() && !is_woken && Instant::now() < next);
+            let deferred = self.walk.deferred_until().filter(|at| *at < next && tick.trouble.is_none());
+            let is_woken = self.idle(&tick, deferred.unwrap_or(next), stop);
+            self.walk.set_between_polls(deferred.is_some() && !is_woken && Instant::now() < next);
         }
         total
     }

@@ -88,7 +88,7 @@ pub(super) struct Walk {
     /// then run without pauses.
     is_thorough: bool,
     /// True if the next drain runs between two polls. Such a drain only continues the searches that were
-    /// paused (see [`Walk::put_off_until`]).
+    /// paused (see [`Walk::deferred_until`]).
     is_between_polls: bool,
     /// True if a query has taken much longer than its rows explain, as it does among many dead rows.
     was_slow: bool,
@@ -215,7 +215,7 @@ impl Walk {
     }
 
     /// Returns the time at which a paused search may continue, or `None` if no search is waiting.
-    pub(super) fn put_off_until(&self) -> Option<Instant> {
+    pub(super) fn deferred_until(&self) -> Option<Instant> {
         let sweep = (self.sweep.is_some() || self.sweeps.is_wanted).then_some(self.sweeps.not_before);
         let due_times = self.due_times.is_wanted.then_some(self.due_times.not_before);
         let missed_keys = self.follows_missed_keys().then(|| clock::after(DUE_TIMES_PAUSE));
@@ -376,7 +376,7 @@ impl Cursor for Walk {
 
     fn revisit(&mut self) {
         self.wants_revisit = true;
-        // A claim's query seems slow while the drain opens the channels of probes, which would put off the next claim
+        // A claim's query seems slow while the drain opens the channels of probes, which would defer the next claim
         // of the newest rows for many seconds. The running pass may be far from those rows.
         if self.pass.is_some() {
             self.newest = NEWEST_THROTTLE;

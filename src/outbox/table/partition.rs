@@ -23,7 +23,7 @@ pub(super) fn index(
         table = quoted_table(table),
         index = ddl::quoted_index(table, index),
         definition = ddl::index_definition(index),
-        gives_up = action == IndexAction::DropIncomplete
+        drops = action == IndexAction::DropIncomplete
     ];
     let mut done = Vec::new();
     loop {

@@ -79,7 +79,7 @@ impl Retention {
             // purge.
             !purge_stop.requested() && !purge_stop.nudged() && now.elapsed() < budget
         };
-        let gives_up = || {
+        let is_cancelled = || {
             alive();
             stop.requested()
         };
@@ -87,7 +87,7 @@ impl Retention {
             let scope = ChangeScope { cause: None, began: outbox.now()?, last: i64::MAX };
             outbox::purge(outbox, &purge, scope, &mut goes_on)
         };
-        let Some(result) = outbox.lend_pool_and_wait(work, gives_up) else { return };
+        let Some(result) = outbox.lend_pool_and_wait(work, is_cancelled) else { return };
 
         if let Ok(ChangeReport { why_kept: Some(why), .. }) = &result {
             if !self.has_warned_of_kept {

@@ -181,13 +181,13 @@ impl PendingWrites {
     /// less often, because they may be many and slow.
     pub(super) fn write(&mut self, table: &mut impl Store, report: &mut Reporter, stop: &Stop) -> Result<()> {
         let until = clock::after(self.config.grace / 4);
-        let gives_up = || stop.requested() && clock::now() >= until;
+        let is_cancelled = || stop.requested() && clock::now() >= until;
         for (were_rejected, due) in [(false, self.due(false)), (true, self.due(true))] {
             if due.is_empty() {
                 continue;
             }
             let began = clock::now();
-            let late = table.write_late(due.clone(), &gives_up).ok_or_else(abandoned_at_stop)??;
+            let late = table.write_late(due.clone(), &is_cancelled).ok_or_else(abandoned_at_stop)??;
             let tally = self.confirms.record_write(&due, &late);
             report.settled(&tally, &late.refused, clock::since(began));
             if let Some(refused) = late.refused.last() {

@@ -149,15 +149,15 @@ impl Model {
         let end = clock::after(time);
         let mut next_poll = clock::after(interval);
         loop {
-            let put_off = self.walk.put_off_until().filter(|at| *at < next_poll);
-            let wakes_at = put_off.unwrap_or(next_poll).max(clock::now());
+            let deferred = self.walk.deferred_until().filter(|at| *at < next_poll);
+            let wakes_at = deferred.unwrap_or(next_poll).max(clock::now());
             if wakes_at > end {
                 return set_clock(Some(end));
             }
             set_clock(Some(wakes_at));
-            self.walk.is_between_polls = put_off.is_some();
+            self.walk.is_between_polls = deferred.is_some();
             self.drain();
-            if put_off.is_none() {
+            if deferred.is_none() {
                 next_poll += interval;
             }
         }
@@ -491,7 +491,7 @@ fn a_locked_key_is_asked_for_between_polls_only_in_the_first_seconds_after_a_nud
         walk.keys.met(&locked());
         walk.is_between_polls = true;
         let mut claims = 0;
-        while let Some(at) = walk.put_off_until().filter(|_| claims < 100) {
+        while let Some(at) = walk.deferred_until().filter(|_| claims < 100) {
             set_clock(Some(at));
             walk.begin();
             while let Some(scope) = walk.next(ROWS_MAX, &HashSet::new) {

@@ -94,8 +94,8 @@ fn run(engine: &mut ModelEngine<'_>, stop: &Stop, pause: &Pause<'_>) {
     while !stop.requested() {
         let tick = engine.tick(&mut walk, DrainMode::Poll, stop);
         let next = engine.next_tick(&walk, &tick, &mut next_poll);
-        let put_off = walk.put_off_until().filter(|at| *at < next && tick.trouble.is_none());
-        let until = put_off.unwrap_or(next);
+        let deferred = walk.deferred_until().filter(|at| *at < next && tick.trouble.is_none());
+        let until = deferred.unwrap_or(next);
         while !(engine.maintain_broker()
             || engine.watch_probes()
             || stop.requested()
@@ -108,7 +108,7 @@ fn run(engine: &mut ModelEngine<'_>, stop: &Stop, pause: &Pause<'_>) {
         if is_woken {
             walk.nudged();
         }
-        walk.set_between_polls(put_off.is_some() && !is_woken && clock::now() < next);
+        walk.set_between_polls(deferred.is_some() && !is_woken && clock::now() < next);
     }
 }
 
