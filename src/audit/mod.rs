@@ -184,8 +184,8 @@ impl Audited {
 impl Outbox {
     /// Finds the PUBLISHED events that a consumer's [inbox](crate::inbox) does not have, in id order. It locks no row.
     ///
-    /// After each page, `go_on` is called with that page's missing events (at most 1,000) and the counts so far. If it
-    /// returns false, the audit ends.
+    /// After each page, `should_continue` is called with that page's missing events (at most 1,000) and the counts so
+    /// far. If it returns false, the audit ends.
     ///
     /// # Errors
     /// Fails if a database cannot be reached, rejects a query, or lacks its table. The error is `Kind::Configuration`
@@ -194,16 +194,16 @@ impl Outbox {
     pub fn audit(
         &mut self,
         audit: &Audit,
-        go_on: impl FnMut(&[Missing], &Audited) -> bool,
+        should_continue: impl FnMut(&[Missing], &Audited) -> bool,
     ) -> Result<Audited> {
-        run(self, audit, go_on)
+        run(self, audit, should_continue)
     }
 }
 
 fn run(
     outbox: &mut Outbox,
     audit: &Audit,
-    mut go_on: impl FnMut(&[Missing], &Audited) -> bool,
+    mut should_continue: impl FnMut(&[Missing], &Audited) -> bool,
 ) -> Result<Audited> {
     published::require_history(&outbox.config)?;
     let range = id_range(outbox)?;
@@ -256,7 +256,7 @@ fn run(
         }
 
         audited.next_after = limited_at.or(cursor.after.min(Some(span.last)));
-        if !go_on(&missing, &audited) || limited_at.is_some() {
+        if !should_continue(&missing, &audited) || limited_at.is_some() {
             return Ok(audited);
         }
     }

@@ -79,8 +79,8 @@ pub(crate) use operate::backlog::{
 };
 pub(crate) use operate::refusals::{RefusalGroup, Refusals, refusals};
 pub(crate) use operate::{
-    ChangeReport, ChangeScope, GoOn, RETRY_STATUSES, SnapshotHolder, checkpoint, listed, published, purge,
-    retry, skip, with_new_causes,
+    ChangeReport, ChangeScope, RETRY_STATUSES, ShouldContinue, SnapshotHolder, checkpoint, listed, published,
+    purge, retry, skip, with_new_causes,
 };
 pub(crate) use settle::{confirms, late::LateConfirm, late::write_confirms};
 pub(crate) use store::{ClaimResult, Store};

@@ -225,18 +225,18 @@ impl Walk {
     }
 
     fn has_work(&self, search: Search) -> bool {
-        let may_go_on =
+        let may_continue =
             |not_before: Instant| !self.has_lost_writes && (self.is_thorough || clock::now() >= not_before);
         match search {
             Search::Pass => {
                 self.pass.is_some()
                     || self.wants_revisit
-                    || self.new_ids.skipped_until().is_some_and(may_go_on)
+                    || self.new_ids.skipped_until().is_some_and(may_continue)
             }
             Search::Keys => !self.keys.is_empty(),
-            Search::DueTimes => self.due_times.is_wanted && may_go_on(self.due_times.not_before),
+            Search::DueTimes => self.due_times.is_wanted && may_continue(self.due_times.not_before),
             Search::Sweep => {
-                (self.sweep.is_some() || self.sweeps.is_wanted) && may_go_on(self.sweeps.not_before)
+                (self.sweep.is_some() || self.sweeps.is_wanted) && may_continue(self.sweeps.not_before)
             }
         }
     }

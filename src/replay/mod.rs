@@ -118,7 +118,7 @@ pub enum Stopped {
     /// The broker answered every message with a nack for the whole `publish_timeout`, so the queue is full or
     /// unavailable.
     QueueFull,
-    /// The caller's `go_on` callback returned false.
+    /// The caller's `should_continue` callback returned false.
     Asked,
 }
 
@@ -139,14 +139,14 @@ impl Replay {
 
     /// This released form of [`Replay::run_with`] stays for existing programs.
     #[doc(hidden)]
-    pub fn run(&self, config: &Config, go_on: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
-        self.run_with(&config.clone().into(), go_on)
+    pub fn run(&self, config: &Config, should_continue: impl FnMut(&Replayed) -> bool) -> Result<Replayed> {
+        self.run_with(&config.clone().into(), should_continue)
     }
 
     /// Sends the events through the default exchange, marked as possible duplicates. Events with the same ordering key
     /// keep their order.
     ///
-    /// After each `window` of events, the replay calls `go_on`, which can return false
+    /// After each `window` of events, the replay calls `should_continue`, which can return false
     /// to stop it, and writes a checkpoint into the table of [`schema_sql`]. After any interruption, running the same
     /// replay again resumes from the checkpoint, so at most one window arrives twice.
     ///
@@ -156,10 +156,10 @@ impl Replay {
     pub fn run_with(
         &self,
         settings: &Settings,
-        mut go_on: impl FnMut(&Replayed) -> bool,
+        mut should_continue: impl FnMut(&Replayed) -> bool,
     ) -> Result<Replayed> {
         published::require_history(settings)?;
-        run::run(self, settings, &mut go_on)
+        run::run(self, settings, &mut should_continue)
     }
 }
 

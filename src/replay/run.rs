@@ -42,7 +42,7 @@ const NEEDS_WRITE_PERMISSION: &str = "the broker's user needs the write permissi
 struct ReplayRun<'a> {
     replay: &'a Replay,
     config: &'a Settings,
-    go_on: &'a mut dyn FnMut(&Replayed) -> bool,
+    should_continue: &'a mut dyn FnMut(&Replayed) -> bool,
     session: Session,
     store: CheckpointStore,
     checkpoint: Checkpoint,
@@ -63,7 +63,7 @@ struct ReplayRun<'a> {
 pub(super) fn run(
     replay: &Replay,
     config: &Settings,
-    go_on: &mut dyn FnMut(&Replayed) -> bool,
+    should_continue: &mut dyn FnMut(&Replayed) -> bool,
 ) -> Result<Replayed> {
     let vhost = publisher::vhost(config.amqp_url.expose());
     let selection = selection(replay)?;
@@ -90,7 +90,7 @@ pub(super) fn run(
     let mut run = ReplayRun {
         replay,
         config,
-        go_on,
+        should_continue,
         session,
         store,
         checkpoint,
@@ -277,7 +277,7 @@ impl ReplayRun<'_> {
         }
 
         let counted = self.count(window);
-        if !(self.go_on)(&self.replayed) {
+        if !(self.should_continue)(&self.replayed) {
             self.replayed.stopped = Some(Stopped::Asked);
         }
         self.store.save(&self.checkpoint)?;

@@ -70,7 +70,7 @@ impl Mover {
         let config = outbox.config.clone();
         let mut moved = Moved::default();
         let began = Instant::now();
-        let goes_on =
+        let should_continue =
             |moved: &Moved| moved.rows < rows_max && began.elapsed() < MOVING_MAX && !flow.is_halted();
         loop {
             let looked_up_at = Instant::now();
@@ -98,7 +98,7 @@ impl Mover {
                     limits.without_keys = &busy_keys;
                 }
                 memory.take_turn(&mut pooled, table, limits, &mut moved, flow)?;
-                if !goes_on(&moved) {
+                if !should_continue(&moved) {
                     break;
                 }
             }
@@ -107,7 +107,7 @@ impl Mover {
 
             // If busy keys were left out, moving nothing proves nothing: those keys may still have rows to move.
             let found_nothing = moved.rows == moved_before && busy_keys.is_empty();
-            if found_nothing || !self.has_more() || !goes_on(&moved) {
+            if found_nothing || !self.has_more() || !should_continue(&moved) {
                 return Ok(moved);
             }
         }

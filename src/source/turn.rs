@@ -75,12 +75,12 @@ struct ErrorsAhead {
 columns!(Listed: version, key);
 
 impl Turn<'_> {
-    /// Moves rows until none is left to try, or until a limit is reached. After each batch, `goes_on` is called with
-    /// the total number of rows that all turns have moved, and returns whether another batch may follow.
+    /// Moves rows until none is left to try, or until a limit is reached. After each batch, `should_continue` is called
+    /// with the total number of rows that all turns have moved, and returns whether another batch may follow.
     pub(super) fn run(
         &mut self,
         limits: TurnLimits<'_>,
-        goes_on: &dyn Fn(usize) -> bool,
+        should_continue: &dyn Fn(usize) -> bool,
     ) -> SourceResult<TurnEnd> {
         let began = Instant::now();
         let goal = self.moved.rows + limits.rows;
@@ -123,7 +123,7 @@ impl Turn<'_> {
             errors.rows_tried = errors.rows_tried.saturating_sub(count);
 
             let is_at_limit = self.moved.rows >= goal || Instant::now() > until;
-            if rest.is_empty() || is_at_limit || !goes_on(self.moved.rows) {
+            if rest.is_empty() || is_at_limit || !should_continue(self.moved.rows) {
                 break;
             }
         }

@@ -18,7 +18,7 @@ use crate::config::TableName;
 use crate::error::Result;
 use crate::outbox::operate::PURGE_GRANT;
 use crate::outbox::{
-    ChangeReport, ChangeScope, Changes, Filter, GoOn, Listed, Outbox, Reference, Status, listed,
+    ChangeReport, ChangeScope, Changes, Filter, Listed, Outbox, Reference, ShouldContinue, Status, listed,
 };
 use crate::shell;
 
@@ -95,7 +95,7 @@ pub(super) fn perform<'a>(
     verb: Verb,
     matches: &'a ArgMatches,
     mut filter: Filter,
-    change: impl Fn(&mut Outbox, Filter, ChangeScope, bool, GoOn<'_>) -> Result<ChangeReport>,
+    change: impl Fn(&mut Outbox, Filter, ChangeScope, bool, ShouldContinue<'_>) -> Result<ChangeReport>,
 ) -> Result<Performed<'a>> {
     outbox.report_hidden_rows(verb.privileges())?;
     let scope =
@@ -112,8 +112,9 @@ pub(super) fn perform<'a>(
     let done = verb.past_tense();
     let mut progress = None;
     if !dry_run && progress::is_wanted() {
-        progress =
-            start_progress(done, |go_on| Ok(change(outbox, filter.clone(), scope, true, go_on)?.changes));
+        progress = start_progress(done, |should_continue| {
+            Ok(change(outbox, filter.clone(), scope, true, should_continue)?.changes)
+        });
     }
     let mut changed = 0;
     let result = change(outbox, filter.clone(), scope, dry_run, &mut |so_far| {
@@ -153,7 +154,10 @@ pub(super) fn perform<'a>(
 }
 
 /// Starts the progress line. Its total comes from `count`, a dry run that is stopped after [`COUNT_MAX`].
-fn start_progress(done: &'static str, count: impl FnOnce(GoOn<'_>) -> Result<Changes>) -> Option<Progress> {
+fn start_progress(
+    done: &'static str,
+    count: impl FnOnce(ShouldContinue<'_>) -> Result<Changes>,
+) -> Option<Progress> {
     let began = Instant::now();
     let mut in_time = true;
     let counted = count(&mut |_| {

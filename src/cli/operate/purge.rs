@@ -51,10 +51,11 @@ pub(super) fn purge(
     };
     let verb = Verb::Purge;
     let limit = filter::limit(matches);
-    let purged = change::perform(outbox, verb, matches, filter, |outbox, filter, scope, dry_run, go_on| {
-        let purge = outbox::Purge { filter, finished_before, limit, after: None, dry_run };
-        outbox::purge(outbox, &purge, scope, go_on)
-    })?;
+    let purged =
+        change::perform(outbox, verb, matches, filter, |outbox, filter, scope, dry_run, should_continue| {
+            let purge = outbox::Purge { filter, finished_before, limit, after: None, dry_run };
+            outbox::purge(outbox, &purge, scope, should_continue)
+        })?;
 
     if let Some(why) = &purged.result.why_kept {
         log::warn!("{why}");

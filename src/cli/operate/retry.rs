@@ -64,10 +64,20 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
     let verb = Verb::Retry;
     let limit = filter::limit(matches);
     let rate = filter::one(matches, "rate");
-    let retried =
-        change::perform(outbox, verb, matches, filter.clone(), |outbox, filter, scope, dry_run, go_on| {
-            outbox::retry(outbox, &outbox::Retry { filter, deadline, rate, limit, dry_run }, scope, go_on)
-        })?;
+    let retried = change::perform(
+        outbox,
+        verb,
+        matches,
+        filter.clone(),
+        |outbox, filter, scope, dry_run, should_continue| {
+            outbox::retry(
+                outbox,
+                &outbox::Retry { filter, deadline, rate, limit, dry_run },
+                scope,
+                should_continue,
+            )
+        },
+    )?;
     let ChangeReport { changes, scheduled, due_too_late, .. } = &retried.result;
     if *due_too_late > 0 {
         warn_of_deadlines(*due_too_late, matches.get_flag("dry-run"));

@@ -58,11 +58,21 @@ pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
     let verb = Verb::Skip;
     let limit = filter::limit(matches);
     let head_only = matches.get_flag("head");
-    let mut skipped =
-        change::perform(outbox, verb, matches, filter.clone(), |outbox, filter, scope, dry_run, go_on| {
+    let mut skipped = change::perform(
+        outbox,
+        verb,
+        matches,
+        filter.clone(),
+        |outbox, filter, scope, dry_run, should_continue| {
             let reason = filter::one(matches, "reason");
-            outbox::skip(outbox, &outbox::Skip { filter, head_only, reason, limit, dry_run }, scope, go_on)
-        })?;
+            outbox::skip(
+                outbox,
+                &outbox::Skip { filter, head_only, reason, limit, dry_run },
+                scope,
+                should_continue,
+            )
+        },
+    )?;
 
     let mut head = None;
     if head_only {

@@ -201,8 +201,8 @@ impl Search {
 
     /// Records the due heads that the claim has not locked, except those that the next claim of its search will reach.
     fn note_missed(&mut self, locked: &[Locked]) {
-        let goes_on_after = self.batch.more_after.filter(|_| !matches!(self.scope, ClaimScope::Heads(_)));
-        let is_passed = |id: i64| goes_on_after.is_none_or(|last| id <= last);
+        let continues_after = self.batch.more_after.filter(|_| !matches!(self.scope, ClaimScope::Heads(_)));
+        let is_passed = |id: i64| continues_after.is_none_or(|last| id <= last);
         let is_locked = |id: i64| locked.binary_search_by_key(&id, |row| row.id).is_ok();
         let missed = self.batch.span.heads.drain(..).filter(|(id, _)| is_passed(*id) && !is_locked(*id));
         self.batch.missed = missed.map(|(_, head)| head).collect();

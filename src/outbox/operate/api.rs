@@ -79,13 +79,17 @@ impl Outbox {
     /// A second call changes nothing, except for events that were published again in the meantime. To exclude those
     /// events, set [`published_until`](super::Filter::published_until) to a time before the first call.
     ///
-    /// After each batch, `go_on` is called with the changes so far. If it returns false, the work stops.
+    /// After each batch, `should_continue` is called with the changes so far. If it returns false, the work stops.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
-    pub fn retry(&mut self, retry: &Retry, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+    pub fn retry(
+        &mut self,
+        retry: &Retry,
+        mut should_continue: impl FnMut(&Changes) -> bool,
+    ) -> Result<Changes> {
         let scope = ChangeScope::begin(self, &retry.filter, None)?;
-        Ok(super::retry(self, retry, scope, &mut go_on)?.changes)
+        Ok(super::retry(self, retry, scope, &mut should_continue)?.changes)
     }
 
     /// Marks WAITING, FAILED or DEAD events as SKIPPED. A SKIPPED event is not sent unless it is retried, and does not
@@ -94,13 +98,17 @@ impl Outbox {
     /// The oldest events are skipped first. Those that block an ordering key come last, so that no relay sends a
     /// selected event because its key was unblocked. An event that is already SKIPPED is not changed again.
     ///
-    /// After each batch, `go_on` is called with the changes so far. If it returns false, the work stops.
+    /// After each batch, `should_continue` is called with the changes so far. If it returns false, the work stops.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
-    pub fn skip(&mut self, skip: &Skip, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+    pub fn skip(
+        &mut self,
+        skip: &Skip,
+        mut should_continue: impl FnMut(&Changes) -> bool,
+    ) -> Result<Changes> {
         let scope = ChangeScope::begin(self, &skip.filter, None)?;
-        Ok(super::skip(self, skip, scope, &mut go_on)?.changes)
+        Ok(super::skip(self, skip, scope, &mut should_continue)?.changes)
     }
 
     /// Deletes the events that were finished at least [`Purge::finished_before`] ago, the lowest ids first.
@@ -110,14 +118,18 @@ impl Outbox {
     /// `finished_before`. A row that a foreign key or a trigger protects is [kept](Changes::kept), and the reason for
     /// the first such row is logged.
     ///
-    /// After each batch, `go_on` is called with the changes so far. If it returns false, the work stops. Any number of
-    /// purges may run at the same time.
+    /// After each batch, `should_continue` is called with the changes so far. If it returns false, the work stops. Any
+    /// number of purges may run at the same time.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
-    pub fn purge(&mut self, purge: &Purge, mut go_on: impl FnMut(&Changes) -> bool) -> Result<Changes> {
+    pub fn purge(
+        &mut self,
+        purge: &Purge,
+        mut should_continue: impl FnMut(&Changes) -> bool,
+    ) -> Result<Changes> {
         let scope = ChangeScope::begin(self, &purge.filter, Some(PURGE_GRANT))?;
-        let report = super::purge(self, purge, scope, &mut go_on)?;
+        let report = super::purge(self, purge, scope, &mut should_continue)?;
         if let Some(why) = report.why_kept {
             log::warn!("{why}");
         }

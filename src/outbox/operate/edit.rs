@@ -15,7 +15,7 @@ use crate::outbox::sql::{self, Values, values};
 const EXAMPLES: usize = 10;
 
 /// A callback that receives the changes so far after each batch, and returns whether the command should continue.
-pub(crate) type GoOn<'a> = &'a mut dyn FnMut(&Changes) -> bool;
+pub(crate) type ShouldContinue<'a> = &'a mut dyn FnMut(&Changes) -> bool;
 
 /// The change that a command makes to a row.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -31,7 +31,7 @@ pub(super) struct Edit<'a> {
     pub(super) action: Action,
     pub(super) selection: Selection,
     pub(super) dry_run: bool,
-    pub(super) go_on: GoOn<'a>,
+    pub(super) should_continue: ShouldContinue<'a>,
     pub(super) report: ChangeReport,
 }
 
@@ -42,7 +42,8 @@ impl Edit<'_> {
         self.query(&[], true, extra).rows(self.outbox).map(drop).map_err(|error| if_denied(error, grant))
     }
 
-    /// Passes each page's matches to `change`, until the search ends, its limit is reached, or `go_on` returns false.
+    /// Passes each page's matches to `change`, until the search ends, its limit is reached, or `should_continue`
+    /// returns false.
     pub(super) fn walk(
         &mut self,
         mut cursor: FilterCursor,
@@ -58,7 +59,7 @@ impl Edit<'_> {
             // A rejected row does not count towards the limit, or the same rows could use up the limit of every run. A
             // row that a trigger has ignored does count, because the trigger may have made another change instead.
             cursor.left = cursor.left.saturating_add(self.report.rejected - rejected_before);
-            let should_continue = (self.go_on)(&self.report.changes);
+            let should_continue = (self.should_continue)(&self.report.changes);
             if (!should_continue && !cursor.is_done()) || cursor.left == 0 {
                 self.report.changes.stopped_at = cursor.after;
                 break;
@@ -100,7 +101,7 @@ impl Edit<'_> {
             changes.kept += 1;
             // The caller may stop after each kept row, because bisecting a page full of such rows takes seconds, and a
             // relay must not wait that long.
-            if !(self.go_on)(changes) {
+            if !(self.should_continue)(changes) {
                 let untried = rows.iter().rev().take_while(|&&id| id != row).count();
                 changes.matched -= untried as u64;
                 changes.stopped_at = Some(row);

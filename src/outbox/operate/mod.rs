@@ -40,7 +40,7 @@ pub use snapshots::{OldSnapshot, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS};
 pub use standing::{Moment, Standing};
 pub(crate) use {
     change::{ChangeReport, ChangeScope, RETRY_STATUSES},
-    edit::GoOn,
+    edit::ShouldContinue,
     list::listed,
     purge::{PURGE_GRANT, purge},
     retry::retry,

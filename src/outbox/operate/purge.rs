@@ -1,7 +1,7 @@
 //! Deletes old events, the lowest ids first.
 
 use super::change::{ChangeReport, ChangeScope, PURGEABLE, Purge};
-use super::edit::{Action, Edit, GoOn};
+use super::edit::{Action, Edit, ShouldContinue};
 use super::filter::Status;
 use super::walk::{FilterCursor, Selection, ids_with};
 use crate::error::Result;
@@ -15,7 +15,7 @@ pub(crate) fn purge(
     outbox: &mut Outbox,
     purge: &Purge,
     scope: ChangeScope,
-    go_on: GoOn<'_>,
+    should_continue: ShouldContinue<'_>,
 ) -> Result<ChangeReport> {
     let report = ChangeReport::default();
     let usual = [Status::Published, Status::Expired, Status::Skipped];
@@ -33,7 +33,8 @@ pub(crate) fn purge(
         ..Selection::default()
     };
     let cursor = FilterCursor::open(outbox, selection.clone(), scope.began)?;
-    let mut edit = Edit { outbox, action: Action::Purge, selection, dry_run: purge.dry_run, go_on, report };
+    let mut edit =
+        Edit { outbox, action: Action::Purge, selection, dry_run: purge.dry_run, should_continue, report };
     edit.check(&values![], Some(PURGE_GRANT))?;
     edit.walk(cursor, |edit, matches| edit.change(&ids_with(None, matches), |_| values![]))?;
     Ok(edit.report)

@@ -1,7 +1,7 @@
 //! Makes events due again, the lowest ids first.
 
 use super::change::{ChangeReport, ChangeScope, Deadline, RETRY_STATUSES, Retry};
-use super::edit::{Action, Edit, GoOn};
+use super::edit::{Action, Edit, ShouldContinue};
 use super::filter::Status;
 use super::query::Query;
 use super::walk::{FilterCursor, Note, Selection, ids_with};
@@ -17,12 +17,13 @@ pub(crate) fn retry(
     outbox: &mut Outbox,
     retry: &Retry,
     scope: ChangeScope,
-    go_on: GoOn<'_>,
+    should_continue: ShouldContinue<'_>,
 ) -> Result<ChangeReport> {
     let report = ChangeReport::default();
     let Some(selection) = selection(retry, scope) else { return Ok(report) };
     let cursor = FilterCursor::open(outbox, selection.clone(), scope.began)?;
-    let mut edit = Edit { outbox, action: Action::Retry, selection, dry_run: retry.dry_run, go_on, report };
+    let mut edit =
+        Edit { outbox, action: Action::Retry, selection, dry_run: retry.dry_run, should_continue, report };
     let at_once = values![first_due = None::<f64>];
     edit.check(&at_once, Some(GRANT))?;
 

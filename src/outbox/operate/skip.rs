@@ -7,7 +7,7 @@
 use std::collections::HashMap;
 
 use super::change::{ChangeReport, ChangeScope, SKIPPABLE, Skip};
-use super::edit::{Action, Edit, GoOn};
+use super::edit::{Action, Edit, ShouldContinue};
 use super::filter::{Filter, Reference, Status};
 use super::list::{Listed, listed};
 use super::named::rows_of;
@@ -24,7 +24,7 @@ pub(crate) fn skip(
     outbox: &mut Outbox,
     skip: &Skip,
     scope: ChangeScope,
-    go_on: GoOn<'_>,
+    should_continue: ShouldContinue<'_>,
 ) -> Result<ChangeReport> {
     let report = ChangeReport::default();
     let Some(filter) = filter_of(outbox, skip)? else { return Ok(report) };
@@ -40,7 +40,8 @@ pub(crate) fn skip(
         ..Selection::default()
     };
     let oldest = FilterCursor::open(outbox, selection.clone(), scope.began)?;
-    let mut edit = Edit { outbox, action: Action::Skip, selection, dry_run: skip.dry_run, go_on, report };
+    let mut edit =
+        Edit { outbox, action: Action::Skip, selection, dry_run: skip.dry_run, should_continue, report };
     edit.check(&values![], None)?;
     if skip.dry_run {
         edit.walk(oldest, |edit, matches| edit.change(&ids_with(None, matches), |_| values![]))?;

@@ -73,7 +73,7 @@ impl Retention {
             dry_run: false,
         };
         let purge_stop = stop.alias();
-        let mut goes_on = move |so_far: &Changes| {
+        let mut should_continue = move |so_far: &Changes| {
             log::debug!("retention: purged {} events so far", so_far.changed);
             // Also stop when the relay is asked to poll at once (a nudge). Publishing new events matters more than the
             // purge.
@@ -85,7 +85,7 @@ impl Retention {
         };
         let work = move |outbox: &mut Outbox| {
             let scope = ChangeScope { cause: None, began: outbox.now()?, last: i64::MAX };
-            outbox::purge(outbox, &purge, scope, &mut goes_on)
+            outbox::purge(outbox, &purge, scope, &mut should_continue)
         };
         let Some(result) = outbox.lend_pool_and_wait(work, is_cancelled) else { return };
 
