@@ -11,7 +11,7 @@ use crate::config::{Origin, Setting};
 use crate::shell::word;
 
 /// These variables decide which server, database or schema a URL leads to, if the URL leaves that open.
-const OF_LIBPQ: [&str; 5] = ["PGHOST", "PGPORT", "PGDATABASE", "PGUSER", "PGOPTIONS"];
+const LIBPQ_VARIABLES: [&str; 5] = ["PGHOST", "PGPORT", "PGDATABASE", "PGUSER", "PGOPTIONS"];
 
 /// A path such as `/dev/stdin` names another file in each process.
 const DEVICES: &str = "/dev";
@@ -32,10 +32,11 @@ pub(super) fn assignments(process: &Process<'_>, urls: &[&Setting]) -> String {
 
     let mut assignments = Vec::new();
     if finds_other_url {
-        assignments.extend(locations.iter().filter_map(|(url, location)| of_url(process, url, location)));
+        assignments
+            .extend(locations.iter().filter_map(|(url, location)| url_assignment(process, url, location)));
     }
     if finds_other_url || has_lasting_database_url(process) {
-        assignments.extend(OF_LIBPQ.iter().filter_map(|name| of_libpq(process, name)));
+        assignments.extend(LIBPQ_VARIABLES.iter().filter_map(|name| libpq_assignment(process, name)));
     }
     assignments.concat()
 }
@@ -76,7 +77,7 @@ fn finds_other_url(process: &Process<'_>, url: &Setting, location: &UrlLocation)
         service.url_files(process.etc, url.name).into_iter().find(|path| may_exist(path))
     });
     // Even the same URL may lead elsewhere without the variables that complete it.
-    let has_libpq = OF_LIBPQ.iter().any(|name| process.variable(name).is_some());
+    let has_libpq = LIBPQ_VARIABLES.iter().any(|name| process.variable(name).is_some());
     is_in_file || stored.is_some_and(|path| has_libpq || *location != UrlLocation::File(path))
 }
 
@@ -86,7 +87,7 @@ fn has_lasting_database_url(process: &Process<'_>) -> bool {
         .is_some_and(|given| matches!(given.origin, Origin::Flag | Origin::File { .. }))
 }
 
-fn of_url(process: &Process<'_>, url: &Setting, location: &UrlLocation) -> Option<String> {
+fn url_assignment(process: &Process<'_>, url: &Setting, location: &UrlLocation) -> Option<String> {
     // A path that is no regular file may be a pipe, which cannot be read again, or a URL that was put there by mistake.
     // A unit's user may not look into the credential store.
     let can_be_shown = |path: &Path| {
@@ -103,7 +104,7 @@ fn of_url(process: &Process<'_>, url: &Setting, location: &UrlLocation) -> Optio
     }
 }
 
-fn of_libpq(process: &Process<'_>, name: &str) -> Option<String> {
+fn libpq_assignment(process: &Process<'_>, name: &str) -> Option<String> {
     let value = process.variable(name)?;
     Some(if name == "PGOPTIONS" || may_be_secret(value) { required(name) } else { assigned(name, value) })
 }
