@@ -8,6 +8,7 @@ use crate::world::{DEADLINE, OUTBOXD, World, start_shell};
 pub(super) const FILE: &str = "outboxd/outboxd.toml";
 const SHOP: &str = "/etc/outboxd/shop.toml";
 pub(super) const DEPLOY: &str = include_str!("../../../../docs/deploy.md");
+const MONITORING: &str = include_str!("../../../../docs/monitoring.md");
 
 /// This script also hides the units of an installed package. It drops all capabilities, so that file modes also apply
 /// to root.
@@ -152,7 +153,10 @@ fn the_manuals_alarm_for_an_instance_watches_that_instance() {
     etc.write("credstore/outboxd.shop.database_url", &shop.database.url);
     etc.write("credstore/outboxd.shop.amqp_url", &shop.amqp_url);
     let ((url, calls), (_log, log_path)) = (uptime_service(), system_log());
-    let job = job_of(manual::block(manual::section(DEPLOY, "Several outboxes"), "text"), &url, &log_path);
+    let section = manual::section(DEPLOY, "Several outboxes");
+    let flag = section.split('`').find(|code| code.starts_with("--config ")).unwrap();
+    let crontab = manual::block(MONITORING, "text").replace("--config /etc/outboxd/outboxd.toml", flag);
+    let job = job_of(&crontab, &url, &log_path);
     line_ends(&etc, 0, &job);
     assert_eq!(calls.try_iter().count(), 1);
     shop.insert("order.paid", "{}");
@@ -249,11 +253,9 @@ fn the_manuals_upgrade_alarm_and_incident_guide_use_the_services_file_although_v
     );
 
     let ((url, _calls), (_log, log_path)) = (uptime_service(), system_log());
-    for page in [include_str!("../../../../README.md"), include_str!("../../../../docs/monitoring.md")] {
-        let crontab = page.lines().find(|line| line.starts_with("* * *")).unwrap();
-        let output = program_ends(&etc, 0, &["sh", "-c", &job_of(crontab, &url, &log_path)], &world.env());
-        assert!(output.stderr.contains("1 dead event"), "{output:?}");
-    }
+    let job = job_of(manual::block(MONITORING, "text"), &url, &log_path);
+    let output = program_ends(&etc, 0, &["sh", "-c", &job], &world.env());
+    assert!(output.stderr.contains("1 dead event"), "{output:?}");
 
     let (_, guide) = include_str!("../../../../docs/incident.md").split_once("`OUTBOXD_CONFIG`").unwrap();
     let file = guide.split('`').nth(1).unwrap();
