@@ -1,6 +1,7 @@
 //! Sources with several tables, and outages of single tables.
 
 use super::{App, DEADLINE, RUN, TABLE, says};
+use crate::harness::manual;
 
 fn tenant(app: &mut App, schema: &str, rows: usize) {
     app.sql(&format!(
@@ -27,6 +28,28 @@ fn a_running_relay_finds_a_new_tenant_table_even_while_another_tenants_table_is_
     app.sql("drop table t_1.app");
     relay.wait_for_line("t_1.app: the table does not exist", DEADLINE);
     assert!(!relay.kill().stderr.contains("t_empty"));
+}
+
+#[test]
+fn a_new_tenants_rows_wait_for_the_manuals_grants_and_need_no_restart() {
+    let blocks = manual::blocks_under(include_str!("../../../docs/sources.md"), "A schema for each tenant");
+    let [source, grants] = blocks[..] else { panic!("{blocks:?}") };
+    let mut app = App::new(&[]);
+    let role = app.create_role("select, insert, update");
+    app.database.url = role.url;
+    app.configure(source);
+    let mut relay = app.start(&RUN);
+
+    let queue = app.queue.clone();
+    app.sql(&format!(
+        "create schema tenant_b;
+         create table tenant_b.outbox as select 1 as id, '{queue}' as type, 'b' as body, 7 as aggregate_id"
+    ));
+    relay.wait_for_line("tenant_b.outbox", DEADLINE);
+    assert_eq!(app.published(), 0);
+    app.sql(&grants.replace("outbox_relay", &role.name));
+    app.await_published(1, &relay);
+    assert_eq!(app.bodies(), ["b"]);
 }
 
 #[test]

@@ -2,7 +2,7 @@
 
 use outboxd::relay::{Relay, Stop};
 
-use crate::harness::wait_until;
+use crate::harness::{manual, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// Inserts `count` events of 1 kB that are due in one to two weeks, and sets `columns` to `values`.
@@ -13,6 +13,16 @@ pub fn schedule(world: &mut World, queue: &str, count: usize, columns: &str, val
          from generate_series(1, {count}) as n"
     );
     world.sql(&sql);
+}
+
+#[test]
+fn the_manuals_event_for_a_clock_time_is_due_at_that_time_in_any_sessions_zone() {
+    let mut world = World::new();
+    world.sql("set time zone 'America/New_York'");
+    world.sql(manual::blocks_under(include_str!("../../../../docs/events.md"), "Schedule an event")[0]);
+    world.once(&["--min-age", "0s"], 0);
+    let sql = "select status = 'WAITING' and available_at = '2040-07-02 07:00 UTC' from event_outbox";
+    assert!(world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0));
 }
 
 /// Runs `once`, and returns its summary and the share of the table's pages that it read.
