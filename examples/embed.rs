@@ -20,7 +20,7 @@ type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
 /// A request waits at most this long for the broker's confirm. The order is committed by then, so a timeout loses
 /// nothing.
-const PATIENCE: Duration = Duration::from_secs(2);
+const WAIT_MAX: Duration = Duration::from_secs(2);
 
 fn main() -> Result<()> {
     let servers = common::Servers::from_environment()?;
@@ -48,7 +48,7 @@ fn main() -> Result<()> {
     let mut tx = client.transaction()?;
     let (order, event_id) = place_order(&mut tx, "a kettle")?;
     tx.commit()?;
-    for answer in stage1.publish_now(&[&event_id], PATIENCE) {
+    for answer in stage1.publish_now(&[&event_id], WAIT_MAX) {
         println!("order {order} is placed. Its event: {}", meaning(&answer));
     }
 
@@ -56,7 +56,7 @@ fn main() -> Result<()> {
     let mut tx = client.transaction()?;
     let (order, event_id) = place_order(&mut tx, "a kettle that is sold out")?;
     tx.rollback()?;
-    for answer in stage1.publish_now(&[&event_id], PATIENCE) {
+    for answer in stage1.publish_now(&[&event_id], WAIT_MAX) {
         println!("order {order} was rolled back. Its event: {}", meaning(&answer));
     }
 

@@ -262,6 +262,7 @@ fn every_page_that_code_or_packaging_names_exists() {
     let mut naming =
         Vec::from_iter(fs::read_dir(root().join("packaging")).unwrap().map(|it| it.unwrap().path()));
     naming.extend([files(&root().join("src"), "rs"), files(&root().join("sql"), "sql")].concat());
+    naming.extend(files(&root().join("src"), "toml"));
     let mut named = 0;
     for file in naming.iter().filter(|file| file.is_file()) {
         let text = fs::read_to_string(file).unwrap();

@@ -109,14 +109,12 @@ impl Failures {
     /// Drops the oldest of the least important groups, and returns whether it dropped one. Published events
     /// are the least important. DEAD events are the most important, because they need an operator.
     fn make_room_for(&mut self, outcome: LastOutcome) -> bool {
-        let index = match self.groups.iter().rposition(|group| group.became == LastOutcome::Published) {
+        let oldest_published = self.groups.iter().rposition(|group| group.became == LastOutcome::Published);
+        let oldest_not_dead = self.groups.iter().rposition(|group| group.became != LastOutcome::Dead);
+        let index = match oldest_published {
             Some(index) => index,
             None if outcome == LastOutcome::Published => return false,
-            None => self
-                .groups
-                .iter()
-                .rposition(|group| group.became != LastOutcome::Dead)
-                .unwrap_or(GROUPS_MAX - 1),
+            None => oldest_not_dead.unwrap_or(GROUPS_MAX - 1),
         };
         self.groups.remove(index).is_some()
     }

@@ -49,9 +49,8 @@ pub(crate) trait Store {
     fn settled(&mut self, task: &mut Self::Settling, until: Instant) -> Option<Result<(Settled, Duration)>>;
 
     /// Writes the confirms that could not be written during their claim, which marks their events as published, and
-    /// waits for the result.
-    /// `is_cancelled` is called regularly during the wait; if it returns true, this method stops waiting and returns
-    /// `None`.
+    /// waits for the result. `is_cancelled` is called regularly during the wait; if it returns true, this method stops
+    /// waiting and returns `None`.
     fn write_late(&mut self, due: Vec<LateConfirm>, is_cancelled: &dyn Fn() -> bool) -> Option<Result<Late>>;
 
     /// Sets the relay's id and the description of its broker and its routes, which each new database session makes

@@ -193,7 +193,7 @@ impl Session {
     pub(crate) fn find_queue(&mut self, queue: &str, limit: Duration) -> Result<Option<LookupResult>, Error> {
         let mut has_answered = true;
         let answer = self.request_about(queue, no_queue(queue), |client| {
-            has_answered = client.look_for_queue(queue, limit)?;
+            has_answered = client.look_up_queue(queue, limit)?;
             Ok(())
         });
         Ok(has_answered.then_some(self.lookup_result(answer)?))

@@ -60,6 +60,7 @@ mod walk;
 // retention. `stop` lets the caller stop the relay.
 mod host;
 mod stop;
+
 pub(crate) mod subject;
 
 use std::time::{Duration, Instant};

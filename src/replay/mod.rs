@@ -146,9 +146,9 @@ impl Replay {
     /// Sends the events through the default exchange, marked as possible duplicates. Events with the same ordering key
     /// keep their order.
     ///
-    /// After each `window` of events, the replay calls `should_continue`, which can return false
-    /// to stop it, and writes a checkpoint into the table of [`schema_sql`]. After any interruption, running the same
-    /// replay again resumes from the checkpoint, so at most one window arrives twice.
+    /// After each `window` of events, the replay calls `should_continue`, which can return false to stop it, and writes
+    /// a checkpoint into the table of [`schema_sql`]. After any interruption, running the same replay again
+    /// resumes from the checkpoint, so at most one window arrives twice.
     ///
     /// # Errors
     /// Fails if a server cannot be reached or denies access, if the queue does not exist, or if `retention` is zero.

@@ -20,7 +20,7 @@ use crate::text::literal;
 /// One query checks this many tables for pending rows. If that query fails, each of its tables is examined separately.
 const TABLES_PER_QUERY: usize = 50;
 
-const LOOKING: &str = "looking for a source";
+const WHAT: &str = "looking for a source";
 
 /// One table of a source.
 #[derive(Clone)]
@@ -108,10 +108,9 @@ impl SourceTable {
         let Some(name) = source.table_name() else { return Ok(Vec::new()) };
         let wanted = name.clone();
         let source = Arc::new(source.clone());
-        let mut all = pooled.session.call_with_prepared(LOOKING, move |client, prepared| {
-            tables_with(client, prepared, &wanted).map_err(|error| {
-                outdated(LOOKING, &error, prepared).unwrap_or_else(|| failure(LOOKING, &error))
-            })
+        let mut all = pooled.session.call_with_prepared(WHAT, move |client, prepared| {
+            tables_with(client, prepared, &wanted)
+                .map_err(|error| outdated(WHAT, &error, prepared).unwrap_or_else(|| failure(WHAT, &error)))
         })?;
 
         all.retain(|found| found.exists || had(&found.name));

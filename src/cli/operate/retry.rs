@@ -70,12 +70,8 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
         matches,
         filter.clone(),
         |outbox, filter, scope, dry_run, should_continue| {
-            outbox::retry(
-                outbox,
-                &outbox::Retry { filter, deadline, rate, limit, dry_run },
-                scope,
-                should_continue,
-            )
+            let retry = outbox::Retry { filter, deadline, rate, limit, dry_run };
+            outbox::retry(outbox, &retry, scope, should_continue)
         },
     )?;
     let ChangeReport { changes, scheduled, due_too_late, .. } = &retried.result;

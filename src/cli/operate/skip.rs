@@ -65,12 +65,8 @@ pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
         filter.clone(),
         |outbox, filter, scope, dry_run, should_continue| {
             let reason = filter::one(matches, "reason");
-            outbox::skip(
-                outbox,
-                &outbox::Skip { filter, head_only, reason, limit, dry_run },
-                scope,
-                should_continue,
-            )
+            let skip = outbox::Skip { filter, head_only, reason, limit, dry_run };
+            outbox::skip(outbox, &skip, scope, should_continue)
         },
     )?;
 

@@ -42,7 +42,7 @@ pub(crate) struct AlertFacts {
     pub(crate) hidden: Option<Finding>,
 }
 
-/// The number of rows that have one kind of flaw, and their lowest id.
+/// The number of rows that have one kind of problem, and their lowest id.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub(crate) struct Strays {
     pub(crate) count: u64,

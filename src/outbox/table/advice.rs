@@ -22,7 +22,7 @@ impl Outbox {
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn advice(&mut self) -> Result<Vec<String>> {
-        Ok(self.read_findings(Depth::Quick)?.iter().map(Finding::to_string).collect())
+        Ok(self.reread_findings(Depth::Quick)?.iter().map(Finding::to_string).collect())
     }
 
     /// Returns the findings of the quick checks. If one of them is an error, the relay can send no event.
@@ -39,7 +39,8 @@ impl Outbox {
         })
     }
 
-    fn read_findings(&mut self, depth: Depth) -> Result<Vec<Finding>> {
+    /// Reads the table's columns again, and returns the findings of the checks at this depth.
+    fn reread_findings(&mut self, depth: Depth) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
         self.with_session(|pooled| {
             let begin = pooled.session.begin();
@@ -56,7 +57,7 @@ impl Outbox {
 #[doc(hidden)]
 pub fn advice(database: &Database) -> Result<Vec<String>> {
     let mut outbox = Outbox::with(&Settings { database: database.clone(), ..Settings::defaults() });
-    Ok(outbox.read_findings(Depth::Full)?.iter().map(Finding::to_string).collect())
+    Ok(outbox.reread_findings(Depth::Full)?.iter().map(Finding::to_string).collect())
 }
 
 /// Chooses how thoroughly the table is checked.

@@ -103,7 +103,7 @@ impl ModelQueries<'_, '_> {
         if old.len() < FEW_EVENTS && have_given_types { first_rows } else { Vec::new() }
     }
 
-    /// Returns the server's time for a search, and counts the part of it that was spent in vain.
+    /// Returns the server's time for a search, and counts the part of it that was wasted.
     fn time_of_search(&self, scope: &ClaimScope, summary: &SpanSummary) -> Duration {
         let mut rows = self.wire.rows.borrow_mut();
         let for_rows = u64::try_from(summary.rows).unwrap();

@@ -47,7 +47,7 @@ pub(in crate::publisher) struct Client {
     /// The maximum frame size in bytes, as negotiated with the broker.
     pub(in crate::publisher) frame_max: u32,
     switch: Arc<KillSwitch>,
-    /// The answers that [`Client::look_for_queue`] has not waited for, by queue.
+    /// The answers that [`Client::look_up_queue`] has not waited for, by queue.
     late_answers: HashMap<String, Receiver<amiquip::Result<()>>>,
 }
 
@@ -145,7 +145,7 @@ impl Client {
 
     /// Returns whether a queue has answered, and fails if the broker says that it is missing. A silent queue never
     /// answers. So this method waits only for `limit`, and leaves the question open instead of ending the connection.
-    pub(in crate::publisher) fn look_for_queue(
+    pub(in crate::publisher) fn look_up_queue(
         &mut self,
         queue: &str,
         limit: Duration,

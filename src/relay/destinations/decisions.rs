@@ -19,7 +19,7 @@ use super::destination::Destination;
 use super::state::{Entry, State};
 use super::{Admission, Destinations, PROBE_WAIT, PROBES_MAX, PROBES_PER_GROUP, Revisit};
 
-/// The decisions for one pass over a claim's ready events.
+/// The decisions that are made together on a claim's ready events.
 #[derive(Debug)]
 pub(in crate::relay) struct Decisions {
     locked_at: Instant,

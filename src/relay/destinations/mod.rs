@@ -485,8 +485,8 @@ impl Destinations {
         let probe =
             self.probes().find(|probe| probe.awaited_until.is_some_and(|until| clock::now() >= until))?;
         // The event is not at fault, so it does not back off.
-        let gone_on = Attempt::unknown(&MissingConfirm::Abandoned(last_error::HAD_TO_GO_ON.into()));
-        Some((probe.job, Attempt { is_shared: true, ..gone_on }))
+        let abandoned = Attempt::unknown(&MissingConfirm::Abandoned(last_error::HAD_TO_GO_ON.into()));
+        Some((probe.job, Attempt { is_shared: true, ..abandoned }))
     }
 
     /// Ends a probe with its last outcome, and returns the version of its event.
@@ -503,8 +503,8 @@ impl Destinations {
             return Some(version);
         }
 
-        // The answer clears its own event and the other destinations of its group. A silent destination has to answer
-        // for itself, unless it was only a sample of a silent group.
+        // After this answer, neither its own event nor the other destinations of its group count as possibly silent. A
+        // silent destination has to answer for itself, unless it was only a sample of a silent group.
         let of_event = Destination::of_row(job.row).group;
         let timeout = self.publish_timeout;
         self.entries.retain(|_, entry| match entry.state() {

@@ -96,8 +96,8 @@ impl WaitingKeys {
         self.missed.clear();
     }
 
-    /// Records the result of a claim that asked for the resumed `keys`. Those that did not fit into the claim
-    /// are queued again. Another relay has probably taken the keys of which the claim got nothing.
+    /// Records the result of a claim that asked for the resumed `keys`. A key that did not fit into the claim is queued
+    /// again. If the claim got no event of a key, another relay has probably taken that key.
     pub(super) fn claimed_by_name(&mut self, keys: &[String], batch: &Batch, took: Duration) {
         if batch.events.len() < FEW_EVENTS {
             self.small_claims.ran(took);

@@ -144,7 +144,7 @@ fn the_server_and_the_relay_build_the_same_text_for_a_destination() {
                 ..Event::new(1, "01", "order.paid")
             };
             let in_rust = DestinationText::of(&event);
-            assert_eq!(in_rust.whole(), in_sql, "{event:?}");
+            assert_eq!(in_rust.full(), in_sql, "{event:?}");
             assert_eq!(in_rust.has_own_routing_key, routing_key.is_some_and(|key| !key.is_empty()));
         }
     }

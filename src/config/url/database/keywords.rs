@@ -45,11 +45,11 @@ const KEYWORDS: &[Spellings] = &[
 ];
 
 /// The values of these keywords are words, which other drivers spell in other ways.
-const KEYWORDS_WITH_WORDS: &[&str] =
+const ENUM_KEYWORDS: &[&str] =
     &["ssl", "sslmode", "sslnegotiation", "channel_binding", "target_session_attrs", "load_balance_hosts"];
 
-/// The values of [`KEYWORDS_WITH_WORDS`] that differ between drivers in more than their letter case.
-const WORDS: &[Spellings] = &[
+/// The values of [`ENUM_KEYWORDS`] that differ between drivers in more than their letter case.
+const ENUM_VALUES: &[Spellings] = &[
     ("verify-full", &[]),
     ("verify-ca", &[]),
     ("require", &["no-verify"]),
@@ -177,10 +177,10 @@ pub(super) fn add(
 
 /// Translates another driver's spelling of a value into libpq's, such as `VerifyFull` into `verify-full`.
 pub(super) fn as_libpq(keyword: &str, value: String) -> String {
-    if !is_among(keyword, KEYWORDS_WITH_WORDS) {
+    if !is_among(keyword, ENUM_KEYWORDS) {
         return value;
     }
-    match own_spelling(&value, WORDS) {
+    match own_spelling(&value, ENUM_VALUES) {
         Some(word) => word.into(),
         None => value.to_ascii_lowercase(),
     }
