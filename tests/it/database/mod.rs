@@ -21,6 +21,7 @@ mod refusing;
 mod refusing_bounds;
 mod repeated_hosts;
 mod restarts;
+mod restore;
 mod settling;
 mod slow;
 mod sql_texts;

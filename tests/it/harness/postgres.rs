@@ -137,6 +137,22 @@ impl Postgres {
         started.unwrap_or_else(|message| panic!("{message}"))
     }
 
+    /// Dumps a database with this server's own `pg_dump`, and returns the dump's path.
+    pub fn dump(&self, database_url: &str) -> PathBuf {
+        let dump = self.folder().join("dump");
+        let mut pg_dump = self.programs.command("pg_dump");
+        pg_dump.args(["--format=custom", "--dbname", database_url, "--file"]).arg(&dump);
+        run(pg_dump.current_dir(self.folder())).unwrap();
+        dump
+    }
+
+    /// Replaces a database's objects with those of a dump.
+    pub fn restore(&self, dump: &Path, database_url: &str) {
+        let mut pg_restore = self.programs.command("pg_restore");
+        pg_restore.args(["--clean", "--dbname", database_url]).arg(dump);
+        run(pg_restore.current_dir(self.folder())).unwrap();
+    }
+
     /// Changes `synchronous_standby_names`, and waits until the commits of new sessions follow it.
     pub fn set_synchronous_standby_names(&self, names: &str) {
         let connect = || postgres::Client::connect(&self.url("postgres"), postgres::NoTls).unwrap();
