@@ -15,8 +15,9 @@ use socket2::{Domain, Socket, Type};
 
 use super::guard::Guard;
 
-/// How long a server may take to get ready. Small machines under load need the most of it.
-const READY_DEADLINE: Duration = Duration::from_secs(120);
+/// How long a server may take to get ready. RabbitMQ 3.10 with its plugins needs about 15 s of CPU time to start, which
+/// can take two minutes beside the other tests on two cores.
+const READY_DEADLINE: Duration = Duration::from_secs(300);
 
 /// How often a server is started with other ports after it has lost one to someone else.
 const PORT_ATTEMPTS: u32 = 3;
