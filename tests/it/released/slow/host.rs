@@ -54,3 +54,8 @@ fn a_program_that_retries_skipped_events_compiles_and_sends_the_same_messages() 
 fn a_program_that_flushes_and_monitors_its_relay_compiles_and_sends_the_same_messages() {
     host_sends_its_messages("cb5e2dd0");
 }
+
+#[test]
+fn a_program_that_gives_its_routes_and_source_in_rust_compiles_and_sends_the_same_messages() {
+    host_sends_its_messages("93b6eefb");
+}
