@@ -3,7 +3,8 @@
 //! An application writes its change and an event in one transaction. Every committed event is published *at least
 //! once*, and none that was rolled back. An event becomes PUBLISHED only after the broker has confirmed it and routed
 //! it to a queue (unless its route accepts unroutable messages). A crash or an outage costs at most duplicates, with
-//! the same message id. Events with one ordering key are published in the order of their ids.
+//! the same message id. Events with one ordering key are published in the order of their commits, if every writer
+//! [locks that key](lock_keys) first.
 //!
 //! # A first program
 //! Create the table once with `outboxd init`, and a queue named `billing`. Then:
@@ -41,7 +42,8 @@
 //! | configure any part | [`Settings::builder`] |
 //! | choose exchanges and routing keys by event type | [`NewRoute`](config::NewRoute) |
 //! | publish the rows of an outbox table of your own | [`Source`](config::Source) |
-//! | write events, and keep them in order | [`NewEvent`], [`append`], [`append_all`]; a [`Writer`] for another table |
+//! | write events | [`NewEvent`], [`append`], [`append_all`]; a [`Writer`] for another table |
+//! | keep events in order | [`lock_keys`], and then [`NewEvent::ordering_key`] |
 //! | publish right after a commit, and get the broker's answer | [`Stage1`] |
 //! | relay on a background thread | [`Relay::spawn`], [`RelayHandle`](relay::RelayHandle) |
 //! | relay on your own thread | [`Relay::run`], [`tick`](Relay::tick) in your loop, or [`drain`](Relay::drain) once |
@@ -57,10 +59,10 @@
 //!
 //! # What the application must do
 //! * **In an async runtime, use `spawn_blocking`.** Everything blocks, except starting a relay or stage 1, `nudge`,
-//!   `status`, and reading a [`Monitor`]. [`append`] and the [`inbox`] use your `postgres` client, which panics in an
-//!   async function.
-//! * **Roll back after an error** of [`append`] or [`inbox::first_time`]. The server has usually aborted the
-//!   transaction, and the client's `commit` still returns `Ok`.
+//!   `status`, and reading a [`Monitor`]. [`append`], [`lock_keys`] and the [`inbox`] use your `postgres` client,
+//!   which panics in an async function.
+//! * **Roll back after an error** of [`append`], [`lock_keys`] or [`inbox::first_time`]. The server has usually
+//!   aborted the transaction, and the client's `commit` still returns `Ok`.
 //! * **Watch [`Monitor::health`] or [`RelayHandle::status`](relay::RelayHandle::status).** A relay that has panicked
 //!   does not restart itself.
 //! * **Install a `log` backend.** Each record has a complete message, and repeats its values as `kv` fields. No level
@@ -147,7 +149,7 @@ pub use {
     error::{Error, Result},
     event::NewEvent,
     monitoring::Monitor,
-    outbox::{Outbox, Writer, append, append_all, inbox},
+    outbox::{Outbox, Writer, append, append_all, inbox, lock_keys},
     relay::{Relay, Stage1},
 };
 

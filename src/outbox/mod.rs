@@ -40,7 +40,7 @@ use crate::config::Settings;
 use crate::config::{self, Database, Fallback, TableName};
 
 pub use crate::audit::{Audit, Audited, Missing};
-pub use append::{Writer, append, append_all};
+pub use append::{Writer, append, append_all, lock_keys};
 pub use operate::backlog::{Backlog, ServerInfo, StatusCount, Unfinished};
 pub use operate::{
     BlockedKey, BlockedKeys, Changes, Deadline, Filter, List, Listed, Listing, Moment, OldSnapshot, Purge,

@@ -79,7 +79,9 @@ impl Writer {
                 Error::new(Kind::Invalid, format!("event{which} could never be sent: {reason}"))
             })?;
         }
-        self.lock_keys(transaction, events)?;
+        let ordered = events.iter().filter(|event| event.is_ordered);
+        let keys: Vec<&str> = ordered.filter_map(|event| event.ordering_key.as_deref()).collect();
+        self.lock_keys(transaction, &keys)?;
 
         let mut ids = Vec::with_capacity(events.len());
         let mut rest = events;
@@ -91,11 +93,12 @@ impl Writer {
         Ok(ids)
     }
 
-    /// Locks the keys of all ordered events with one call of an SQL function, which sorts the keys. Two batches
-    /// therefore lock in the same order and cannot deadlock.
-    fn lock_keys(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<()> {
-        let ordered = events.iter().filter(|event| event.is_ordered);
-        let keys: BTreeSet<&str> = ordered.filter_map(|event| event.ordering_key.as_deref()).collect();
+    /// Locks ordering keys of this writer's table until the transaction ends, as [`lock_keys`] does for `event_outbox`.
+    ///
+    /// # Errors
+    /// Fails in the same cases as [`lock_keys`].
+    pub fn lock_keys(&self, transaction: &mut Transaction<'_>, keys: &[impl AsRef<str>]) -> Result<()> {
+        let keys: BTreeSet<&str> = keys.iter().map(AsRef::as_ref).collect();
         if keys.is_empty() {
             return Ok(());
         }
@@ -151,10 +154,14 @@ fn column<'a, T>(events: &'a [NewEvent], value: impl Fn(&'a NewEvent) -> T) -> V
     events.iter().map(value).collect()
 }
 
-/// Builds the error for a failed append, with a remedy if one is known. If the table rejected a value (SQLSTATE class
-/// 22 or 23), the error is [`Kind::Invalid`].
+/// Builds the error for a failed append or lock, with a remedy if one is known. If the server rejected a value
+/// (SQLSTATE class 22 or 23), the error is [`Kind::Invalid`].
 fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Error {
-    let ours = failure(&format!("writing an event into {table}"), error);
+    let what = match function {
+        Function::LockKeys => format!("locking ordering keys of {table}"),
+        _ => format!("writing an event into {table}"),
+    };
+    let ours = failure(&what, error);
     let init = init_command(table);
     let code = error.code();
     let class = code.and_then(|state| state.code().get(..2));
@@ -162,8 +169,8 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         Some("22" | "23") => ours.of_kind(Kind::Invalid),
         _ if function == Function::LockKeys && code == Some(&SqlState::T_R_DEADLOCK_DETECTED) => ours
             .with_remedy(
-                "retry the transaction; to avoid such deadlocks, append all events with one append_all \
-                at the end of the transaction",
+                "roll back and retry the transaction; to avoid such deadlocks, let every writer lock all its \
+                 keys with one call of lock_keys, before it changes or locks a row",
             ),
         _ if function == Function::LockKeys && code == Some(&SqlState::OUT_OF_MEMORY) => {
             ours.with_remedy("lock fewer keys in one transaction, or raise max_locks_per_transaction")
@@ -256,14 +263,50 @@ pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<Str
 /// The call takes one round trip per 10,000 events or 64 MiB, and none for an empty list. If any event could never be
 /// sent, no event is written.
 ///
-/// Each key of an [ordered](NewEvent::ordered) event takes a place in the server's lock table, which by default holds
-/// about 12,000. Split more keys over several transactions, or raise `max_locks_per_transaction`.
+/// The keys of all [ordered](NewEvent::ordered) events are locked first, with one call of [`lock_keys`].
 ///
 /// # Errors
 /// Fails in the same cases as [`append`]. If an event could never be sent, the error gives its index in `events`,
 /// counted from 0.
 pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
     default_writer().append_all(transaction, events)
+}
+
+/// Locks ordering keys of the table `event_outbox` until the transaction ends, so that the events of each key are
+/// published in the order of their commits.
+///
+/// **Every writer must lock all its keys first, with one call, before it changes or locks a row.** Without the lock,
+/// the event with the higher row id can be committed and published first. Writers that take their locks later, or in
+/// several calls, can deadlock. Writers in other languages take the same locks with the SQL function
+/// `outbox_lock_keys`.
+///
+/// ```no_run
+/// use outboxd::NewEvent;
+/// use outboxd::postgres::{Client, NoTls};
+///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// let mut client = Client::connect("postgres://app@localhost/app", NoTls)?;
+/// let mut tx = client.transaction()?;
+/// outboxd::lock_keys(&mut tx, &["order-7"])?;
+/// tx.execute("update orders set status = 'paid' where id = $1", &[&7])?;
+/// outboxd::append(&mut tx, &NewEvent::new("order.paid").ordering_key("order-7").ordered())?;
+/// tx.commit()?;
+/// # Ok(())
+/// # }
+/// ```
+///
+/// The keys may come in any order, and may repeat. The call takes one round trip, and none for an empty list. It waits
+/// for other transactions that hold one of the keys, and only the session's own timeouts, such as `lock_timeout`,
+/// bound that wait.
+///
+/// Each key takes a place in the server's lock table, which by default holds about 12,000. Split more keys over several
+/// transactions, or raise `max_locks_per_transaction`.
+///
+/// # Errors
+/// Every error aborts the transaction: a timeout, a deadlock, a full lock table, a key that contains a NUL, a missing
+/// function or privilege, or a lost session.
+pub fn lock_keys(transaction: &mut Transaction<'_>, keys: &[impl AsRef<str>]) -> Result<()> {
+    default_writer().lock_keys(transaction, keys)
 }
 
 fn default_writer() -> Writer {

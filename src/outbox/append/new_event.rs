@@ -29,17 +29,28 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 /// and gets a new id each time unless [`NewEvent::event_id`] has set one. Appending calls [`NewEvent::check`], which
 /// rejects an event that the relay could never send.
 ///
-/// ```
+/// ```no_run
 /// use std::time::Duration;
 /// use outboxd::NewEvent;
+/// use outboxd::postgres::{Client, NoTls};
 /// use serde_json::json;
 ///
+/// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let event = NewEvent::new("order.paid")
 ///     .payload(json!({"order": 7, "total": "49.90"}))
 ///     .ordering_key("order-7")
+///     .ordered()
 ///     .header("tenant", "acme")
 ///     .expires_in(Duration::from_secs(3600));
-/// assert_eq!(event.check(), Ok(()));
+///
+/// let mut client = Client::connect("postgres://app@localhost/app", NoTls)?;
+/// let mut tx = client.transaction()?;
+/// outboxd::lock_keys(&mut tx, &["order-7"])?; // before the transaction changes or locks a row
+/// tx.execute("update orders set status = 'paid' where id = $1", &[&7])?;
+/// outboxd::append(&mut tx, &event)?;
+/// tx.commit()?;
+/// # Ok(())
+/// # }
 /// ```
 #[derive(Debug, Clone, PartialEq)]
 #[must_use = "the event is not written until it is passed to append"]
@@ -110,6 +121,9 @@ impl NewEvent {
 
     /// Sets the ordering key, of at most 1,024 bytes. Events with the same key are published one at a time, in the
     /// order of their row ids. Default: no key, so the event may be published in any order.
+    ///
+    /// The key alone does not keep the order, because a transaction with a higher row id can commit first. Every writer
+    /// has to lock the key, with [`lock_keys`](crate::lock_keys).
     pub fn ordering_key(self, key: impl Into<String>) -> Self {
         Self { ordering_key: Some(key.into()), ..self }
     }
@@ -118,9 +132,8 @@ impl NewEvent {
     /// commit order. Every writer of the key must take this lock; in SQL, `outbox_append_ordered` takes it. The lock
     /// costs one more round trip. An event without a key locks nothing. Default: no lock.
     ///
-    /// The session's `lock_timeout` bounds the wait. Transactions that lock keys and rows in different orders can
-    /// deadlock. To avoid that, lock all keys first, with one call of the SQL function `outbox_lock_keys`, before the
-    /// transaction changes or locks a row.
+    /// This keeps the order even if a writer has forgotten [`lock_keys`](crate::lock_keys), but only that call prevents
+    /// deadlocks. The session's `lock_timeout` bounds the wait.
     pub fn ordered(self) -> Self {
         Self { is_ordered: true, ..self }
     }

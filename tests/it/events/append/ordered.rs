@@ -3,7 +3,7 @@
 use std::thread;
 
 use outboxd::config::TableName;
-use outboxd::{NewEvent, Writer, append, append_all};
+use outboxd::{NewEvent, Writer, append, append_all, lock_keys};
 use postgres::{Client, Transaction};
 use serde_json::json;
 
@@ -17,6 +17,10 @@ type Way = fn(&mut Transaction<'_>, &str, &str) -> String;
 const RUST: Way = |tx, kind, key| append(tx, &NewEvent::new(kind).ordering_key(key).ordered()).unwrap();
 const SQL: Way = |tx, kind, key| {
     tx.query_one("select outbox_append_ordered($1, '{}', $2)", &[&kind, &key]).unwrap().get(0)
+};
+const LOCK_FIRST: Way = |tx, kind, key| {
+    lock_keys(tx, &[key]).unwrap();
+    append(tx, &NewEvent::new(kind).ordering_key(key)).unwrap()
 };
 
 fn ordered(key: &str) -> NewEvent {
@@ -34,7 +38,7 @@ fn a_second_ordered_append_to_a_key_waits_until_the_first_has_committed() {
     let queue = world.queue();
     let (mut one, mut other) = (world.database.connect(), world.database.connect());
     let mut commits = Vec::new();
-    for (first, second) in [(RUST, SQL), (SQL, RUST)] {
+    for (first, second) in [(RUST, SQL), (SQL, RUST), (LOCK_FIRST, SQL), (RUST, LOCK_FIRST)] {
         thread::scope(|scope| {
             let mut tx = one.transaction().unwrap();
             commits.push(first(&mut tx, &queue, "k"));
@@ -96,8 +100,37 @@ fn ordered_appends_in_opposite_key_order_deadlock_only_if_made_in_separate_calls
     };
     a_then_b_beside(|tx| drop(append_all(tx, &["b", "a"].map(ordered)).unwrap())).unwrap();
     a_then_b_beside(|tx| tx.batch_execute("select outbox_lock_keys(array['b', 'a'])").unwrap()).unwrap();
+    a_then_b_beside(|tx| lock_keys(tx, &["b", "a"]).unwrap()).unwrap();
     let refused = a_then_b_beside(|tx| drop(["b", "a"].map(|key| SQL(tx, "t", key)))).unwrap_err();
-    assert!(refused.is_transient() && refused.to_string().contains("one append_all"), "{refused}");
+    assert!(refused.is_transient(), "{refused}");
+    assert!(refused.to_string().contains("one call of lock_keys, before it changes"), "{refused}");
+}
+
+#[test]
+fn lock_keys_takes_the_locks_of_the_sql_function_of_its_table_until_the_transaction_ends() {
+    let mut world = World::new();
+    assert_eq!(world.outboxd(&["init", "--table", "other"]).code, Some(0));
+    let mut holder = world.database.connect();
+    let mut held = holder.transaction().unwrap();
+    lock_keys(&mut held, &["b", "it's", "b"]).unwrap();
+    lock_keys(&mut held, &Vec::<String>::new()).unwrap();
+    Writer::new(TableName::parse("other").unwrap()).lock_keys(&mut held, &[String::from("c")]).unwrap();
+
+    world.sql("set lock_timeout = '100ms'");
+    for (call, is_locked) in [
+        ("outbox_lock_keys(array['b'])", true),
+        ("outbox_lock_keys(array['it''s'])", true),
+        ("other_lock_keys(array['c'])", true),
+        ("outbox_lock_keys(array['c'])", false),
+        ("other_lock_keys(array['b'])", false),
+    ] {
+        assert_eq!(world.client.batch_execute(&format!("select {call}")).is_err(), is_locked, "{call}");
+    }
+    let refused = lock_keys(&mut world.client.transaction().unwrap(), &["b"]).unwrap_err();
+    assert!(refused.what().starts_with("locking ordering keys of event_outbox failed"), "{refused}");
+
+    held.commit().unwrap();
+    lock_keys(&mut world.client.transaction().unwrap(), &["b"]).unwrap();
 }
 
 #[test]
