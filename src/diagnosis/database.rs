@@ -79,7 +79,8 @@ pub(super) fn check(
 /// run `check`, which is of no use in the output of `check` itself.
 pub(super) fn failed(item: &'static str, error: &Error) -> Finding {
     let finding = Finding::of(item, error);
-    if error.sqlstate() == Some("42501") { finding.with_remedy(GRANT_PRIVILEGE) } else { finding }
+    let lacks_privilege = error.sqlstate() == Some("42501");
+    if lacks_privilege && error.remedy().is_some() { finding.with_remedy(GRANT_PRIVILEGE) } else { finding }
 }
 
 /// Works like [`failed`]. A missing privilege is only a warning here, because the relay itself does not need that

@@ -112,6 +112,11 @@ impl Error {
         self
     }
 
+    /// Replaces the error's description, and removes its remedy. Everything else stays, such as the SQLSTATE.
+    pub(crate) fn reworded(self, what: &str) -> Self {
+        Self { what: escaped(what, char::is_control, char::escape_default), remedy: None, ..self }
+    }
+
     /// Puts `words` and a colon in front of the error's description.
     pub(crate) fn after(self, words: &str) -> Self {
         Self { what: format!("{words}: {}", self.what), ..self }
@@ -138,10 +143,6 @@ impl Error {
         self.server
     }
 
-    pub(crate) fn sqlstate(&self) -> Option<&str> {
-        self.sqlstate.as_deref()
-    }
-
     /// Returns whether a login failed because the server, the database or the role has reached its connection limit.
     pub(crate) fn lacks_free_connection(&self) -> bool {
         self.lacks_free_connection
@@ -165,6 +166,15 @@ impl Error {
     /// Returns the action that the operator should take, if one is known.
     pub fn remedy(&self) -> Option<&str> {
         self.remedy.as_deref()
+    }
+
+    /// Returns the SQLSTATE, if the error was reported by PostgreSQL or by a pooler. For example, `40P01` is a deadlock,
+    /// `40001` a serialization failure, and `23505` a duplicate value, such as an event id.
+    ///
+    /// There is no code if outboxd itself has refused something, such as an event with an empty type. A lost session has
+    /// none either, unless the server has said why it ends that session, as with `57P01`.
+    pub fn sqlstate(&self) -> Option<&str> {
+        self.sqlstate.as_deref()
     }
 
     /// Returns whether the error may go away without an operator's action. A running relay tries again after other

@@ -51,7 +51,9 @@ impl From<postgres::Error> for Fault {
         let message = if is_placed { db.message().into() } else { words(db) };
         let context = function_frame(db).map(|frame| format!(", in {frame}")).unwrap_or_default();
         let text = format!("{message} (SQLSTATE {}){context}", db.code().code());
-        let advising = |remedy| problem(&text, if is_inside(db) { SEE_CONTEXT } else { remedy });
+        let advising = |remedy| {
+            problem(&text, if is_inside(db) { SEE_CONTEXT } else { remedy }).with_sqlstate(db.code().code())
+        };
         let of_row = Self::SomeRow(advising("fix the row, the table or the [[source]]"));
         let of_settings = Self::Table(advising(FIX_SQL));
         let is_lock_timeout = *db.code() == SqlState::LOCK_NOT_AVAILABLE;
@@ -63,9 +65,7 @@ impl From<postgres::Error> for Fault {
             _ if *db.code() == SqlState::UNDEFINED_OBJECT && db.routine() == Some("inv_open") => of_row,
             Cause::Contention if is_lock_timeout && waited_for_table(db) => Self::Locked(general),
             Cause::Contention if is_lock_timeout => Self::SomeRow(general),
-            Cause::Environment if is_inside(db) => {
-                Self::Table(problem(&text, SEE_CONTEXT).of_kind(general.kind()))
-            }
+            Cause::Environment if is_inside(db) => Self::Table(advising(SEE_CONTEXT).of_kind(general.kind())),
             Cause::ReplicaIdentity | Cause::Environment | Cause::Resources | Cause::Interrupted => {
                 Self::Table(general)
             }

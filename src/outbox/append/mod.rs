@@ -177,7 +177,7 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         }
         _ if function == Function::AppendBytes && code == Some(&SqlState::UNDEFINED_FUNCTION) => {
             let what = format!("table {table} does not accept binary payloads");
-            Error::new(ours.kind(), what).with_remedy(format!(
+            ours.reworded(&what).with_remedy(format!(
                 "change the type of the table's payload column to bytea, then run: {init}"
             ))
         }

@@ -55,7 +55,13 @@ pub(crate) fn standby_missing(why: &str) -> Error {
 /// Returns a transient error if `error` may come from one of the `prepared` statements that no longer works, so that
 /// the work is repeated on a new session.
 pub(crate) fn outdated(what: &str, error: &postgres::Error, prepared: &Prepared) -> Option<Error> {
-    prepared.is_outdated(error).then(|| Error::new(UNAVAILABLE, failure(what, error).what()))
+    if !prepared.is_outdated(error) {
+        return None;
+    }
+    // The usual remedy is left out, because the new session needs none.
+    let ours = failure(what, error);
+    let text = ours.what().to_owned();
+    Some(ours.reworded(&text).of_kind(UNAVAILABLE))
 }
 
 /// Converts an error of the client into our error. `what` names the operation and its object.
@@ -116,7 +122,7 @@ fn refused_login(what: &str, db: &DbError, address: &DatabaseAddress) -> Error {
     let up_to_colon = address.options.get_user().and_then(|user| user.get(..=user.find(':')?));
     if up_to_colon.is_some_and(|prefix| db.message().contains(&format!("\"{prefix}"))) {
         let text = format!("{what} failed: the server rejected the user name, which contains a colon");
-        return Error::new(ours.kind(), text).with_remedy(
+        return ours.reworded(&text).with_remedy(
             "in the URL, write the colon between user and password as a plain colon, not as %3A",
         );
     }

@@ -101,7 +101,10 @@ fn log_in(
     }
 
     connect_with(address, &mut options, server, what).map_err(|error| match (hint, error.kind()) {
-        (Some(why), Kind::Denied(_)) => Error::new(error.kind(), format!("{error}; {why}")),
+        (Some(why), Kind::Denied(_)) => {
+            let text = format!("{error}; {why}");
+            error.reworded(&text)
+        }
         _ => error,
     })
 }

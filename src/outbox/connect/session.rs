@@ -228,7 +228,10 @@ fn combined(failures: &[Error], what: &str) -> Error {
     let decisive = failures.iter().find(|failure| failure.is_transient()).or(failures.first());
     let reasons: Vec<_> = failures.iter().map(Error::to_string).collect();
     let kind = decisive.map_or(Kind::Internal, Error::kind);
-    let error = Error::new(kind, format!("{what} failed: {}", reasons.join("; ")));
+    let mut error = Error::new(kind, format!("{what} failed: {}", reasons.join("; ")));
+    if let Some(code) = decisive.and_then(Error::sqlstate) {
+        error = error.with_sqlstate(code);
+    }
     // The pool has to recognise a full primary, also if the URL lists its standbys.
     error.at_connection_limit(failures.iter().any(Error::lacks_free_connection))
 }

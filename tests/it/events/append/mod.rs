@@ -7,6 +7,7 @@ mod ordered;
 mod properties;
 mod refused;
 mod sql;
+mod sqlstate;
 mod transactions;
 mod unsendable;
 

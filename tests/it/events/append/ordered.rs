@@ -102,7 +102,7 @@ fn ordered_appends_in_opposite_key_order_deadlock_only_if_made_in_separate_calls
     a_then_b_beside(|tx| tx.batch_execute("select outbox_lock_keys(array['b', 'a'])").unwrap()).unwrap();
     a_then_b_beside(|tx| lock_keys(tx, &["b", "a"]).unwrap()).unwrap();
     let refused = a_then_b_beside(|tx| drop(["b", "a"].map(|key| SQL(tx, "t", key)))).unwrap_err();
-    assert!(refused.is_transient(), "{refused}");
+    assert_eq!((refused.is_transient(), refused.sqlstate()), (true, Some("40P01")), "{refused}");
     assert!(refused.to_string().contains("one call of lock_keys, before it changes"), "{refused}");
 }
 
