@@ -55,11 +55,11 @@ pub(crate) struct Requests {
     to_claim: BTreeMap<u64, String>,
     last_number: u64,
     /// The ordering keys that stage 1's own open claims held when it last asked for a claim. An event with such a key
-    /// is tried again after the next settle, instead of being answered as held back or locked.
+    /// is tried again after that claim is settled, instead of being answered as held back or locked.
     busy_keys: HashSet<String>,
-    /// The ids of events that were not claimed because an open claim holds their key. They are queued again when a
-    /// claim is settled.
-    waiting_for_key: Vec<String>,
+    /// The ids of events that were not claimed because an open claim holds their key, by key. They are queued again
+    /// when that claim is settled.
+    waiting_for_key: HashMap<String, Vec<String>>,
     held_keys: HeldKeys,
     /// True if the callers' events go before the held keys in the next claim. The two take turns, so that neither
     /// starves the other.
@@ -76,7 +76,7 @@ impl Requests {
             to_claim: BTreeMap::new(),
             last_number: 0,
             busy_keys: HashSet::new(),
-            waiting_for_key: Vec::new(),
+            waiting_for_key: HashMap::new(),
             held_keys: HeldKeys::new(config.min_age),
             is_callers_turn: true,
             began: clock::now(),
@@ -162,7 +162,7 @@ impl Requests {
             // One of stage 1's own open claims holds this key, and may merely be waiting for its settle. Try the event
             // again after that settle.
             if self.busy_keys.contains(key) && !self.held_keys.has_backlog(key) {
-                self.waiting_for_key.push(event_id.clone());
+                self.waiting_for_key.entry(key.clone()).or_default().push(event_id.clone());
                 return;
             }
             // A locked event counts too, because a claim also locks the rows that it then finds held back.
@@ -278,8 +278,11 @@ impl Cursor for Requests {
 
     fn settled(&mut self, left: KeysLeft, tally: &Tally) {
         self.held_keys.settled(&left, tally);
-        let waiting_for_key = std::mem::take(&mut self.waiting_for_key);
-        self.queue_again(waiting_for_key);
+        for (key, _) in &left.keys {
+            if let Some(event_ids) = self.waiting_for_key.remove(key) {
+                self.queue_again(event_ids);
+            }
+        }
 
         let key_states: HashMap<String, KeyState> = left.keys.into_iter().collect();
         let mut held_back = Vec::new();

@@ -176,6 +176,21 @@ fn an_event_behind_an_open_claim_of_its_key_is_claimed_once_more_after_the_settl
     assert_eq!(scene.next(), None);
 }
 
+/// Otherwise each settle of the other callers would make stage 1 look up all waiting rows of an import again.
+#[test]
+fn an_event_behind_an_open_claim_of_its_key_is_not_claimed_again_when_other_claims_settle() {
+    let mut scene = Scene::new();
+    scene.busy_keys.insert(KEY.into());
+    let call = scene.call(&["a"]);
+    scene.claim(held_back("a"));
+    for keys in [vec![], vec![("other".into(), KeyState::Finished)]] {
+        scene.requests.settled(KeysLeft { keys, withheld: Vec::new() }, &Tally::default());
+        assert_eq!((scene.next(), call.new_answers()), (None, vec![]));
+    }
+    scene.settle(KeyState::HasMore);
+    assert_eq!(scene.next(), Some(events(&["a"])));
+}
+
 #[test]
 fn a_claimed_event_behind_a_failed_one_is_answered_at_the_settle() {
     let mut scene = Scene::new();
