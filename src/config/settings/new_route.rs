@@ -121,6 +121,9 @@ impl NewRoute {
     /// Strings may contain `{event_id}`, `{event_uuid}` (the event id as a UUID), `{event_type}`, `{ordering_key}` and
     /// `{created_at}`. An event fails if it has no value for one of them.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
+        if self.headers.is_null() {
+            self.headers = Value::Object(Map::new());
+        }
         // If `headers` was called with a value that is not a JSON object, that value stays and `build` rejects it.
         if let Value::Object(headers) = &mut self.headers {
             headers.insert(name.into(), value.into());

@@ -72,6 +72,7 @@ fn each_key_of_a_route_has_a_setter_with_the_effect_of_its_line_in_the_file() {
             route().header("a", 1).header("b", "\"{event_id}").header("a", 2),
             "headers = { a = 2, b = '\"{event_id}' }",
         ),
+        (route().headers(None::<String>).header("a", 1), "headers = { a = 1 }"),
         (route().body("[{payload}]"), "body = '[{payload}]'"),
     ];
 
