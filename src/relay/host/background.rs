@@ -175,6 +175,8 @@ impl Drop for RelayHandle {
                 "the relay stops, because its RelayHandle was dropped right after the start; \
                  if the relay was meant to go on, keep that handle"
             );
+        } else {
+            log::info!("the relay stops, because its RelayHandle was dropped");
         }
         thread.ends_within(DROP_MAX.min(self.shared.settings.grace));
     }

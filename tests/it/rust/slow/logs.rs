@@ -49,25 +49,31 @@ fn no_password_reaches_the_log_at_the_level_trace() {
 }
 
 #[test]
-fn only_a_handle_that_is_dropped_unused_logs_a_warning() {
+fn a_dropped_handle_logs_one_line_which_is_a_warning_only_if_the_handle_was_unused() {
     let source = r#"
         fn main() -> Result<(), Box<dyn std::error::Error>> {
             env_logger::init();
             let (database, amqp) = (std::env::var("DATABASE_URL")?, std::env::var("AMQP_URL")?);
             let settings = outboxd::Settings::builder(&database, &amqp).build()?;
             outboxd::Relay::with(settings.clone()).spawn()?.nudge();
+            eprintln!("next case");
             let _ = outboxd::Relay::with(settings.clone()).spawn()?.stop(std::time::Duration::ZERO);
-            eprintln!("now unused");
+            eprintln!("next case");
             outboxd::Relay::with(settings).spawn()?;
             Ok(())
         }
     "#;
     let world = World::new();
-    let environment = [&world.env()[..], &[("RUST_LOG", "warn")]].concat();
+    let environment = [&world.env()[..], &[("RUST_LOG", "info")]].concat();
     let log = Proc::run(compile("dropped", source, &[]), &[], &environment, DEADLINE).stderr;
-    let warnings =
-        Vec::from_iter(log.split("now unused").map(|part| part.matches("RelayHandle was dropped").count()));
-    assert_eq!(warnings, [0, 1], "{log}");
+    let cases = Vec::from_iter(log.split("next case"));
+    let expected: [&[&str]; 3] = [&["INFO"], &[], &["WARN"]];
+    assert_eq!(cases.len(), expected.len(), "{log}");
+    for (case, levels) in cases.into_iter().zip(expected) {
+        let lines = case.lines().filter(|line| line.contains("RelayHandle was dropped"));
+        let logged = lines.filter_map(|line| line.trim_start_matches('[').split(' ').next());
+        assert_eq!(Vec::from_iter(logged), levels, "{log}");
+    }
 }
 
 #[test]
