@@ -56,6 +56,16 @@ pub(crate) fn holds_variable(text: &str) -> bool {
     braced.any(|(name, _)| is_name(name)) || text.strip_prefix('$').is_some_and(is_name)
 }
 
+/// The advice for a value that seems to end with a comment; see [`holds_comment`].
+pub(crate) const MOVE_COMMENT: &str =
+    "a comment behind a value is part of that value; put the comment on a line of its own";
+
+/// Returns whether a text has white space before a `#`. Docker's env files, cron and systemd keep such a comment in a
+/// variable's value.
+pub(crate) fn holds_comment(text: &str) -> bool {
+    text.split('#').rev().skip(1).any(|before| before.ends_with(char::is_whitespace))
+}
+
 /// Returns the first `chars_max` characters of the text, followed by `...` if the text is longer.
 pub(crate) fn cut(text: &str, chars_max: usize) -> String {
     match text.char_indices().nth(chars_max).and_then(|(end, _)| text.get(..end)) {

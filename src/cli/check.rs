@@ -50,7 +50,7 @@ fn configuration(gathered: &Gathered) -> Vec<Finding> {
     };
     let origins = origins(&gathered.input.given).join(", ");
     let valid = Finding::ok("configuration", format!("valid; given by {origins}{routes}"));
-    [vec![valid], gathered.input.warnings()].concat()
+    [vec![valid], gathered.input.warnings(), gathered.input.comment_warnings()].concat()
 }
 
 fn print(report: &Report) {

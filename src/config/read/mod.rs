@@ -28,7 +28,7 @@ use crate::config::url::may_be_secret;
 use crate::config::{Fallback, SETTINGS, Secret};
 use crate::error::finding::Finding;
 use crate::route::{ExchangeType, RouteEntry};
-use crate::text::{NOT_EXPANDED, cut, holds_variable};
+use crate::text::{MOVE_COMMENT, NOT_EXPANDED, cut, holds_comment, holds_variable};
 
 pub use builder::Builder;
 pub use file::parse_toml;
@@ -97,6 +97,17 @@ impl Input {
             .filter(|setting| !setting.secret && RouteKey::named(setting.name).is_none())
             .filter_map(warning)
             .collect()
+    }
+
+    /// Returns a warning for the exchange and for the routing key, if the value seems to end with a comment. Both may
+    /// hold any text, so their parsers accept a comment.
+    pub(crate) fn comment_warnings(&self) -> Vec<Finding> {
+        let warning = |name| {
+            let given = effective(&self.given, name).filter(|given| holds_comment(&given.value))?;
+            let text = format!("{} is {}", given.origin.label(&given.name), display_value(&given.value));
+            Some(Finding::warning("configuration", text, MOVE_COMMENT))
+        };
+        ["exchange", "routing_key"].into_iter().filter_map(warning).collect()
     }
 
     /// Returns the settings for a relay, or the problems if any setting is invalid.

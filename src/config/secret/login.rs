@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use percent_encoding::percent_decode_str;
 
 use crate::error::{Error, Kind, Result, Server};
-use crate::text::{NOT_EXPANDED, holds_variable};
+use crate::text::{MOVE_COMMENT, NOT_EXPANDED, holds_comment, holds_variable};
 
 use super::Secret;
 use super::command::expiry;
@@ -123,6 +123,12 @@ impl Login {
         let exempt_password = if is_denied { None } else { password_in(&self.url) };
         if holds_variable(&self.url.replacen(exempt_password.unwrap_or_default(), "", 1)) {
             error = error.and(&format!("{name} seems to contain an environment variable ({NOT_EXPANDED})"));
+        }
+
+        // A comment can become part of the database's name or of the last parameter, which only the server refuses.
+        let without_password = self.url.replacen(password_in(&self.url).unwrap_or_default(), "", 1);
+        if !error.is_transient() && holds_comment(&without_password) {
+            error = error.and(&format!("{name} seems to end with a comment ({MOVE_COMMENT})"));
         }
         error
     }

@@ -11,7 +11,7 @@ use serde_json::{Map, Value};
 use super::stray_chars::{describe_ends, lookalike, parse_bare};
 use crate::config::url::broker::BrokerAddress;
 use crate::config::url::database::DatabaseAddress;
-use crate::config::url::{PATH_EXPECTED, is_file_content, is_key_or_certificate};
+use crate::config::url::{PATH_EXPECTED, is_file_content, is_key_or_certificate, with_comment_hint};
 use crate::config::{Fallback, LogFormat, OnDead, Secret, TableName};
 use crate::message::{EXCHANGE_MAX, SHORT_STRING_MAX, envelope};
 use crate::route::{ExchangeType, Pattern, Template, Unroutable};
@@ -290,7 +290,7 @@ fn parse_url(text: &str, check: impl Fn(&str) -> Result<(), String>) -> Parsed<S
     // A trailing quote would become part of the database's or virtual host's name. If the text has an `=`, the quote is
     // allowed, because it may close a quoted password.
     if text.ends_with(['"', '\'']) && !text.contains('=') {
-        return Err(describe_ends(text));
+        return Err(with_comment_hint(describe_ends(text), text));
     }
 
     let checked = check(text);
@@ -300,7 +300,7 @@ fn parse_url(text: &str, check: impl Fn(&str) -> Result<(), String>) -> Parsed<S
     }
     // Report stray characters in preference to the parser's error, because they are the cause of that error.
     let parsed = parse_bare(text, |text| checked.is_ok().then(|| Secret::new(text)));
-    parsed.map_err(|stray_chars| stray_chars.or(checked.err()))
+    parsed.map_err(|stray_chars| with_comment_hint(stray_chars.or(checked.err()), text))
 }
 
 /// Parses the path of a file, and rejects a path that can only name a directory.

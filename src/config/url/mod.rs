@@ -7,6 +7,8 @@
 pub(crate) mod broker;
 pub(crate) mod database;
 
+use crate::text::holds_comment;
+
 /// The error text for the content of a file that was given in place of its path.
 pub(crate) const PATH_EXPECTED: &str = "expected the path of a file, and not its content";
 
@@ -78,6 +80,19 @@ pub(crate) fn has_stray_password(before_query: &str) -> bool {
 fn with_encoding_hint(reason: String, url: &str) -> String {
     let is_suspect = url.contains("://") && url.split_once('?').is_some_and(|(_, query)| query.contains('@'));
     if is_suspect && !reason.contains(HINT_ENCODE) { format!("{reason}; {HINT_ENCODE}") } else { reason }
+}
+
+/// Puts a comment first among the causes why a URL is invalid, if the URL seems to end with one. The parser's `reason`
+/// stays, because a password may also hold a space and a `#`.
+pub(crate) fn with_comment_hint(reason: Option<String>, url: &str) -> Option<String> {
+    if !holds_comment(url) {
+        return reason;
+    }
+    let hint = "seems to end with a comment, which belongs on a line of its own";
+    Some(match reason {
+        Some(reason) => format!("{hint}; if it has no comment: {reason}"),
+        None => hint.into(),
+    })
 }
 
 /// Returns whether a name is in a list, in any spelling that [`is_same_name`] accepts.

@@ -1,6 +1,7 @@
 //! `outboxd check`, with each item failing and passing on real servers, and `once --dry-run`. No output has a password.
 
 mod broker;
+mod comments;
 mod database;
 mod drift;
 mod events;
