@@ -37,13 +37,16 @@ use crate::message::SHORT_STRING_MAX;
 
 use super::bisect::Bisect;
 use super::connect::cause::is_vetoed;
-use super::connect::failure::failure;
+use super::connect::failure::{failure, failure_needing};
 use super::connect::session::SessionOpener;
 use super::sql::{self, ClientExt, bigint, schema, values};
 use super::table::QueryResult;
 
 const PURGING: &str = "purging event_inbox";
 const INIT: &str = "create it with: outboxd init --inbox";
+
+/// The default remedy for a missing privilege is written for a relay's role, but the inbox uses the consumer's role.
+const PRIVILEGES: &str = "docs/privileges.md lists the privileges that a consumer's role needs";
 
 /// One transaction of a purge deletes at most this many rows.
 const BATCH: u64 = 1_000;
@@ -96,7 +99,8 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
     check_name("event id", event_id)?;
     let written =
         transaction.changed(sql::inbox::FIRST_TIME, values![consumer, event_id]).map_err(|error| {
-            with_inbox_remedy(failure("recording the event in event_inbox", &error), &error, INIT)
+            let ours = failure_needing("recording the event in event_inbox", &error, PRIVILEGES);
+            with_inbox_remedy(ours, &error, INIT)
         })?;
     Ok(written == 1)
 }
@@ -120,7 +124,7 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
 /// Fails if the database returns an error. The rows that were deleted before the error stay deleted.
 pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u64> {
     let purged = record_purge(client, older_than).and_then(|before| delete_old(client, before, limit));
-    purged.map_err(|error| with_inbox_remedy(failure(PURGING, &error), &error, INIT))
+    purged.map_err(|error| with_inbox_remedy(failure_needing(PURGING, &error, PRIVILEGES), &error, INIT))
 }
 
 fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> QueryResult<u64> {

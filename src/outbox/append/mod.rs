@@ -181,10 +181,10 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
                 "change the type of the table's payload column to bytea, then run: {init}"
             ))
         }
-        // The default remedy is written for a relay's role, but an append runs with the application's role.
+        // The default remedy is written for a relay's role, but an append runs with the application's role. A policy
+        // that rejects the row gives the same code as a missing privilege.
         _ if code == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => ours.with_remedy(
-            "grant the application's role INSERT on the table and EXECUTE on the append function; see \
-             docs/privileges.md",
+            "check the privileges of the application's role (docs/privileges.md), and any row security policy",
         ),
         _ if code == Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => ours.with_remedy(
             "write the event in a read-write transaction on the primary server, not on a standby",

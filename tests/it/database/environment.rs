@@ -212,10 +212,7 @@ mod slow {
         );
         assert!(output.stderr.contains(&expected), "{output:?}");
         let output = enqueue(&[("DATABASE_URL", &url)], 77);
-        assert!(
-            output.stderr.contains("set the password in DATABASE_URL, PGPASSWORD or a password file"),
-            "{output:?}"
-        );
+        assert!(output.stderr.contains("set the password in DATABASE_URL\n"), "{output:?}");
     }
 
     #[test]

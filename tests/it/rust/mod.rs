@@ -4,5 +4,6 @@ mod background;
 pub mod compile;
 mod examples;
 mod manual;
+mod remedies;
 mod slow;
 mod stage1;

@@ -83,7 +83,7 @@ fn a_role_can_append_with_only_the_insert_and_execute_privileges() {
     }
     assert!(refusals[0].contains("permission denied for function outbox_append"), "{refusals:?}");
     assert!(
-        refusals.iter().all(|it| it.contains("grant the application's role INSERT on the table and EXECUTE")),
+        refusals.iter().all(|it| it.contains("check the privileges of the application's role")),
         "{refusals:?}"
     );
     assert!(refusals[1].contains("permission denied for table event_outbox"), "{refusals:?}");
