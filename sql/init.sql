@@ -32,7 +32,8 @@ select distinct
     virtualtransaction,
     concat(
         coalesce('session ' || pid, 'a prepared transaction'), ' of ' || usename, ' (' || nullif(application_name, '') || ')'
-    ) as who
+    ) as who,
+    coalesce(pid in (select pid from pg_locks where locktype = 'advisory' and not granted), false) as waits_for_advisory_lock
 from pg_locks
 left join pg_stat_activity using (pid)
 -- Our own session is left out. An index build also waits for the snapshot of this query, so the query would otherwise

@@ -18,12 +18,33 @@ pub(super) const WAIT_MAX: Duration = Duration::from_secs(60 * 60);
 /// `init` sleeps this long before it checks again whether another session has finished.
 pub(super) const PAUSE: Duration = Duration::from_millis(200);
 
+/// A transaction that `init` waits for.
+#[derive(PartialEq)]
+struct Blocker {
+    virtual_transaction: String,
+    who: String,
+    waits_for_advisory_lock: bool,
+}
+
+impl Blocker {
+    /// Returns the advice to add to a log line, or an empty text. If the caller of `init` holds the advisory lock that
+    /// this transaction waits for, each waits for the other. The server sees no deadlock, because `init` has a session
+    /// of its own.
+    fn advice(&self) -> &'static str {
+        if !self.waits_for_advisory_lock {
+            return "";
+        }
+        "; that session waits for an advisory lock: if a migration tool holds that lock while it runs init, \
+         run init outside that lock"
+    }
+}
+
 /// Waits until the transactions that currently use the table have ended. It polls for them, because requesting the
 /// table's lock again and again would stall writers each time.
 pub(super) fn for_holders(client: &mut Client, table: &TableName, started: Instant) -> QueryResult<()> {
     let holders = blockers(client, None, Some(table))?;
-    for (_, who) in &holders {
-        log::warn!("init waits for {who}, whose transaction uses table {table}");
+    for holder in &holders {
+        log::warn!("init waits for {}, whose transaction uses table {table}{}", holder.who, holder.advice());
     }
     loop {
         thread::sleep(PAUSE);
@@ -31,7 +52,10 @@ pub(super) fn for_holders(client: &mut Client, table: &TableName, started: Insta
             return Ok(());
         }
         let current = blockers(client, None, Some(table))?;
-        if !current.iter().any(|holder| holders.contains(holder)) {
+        let is_open = |holder: &Blocker| {
+            current.iter().any(|open| open.virtual_transaction == holder.virtual_transaction)
+        };
+        if !holders.iter().any(is_open) {
             return Ok(());
         }
     }
@@ -51,9 +75,11 @@ pub(super) fn log_blockers(database: Database, pid: i32) -> Sender<()> {
             };
             let found =
                 session.within_limits("looking at locks", move |client| blockers(client, Some(pid), None))?;
-            for (_, who) in found.iter().filter(|blocker| !known.contains(*blocker)) {
+            for blocker in found.iter().filter(|blocker| !known.contains(*blocker)) {
                 log::warn!(
-                    "init waits for {who} to end its transaction; readers and writers are not blocked"
+                    "init waits for {} to end its transaction; readers and writers are not blocked{}",
+                    blocker.who,
+                    blocker.advice()
                 );
             }
             opened = Some(session);
@@ -65,12 +91,15 @@ pub(super) fn log_blockers(database: Database, pid: i32) -> Sender<()> {
     guard
 }
 
-fn blockers(
-    client: &mut Client,
-    pid: Option<i32>,
-    table: Option<&TableName>,
-) -> QueryResult<Vec<(String, String)>> {
+fn blockers(client: &mut Client, pid: Option<i32>, table: Option<&TableName>) -> QueryResult<Vec<Blocker>> {
     let rows =
         client.rows(&sql::with_parts(sql::init::BLOCKERS), values![pid, table = table.map(quoted_table)])?;
-    rows.iter().map(|row| Ok((row.try_get("virtualtransaction")?, row.try_get("who")?))).collect()
+    let read = |row: &postgres::Row| {
+        Ok(Blocker {
+            virtual_transaction: row.try_get("virtualtransaction")?,
+            who: row.try_get("who")?,
+            waits_for_advisory_lock: row.try_get("waits_for_advisory_lock")?,
+        })
+    };
+    rows.iter().map(read).collect()
 }

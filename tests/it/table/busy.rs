@@ -4,7 +4,7 @@ use std::thread;
 use std::time::Duration;
 
 use super::shapes::init;
-use crate::harness::{Pooler, Proc, Servers};
+use crate::harness::{Pooler, Proc, Servers, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, database_env};
 
 #[test]
@@ -46,8 +46,35 @@ mod slow {
             other.batch_execute("commit").unwrap();
             let ended = running.wait(DEADLINE);
             assert_eq!(ended.stdout, "table event_outbox has what it lacked\n", "{ended:?}");
+            assert!(!ended.stderr.contains("advisory"), "{ended:?}");
             let valid: u32 = world.client.query_one(&format!("{index} and indisvalid"), &[]).unwrap().get(0);
             assert_eq!(valid, first, "the index was built again");
+        }
+    }
+
+    /// One replica holds its migration tool's lock and runs `init`, while another replica waits for that lock.
+    #[test]
+    fn init_says_if_the_session_that_it_waits_for_waits_for_an_advisory_lock() {
+        for (lack, before_lock) in [
+            ("drop index event_outbox_keys", ""),
+            ("alter table event_outbox drop last_error", "table event_outbox;"),
+        ] {
+            let mut world = World::new();
+            world.sql(lack);
+            world.sql("select pg_advisory_lock(7)");
+            let mut replica = world.database.connect();
+            let migrating = thread::spawn(move || {
+                replica.batch_execute(&format!("{before_lock} select pg_advisory_lock(7)"))
+            });
+            let sql =
+                "select from pg_stat_activity where datname = current_database() and wait_event = 'advisory'";
+            wait_until("the replica waits", DEADLINE, || world.client.query_opt(sql, &[]).unwrap());
+
+            let mut running = Proc::spawn(OUTBOXD, &["init"], &database_env(&world.database.url));
+            running.wait_for_line("run init outside that lock", DEADLINE);
+            world.sql("select pg_advisory_unlock(7)");
+            migrating.join().unwrap().unwrap();
+            assert_eq!(running.wait(DEADLINE).code, Some(0));
         }
     }
 
