@@ -73,8 +73,9 @@
 //! * **Stop the relay on shutdown**, allowing it [`grace`](config::Builder::grace). Dropping the handle waits two
 //!   seconds at most. Neither a drop nor a kill loses events, but unconfirmed events are sent again.
 //!
-//! The application may be built with `panic = "abort"`. With RabbitMQ as the broker, no fault of either server is known
-//! to cause a panic. A lack of threads or file descriptors still can.
+//! The application may be built with `panic = "abort"`. A lack of threads or file descriptors can still cause a panic.
+//! With RabbitMQ as the broker, one fault of a server is known to lead there: while PostgreSQL's WAL disk is stalled,
+//! the relay's abandoned sessions slowly use up the descriptors.
 //!
 //! The library installs no signal handler and reads neither the environment nor the configuration file. It has two
 //! pieces of global state: the generator that keeps event ids rising, and a flag that keeps new database sessions from

@@ -1,7 +1,9 @@
 //! Defines the crate's error type, which says what failed, on which object, why, and what to do about it.
 //!
-//! The result of publishing one event is an [`Outcome`](crate::event::Outcome), never an error. An error's text never
-//! contains a URL, a password or a payload: code that creates an error must pass only text that an operator may see.
+//! The result of publishing one event is an [`Outcome`](crate::event::Outcome), never an error. An error's text
+//! contains no URL and no password. It contains a payload only if a trigger quotes it in a message of its own.
+
+// Code that creates an error must pass only text that an operator may see.
 
 pub(crate) mod finding;
 pub(crate) mod item;

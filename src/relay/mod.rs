@@ -137,6 +137,17 @@ pub struct Tick {
 ///
 /// Any number of relays may work on one table, in one process or in many, with equal or different configurations. They
 /// share nothing but the table.
+///
+/// | way to run | returns | retries after an error | applies `retention` and `listen` | checks the table |
+/// |---|---|---|---|---|
+/// | [`spawn`](Self::spawn) | at once, with a handle | yes | yes | yes |
+/// | [`run`](Self::run) | after a request to stop | yes | yes | yes |
+/// | [`drain`](Self::drain) | when nothing is due, or at its limit | if the error is transient | no | no |
+/// | [`tick`](Self::tick) | when nothing is due, or at an error | no | no | no |
+///
+/// The check of the table logs problems that cause no error, such as a missing index, or row security that hides all
+/// events. A host of `tick` or `drain` learns of them only from [`outbox().advice()`](Outbox::advice). It deletes old
+/// events with [`Outbox::purge`]; only a `retention` of zero works in all four ways.
 pub struct Relay {
     engine: Engine,
     walk: Walk,
@@ -358,6 +369,9 @@ impl Relay {
     /// Works like [`Relay::tick`], but claims at most `events` events, and none once `time` is over. Events in flight
     /// at that moment are finished, or released when half of `grace` has passed after `time`. [`Tick::more`] says that
     /// one of these limits ended the tick.
+    ///
+    /// Moving the rows of a [source](crate::config::Source) uses this time too, so if `time` is shorter than a move, no
+    /// event is published.
     ///
     /// An event that is claimed a second time, because its connection was lost before it was sent, counts once.
     pub fn tick_within(&mut self, stop: &Stop, time: Option<Duration>, events: Option<u64>) -> Tick {

@@ -249,25 +249,26 @@ fn at_once(events: &[NewEvent]) -> usize {
 /// ```
 ///
 /// # Errors
-/// Fails with [`Kind::Invalid`] if the event could never be sent (see [`NewEvent::check`]). In that case nothing is
-/// written, and the transaction stays usable.
+/// Fails with [`Kind::Invalid`] and without a [SQLSTATE](Error::sqlstate) if [`NewEvent::check`] rejects the event. In
+/// that case nothing is written, and the transaction stays usable.
 ///
-/// Every other error aborts the transaction: the table rejects a value or a duplicate id (also [`Kind::Invalid`]), the
-/// table or its append function is missing, the role lacks a privilege, or the session is lost.
+/// Every other error aborts the transaction. The kind is also [`Kind::Invalid`] if the server rejects a value, a
+/// duplicate id, or an event that would expire before its [`available_at`](NewEvent::available_at). Other causes are a
+/// missing table, function or privilege, a deadlock, and a lost session.
 pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<String> {
     default_writer().append(transaction, event)
 }
 
 /// Writes events into the table `event_outbox` in the given order, and returns their ids in the same order.
 ///
-/// The call takes one round trip per 10,000 events or 64 MiB, and none for an empty list. If any event could never be
-/// sent, no event is written.
+/// The call takes one round trip per 10,000 events or 64 MiB, and none for an empty list. If [`NewEvent::check`] rejects
+/// any event, no event is written.
 ///
 /// The keys of all [ordered](NewEvent::ordered) events are locked first, with one call of [`lock_keys`].
 ///
 /// # Errors
-/// Fails in the same cases as [`append`]. If an event could never be sent, the error gives its index in `events`,
-/// counted from 0.
+/// Fails in the same cases as [`append`]. If `check` rejects one of several events, the error gives its index in
+/// `events`, counted from 0.
 pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
     default_writer().append_all(transaction, events)
 }

@@ -141,7 +141,7 @@ impl NewEvent {
     /// Adds one header to the message, and replaces any header of the same name. Default: no headers.
     ///
     /// A header's name may have at most 255 bytes. All headers together must fit into an AMQP frame of 128 KiB, and may
-    /// hold at most 2,000 values.
+    /// hold at most 2,000 values. An integer above `i64::MAX` arrives rounded, so pass a hash or a `u64` id as text.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
         let headers = self.headers.get_or_insert_with(|| Value::Object(Map::new()));
         // If `headers` was called with a value that is not a JSON object, that value stays and `check` rejects the
@@ -225,6 +225,9 @@ impl NewEvent {
 
     /// Delays the event until the database's clock reaches `time`, which must lie in the years 1970 to 9999. A
     /// `SystemTime` is accepted too. This replaces a delay that was set with [`NewEvent::available_in`].
+    ///
+    /// [`NewEvent::check`] cannot see that the event would [expire](NewEvent::expires_in) before `time`. The server then
+    /// rejects the append, which aborts the transaction.
     pub fn available_at(self, time: impl Into<DateTime<Utc>>) -> Self {
         Self { due: Due::At(time.into()), ..self }
     }

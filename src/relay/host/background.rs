@@ -113,8 +113,9 @@ impl RelayHandle {
     /// session and reads all unfinished rows, so it is too costly for each request.
     ///
     /// `Ok` means that the events which were committed before the call, by any writer, are published, or have expired
-    /// or been skipped. The call ignores later events, scheduled ones and those behind them, and events that were DEAD
-    /// before this relay started. An event that waits behind a DEAD one always counts as left.
+    /// or been skipped. The call ignores scheduled events and those behind them, events that were DEAD before this
+    /// relay started, and later events unless they become DEAD. An event that waits behind a DEAD one always counts as
+    /// left.
     ///
     /// Under row security, `Ok` covers only the events that the relay's role sees. Until this relay has published an
     /// event, the call fails if that role sees no row of a table that has been written to, even if it has no events.
@@ -130,7 +131,8 @@ impl RelayHandle {
     /// The error says what the call last saw left in the outbox, and why. No event is lost, and the event may be
     /// another writer's, so an error is no reason to repeat your transaction. If events were refused, are too young, or
     /// were not reached in time, its kind is [`Unpublished`](crate::error::Kind::Unpublished). Otherwise it has the
-    /// kind of the relay's outage. The call waits for an unavailable server, but not after a rejected login.
+    /// kind of the relay's outage. The call waits for an unavailable server, but not after a rejected login. It also
+    /// fails at once if the broker's connection is lost between sending an event and its confirm.
     pub fn flush(&self, limit: Duration) -> Result<()> {
         flush(self.used(), limit)
     }
