@@ -141,15 +141,16 @@ mod text;
 pub use compat::{check, problem};
 #[doc(hidden)]
 pub use config::Config;
+pub use monitoring::Monitor;
 pub use outbox::postgres;
 #[doc(hidden)]
 pub use shell as remedy;
-#[doc(inline)]
+// These items have their pages in their modules. An inlined re-export would give each a second page.
+#[doc(no_inline)]
 pub use {
     config::Settings,
     error::{Error, Result},
     event::NewEvent,
-    monitoring::Monitor,
     outbox::{Outbox, Writer, append, append_all, inbox, lock_keys},
     relay::{Relay, Stage1},
 };
