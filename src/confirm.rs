@@ -12,10 +12,9 @@
 
 use std::collections::BTreeMap;
 
-/// Proof that the broker accepted a message. Only this file can create a receipt, and only from an ack for a message
-/// that was not returned.
-///
-/// Marking an event as published requires a receipt, so no code path can do that without a confirm.
+/// Proof that the broker has confirmed a message, and has not returned it.
+// Only this file can create a receipt, and only from an ack for a message that was not returned. Marking an event as
+// published requires a receipt, so no code path can do that without a confirm.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Receipt(());
 

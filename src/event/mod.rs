@@ -1,6 +1,6 @@
-//! Defines a claimed event, the outcome of publishing it, and the counts of those outcomes.
-//!
-//! This module does no I/O and makes no decisions.
+//! An event as it is appended and as it is claimed, and the counts of the outcomes of publishing.
+
+// This module does no I/O and makes no decisions.
 
 pub(crate) mod last_error;
 pub(crate) mod reason;

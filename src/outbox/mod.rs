@@ -1,5 +1,5 @@
 //! Reads and writes the outbox table in PostgreSQL. This module appends, claims and settles events, reports the table's
-//! status, and carries out an operator's commands. It does not decide the outcome of an event.
+//! status, and carries out an operator's commands.
 //!
 //! A *claim* is a transaction that locks a batch of due events. No other relay can send these events while it is open.
 //! If the relay dies, the server releases the locks at once. If the relay freezes or its host vanishes, the server's
@@ -16,6 +16,8 @@
 //! An [`Outbox`] has methods for the operator's commands, such as `list`, `show`, `retry`, `skip`, `purge` and `audit`.
 //! It opens a database session on first use. Once the session is open, it waits at most 20 s for each answer of the
 //! server. [`Relay::outbox`](crate::relay::Relay::outbox) returns the `Outbox` of a relay.
+
+// This module does not decide the outcome of an event.
 
 pub(crate) mod append;
 mod bisect;

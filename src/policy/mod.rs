@@ -1,8 +1,7 @@
-//! Decides what is written to an event's row after an attempt to publish it. No other module makes this decision, and
-//! this module does no I/O.
+//! Decides what is written to an event's row after an attempt to publish it.
 //!
-//! A back-off here is an upper limit. The settle statement picks a random delay between half and all of it, so that
-//! events which failed together do not become due together.
+//! A back-off here is an upper limit. The relay picks a random delay between half and all of it, so that events which
+//! failed together do not become due together.
 //!
 //! # When a confirm never comes
 //!
@@ -20,8 +19,11 @@
 //! - Because of that `last_error`, the next send carries the header `x-outboxd-possible-duplicate`.
 //! - Later events with the same ordering key wait for this event.
 //!
-//! After a timeout, the relay probes the event's destination before it sends more there (`relay/destinations/`). After
-//! three lost connections in a row, the event is a *suspect*: the publisher resends it on a separate channel.
+//! After a timeout, the relay probes the event's destination before it sends more there. After three lost connections
+//! in a row, the event is a *suspect*: the publisher resends it on a separate channel.
+
+// No other module decides what is written to a row, and this module does no I/O. The settle statement picks the random
+// delay, and the probes are in `relay/destinations/`.
 
 mod rules;
 
