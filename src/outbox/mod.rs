@@ -97,6 +97,9 @@ use settle::early::Attempts;
 pub(crate) use table::row_security;
 
 /// A handle to one outbox table, with a pool of idle database sessions.
+///
+/// Under row security, the methods that find, count and change events leave out the hidden rows without an error.
+/// [`advice`](Self::advice) reports that.
 pub struct Outbox {
     pub(crate) database: Database,
     pub(crate) config: Arc<Settings>,

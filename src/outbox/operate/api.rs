@@ -76,8 +76,9 @@ impl Outbox {
     /// `min_age` and `max_age` do not apply to them. `last_error` records their previous status. An event that may
     /// already have been delivered is sent as a possible duplicate.
     ///
-    /// A second call changes nothing, except for events that were published again in the meantime. To exclude those
-    /// events, set [`published_until`](super::Filter::published_until) to a time before the first call.
+    /// A second call leaves the retried events alone until a relay has tried them again, except that a call by id and
+    /// without a rate makes them due at once. To exclude those that were published again in the meantime, set
+    /// [`published_until`](super::Filter::published_until) to a time before the first call.
     ///
     /// After each batch, `should_continue` is called with the changes so far. If it returns false, the work stops.
     ///
@@ -114,9 +115,9 @@ impl Outbox {
     /// Deletes the events that were finished at least [`Purge::finished_before`] ago, the lowest ids first.
     ///
     /// The age of a PUBLISHED event is measured from `published_at`, and that of any other event from its latest
-    /// timestamp that lies in the past. The search ends after 5,000 consecutive rows that were created within
-    /// `finished_before`. A row that a foreign key or a trigger protects is [kept](Changes::kept), and the reason for
-    /// the first such row is logged.
+    /// timestamp that lies in the past. The search may end after 5,000 consecutive rows that were created within
+    /// `finished_before`. A row that a foreign key or a trigger protects is [kept](Changes::kept), and the server's
+    /// first error for such a row is logged.
     ///
     /// After each batch, `should_continue` is called with the changes so far. If it returns false, the work stops. Any
     /// number of purges may run at the same time.
@@ -191,8 +192,9 @@ impl Outbox {
         Ok(ServerInfo { version: row.get("version")?, read_only: row.get("is_standby")? })
     }
 
-    /// Returns the ordering keys whose first event cannot be sent now. A DEAD event blocks its key only if the setting
-    /// `on_dead` says so.
+    /// Returns the ordering keys whose first event is DEAD, is backing off, or is scheduled and holds back an event
+    /// that is not. A DEAD event blocks its key only if the setting `on_dead` says so. An event that waits for the rate
+    /// of a [retry](Self::retry) does not count.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
@@ -200,8 +202,8 @@ impl Outbox {
         blocked::blocked_keys(self)
     }
 
-    /// Returns the sessions, prepared transactions and replication slots that have kept vacuum from removing dead rows
-    /// for at least `age`.
+    /// Returns up to 20 sessions, prepared transactions and replication slots that have kept vacuum from removing dead
+    /// rows for at least `age`.
     ///
     /// A replication slot has no visible age, nor has another role's session unless this role has `pg_read_all_stats`.
     /// Such a slot or session is returned if its snapshot is at least `transactions` transactions old.

@@ -23,12 +23,12 @@ pub const DEPTH_MAX: u64 = 1_000;
 // This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq)]
 pub struct BlockedKeys {
-    /// The number of blocked keys that were found within the limit of [`KEYS_MAX`].
+    /// The number of blocked keys that were found within the search's limit of 5,000 keys.
     pub count: u64,
     /// This is true if the search reached its limit, so there may be more blocked keys than `count`.
     pub more: bool,
-    /// The first 20 blocked keys. Keys with a DEAD or backing-off event come before keys with a scheduled event, and
-    /// within each part the highest [`BlockedKey::age`] comes first.
+    /// The first 20 blocked keys. Keys with a DEAD or FAILED event come before keys with a WAITING event, and within
+    /// each part the highest [`BlockedKey::age`] comes first.
     pub heads: Vec<BlockedKey>,
 }
 
@@ -44,7 +44,7 @@ pub struct BlockedKey {
     pub event_id: String,
     /// The type of the blocking event.
     pub event_type: String,
-    /// The status of the blocking event: DEAD, FAILED (backing off) or WAITING (scheduled).
+    /// The status of the blocking event: DEAD, FAILED or WAITING.
     pub status: String,
     /// The last error of the blocking event, or `None` if the event was never tried.
     pub last_error: Option<String>,
@@ -52,7 +52,7 @@ pub struct BlockedKey {
     pub due_at: Option<String>,
     /// The time since the last attempt to send the blocking event, or since its creation if it was never tried.
     pub age: Option<Duration>,
-    /// The number of unfinished events behind the blocking event. Counting stops at [`DEPTH_MAX`] + 1.
+    /// The number of unfinished events behind the blocking event. Counting stops at 1,001.
     pub depth: u64,
 }
 

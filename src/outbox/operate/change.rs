@@ -39,8 +39,8 @@ pub struct Retry {
     pub filter: Filter,
     /// The change to make to each event's deadline.
     pub deadline: Deadline,
-    /// The number of events that become due per second. Their due times are spread out in id order, so that new events
-    /// need not wait for all retried ones. `None` makes all events due at once.
+    /// The number of events that become due per second, which must be above zero. Their due times are spread out in id
+    /// order, so that new events need not wait for all retried ones. `None` makes all events due at once.
     pub rate: Option<f64>,
     /// The maximum number of events to retry, or `None` for no limit.
     pub limit: Option<u64>,
@@ -55,8 +55,8 @@ pub const SKIPPABLE: [Status; 3] = [Status::Waiting, Status::Failed, Status::Dea
 // This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
 pub struct Skip {
-    /// Selects the events to skip. Only events with a status in [`SKIPPABLE`] can match. If the filter lists no status,
-    /// all of those statuses match.
+    /// Selects the events to skip. Only WAITING, FAILED and DEAD events can match. If the filter lists no status, all
+    /// of those statuses match.
     pub filter: Filter,
     /// If this is true, only the event that blocks the filter's ordering key is skipped, provided that it matches the
     /// filter. The first event of a key blocks it if that event is DEAD, backing off or scheduled. An event that is
@@ -105,8 +105,8 @@ pub struct Changes {
     /// The number of events that were left unchanged because of a foreign key, a trigger, a rule, a damaged value, or
     /// another row with the same id.
     pub kept: u64,
-    /// The first ten affected events, in their state before the change. A dry run lists the events that it would
-    /// change.
+    /// The first ten events that the command tried to change, in their state before the change. A dry run lists the
+    /// events that it would try.
     pub examples: Vec<Listed>,
     /// The id of the last row that was examined, if the command stopped early: it reached its limit, or the caller's
     /// callback returned false. This is `None` if the command ran to its end.

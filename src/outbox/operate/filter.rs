@@ -131,7 +131,8 @@ impl PageIndex {
 pub struct Filter {
     /// The event must be one of these. An empty list allows any event.
     pub events: Vec<Reference>,
-    /// The event's type must match one of these patterns. An empty list allows any type.
+    /// The event's type must match one of these patterns. An empty list allows any type. Make a pattern with
+    /// `outboxd::route::Pattern::parse("order.*")`, in which `*` matches any characters.
     pub event_types: Vec<Pattern>,
     /// The event must have this ordering key.
     pub ordering_key: Option<String>,
@@ -147,8 +148,9 @@ pub struct Filter {
     /// The event must have been published at or before this time.
     pub published_until: Option<When>,
     /// The event's `last_error` must contain this text, ignoring the case of ASCII letters. If the text is the name of
-    /// a [`Reason`], such as `unroutable`, the events that failed for that reason match too. A name is also searched
-    /// as a text, so `route` matches an unroutable event whose error says "route the type to an exchange".
+    /// a [`Reason`], such as `unroutable`, the events that failed for that reason match too. A name is also searched as
+    /// a text, but with its case, so `route` matches an unroutable event whose error says "route the type to an
+    /// exchange".
     pub error: Option<String>,
 }
 

@@ -55,10 +55,11 @@ pub struct Listed {
     pub created_at: Option<String>,
     /// The time since the event was created, by the database's clock. It is `None` if `created_at` is in the future.
     pub age: Option<Duration>,
-    /// The time at which the event is due, in UTC. For a SKIPPED or EXPIRED event, this is the time at which it got
-    /// that status.
+    /// The time until which the event was scheduled or made to back off, if any, in UTC. For a SKIPPED or EXPIRED
+    /// event, this is the time at which it got that status.
     pub available_at: Option<String>,
-    /// The reason why the last attempt was not confirmed, truncated to 1,000 characters.
+    /// The reason why the last attempt was not confirmed, or the note of a retry, a skip or an expiry, truncated to
+    /// 1,000 characters.
     pub last_error: Option<String>,
 }
 

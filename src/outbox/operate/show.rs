@@ -39,7 +39,7 @@ pub struct Shown {
     pub expired_at: Option<String>,
     /// The time at which the broker confirmed the event, in UTC.
     pub published_at: Option<String>,
-    /// The message's headers.
+    /// The event's own headers, without those that its route adds.
     pub headers: Headers,
     /// The exchange that the row names in place of the route's exchange.
     pub exchange: Option<String>,

@@ -17,7 +17,8 @@ const WHAT: &str = "looking at the table";
 
 impl Outbox {
     /// Returns one sentence for each problem of the table that is quick to find: timestamps without a time zone,
-    /// missing or unusable indexes, a status that the table rejects, and row security that hides events.
+    /// missing or unusable indexes, a status that the table's enum or CHECK constraint does not list, and row security
+    /// that hides events.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
