@@ -189,8 +189,9 @@ impl Outbox {
     ///
     /// # Errors
     /// Fails if a database cannot be reached, rejects a query, or lacks its table. The error is `Kind::Configuration`
-    /// if the inbox has no row of the consumer, if no event types are given and none can be found, or if `retention` is
-    /// zero in this outbox's settings. It is `Kind::Denied` if row security hides all rows.
+    /// if the inbox has no row of the consumer, if no event types are given and the outbox has none of the consumer's
+    /// handled events, or if `retention` is zero in this outbox's settings. It is `Kind::Denied` if row security hides
+    /// all rows.
     pub fn audit(
         &mut self,
         audit: &Audit,

@@ -58,7 +58,7 @@ pub struct Replay {
     pub no_deadline: bool,
     /// If true, the replay starts from the beginning, and ignores the checkpoint of an interrupted run.
     pub restart: bool,
-    /// If true, the replay only counts the events. It sends no message and writes no checkpoint.
+    /// If true, the replay only counts the events. It sends no event and writes no checkpoint.
     pub dry_run: bool,
 }
 
@@ -73,13 +73,13 @@ pub struct Replayed {
     /// The number of events that cannot be sent, because they are invalid or the broker rejected them. If this run
     /// resumes interrupted runs, their counts are included.
     pub refused: u64,
-    /// The number of events that were not sent, because an earlier event with the same ordering key was refused. If
-    /// this run resumes interrupted runs, their counts are included.
+    /// The number of events that were not sent, because an earlier event with the same ordering key was refused and the
+    /// setting `on_dead` is `block`. If this run resumes interrupted runs, their counts are included.
     pub held_back: u64,
     /// The row ids and reasons of this run's first ten refusals.
     pub refusals: Vec<(i64, String)>,
     /// The number of events that had been purged, or were no longer PUBLISHED, when the replay reached them. This is
-    /// set only at the end of the replay.
+    /// set only at the end of the replay, and counts all such events only for [`Replay::rows`] without a filter.
     pub gone: u64,
     /// How long ago the interrupted run began, if this run resumes one.
     pub resumed: Option<Duration>,
@@ -100,8 +100,8 @@ pub struct Replayed {
     /// The number of rows in [`Replay::rows`] that are left for the next replay, because their ids are beyond the last
     /// row of the interrupted run that this run resumes.
     pub postponed: u64,
-    /// Why the replay did not reach its end, or `None` if it did. A dry run reports why a real run would not start, and
-    /// still counts the events.
+    /// Why the replay did not reach its end, or `None` if it did. A dry run reports why a real run would not start,
+    /// except for [`Stopped::AnotherReplay`], and still counts the events.
     pub stopped: Option<Stopped>,
 }
 
@@ -147,12 +147,14 @@ impl Replay {
     /// keep their order.
     ///
     /// After each `window` of events, the replay calls `should_continue`, which can return false to stop it, and writes
-    /// a checkpoint into the table of [`schema_sql`]. After any interruption, running the same replay again
-    /// resumes from the checkpoint, so at most one window arrives twice.
+    /// a checkpoint into the table of [`schema_sql`]. After any interruption, running the same replay again resumes
+    /// from the checkpoint, so at most one window arrives twice. If the interrupted run began over a day ago, the queue
+    /// must be empty again, or [`allow_nonempty`](Self::allow_nonempty) be set.
     ///
     /// # Errors
-    /// Fails if a server cannot be reached or denies access, if the queue does not exist, or if `retention` is zero.
-    /// The checkpoint survives an error, except that a missing queue's checkpoints are deleted.
+    /// Fails if a server cannot be reached or denies access, if the queue does not exist, if its name or the rate is
+    /// invalid, or if `retention` is zero. The checkpoint survives an error, except that a missing queue's checkpoints
+    /// are deleted.
     pub fn run_with(
         &self,
         settings: &Settings,
