@@ -66,7 +66,8 @@ impl Builder {
     }
 
     /// Makes commits wake the relay, also those of other processes. `min_age` then defaults to zero. The table needs
-    /// the trigger of `outboxd init --notify`. This is off by default.
+    /// the trigger of `outboxd init --notify`. This is off by default. A loop that calls `tick` needs a
+    /// [`WakeUp`](crate::relay::WakeUp) too.
     pub fn listen(self, listen: bool) -> Self {
         self.set("listen", listen)
     }
@@ -123,8 +124,9 @@ impl Builder {
         self.set("max_age", format_duration(max_age))
     }
 
-    /// Sets the age at which the relay deletes finished events. By default they are kept. With zero, an event is
-    /// deleted as soon as it is confirmed.
+    /// Sets the age at which PUBLISHED, EXPIRED and SKIPPED events are deleted. By default they are kept. Only
+    /// [`Relay::run`](crate::Relay::run) and [`Relay::spawn`](crate::Relay::spawn) delete old events; `tick` and
+    /// `drain` do not. With zero, an event is deleted as soon as it is confirmed, however the relay runs.
     pub fn retention(self, retention: Duration) -> Self {
         self.set("retention", format_duration(retention))
     }
@@ -134,8 +136,8 @@ impl Builder {
         self.set("grace", format_duration(grace))
     }
 
-    /// Sets any of the [`SETTINGS`](crate::config::SETTINGS), with the value written as in the configuration file. A
-    /// value from here or from a typed setter overrides one from [`Builder::toml`].
+    /// Sets any of the [`SETTINGS`](crate::config::SETTINGS), with the value written as in the configuration file, but
+    /// without quotes. A value from here or from a typed setter overrides one from [`Builder::toml`].
     pub fn set(mut self, name: &str, value: impl ToString) -> Self {
         self.input.given.push(Given { name: name.into(), value: value.to_string(), origin: Origin::Code });
         self
@@ -158,7 +160,8 @@ impl Builder {
     /// Adds the text of a configuration file. Its routes are appended to the existing routes.
     ///
     /// # Errors
-    /// The text is not valid TOML. The values in the text are validated later, by [`Builder::build`].
+    /// The text is not valid TOML, or has the wrong structure. Its names and values are validated later, by
+    /// [`Builder::build`].
     pub fn toml(mut self, text: &str) -> Result<Self, Problems> {
         self.input.add_toml(text, "the TOML text")?;
         Ok(self)
@@ -168,7 +171,7 @@ impl Builder {
     /// not notice a route that an earlier one hides. A missing exchange, queue or binding shows when an event is sent.
     ///
     /// # Errors
-    /// The error lists every invalid value.
+    /// The error lists the invalid values, up to 50.
     pub fn build(self) -> Result<Settings, Problems> {
         self.input.read_over(self.base).all()
     }

@@ -124,7 +124,7 @@ impl fmt::Display for Problem {
     }
 }
 
-/// All errors in the configuration. They are displayed one per line.
+/// The errors in the configuration. They are displayed one per line.
 // This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Problems(pub Vec<Problem>);

@@ -74,7 +74,8 @@ impl Source {
         self.set("event_type", sql)
     }
 
-    /// Sets the event's body. It is required. A `bytea` is sent unchanged, and any other type as its text.
+    /// Sets the event's body. It is required. A `bytea` is sent unchanged, and any other type as its text. A row whose
+    /// bytes are not UTF-8 text stays pending, unless the outbox's `payload` column is `bytea` too.
     #[must_use]
     pub fn payload(self, sql: impl Into<String>) -> Self {
         self.set("payload", sql)
