@@ -105,7 +105,8 @@ impl Monitor {
     /// restart would not help.
     ///
     /// # Errors
-    /// The relay is stuck or has ended. The text says which.
+    /// The relay is stuck or has ended. The text says which. After [`Relay::run`] has returned, the relay counts as
+    /// ended only once it is closed or dropped.
     pub fn health(&self) -> Result<(), String> {
         self.view.health()
     }

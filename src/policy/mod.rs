@@ -14,8 +14,7 @@
 //!   the broker starts the count again.
 //! - After the first and the second such attempt, the event is due again at once. From the third on it backs off,
 //!   starting at `backoff_base` and doubling up to `backoff_max`, but for some seconds at least. It does not back off
-//!   if the cause may lie elsewhere: if it shared a lost connection with other messages, or its destination confirms
-//!   nothing.
+//!   if the cause may lie elsewhere: if it shared a lost connection with other messages, or its confirm timed out.
 //! - Because of that `last_error`, the next send carries the header `x-outboxd-possible-duplicate`.
 //! - Later events with the same ordering key wait for this event.
 //!

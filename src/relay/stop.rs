@@ -54,7 +54,7 @@ impl Stop {
     }
 
     /// Makes each relay that waits on this signal poll its table now. A busy relay polls as soon as it has finished its
-    /// current work.
+    /// current work. After an error, a relay may take 5 s to react.
     pub fn nudge(&self) {
         self.flags().nudges += 1;
         self.condvar().notify_all();
@@ -78,7 +78,8 @@ impl Stop {
     }
 
     /// Waits until [`Stop::nudge`] or [`Stop::request`] is called, or until `deadline`. Returns true if there was a
-    /// nudge. Each nudge ends one wait on each clone, so give each of your loops its own clone.
+    /// nudge. A nudge ends one wait on each clone, so give each of your loops its own clone. Several nudges before a
+    /// wait count as one.
     pub fn wait_for_nudge(&self, deadline: Instant) -> bool {
         self.wait(deadline, true)
     }

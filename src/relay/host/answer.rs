@@ -4,14 +4,14 @@
 ///
 /// Only [`Answer::Published`] and [`Answer::AlreadyPublished`] guarantee that the broker has the event. Whatever the
 /// answer is, the caller need not roll back or call again: a committed event stays in the outbox, and the relay sends
-/// it when it is due.
+/// it when it is due, unless it is DEAD, EXPIRED or SKIPPED.
 ///
 /// | Answer | What it means | What the caller should do |
 /// |---|---|---|
 /// | `Published`, `AlreadyPublished` | The broker has the event. | Nothing. |
 /// | `BeingSent` | Another transaction has locked the event's row. | Nothing; the event is sent later. |
 /// | `HeldBack` | An earlier event with the same key must go first. | Nothing; the event is sent later. |
-/// | `NotDue` | The event is scheduled for a later time. | Nothing; the event is sent then. |
+/// | `NotDue` | The event is scheduled for a later time, or backing off. | Nothing; the event is sent then. |
 /// | `Left` | Stage 1 was busy or too slow, or the broker or a queue had an outage. | Nothing; the relay sends it. |
 /// | `Unknown` | The event was sent, but no confirm came. | Nothing; the event is sent again. |
 /// | `Refused` | The event was rejected and is FAILED or DEAD. | Alert the operator; a queue or route may be missing. |
@@ -41,11 +41,11 @@ pub enum Answer {
     /// if one has such an unknown type. So a key that is written in batches of 64 or more can stay late. With a
     /// `min_age` of zero all events are that old, so give the relay a short `interval`.
     HeldBack,
-    /// The event's `available_at` is in the future.
+    /// The event's `available_at` is in the future, because the event is scheduled or backing off.
     NotDue,
     /// The event's row is locked by a relay, by another caller's claim, or by some other transaction.
     BeingSent,
-    /// The event will not be sent. The text is its status: DEAD, EXPIRED or SKIPPED.
+    /// The event will not be sent. The text is its status: DEAD, EXPIRED, SKIPPED, or one that outboxd does not know.
     Finished(String),
     /// The outbox holds no such event: its transaction is not committed, or was rolled back, or it was purged.
     NotFound,

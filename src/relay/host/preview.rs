@@ -85,7 +85,8 @@ pub fn preview(config: &Config, limit: usize) -> Result<Preview> {
 }
 
 /// Returns the first `limit` due events, and what the relay would do with each. The rows are locked briefly and left
-/// unchanged. The broker is not contacted.
+/// unchanged. The broker is not contacted. Rows that another session has locked are left out. Each event is judged
+/// alone, so its plan does not show that a failing event with the same ordering key would hold it back.
 ///
 /// The pending rows of sources are listed after the outbox's events, with the id 0. The returned findings describe any
 /// problems with those tables.

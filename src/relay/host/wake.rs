@@ -44,8 +44,8 @@ const PAUSE_AFTER_WORKING: Duration = Duration::from_millis(500);
 /// that a frozen server cannot use up the time for the shutdown.
 const DROP_MAX: Duration = Duration::from_secs(1);
 
-/// Listens for commits of events, and calls [`Stop::nudge`] for each so that the relay polls at once. It listens until
-/// the `WakeUp` is dropped or the stop is requested.
+/// Listens for commits of events, and calls [`Stop::nudge`] so that the relay polls at once. The table needs the
+/// trigger of `outboxd init --notify`. A `WakeUp` listens until it is dropped or the stop is requested.
 ///
 /// [`Relay::run`](crate::relay::Relay::run) starts a `WakeUp` by itself when `listen` is set. Start your own if you
 /// call [`Relay::tick`](crate::relay::Relay::tick) in your own loop, and wait with [`Stop::wait_for_nudge`].

@@ -82,8 +82,8 @@ pub enum Happening<'a> {
     /// The relay polls early, because [`Stop::nudge`](crate::relay::Stop::nudge) was called, for example after a
     /// NOTIFY.
     Woken,
-    /// The relay is alive, whether busy or idle. This is emitted at least once a second, except while the relay waits
-    /// for a server to answer.
+    /// The relay is alive, whether busy or idle. This is emitted about once a second or more often, except while the
+    /// relay waits for a server to answer, and between your calls of `tick`.
     Alive,
     /// An attempt to publish an event did not end in a confirm. This follows the event's [`Happening::Decided`].
     Unpublished {
@@ -107,7 +107,8 @@ pub enum Happening<'a> {
     /// The relay that published to another broker is no longer seen.
     OtherBrokerGone,
     /// The relay has checked the outbox table, the source tables or the broker, and reports all problems that it found.
-    /// An observer should discard the previous list that had the same `about`.
+    /// An observer should discard the previous list that had the same `about`. Only `run` and `spawn` check the outbox
+    /// table and the routes.
     Findings {
         /// Says what was checked: `"table"` for the outbox table, `"sources"` for the application's own tables from
         /// which the relay moves rows into the outbox, `"routes"` for a configuration without a usable destination,
