@@ -1,10 +1,10 @@
 //! A blocking relay for the transactional outbox: committed events from a PostgreSQL table to RabbitMQ.
 //!
 //! An application writes its change and an event in one transaction. Every committed event is published *at least
-//! once*, and none that was rolled back. An event becomes PUBLISHED only after the broker has confirmed it and routed
-//! it to a queue (unless its route accepts unroutable messages). A crash or an outage costs at most duplicates, with
-//! the same message id. Events with one ordering key are published in the order of their commits, if every writer
-//! [locks that key](lock_keys) first.
+//! once*, unless it expires, becomes DEAD or is skipped. No event that was rolled back is published. An event becomes
+//! PUBLISHED only after the broker has confirmed it and routed it to a queue (unless its route accepts unroutable
+//! messages). A crash or an outage costs at most duplicates, with the same message id. Events with one ordering key are
+//! published in the order of their commits, if every writer [locks that key](lock_keys) first.
 //!
 //! # A first program
 //! Create the table once with `outboxd init`, and a queue named `billing`. Then:

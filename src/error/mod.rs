@@ -1,9 +1,10 @@
 //! Defines the crate's error type, which says what failed, on which object, why, and what to do about it.
 //!
-//! The result of publishing one event is an [`Outcome`](crate::event::Outcome), never an error. An error's text
-//! contains no URL and no password. It contains a payload only if a trigger quotes it in a message of its own.
+//! An error's text contains no URL and no password. It contains a payload only if a trigger quotes that payload in a
+//! message of its own.
 
-// Code that creates an error must pass only text that an operator may see.
+// Code that creates an error must pass only text that an operator may see. The result of publishing one event is an
+// `Outcome`, and never an error.
 
 pub(crate) mod finding;
 pub(crate) mod item;
@@ -23,9 +24,10 @@ pub enum Kind {
     Denied(Server),
     /// The configuration is invalid, or does not match the table's schema or the servers.
     Configuration,
-    /// An event could never be sent, or its table rejects it. An example is a payload that is not valid JSON.
+    /// An event could never be sent, its table rejects it, or an argument is invalid. An example is an empty event
+    /// type.
     Invalid,
-    /// The error is caused by a bug in outboxd.
+    /// A thread could not be started or has panicked, a transaction had already failed, or outboxd has a bug.
     Internal,
     /// A [flush](crate::relay::RelayHandle::flush) has left events in the outbox, without an outage to explain that.
     Unpublished,
@@ -170,11 +172,11 @@ impl Error {
         self.remedy.as_deref()
     }
 
-    /// Returns the SQLSTATE, if the error was reported by PostgreSQL or by a pooler. For example, `40P01` is a deadlock,
-    /// `40001` a serialization failure, and `23505` a duplicate value, such as an event id.
+    /// Returns the SQLSTATE, if the error was reported by PostgreSQL or by a pooler. For example, `40P01` is a
+    /// deadlock, `40001` a serialization failure, and `23505` a duplicate value, such as an event id.
     ///
-    /// There is no code if outboxd itself has refused something, such as an event with an empty type. A lost session has
-    /// none either, unless the server has said why it ends that session, as with `57P01`.
+    /// There is no code if outboxd itself has refused something, such as an event with an empty type. A lost session
+    /// has none either, unless the server has said why it ends that session, as with `57P01`.
     pub fn sqlstate(&self) -> Option<&str> {
         self.sqlstate.as_deref()
     }

@@ -138,12 +138,12 @@ pub struct Tick {
 /// Any number of relays may work on one table, in one process or in many, with equal or different configurations. They
 /// share nothing but the table.
 ///
-/// | way to run | returns | retries after an error | applies `retention` and `listen` | checks the table |
-/// |---|---|---|---|---|
-/// | [`spawn`](Self::spawn) | at once, with a handle | yes | yes | yes |
-/// | [`run`](Self::run) | after a request to stop | yes | yes | yes |
-/// | [`drain`](Self::drain) | when nothing is due, or at its limit | if the error is transient | no | no |
-/// | [`tick`](Self::tick) | when nothing is due, or at an error | no | no | no |
+/// | way to run | returns | applies `retention` and `listen` | checks the table |
+/// |---|---|---|---|
+/// | [`spawn`](Self::spawn) | at once, with a handle | yes | yes |
+/// | [`run`](Self::run) | after a request to stop | yes | yes |
+/// | [`drain`](Self::drain) | when nothing is due, at its limit, or at a lasting error | no | no |
+/// | [`tick`](Self::tick) | when nothing is due, or at any error | no | no |
 ///
 /// The check of the table logs problems that cause no error, such as a missing index, or row security that hides all
 /// events. A host of `tick` or `drain` learns of them only from [`outbox().advice()`](Outbox::advice). It deletes old
@@ -387,9 +387,9 @@ impl Relay {
         self.tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| tick.more && !engine.limits.are_reached())
     }
 
-    /// Publishes events until none is due, and retries after transient errors. Claims nothing after `limit` or a
-    /// request to stop, and then finishes the events in flight. This is for a program that publishes the due events and
-    /// exits.
+    /// Publishes events until none is due, and retries after transient errors and after a rejected login at the
+    /// broker. Claims nothing after `limit` or a request to stop, and then finishes the events in flight. This is for a
+    /// program that publishes the due events and exits.
     ///
     /// Returns the tally of all ticks, and the error of the last tick.
     pub fn drain(&mut self, stop: &Stop, limit: Duration) -> Tick {

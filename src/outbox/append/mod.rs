@@ -229,9 +229,9 @@ fn at_once(events: &[NewEvent]) -> usize {
 
 /// Writes one event into the table `event_outbox`, in the caller's transaction, and returns its id.
 ///
-/// The event is published only if the transaction commits. The call takes one round trip. To write into another table,
-/// use a [`Writer`]. The transaction must come from the version of the `postgres` crate that is re-exported as
-/// `outboxd::postgres`.
+/// The event is published only if the transaction commits. The call takes one round trip, and one more for an
+/// [ordered](NewEvent::ordered) event. To write into another table, use a [`Writer`]. The transaction must come from
+/// the version of the `postgres` crate that is re-exported as `outboxd::postgres`.
 ///
 /// ```no_run
 /// use outboxd::NewEvent;
@@ -261,8 +261,8 @@ pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<Str
 
 /// Writes events into the table `event_outbox` in the given order, and returns their ids in the same order.
 ///
-/// The call takes one round trip per 10,000 events or 64 MiB, and none for an empty list. If [`NewEvent::check`] rejects
-/// any event, no event is written.
+/// The call takes one round trip per 10,000 events or 64 MiB, and none for an empty list. If [`NewEvent::check`]
+/// rejects any event, no event is written.
 ///
 /// The keys of all [ordered](NewEvent::ordered) events are locked first, with one call of [`lock_keys`].
 ///

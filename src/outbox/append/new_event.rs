@@ -102,7 +102,8 @@ impl NewEvent {
         }
     }
 
-    /// Sets the message body. It is published unchanged, unless the `payload` column is `jsonb`. Default: `{}`.
+    /// Sets the message body. It is published unchanged, unless the `payload` column is `jsonb` or the event's route
+    /// has a `body`. Default: `{}`.
     ///
     /// The payload must be UTF-8 without NUL bytes, and at most 512 MiB. The relay sends it only if it is also within
     /// the setting `payload_max`, which is 16 MiB by default.
@@ -208,8 +209,8 @@ impl NewEvent {
         Self { routing_key: Some(key.into()), ..self }
     }
 
-    /// Makes the event expire after `life`, measured by the database's clock. The duration must be above zero, longer
-    /// than [`NewEvent::available_in`], and at most 100 years. Default: the event has no deadline.
+    /// Makes the event expire after `life`, measured by the database's clock. The duration must be at least a
+    /// microsecond, longer than [`NewEvent::available_in`], and at most 100 years. Default: no deadline.
     pub fn expires_in(self, life: Duration) -> Self {
         Self { expires_in: Some(life), ..self }
     }
@@ -226,8 +227,8 @@ impl NewEvent {
     /// Delays the event until the database's clock reaches `time`, which must lie in the years 1970 to 9999. A
     /// `SystemTime` is accepted too. This replaces a delay that was set with [`NewEvent::available_in`].
     ///
-    /// [`NewEvent::check`] cannot see that the event would [expire](NewEvent::expires_in) before `time`. The server then
-    /// rejects the append, which aborts the transaction.
+    /// [`NewEvent::check`] cannot see that the event would [expire](NewEvent::expires_in) before `time`. The server
+    /// then rejects the append, which aborts the transaction.
     pub fn available_at(self, time: impl Into<DateTime<Utc>>) -> Self {
         Self { due: Due::At(time.into()), ..self }
     }

@@ -87,8 +87,7 @@ pub fn init(database: &Database) -> Result<Initialised> {
 ///
 /// # Errors
 /// Fails if the database cannot be reached or returns an error, if the connection goes through a pooler, or if the
-/// existing table is not an outbox. Also fails if another session blocks `init` for over an hour; the log names that
-/// session.
+/// existing table is not an outbox. Also fails if another session blocks `init` for over an hour.
 pub fn init_with(settings: &Settings) -> Result<Initialised> {
     init(&settings.database)
 }

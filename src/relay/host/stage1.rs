@@ -76,9 +76,11 @@ const DROP_MAX: Duration = Duration::from_secs(1);
 /// `outboxd status` and the metrics of the backlog are read from the table, and so cover both stages.
 ///
 /// One slow call delays the others by about a second at most. An event that is claimed together with a slow one keeps
-/// its ordering key waiting for longer. In two cases all calls can time out, and the relay then sends their events:
+/// its ordering key waiting for longer. In three cases all calls can time out, and the relay then sends their events:
 /// * Two or more calls wait for a queue that confirms nothing, or one call with hundreds of such events. Stage 1 may
 ///   then send nothing else until `publish_timeout` has passed.
+/// * The first event on a new broker connection goes to such a queue. Stage 1 then sends nothing else until
+///   `publish_timeout` has passed.
 /// * One call names tens of thousands of events. They are claimed before those of later calls.
 ///
 /// Dropping the last handle ends stage 1, and waits at most a second for its thread.
@@ -133,7 +135,7 @@ impl Stage1 {
 
     /// Publishes the events with these event ids, whose transaction must be committed. Returns one answer for each id,
     /// in the same order, within `limit`. The call never fails: an event that is not published gets an answer that says
-    /// why, and is sent later.
+    /// why.
     ///
     /// The list may be empty or long, and may repeat an id. Events of one key are published in the order of their rows;
     /// if one key has more than `batch_rows` events, list their ids in that order, or some get [`Answer::HeldBack`].
