@@ -41,12 +41,18 @@ fn payload() -> Value {
     json!({ "order": 7, "note": "\"größer\" {event_id}" })
 }
 
-/// Returns a world with an empty database and a new virtual host, and the name of that host.
-fn world_with_own_vhost() -> (World, String) {
+/// Creates a virtual host, and returns its URL and its name.
+fn own_vhost() -> (String, String) {
     let vhost = unique("recipe");
     rabbit().add_vhost(&vhost);
     rabbit().set_permissions(&vhost, "guest", [".*"; 3]);
     let url = format!("amqp://guest:guest@127.0.0.1:{}/{vhost}", rabbit().port());
+    (url, vhost)
+}
+
+/// Returns a world with an empty database and a new virtual host, and the name of that host.
+fn world_with_own_vhost() -> (World, String) {
+    let (url, vhost) = own_vhost();
     (World::on(Servers::shared().database(), &url), vhost)
 }
 

@@ -54,18 +54,31 @@ fn the_first_program_of_the_rustdoc_publishes_its_event() {
     assert_publishes(&first_program("rustdoc", manual::blocks(&page, "no_run")[0]), "billing");
 }
 
-/// The page's `main` needs a pool, which is not among our dependencies. `make interop` runs that block too.
+/// The page's pool is not among our dependencies, so this test replaces it and `main`. `make interop` runs both blocks.
 #[test]
 fn the_service_of_the_manual_and_its_test_publish_their_events() {
-    let main = r#"
+    let replacement = r#"
+        struct Pool(String);
+
+        impl Pool {
+            fn get(&self) -> Result<Client> {
+                Ok(Client::connect(&self.0, outboxd::postgres::NoTls)?)
+            }
+        }
+
+        fn pool() -> Result<Pool> {
+            Ok(Pool(env::var("DATABASE_URL")?))
+        }
+
         fn main() -> Result<()> {
-            let (relay, mut client) = (start()?, Client::connect(&env::var("DATABASE_URL")?, NoTls)?);
+            let (relay, mut client) = (start()?, pool()?.get()?);
             thread::scope(|scope| scope.spawn(|| pay(&mut client, &relay, 7)).join().unwrap())?;
             Ok(relay.flush(Duration::MAX)?)
         }
     "#;
     let printed = manual::blocks(include_str!("../../../../docs/rust.md"), "rust").into_iter();
-    let source: String = printed.map(|block| if block.contains("r2d2") { main } else { block }).collect();
+    let kept = printed.filter(|block| !block.contains("fn pool(") && !block.contains("fn main("));
+    let source: String = kept.chain([replacement]).collect();
     let source = source.replace(":9790", ":0");
     assert_publishes(&compile("manual", &source, &[]), "billing");
     assert_publishes(&compile("manual-test", &source, &["--test"]), "billing");
