@@ -113,9 +113,10 @@ fn assert_works_with_tls(application: &Path) {
         assert_service_pays(database, &url, variables);
     }
 
-    // The manual gives this way for a local server whose certificate cannot be verified.
-    let database = server.database();
-    let url = format!("{}?sslmode=disable", database.url);
+    // Debian's server has a certificate that cannot be verified, and the URL of a first program names no `sslmode`.
+    let unverifiable = server_with(Certificates::make().wrong_name());
+    let database = unverifiable.database();
+    let url = database.url_as("app");
     assert_service_pays(database, &url, &[]);
 
     assert_pays(server.database(), &[7], |world| {
