@@ -112,7 +112,7 @@ impl Stage1 {
     /// relay's.
     ///
     /// During an outage it tries the server again after 0.2 to 5 s, and until then answers every call at once with
-    /// [`Answer::Left`]. After an error that needs an operator, such as a missing grant, it pauses for `interval`.
+    /// [`Answer::Left`]. After a missing grant, or another lasting error of the database, it pauses for `interval`.
     ///
     /// # Errors
     /// Fails if the operating system cannot start a thread.
