@@ -125,9 +125,10 @@ impl Login {
             error = error.and(&format!("{name} seems to contain an environment variable ({NOT_EXPANDED})"));
         }
 
-        // A comment can become part of the database's name or of the last parameter, which only the server refuses.
+        // A comment can become part of a URL's database name or last parameter, which only the server refuses. In
+        // `keyword=value` text the parser refuses a comment, so a `#` that has come this far belongs to a value.
         let without_password = self.url.replacen(password_in(&self.url).unwrap_or_default(), "", 1);
-        if !error.is_transient() && holds_comment(&without_password) {
+        if !error.is_transient() && self.url.contains("://") && holds_comment(&without_password) {
             error = error.and(&format!("{name} seems to end with a comment ({MOVE_COMMENT})"));
         }
         error

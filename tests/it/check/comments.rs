@@ -37,6 +37,7 @@ fn the_refusal_of_a_url_names_its_comment_and_hides_its_password() {
     if database.password().is_none() {
         database.set_password(Some(PASSWORD)).unwrap();
     }
+    let (host, port) = (database.host_str().unwrap(), database.port().unwrap_or(5432));
     for (variable, url, is_comment) in [
         ("AMQP_URL", format!("amqp://app:{PASSWORD}@127.0.0.1 # the shop's broker"), true),
         ("AMQP_URL", format!("amqp://app:{PASSWORD}@127.0.0.1/shop # called \"shop\""), true),
@@ -45,8 +46,9 @@ fn the_refusal_of_a_url_names_its_comment_and_hides_its_password() {
         // This comment becomes part of the database's name, which the server refuses.
         ("DATABASE_URL", format!("{database} # ours"), true),
         ("AMQP_URL", format!("amqp://app:a#{PASSWORD}@127.0.0.1"), false),
-        // These passwords hold a space and a #. The first meets an outage, and the second an unknown role.
-        ("DATABASE_URL", format!("host=127.0.0.1 port=1 password='a #{PASSWORD}'"), false),
+        // These passwords hold a space and a #. The first meets an outage, and the others an unknown role.
+        ("DATABASE_URL", format!("postgres://app@127.0.0.1:1?password=a #{PASSWORD}"), false),
+        ("DATABASE_URL", format!("host={host} port={port} user=nobody password='a #{PASSWORD}'"), false),
         (
             "DATABASE_URL",
             format!("postgres://nobody:a #{PASSWORD}@{}", &database[url::Position::BeforeHost..]),
