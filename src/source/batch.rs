@@ -233,7 +233,8 @@ fn id_taken(event_id: &str, is_published: bool, outbox: &TableName) -> RowOutcom
 /// Converts an error from writing to the outbox into a fault. Its remedy never advises marking the row as done, as
 /// other faults do: the row has passed examination, so that would lose a good event.
 fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error) -> SourceResult<Fault> {
-    let outage = |what, remedy| Ok(Fault::Table(problem(what, remedy)));
+    let code = error.code().map_or("", SqlState::code);
+    let outage = |what, remedy| Ok(Fault::Table(problem(what, remedy).with_sqlstate(code)));
     if error.code() == Some(&SqlState::SEQUENCE_GENERATOR_LIMIT_EXCEEDED) {
         let remedy =
             "change the outbox's id column and its sequence to bigint, or raise the sequence's maxvalue";

@@ -136,7 +136,9 @@ pub(super) fn stuck_rows(
         client.row(source::STUCK_ROWS_INPUT, values![input = input.to_string()])?;
         client.batch_execute(&table.sql(source::STUCK_ROWS))?;
         let read = |row: &postgres::Row| {
-            let why = error_on_row(table, row.try_get("setting")?, row.try_get("code")?);
+            let key = row.try_get("setting")?;
+            let code = row.try_get("code")?;
+            let why = error_on_row(table, key, code).with_sqlstate(code);
             Ok((PendingRow { version: row.try_get("version")?, key: row.try_get("key")? }, why))
         };
         client.rows(source::STUCK_ROWS_OUTPUT, values![])?.iter().map(read).collect()

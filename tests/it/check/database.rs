@@ -104,6 +104,22 @@ fn check_advises_a_grant_if_a_missing_privilege_prevents_opening_a_database_sess
     told.ends(77).is("database", "error", &["pg_is_in_recovery", "-> grant the relay's role the privilege"]);
 }
 
+/// The text of such an error already has the remedy, followed by the origin of the password.
+#[test]
+fn check_advises_a_grant_only_once_if_a_role_with_pgpassword_may_not_connect() {
+    let mut world = World::new();
+    let role = world.create_role("select, update");
+    world.sql(&format!("revoke connect on database {} from public", world.database.name));
+    let mut url = url::Url::parse(&role.url).unwrap();
+    let password = url.password().unwrap().to_owned();
+    url.set_password(None).unwrap();
+    let environment =
+        [&servers_env(url.as_str(), &world.amqp_url)[..], &[("PGPASSWORD", &password)]].concat();
+    let told = Told::by(&[], &environment);
+    told.ends(77).is("database", "error", &["taken from PGPASSWORD"]);
+    assert_eq!(told.output.stdout.matches("grant the relay's role").count(), 1, "{:?}", told.output);
+}
+
 /// These tests start servers of their own or wait for real timeouts.
 mod slow {
     use super::*;

@@ -48,8 +48,14 @@ fn a_failed_login_keeps_its_sqlstate_if_its_message_is_replaced() {
     let world = World::new();
     let url = url::Url::parse(&world.database.url).unwrap();
     let server = format!("{}:{}", url.host_str().unwrap(), url.port().unwrap_or(5432));
-    // The first user's name seems to hold a password, and the second URL's message names both of its servers.
-    for url in [format!("postgres://a%3Ab:c@{server}/d"), format!("postgres://a:c@{server},{server}/d")] {
+    let passfile = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(&passfile, "*:*:*:*:c").unwrap();
+    // These messages hide a user's name that seems to hold a password, name two servers, and name the password's file.
+    for url in [
+        format!("postgres://a%3Ab:c@{server}/d"),
+        format!("postgres://a:c@{server},{server}/d"),
+        format!("postgres://a@{server}/d?passfile={}", passfile.path().display()),
+    ] {
         let settings = Settings::builder(&url, "amqp://h").build().unwrap();
         let error = Outbox::with(&settings).advice().unwrap_err();
         assert!(error.sqlstate().is_some_and(|code| code.starts_with("28")), "{error}");
