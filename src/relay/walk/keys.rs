@@ -1,4 +1,12 @@
-//! Queues the ordering keys that the next claims ask for by name, and the events that another relay may leave behind.
+//! The search by key finds the next events of an ordering key whose earlier events are settled, and the events that
+//! another relay leaves behind.
+//!
+//! When a claim is settled and one of its keys has more events, a claim asks for that key by name. The relay also
+//! remembers the keys and rows that another relay is sending, and asks for them as often as for due times. So it takes
+//! over when the other relay ends. Soon after a nudge, it asks for such keys without a poll.
+//!
+//! A relay learns of another relay's keys only when one of its own searches meets them. If the other relay frees a key
+//! among the older rows and then ends, that key waits for the sweep.
 
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::iter::from_fn;

@@ -1,11 +1,9 @@
-//! Tracks the progress of one scan of the table in id order, and decides where the next pass has to begin.
+//! Tracks the progress of one scan of the table in id order, which is a pass or a sweep.
 
 use std::time::{Duration, Instant};
 
 use crate::clock;
 use crate::outbox::{Batch, CHEAP_TIME, ClaimScope, Expected, FEW_EVENTS, ScanKind};
-
-use super::COMMIT_DELAY;
 
 /// A search of the whole table is repeated at every poll if it read fewer than this many rows that could not be sent,
 /// and took less than [`CHEAP_TIME`].
@@ -23,6 +21,11 @@ fn time_for(rows: usize) -> Duration {
     TIME_PER_ROW * u32::try_from(rows).unwrap_or(u32::MAX)
 }
 
+/// Returns whether most of the rows that a claim has read could not be sent.
+pub(super) fn is_sparse(batch: &Batch) -> bool {
+    batch.events.is_empty() || batch.wasted_rows > batch.events.len()
+}
+
 /// A pass or a sweep that is under way.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Scan {
@@ -36,7 +39,7 @@ pub(super) struct Scan {
     wasted_time: Duration,
     /// The id of the first row that was younger than `min_age`, was already tried during this drain, or that a claim by
     /// range may have skipped. No other search would find such a row soon, so the next pass must begin before it.
-    first_left: Option<i64>,
+    pub(super) first_left: Option<i64>,
     /// True if the last claim was filled with events that had nearly consecutive ids and could all be sent. The next
     /// claim then simply takes the next range of ids, which saves the database a search.
     is_amid_backlog: bool,
@@ -97,53 +100,5 @@ impl Scan {
 
     pub(super) fn was_cheap(&self) -> bool {
         self.wasted_rows < CHEAP_ROWS && self.wasted_time < CHEAP_TIME
-    }
-}
-
-/// Tracks the id after which a pass begins when it reads only the recently inserted rows.
-#[derive(Debug)]
-pub(super) struct NewIds {
-    /// The rows up to this id are left to the other searches.
-    pub(super) after: i64,
-    /// The highest id that a pass has seen, and the time [`COMMIT_DELAY`] later. The id becomes `after` once a pass has
-    /// read those rows again from that time on.
-    next: Option<(i64, Instant)>,
-    /// The id up to which a pass has read many rows that cannot be sent. Until the time in `next`, passes skip these
-    /// rows, because frequent polls would read them again and again.
-    after_blocked: i64,
-    /// True if the last pass has skipped such rows. Another pass must then follow, even if no poll asks for it.
-    has_skipped: bool,
-}
-
-impl NewIds {
-    pub(super) fn after(id: i64) -> Self {
-        Self { after: id, next: None, after_blocked: id, has_skipped: false }
-    }
-
-    /// Begins a pass over the recent rows. A pass that is thorough skips none of them.
-    pub(super) fn begin_pass(&mut self, is_thorough: bool) -> Scan {
-        let is_early = self.next.is_some_and(|(_, at)| clock::now() < at);
-        self.has_skipped = is_early && !is_thorough && self.after_blocked > self.after;
-        Scan::new(ScanKind::Pass, if self.has_skipped { self.after_blocked } else { self.after })
-    }
-
-    /// Returns the time at which a pass has to read the rows that the last one has skipped.
-    pub(super) fn skipped_until(&self) -> Option<Instant> {
-        self.next.map(|(_, at)| at).filter(|_| self.has_skipped)
-    }
-
-    /// Advances the id after which the next pass begins. `highest` is the highest id that the last claim of the
-    /// finished `pass` saw.
-    pub(super) fn advance(&mut self, pass: &Scan, highest: Option<i64>) {
-        let highest = highest.unwrap_or(pass.position);
-        let last_done = pass.first_left.map_or(i64::MAX, |left| left.saturating_sub(1));
-        let committed = self.next.take_if(|(_, at)| pass.began >= *at).map_or(self.after, |(id, _)| id);
-
-        self.has_skipped &= pass.start > self.after;
-        self.after = self.after.max(committed).min(last_done);
-        let after_blocked = if pass.was_cheap() { self.after_blocked } else { highest };
-        self.after_blocked = after_blocked.min(last_done);
-        let candidate = (highest > self.after).then(|| (highest, clock::after(COMMIT_DELAY)));
-        self.next = self.next.or(candidate);
     }
 }

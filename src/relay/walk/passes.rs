@@ -1,0 +1,184 @@
+//! The pass finds the due events in id order, at full speed. Each drain has one.
+//!
+//! Normally a pass begins at the first row, and no other search is needed. If it reads many rows that cannot be sent,
+//! later passes begin at the recently inserted rows. Every pass reaches the table's end, unless its drain ends early.
+
+use std::time::Instant;
+
+use crate::clock;
+use crate::outbox::{Batch, ClaimScope, Expected, FEW_EVENTS, ScanKind};
+
+use super::scan::Scan;
+use super::{COMMIT_DELAY, START};
+
+#[derive(Debug)]
+pub(super) struct Passes {
+    running: Option<Scan>,
+    /// True while a search of the whole table is cheap, or is needed. A pass then begins at the first row.
+    uses_full_passes: bool,
+    /// True if a pass from the first row has to follow the running one. That one is not dropped, because a pass that
+    /// kept starting over would never reach the events behind the paused ones.
+    wants_revisit: bool,
+    /// The events that the next pass expects. Usually the last pass has read the whole table, and has found no row, or
+    /// a few that it could all send.
+    expected: Expected,
+    new_ids: NewIds,
+}
+
+impl Passes {
+    pub(super) fn new() -> Self {
+        Self {
+            running: None,
+            uses_full_passes: true,
+            wants_revisit: false,
+            expected: Expected::Unknown,
+            new_ids: NewIds::after(START),
+        }
+    }
+
+    pub(super) fn is_running(&self) -> bool {
+        self.running.is_some()
+    }
+
+    pub(super) fn wants_revisit(&self) -> bool {
+        self.wants_revisit
+    }
+
+    /// Returns whether the next pass has to begin at the first row.
+    pub(super) fn is_next_full(&self) -> bool {
+        self.uses_full_passes || self.wants_revisit
+    }
+
+    /// Returns the time at which a pass has to read the rows that the last one has skipped.
+    pub(super) fn skipped_until(&self) -> Option<Instant> {
+        self.new_ids.skipped_until()
+    }
+
+    /// Returns the highest id that the passes leave to the sweep. That includes the rows which the running pass has
+    /// read, because a pass through a backlog may take minutes and does not return to them.
+    pub(super) fn left_behind(&self) -> i64 {
+        let passed = self.running.map_or(START, |pass| pass.position);
+        self.new_ids.after.max(passed)
+    }
+
+    /// Lets the next pass begin with a claim, without first asking whether the table is still idle.
+    pub(super) fn expect_events(&mut self) {
+        self.expected = self.expected.max(Expected::Few);
+    }
+
+    /// Asks for a pass from the first row, after the running one.
+    pub(super) fn request_revisit(&mut self) {
+        self.wants_revisit = true;
+    }
+
+    /// Drops the running pass, and lets the next one begin at the first row.
+    pub(super) fn rewind(&mut self) {
+        self.running = None;
+        self.uses_full_passes = true;
+        self.expect_events();
+    }
+
+    /// Begins a pass at the first row.
+    pub(super) fn begin_full(&mut self) {
+        let mut pass = Scan::new(ScanKind::Pass, START);
+        pass.expected = self.expected;
+        self.running = Some(pass);
+        self.wants_revisit = false;
+    }
+
+    /// Begins a pass over the recently inserted rows, unless a pass is running. Returns the pass.
+    pub(super) fn continue_or_begin_recent(&mut self, is_thorough: bool) -> &Scan {
+        self.running.get_or_insert_with(|| self.new_ids.begin_pass(is_thorough))
+    }
+
+    /// Returns the scope of a claim that reads the next `rows` rows, and takes up to `rows_max` of them.
+    pub(super) fn scope(&mut self, rows: usize, rows_max: usize, is_thorough: bool) -> ClaimScope {
+        self.continue_or_begin_recent(is_thorough).scope(rows, rows_max)
+    }
+
+    /// Records a claim of the running pass. If that claim has ended a pass over the whole table, returns the time at
+    /// which the pass began.
+    pub(super) fn record(&mut self, batch: &Batch) -> Option<Instant> {
+        let pass = self.running.as_mut()?;
+        let has_read_all =
+            pass.position == START && batch.more_after.is_none() && !batch.span.skips_scheduled;
+        let has_taken_all = batch.span.rows < FEW_EVENTS && batch.span.rows == batch.events.len();
+        pass.record(batch);
+        self.expected = match has_read_all && has_taken_all && pass.was_cheap() {
+            true if batch.events.is_empty() => Expected::Nothing,
+            true => Expected::Few,
+            false => Expected::Unknown,
+        };
+        if batch.more_after.is_some() {
+            return None;
+        }
+
+        let pass = self.running.take()?;
+        self.new_ids.advance(&pass, batch.span.last_id);
+        if pass.start != START {
+            return None;
+        }
+        self.uses_full_passes = pass.was_cheap();
+        Some(pass.began)
+    }
+
+    /// Learns from a sweep that has reached the table's end with the claim of `batch`.
+    pub(super) fn record_whole_sweep(&mut self, sweep: &Scan, batch: &Batch) {
+        self.uses_full_passes |= sweep.was_cheap();
+
+        // If the last events in the table have lower ids than the start of the next pass, the id sequence may have been
+        // reset, for example by a restore. Passes then begin at those events.
+        let Some(first) = batch.events.first() else { return };
+        if first.id <= self.new_ids.after {
+            self.new_ids = NewIds::after(first.id.saturating_sub(1));
+        }
+    }
+}
+
+/// Tracks the id after which a pass begins when it reads only the recently inserted rows.
+#[derive(Debug)]
+struct NewIds {
+    /// The rows up to this id are left to the other searches.
+    after: i64,
+    /// The highest id that a pass has seen, and the time [`COMMIT_DELAY`] later. The id becomes `after` once a pass has
+    /// read those rows again from that time on.
+    next: Option<(i64, Instant)>,
+    /// The id up to which a pass has read many rows that cannot be sent. Until the time in `next`, passes skip these
+    /// rows, because frequent polls would read them again and again.
+    after_blocked: i64,
+    /// True if the last pass has skipped such rows. Another pass must then follow, even if no poll asks for it.
+    has_skipped: bool,
+}
+
+impl NewIds {
+    fn after(id: i64) -> Self {
+        Self { after: id, next: None, after_blocked: id, has_skipped: false }
+    }
+
+    /// Begins a pass over the recent rows. A pass that is thorough skips none of them.
+    fn begin_pass(&mut self, is_thorough: bool) -> Scan {
+        let is_early = self.next.is_some_and(|(_, at)| clock::now() < at);
+        self.has_skipped = is_early && !is_thorough && self.after_blocked > self.after;
+        Scan::new(ScanKind::Pass, if self.has_skipped { self.after_blocked } else { self.after })
+    }
+
+    /// Returns the time at which a pass has to read the rows that the last one has skipped.
+    fn skipped_until(&self) -> Option<Instant> {
+        self.next.map(|(_, at)| at).filter(|_| self.has_skipped)
+    }
+
+    /// Advances the id after which the next pass begins. `highest` is the highest id that the last claim of the
+    /// finished `pass` saw.
+    fn advance(&mut self, pass: &Scan, highest: Option<i64>) {
+        let highest = highest.unwrap_or(pass.position);
+        let last_done = pass.first_left.map_or(i64::MAX, |left| left.saturating_sub(1));
+        let committed = self.next.take_if(|(_, at)| pass.began >= *at).map_or(self.after, |(id, _)| id);
+
+        self.has_skipped &= pass.start > self.after;
+        self.after = self.after.max(committed).min(last_done);
+        let after_blocked = if pass.was_cheap() { self.after_blocked } else { highest };
+        self.after_blocked = after_blocked.min(last_done);
+        let candidate = (highest > self.after).then(|| (highest, clock::after(COMMIT_DELAY)));
+        self.next = self.next.or(candidate);
+    }
+}

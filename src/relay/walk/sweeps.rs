@@ -1,0 +1,87 @@
+//! The sweep finds the events that the other searches miss, such as a row with a low id that was committed late, or a
+//! row that was changed by hand.
+//!
+//! It goes over the older rows in id order, and pauses after each span in which it finds little.
+
+use std::time::{Duration, Instant};
+
+use crate::clock;
+use crate::outbox::{Batch, ClaimScope, SPAN_MAX, ScanKind};
+
+use super::START;
+use super::scan::{Scan, is_sparse};
+
+/// The sweep pauses this long for each row that it has read and could not send, so 100,000 such rows take 40 seconds.
+const SWEEP_PAUSE_PER_ROW: Duration = Duration::from_micros(400);
+
+/// The sweep's pause is also at least this multiple of its query's duration, so that searching spans with few events
+/// uses at most 2 % of a database core. `SWEEP_PAUSE_MAX` limits that pause, because the query may have been slow only
+/// because the network stalled.
+const SWEEP_PAUSE_FACTOR: u32 = 50;
+const SWEEP_PAUSE_MAX: Duration = Duration::from_secs(10);
+
+#[derive(Debug)]
+pub(super) struct Sweeps {
+    running: Option<Scan>,
+    /// The id at which the running sweep ends. It is fixed when the sweep begins, because blocked rows may arrive
+    /// faster than the sweep reads them. Higher ids are left to the passes and to the next sweep.
+    end: i64,
+    /// True if a poll has asked for a sweep that has not begun yet.
+    is_requested: bool,
+    paused_until: Instant,
+}
+
+impl Sweeps {
+    pub(super) fn new() -> Self {
+        Self { running: None, end: START, is_requested: false, paused_until: clock::now() }
+    }
+
+    /// Returns the earliest time of the sweep's next claim, or `None` if no sweep is running or requested.
+    pub(super) fn wanted_at(&self) -> Option<Instant> {
+        (self.running.is_some() || self.is_requested).then_some(self.paused_until)
+    }
+
+    /// Asks for another sweep, which begins after the running one.
+    pub(super) fn request(&mut self) {
+        self.is_requested = true;
+    }
+
+    /// Drops the running sweep and the request for another.
+    pub(super) fn cancel(&mut self) {
+        self.running = None;
+        self.is_requested = false;
+    }
+
+    /// Returns the scope of the sweep's next claim. If no sweep is running, this begins one that ends at the id `end`.
+    pub(super) fn scope(&mut self, end: i64, rows_max: usize) -> ClaimScope {
+        if self.running.is_none() {
+            self.is_requested = false;
+            self.end = end;
+        }
+        let sweep = self.running.get_or_insert_with(|| Scan::new(ScanKind::Sweep, START));
+        sweep.scope(SPAN_MAX, rows_max)
+    }
+
+    /// Records a claim of the running sweep. Returns that sweep if it has reached the table's end.
+    pub(super) fn record(&mut self, batch: &Batch) -> Option<Scan> {
+        let sweep = self.running.as_mut()?;
+        sweep.record(batch);
+        let sweep = *sweep;
+
+        let is_at_table_end = batch.more_after.is_none();
+        let is_over = is_at_table_end || sweep.position >= self.end;
+        if is_over {
+            self.running = None;
+        }
+        if is_over || is_sparse(batch) {
+            self.paused_until = clock::after(pause_after(batch));
+        }
+        is_at_table_end.then_some(sweep)
+    }
+}
+
+fn pause_after(batch: &Batch) -> Duration {
+    let for_rows = SWEEP_PAUSE_PER_ROW * u32::try_from(batch.wasted_rows).unwrap_or(u32::MAX);
+    let for_time = (SWEEP_PAUSE_FACTOR * batch.span.took).min(SWEEP_PAUSE_MAX);
+    for_rows.max(for_time)
+}
