@@ -7,6 +7,12 @@ use std::time::{Duration, Instant};
 
 pub(crate) use throttle::Throttle;
 
+/// The result of some work, and the time that the work took.
+pub(crate) struct Timed<T> {
+    pub(crate) value: T,
+    pub(crate) took: Duration,
+}
+
 /// Returns the current time.
 pub(crate) fn now() -> Instant {
     #[cfg(test)]

@@ -18,6 +18,20 @@ pub(crate) struct Locked {
     pub(crate) key: Option<String>,
 }
 
+/// The distinct ordering keys of the locked rows, in order of first appearance.
+pub(super) struct KeyCounts {
+    pub(super) keys: Vec<String>,
+    /// The number of locked rows of each key, in the same order.
+    pub(super) counts: Vec<i64>,
+}
+
+/// An unfinished or DEAD row that has one of the claim's ordering keys.
+pub(crate) struct UnfinishedRow {
+    /// The position of the row's key in the list of the claim's keys.
+    pub(crate) key_index: usize,
+    pub(crate) id: i64,
+}
+
 /// The locked rows that the claim may send, and the keys that it had to hold back.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sendable {
@@ -31,19 +45,19 @@ pub(crate) struct Sendable {
     pub(crate) withheld: Option<i64>,
 }
 
-/// Returns the distinct keys of `rows` in order of first appearance, and the number of rows that each key has.
-pub(super) fn keys(rows: &[Locked]) -> (Vec<String>, Vec<i64>) {
+pub(super) fn count_keys(rows: &[Locked]) -> KeyCounts {
     let mut counts = HashMap::<&String, i64>::new();
     rows.iter().flat_map(|row| &row.key).for_each(|key| *counts.entry(key).or_default() += 1);
     let firsts = rows.iter().filter_map(|row| counts.remove_entry(row.key.as_ref()?));
-    firsts.map(|(key, count)| (key.clone(), count)).unzip()
+    let (keys, counts) = firsts.map(|(key, count)| (key.clone(), count)).unzip();
+    KeyCounts { keys, counts }
 }
 
 /// Picks the locked rows that may be sent.
 ///
-/// `unfinished` lists the first unfinished or DEAD rows of each key, as pairs of an index into `keys` and a row id, in
-/// id order within each key. The list must have been read after the locks were taken.
-pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[(usize, i64)]) -> Sendable {
+/// `unfinished` lists the first unfinished or DEAD rows of each key, in id order within each key. The list must have
+/// been read after the locks were taken.
+pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[UnfinishedRow]) -> Sendable {
     let locked: HashSet<i64> = rows.iter().filter(|row| row.key.is_some()).map(|row| row.id).collect();
     let mut sendable = Sendable {
         ids: rows.iter().filter(|row| row.key.is_none()).map(|row| row.id).collect(),
@@ -51,7 +65,7 @@ pub(super) fn pick_sendable(rows: &[Locked], keys: Vec<String>, unfinished: &[(u
     };
 
     let mut unfinished_by_key = vec![Vec::new(); keys.len()];
-    for (key_index, id) in unfinished {
+    for UnfinishedRow { key_index, id } in unfinished {
         if let Some(list) = unfinished_by_key.get_mut(*key_index) {
             list.push(*id);
         }
@@ -90,11 +104,12 @@ mod tests {
     #[test]
     fn the_events_of_a_key_are_sendable_up_to_the_first_one_that_is_not_locked() {
         let rows = [row(1, "a"), row(2, ""), row(3, "a"), row(5, "a"), row(6, "b"), row(7, "c")];
-        let (keys, counts) = keys(&rows);
+        let KeyCounts { keys, counts } = count_keys(&rows);
         assert_eq!((keys.join(""), &counts[..]), ("abc".into(), &[3, 1, 1][..]));
         // Each pair is a key (0 is a, 1 is b, 2 is c) and the id of an unfinished row. Rows 4 and 0 are not locked, so
         // key a may be sent only up to row 3, and key b not at all.
         let unfinished = [(0, 1), (0, 3), (0, 4), (0, 5), (1, 0), (1, 6), (2, 7)];
+        let unfinished = unfinished.map(|(key_index, id)| UnfinishedRow { key_index, id });
         let sendable = pick_sendable(&rows, keys, &unfinished);
         assert_eq!(sendable.ids, [1, 2, 3, 7]);
         assert_eq!(sendable.blocked_keys, ["b"]);

@@ -8,8 +8,8 @@
 //! This file reaches the database only through [`ClaimQueries`], so the simulation runs the same steps on its model.
 
 use std::collections::HashSet;
-use std::time::Duration;
 
+use crate::clock::Timed;
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result};
 use crate::event::Row;
@@ -17,7 +17,7 @@ use crate::event::Row;
 use super::batch::{
     Batch, CHEAP_TIME, ClaimRequest, ClaimScope, Expected, FEW_EVENTS, LeftEvent, ScanKind, SpanSummary,
 };
-use super::order::{self, Locked, Sendable};
+use super::order::{self, KeyCounts, Locked, Sendable, UnfinishedRow};
 
 /// A claim grows beyond this number of rows only as far as its rows are expected to fit into a third of `batch_bytes`.
 /// A larger claim would use more memory without being faster.
@@ -26,28 +26,41 @@ const MANY_ROWS: usize = 256;
 /// The statements that a claim runs. `queries.rs` sends them to PostgreSQL, and the simulation answers them from its
 /// model.
 pub(crate) trait ClaimQueries {
-    /// Returns true if the table certainly has no unfinished event, without opening a transaction. Also returns the
-    /// server's time for the answer.
-    fn is_idle(&mut self) -> Result<(bool, Duration)>;
+    /// Returns true if the table certainly has no unfinished event, without opening a transaction. The time is the
+    /// server's, without the round trip.
+    fn is_idle(&mut self) -> Result<Timed<bool>>;
     /// Opens the claim's transaction.
     fn begin(&mut self) -> Result<()>;
     /// Opens the claim's transaction, and in the same round trip lists the first [`FEW_EVENTS`] unfinished ids in their
-    /// order. Also returns the server's time for both.
-    fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)>;
+    /// order. The time is the server's for both.
+    fn begin_and_list(&mut self) -> Result<Timed<Vec<i64>>>;
     fn rollback(&mut self) -> Result<()>;
     /// Ends a transaction that has locked no row, so that an idle poll does not count as a rollback.
     fn commit_empty(&mut self) -> Result<()>;
     /// Locks up to `rows_max` of the next due rows in `scope`. Rows that other transactions have locked are skipped.
-    /// The summary is empty unless the scope is a span of rows. For held keys, it lists only their heads.
-    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)>;
+    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<LockedRows<Locked>>;
     /// Lists the oldest unfinished or DEAD rows of each ordering key, so that the caller can see whether it has missed
     /// an earlier event. If the claim has locked three rows of a key (`locked_counts`), up to four are listed; the
-    /// fourth shows that more follow. Each result is a pair of an index into `keys` and a row id.
-    fn list_unfinished(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<(usize, i64)>>;
+    /// fourth shows that more follow.
+    fn list_unfinished(&mut self, keys: &[String], locked_counts: &[i64]) -> Result<Vec<UnfinishedRow>>;
     /// Fetches rows that the claim has locked. `ids` must be in ascending order, and the result is in the same order.
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>>;
     /// Returns for each of `event_ids` the reason why the claim did not take the event.
     fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<LeftEvent>>;
+}
+
+/// The result of a locking statement.
+pub(crate) struct LockedRows<T> {
+    pub(crate) rows: Vec<T>,
+    /// The summary is empty unless the scope is a span of rows. For held keys, it lists only their heads.
+    pub(crate) span: SpanSummary,
+}
+
+impl<T> LockedRows<T> {
+    /// Returns the result of a statement that has locked its rows without reading a span.
+    pub(super) fn without_span(rows: Vec<T>) -> Self {
+        Self { rows, span: SpanSummary::default() }
+    }
 }
 
 /// Runs the steps of a claim. The transaction stays open if the batch has events, and ends if it has none.
@@ -64,7 +77,7 @@ pub(in crate::outbox) fn take(queries: &mut impl ClaimQueries, mut search: Searc
 
     // Keep an event only if all earlier unfinished events of its key are locked too. This needs a second statement,
     // whose snapshot shows what other relays committed while the rows were being locked. See `sql::order::UNFINISHED`.
-    let (keys, counts) = order::keys(&locked);
+    let KeyCounts { keys, counts } = order::count_keys(&locked);
     let unfinished = if keys.is_empty() { Vec::new() } else { queries.list_unfinished(&keys, &counts)? };
     let sendable = order::pick_sendable(&locked, keys, &unfinished);
 
@@ -102,7 +115,7 @@ impl Search {
         if !matches!(self.scope, ClaimScope::Span { expected: Expected::Nothing, .. }) {
             return Ok(false);
         }
-        let (is_idle, took) = queries.is_idle()?;
+        let Timed { value: is_idle, took } = queries.is_idle()?;
         // A slow answer may have stepped over many dead rows. Only a search tells the relay to skip those at
         // its next polls.
         Ok(is_idle && took < CHEAP_TIME)
@@ -113,7 +126,7 @@ impl Search {
         if !matches!(self.scope, ClaimScope::Span { expected: Expected::Nothing | Expected::Few, .. }) {
             return queries.begin().map(|()| None);
         }
-        let (ids, took) = queries.begin_and_list()?;
+        let Timed { value: ids, took } = queries.begin_and_list()?;
         // A slow answer may have waited for a lock or a pooler, or have stepped over many dead rows. The
         // search shows which.
         Ok((ids.len() < FEW_EVENTS && took < CHEAP_TIME).then_some(ids))
@@ -154,16 +167,16 @@ impl Search {
             {
                 self.batch.overflow.extend(names.drain(requested.min(names.len())..));
             }
-            let (mut rows, span) = queries.lock(&self.scope, requested)?;
+            let LockedRows { mut rows, span } = queries.lock(&self.scope, requested)?;
             rows.sort_by_key(|row| row.id);
 
-            let (fitting, bytes) = count_fitting(&rows, self.bytes_max);
+            let fitting = count_fitting(&rows, self.bytes_max);
             // Stop if all rows fit into the byte limit. Also stop if only one row was asked for, because the request
             // cannot get any smaller. Such a request can still return too much, since one event id may match several
             // rows.
-            if fitting == rows.len() || requested <= 1 {
-                rows.truncate(fitting);
-                self.batch.rows_fitting = self.rows_fitting(fitting, bytes);
+            if fitting.rows == rows.len() || requested <= 1 {
+                rows.truncate(fitting.rows);
+                self.batch.rows_fitting = self.rows_fitting(fitting.rows, fitting.bytes);
                 self.batch.span = span;
                 self.note_end(&rows, requested);
                 self.note_missed(&rows);
@@ -172,7 +185,7 @@ impl Search {
 
             // The rows beyond the byte limit are locked too, so other claims would skip them. Release all rows, and
             // lock fewer.
-            self.batch.rows_fitting = fitting.min(requested - 1);
+            self.batch.rows_fitting = fitting.rows.min(requested - 1);
             queries.rollback()?;
             queries.begin()?;
         }
@@ -252,22 +265,30 @@ impl Search {
     }
 }
 
-/// Returns how many of the first `rows` fit into `bytes_max`, and their total size. The first row always counts as
-/// fitting, or an oversized event could never be claimed.
-fn count_fitting(rows: &[Locked], bytes_max: usize) -> (usize, usize) {
+/// The number and the total size of the rows that fit into a claim.
+struct Fitting {
+    rows: usize,
+    bytes: usize,
+}
+
+/// Counts how many of the first `rows` fit into `bytes_max`. The first row always counts as fitting, or an oversized
+/// event could never be claimed.
+fn count_fitting(rows: &[Locked], bytes_max: usize) -> Fitting {
     let mut bytes = 0_usize;
     for (index, row) in rows.iter().enumerate() {
         let size = usize::try_from(row.bytes).unwrap_or(usize::MAX);
         if bytes.saturating_add(size) > bytes_max && index > 0 {
-            return (index, bytes);
+            return Fitting { rows: index, bytes };
         }
         bytes = bytes.saturating_add(size);
     }
-    (rows.len(), bytes)
+    Fitting { rows: rows.len(), bytes }
 }
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::*;
     use crate::config::Config;
     use crate::event::Event;
@@ -282,18 +303,18 @@ mod tests {
     }
 
     impl ClaimQueries for Table {
-        fn is_idle(&mut self) -> Result<(bool, Duration)> {
+        fn is_idle(&mut self) -> Result<Timed<bool>> {
             self.statements.push("ask");
-            Ok((self.ids.is_empty(), self.listing))
+            Ok(Timed { value: self.ids.is_empty(), took: self.listing })
         }
 
         fn begin(&mut self) -> Result<()> {
             Ok(())
         }
 
-        fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)> {
+        fn begin_and_list(&mut self) -> Result<Timed<Vec<i64>>> {
             self.statements.push("list");
-            Ok((self.ids.clone(), self.listing))
+            Ok(Timed { value: self.ids.clone(), took: self.listing })
         }
 
         fn rollback(&mut self) -> Result<()> {
@@ -304,7 +325,7 @@ mod tests {
             Ok(())
         }
 
-        fn lock(&mut self, scope: &ClaimScope, _: usize) -> Result<(Vec<Locked>, SpanSummary)> {
+        fn lock(&mut self, scope: &ClaimScope, _: usize) -> Result<LockedRows<Locked>> {
             let mut ids = self.ids.clone();
             if let ClaimScope::Range { after, last, .. } = scope {
                 self.statements.push("lock");
@@ -313,11 +334,11 @@ mod tests {
                 self.statements.push("search");
             }
             let locked = |id| Locked { id, bytes: 1, key: (id == 2).then(|| "k".into()) };
-            Ok((ids.into_iter().map(locked).collect(), SpanSummary::default()))
+            Ok(LockedRows::without_span(ids.into_iter().map(locked).collect()))
         }
 
-        fn list_unfinished(&mut self, _: &[String], _: &[i64]) -> Result<Vec<(usize, i64)>> {
-            Ok(vec![(0, 2)])
+        fn list_unfinished(&mut self, _: &[String], _: &[i64]) -> Result<Vec<UnfinishedRow>> {
+            Ok(vec![UnfinishedRow { key_index: 0, id: 2 }])
         }
 
         fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>> {
@@ -385,7 +406,7 @@ mod tests {
         for (sizes, expected) in cases {
             let rows: Vec<_> =
                 (1..).zip(*sizes).map(|(id, bytes)| Locked { id, bytes: *bytes, key: None }).collect();
-            assert_eq!(count_fitting(&rows, 100).0, *expected, "{sizes:?}");
+            assert_eq!(count_fitting(&rows, 100).rows, *expected, "{sizes:?}");
         }
     }
 }

@@ -6,10 +6,10 @@
 //! here.
 
 use std::collections::HashMap;
-use std::time::Duration;
 
 use postgres::error::SqlState;
 
+use crate::clock::Timed;
 use crate::error::{Error, Result};
 use crate::event::Event;
 use crate::event::Row;
@@ -20,11 +20,11 @@ use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
 
-use super::batch::{Batch, ClaimScope, Left, LeftEvent, SpanSummary};
+use super::batch::{Batch, ClaimScope, Left, LeftEvent};
 use super::fetch::lossy;
-use super::order::Locked;
+use super::order::{Locked, UnfinishedRow};
 use super::queries::{PostgresQueries, Reads, locked_reader};
-use super::steps::{ClaimQueries, Search, take};
+use super::steps::{ClaimQueries, LockedRows, Search, take};
 
 /// A claim that is repeated to find unreadable rows takes at most this number of rows. Each unreadable row costs a few
 /// round trips, and the whole search must fit into the time limit of one database call.
@@ -71,8 +71,12 @@ struct BisectingQueries<'a> {
     unstorable: Vec<String>,
 }
 
-/// The result of bisecting: the rows that were read, and each item that failed on its own, with the reason.
-type Bisected<T, I> = (Vec<T>, Vec<(I, String)>);
+/// The result of bisecting a list of items of the type `I`.
+struct Bisected<T, I> {
+    rows: Vec<T>,
+    /// Each item that has failed on its own, with the reason.
+    failed: Vec<(I, String)>,
+}
 
 impl BisectingQueries<'_> {
     /// Calls `read` on `items`, and again on both halves of every part that fails because of an unreadable value.
@@ -97,12 +101,12 @@ impl BisectingQueries<'_> {
                 }
             }
         }
-        Ok((good, bad))
+        Ok(Bisected { rows: good, failed: bad })
     }
 }
 
 impl ClaimQueries for BisectingQueries<'_> {
-    fn is_idle(&mut self) -> Result<(bool, Duration)> {
+    fn is_idle(&mut self) -> Result<Timed<bool>> {
         self.queries.is_idle()
     }
 
@@ -110,7 +114,7 @@ impl ClaimQueries for BisectingQueries<'_> {
         self.queries.begin()
     }
 
-    fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)> {
+    fn begin_and_list(&mut self) -> Result<Timed<Vec<i64>>> {
         self.queries.begin_and_list()
     }
 
@@ -123,25 +127,24 @@ impl ClaimQueries for BisectingQueries<'_> {
         self.queries.commit_empty()
     }
 
-    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<(Vec<Locked>, SpanSummary)> {
+    fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<LockedRows<Locked>> {
         let lock_ids = |queries: &mut PostgresQueries<'_>, scope: &ClaimScope| {
             queries.lock_within(Reads::OnlyIds, values![], scope, rows_max, |row| row.try_get::<_, i64>("id"))
         };
-        let (ids, span) = match scope {
+        let LockedRows { rows: ids, span } = match scope {
             ClaimScope::Events(all) => {
-                let (ids, bad) = self.bisect(all, |queries, part| {
-                    let (ids, _) = lock_ids(queries, &ClaimScope::Events(part.into()))?;
-                    Ok(ids)
+                let Bisected { rows: ids, failed } = self.bisect(all, |queries, part| {
+                    Ok(lock_ids(queries, &ClaimScope::Events(part.into()))?.rows)
                 })?;
-                self.unstorable.extend(bad.into_iter().map(|(event_id, _)| event_id));
-                (ids, SpanSummary::default())
+                self.unstorable.extend(failed.into_iter().map(|(event_id, _)| event_id));
+                LockedRows::without_span(ids)
             }
             _ => lock_ids(&mut self.queries, scope)?,
         };
 
         let shared = self.queries.duplicate_ids(&ids)?;
         let (duplicate_ids, ids): (Vec<i64>, Vec<i64>) = ids.iter().partition(|id| shared.contains(id));
-        let (mut rows, mut bad) = self
+        let Bisected { mut rows, failed: mut bad } = self
             .bisect(&ids, |queries, ids| queries.query(sql::claim::SIZES, values![ids], locked_reader()))?;
         bad.extend(
             duplicate_ids
@@ -154,22 +157,23 @@ impl ClaimQueries for BisectingQueries<'_> {
         // is not locked under that key.
         rows.extend(bad.iter().map(|(id, _)| Locked { id: *id, bytes: 0, key: None }));
         self.unreadable.extend(bad);
-        Ok((rows, span))
+        Ok(LockedRows { rows, span })
     }
 
-    fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
+    fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<UnfinishedRow>> {
         self.queries.list_unfinished(keys, locked)
     }
 
     fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>> {
         let (mut bad, rest): (Vec<i64>, Vec<i64>) =
             ids.iter().partition(|id| self.unreadable.contains_key(id));
-        let (mut rows, failed) = self.bisect(&rest, |queries, ids| queries.fetch(ids))?;
+        let Bisected { mut rows, failed } = self.bisect(&rest, |queries, ids| queries.fetch(ids))?;
         bad.extend(failed.iter().map(|(id, _)| id));
         self.unreadable.extend(failed);
 
         for column_count in [3, 2, 1, 0] {
-            let (read, failed) = self.bisect(&bad, |queries, ids| remains(queries, ids, column_count))?;
+            let Bisected { rows: read, failed } =
+                self.bisect(&bad, |queries, ids| remains(queries, ids, column_count))?;
             rows.extend(read);
             bad = failed.into_iter().map(|(id, _)| id).collect();
         }
@@ -181,9 +185,9 @@ impl ClaimQueries for BisectingQueries<'_> {
     }
 
     fn why_not_claimed(&mut self, event_ids: &[String]) -> Result<Vec<LeftEvent>> {
-        let (mut left, bad) =
+        let Bisected { rows: mut left, failed } =
             self.bisect(event_ids, |queries, event_ids| queries.why_not_claimed(event_ids))?;
-        for (event_id, _) in bad {
+        for (event_id, _) in failed {
             let reason =
                 if self.unstorable.contains(&event_id) { Left::NotFound } else { Left::Locked(None) };
             left.push(LeftEvent { event_id, event_type: None, reason });

@@ -5,7 +5,7 @@
 use std::collections::HashSet;
 use std::time::Duration;
 
-use crate::clock;
+use crate::clock::{self, Timed};
 use crate::error::Result;
 use crate::event::Payload;
 
@@ -13,8 +13,8 @@ use super::rows::{ModelDatabase, ModelRow, ModelStatus, micros};
 use super::sessions::Wire;
 use crate::event::Row as Fetched;
 use crate::outbox::claim::batch::SpanSummary;
-use crate::outbox::claim::order::Locked;
-use crate::outbox::claim::steps::ClaimQueries;
+use crate::outbox::claim::order::{Locked, UnfinishedRow};
+use crate::outbox::claim::steps::{ClaimQueries, LockedRows};
 use crate::outbox::{
     ClaimRequest, ClaimScope, DestinationText, ExcludedRows, FEW_EVENTS, Head, Left, LeftEvent, SPAN_MAX,
 };
@@ -127,21 +127,21 @@ impl ModelQueries<'_, '_> {
 }
 
 impl ClaimQueries for ModelQueries<'_, '_> {
-    fn is_idle(&mut self) -> Result<(bool, Duration)> {
+    fn is_idle(&mut self) -> Result<Timed<bool>> {
         let is_idle = self.round_trip(|rows| !rows.rows.iter().any(ModelRow::is_unfinished))?;
-        Ok((is_idle, self.time_of_search(&self.request.scope, &SpanSummary::default())))
+        Ok(Timed { value: is_idle, took: self.time_of_search(&self.request.scope, &SpanSummary::default()) })
     }
 
     fn begin(&mut self) -> Result<()> {
         self.round_trip(|_| ())
     }
 
-    fn begin_and_list(&mut self) -> Result<(Vec<i64>, Duration)> {
+    fn begin_and_list(&mut self) -> Result<Timed<Vec<i64>>> {
         let ids = self.round_trip(|rows| {
             let unfinished = rows.rows.iter().filter(|row| row.is_unfinished());
             unfinished.map(|row| row.id).take(FEW_EVENTS).collect()
         })?;
-        Ok((ids, self.time_of_search(&self.request.scope, &SpanSummary::default())))
+        Ok(Timed { value: ids, took: self.time_of_search(&self.request.scope, &SpanSummary::default()) })
     }
 
     fn rollback(&mut self) -> Result<()> {
@@ -155,7 +155,7 @@ impl ClaimQueries for ModelQueries<'_, '_> {
         self.round_trip(|_| ())
     }
 
-    fn lock(&mut self, scope: &ClaimScope, requested: usize) -> Result<(Vec<Locked>, SpanSummary)> {
+    fn lock(&mut self, scope: &ClaimScope, requested: usize) -> Result<LockedRows<Locked>> {
         let (config, session, relay) = (&self.wire.config, self.session, self.wire.relay);
         let (excluded, drain_age) =
             (&self.request.excluded.rows, micros(clock::since(self.request.drain_began)));
@@ -246,18 +246,18 @@ impl ClaimQueries for ModelQueries<'_, '_> {
             }
             locked
         };
-        Ok((self.wire.round_trip(session, lock)?, summary))
+        Ok(LockedRows { rows: self.wire.round_trip(session, lock)?, span: summary })
     }
 
-    fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<(usize, i64)>> {
+    fn list_unfinished(&mut self, keys: &[String], locked: &[i64]) -> Result<Vec<UnfinishedRow>> {
         let (on_dead, confirmed) = (self.wire.config.on_dead, &self.request.excluded.confirmed);
         self.round_trip(|rows| {
-            let lists = keys.iter().zip(locked).enumerate().flat_map(|(index, (key, locked))| {
+            let lists = keys.iter().zip(locked).enumerate().flat_map(|(key_index, (key, locked))| {
                 let firsts = rows
                     .holding(key, on_dead)
                     .filter(|row| !confirmed.contains(&row.id))
                     .take(usize::try_from(*locked).unwrap() + 1);
-                firsts.map(|row| (index, row.id)).collect::<Vec<_>>()
+                firsts.map(|row| UnfinishedRow { key_index, id: row.id }).collect::<Vec<_>>()
             });
             lists.collect()
         })
