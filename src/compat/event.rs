@@ -12,8 +12,8 @@ use crate::event::last_error;
 use crate::event::{Event, Outcome, Payload};
 use crate::event::{Row, Version};
 use crate::outbox::{
-    self, Batch, Chain, Claim, ClaimRequest, ClaimScope, Expected, Late, LateConfirm, Left, Outbox, SPAN_MAX,
-    ScanKind, Settled, Store,
+    self, Batch, Chain, Claim, ClaimRequest, ClaimResult, ClaimScope, Expected, Late, LateConfirm, Left,
+    Outbox, SPAN_MAX, ScanKind, Settled, Store,
 };
 use crate::policy::{self, Settlement};
 
@@ -139,7 +139,8 @@ impl Outbox {
             Scope::Events(event_ids) => ClaimScope::Events(event_ids),
         };
 
-        let (mut claim, batch) = self.claim_batch(ClaimRequest::new(scope, self.config.batch_rows, began))?;
+        let ClaimResult { mut claim, batch } =
+            self.claim_batch(ClaimRequest::new(scope, self.config.batch_rows, began))?;
         let Batch { mut events, mut chains, withheld, blocked_keys, overflow, left, more_after, .. } = batch;
 
         let left_out: Vec<i64> = chains

@@ -79,12 +79,18 @@ pub(crate) struct PooledSession {
     _member: Weak<()>,
 }
 
+/// A session that has left the pool, and the result of the work that has run on it.
+pub(crate) struct TakenSession<T> {
+    pub(crate) pooled: PooledSession,
+    pub(crate) result: T,
+}
+
 impl Outbox {
     /// Runs `work` on a session as [`Outbox::take_session`] does, and then returns the session to the pool.
     pub(crate) fn with_session<T>(&mut self, work: impl Fn(&mut PooledSession) -> Result<T>) -> Result<T> {
-        let (pooled, done) = self.take_session(work)?;
+        let TakenSession { pooled, result } = self.take_session(work)?;
         self.pool.idle.push(pooled);
-        Ok(done)
+        Ok(result)
     }
 
     /// Runs `work` in a transaction with the session's time limits. It must be safe to repeat.
@@ -104,7 +110,7 @@ impl Outbox {
     pub(crate) fn take_session<T>(
         &mut self,
         mut work: impl FnMut(&mut PooledSession) -> Result<T>,
-    ) -> Result<(PooledSession, T)> {
+    ) -> Result<TakenSession<T>> {
         match self.pool.await_preopened() {
             Err(error) if self.pool.expired.is_none() => return Err(error),
             // The login below decides what becomes of the expired session.
@@ -113,7 +119,7 @@ impl Outbox {
 
         if let Some(mut pooled) = self.pool.idle.pop() {
             match self.run_on(&mut pooled, &mut work) {
-                Ok(done) => return Ok((pooled, done)),
+                Ok(result) => return Ok(TakenSession { pooled, result }),
                 Err(error) if !error.is_transient() => return Err(error),
                 // The other idle sessions are about as old, so they are probably closed too.
                 Err(_) => self.pool.idle.clear(),
@@ -124,8 +130,8 @@ impl Outbox {
         let member = Arc::downgrade(&self.pool.members);
         let mut pooled = self.open_or_renew()?;
         pooled._member = member;
-        let done = self.run_on(&mut pooled, work)?;
-        Ok((pooled, done))
+        let result = self.run_on(&mut pooled, work)?;
+        Ok(TakenSession { pooled, result })
     }
 
     /// Opens a session, and then closes the expired one. If the server has no free connection, the expired session is

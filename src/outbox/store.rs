@@ -11,8 +11,12 @@ use super::lend::Task;
 use super::settle::{self, Settling, late};
 use super::{Batch, Claim, ClaimRequest, Late, LateConfirm, Lease, Outbox, Settled};
 
-/// The result of claiming: the open claim, which is `None` if no event was taken, and the batch.
-pub(crate) type ClaimResult<C> = (Option<C>, Batch);
+/// The result of claiming.
+pub(crate) struct ClaimResult<C> {
+    /// The open claim, or `None` if no event was taken.
+    pub(crate) claim: Option<C>,
+    pub(crate) batch: Batch,
+}
 
 /// The database operations of a drain. Claims and settles run in the background: one method starts each, and another
 /// polls it.

@@ -26,7 +26,7 @@ use crate::config::Settings;
 use crate::diagnosis::split;
 use crate::error::{Error, Result};
 use crate::event::{Tally, last_error};
-use crate::outbox::{Batch, ClaimRequest, ClaimScope, Lease, Settled, Store};
+use crate::outbox::{Batch, ClaimRequest, ClaimResult, ClaimScope, Lease, Settled, Store};
 use crate::publisher::{JobResult, State, blocked, lost};
 
 use super::Stop;
@@ -312,7 +312,9 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         let Some(index) = self.claims.iter().position(OpenClaim::is_claiming) else { return };
         let mut claim = self.claims.remove(index);
         match claim.wait_for_rows(self.table, deadline) {
-            Some(Ok((transaction, batch))) => self.claim_succeeded(claim, transaction, batch),
+            Some(Ok(ClaimResult { claim: transaction, batch })) => {
+                self.claim_succeeded(claim, transaction, batch)
+            }
             Some(Err(error)) => self.claim_failed(claim.scope, error),
             None if stop.requested() && clock::since(claim.requested_at) >= CLAIM_AT_STOP_MAX => {
                 self.cursor.claim_failed(claim.scope);

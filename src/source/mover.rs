@@ -22,6 +22,7 @@ use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::pool::PooledSession;
+use crate::outbox::pool::TakenSession;
 
 /// `move_rows` returns after this time, so that its caller can report the findings. A turn that has begun is finished
 /// first.
@@ -74,7 +75,7 @@ impl Mover {
             |moved: &Moved| moved.rows < rows_max && began.elapsed() < MOVING_MAX && !flow.is_halted();
         loop {
             let looked_up_at = Instant::now();
-            let (mut pooled, tables) = outbox.take_session(|pooled| {
+            let TakenSession { mut pooled, result: tables } = outbox.take_session(|pooled| {
                 pooled.session.ensure_commits_finish()?;
                 self.find_tables(pooled, &config)
             })?;

@@ -22,6 +22,7 @@ use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
 use crate::outbox::pool::PooledSession;
+use crate::outbox::pool::TakenSession;
 use crate::outbox::sql::{ClientExt, claim_values, inspect, seconds, survey, values};
 
 /// A survey examines this many of each table's first pending rows. That is enough to find stuck rows, because they stay
@@ -197,7 +198,7 @@ fn each_table(
     let config = outbox.config.clone();
     let mut surveys = Vec::new();
     for source in sources {
-        let (mut pooled, tables) =
+        let TakenSession { mut pooled, result: tables } =
             outbox.take_session(|pooled| SourceTable::all(pooled, &config, source, |_| false))?;
         let name = source.get("table").unwrap_or_default().into();
         let mut survey = Survey { name, pending: Some(0), late: Some(0), ..Survey::default() };

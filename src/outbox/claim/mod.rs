@@ -20,17 +20,37 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Instant;
 
+use crate::config::Settings;
 use crate::error::Result;
 use crate::event::Identity;
 
-use super::Outbox;
+use super::pool::{PooledSession, TakenSession};
 use super::sql::{self, ClientExt, values};
+use super::{ClaimResult, Outbox};
 use batch::{Batch, ClaimRequest, WriteProbe};
+use idle::IdlePolls;
 use lease::Claim;
 use queries::PostgresQueries;
 use steps::{Search, take};
+use timeouts::TimeoutLimit;
 
 const WHAT: &str = "claiming events";
+
+/// The request for a claim, with all that the outbox has learnt from earlier claims.
+struct ClaimTerms<'a> {
+    request: &'a ClaimRequest,
+    config: Arc<Settings>,
+    rows_fitting: usize,
+    timeout_limit: TimeoutLimit,
+    few_scheduled_until: Instant,
+}
+
+/// The result of a claim on one session, with what that claim has learnt for later ones.
+struct ClaimAttempt {
+    batch: Batch,
+    few_scheduled_until: Instant,
+    idle_polls: IdlePolls,
+}
 
 impl Outbox {
     /// Claims due events in a transaction that has a session to itself. Returns no [`Claim`] if the batch has no
@@ -38,53 +58,25 @@ impl Outbox {
     ///
     /// If the process dies before the claim is settled, the server rolls the transaction back, and the rows are due
     /// again.
-    pub(crate) fn claim_batch(&mut self, mut request: ClaimRequest) -> Result<(Option<Claim>, Batch)> {
+    pub(crate) fn claim_batch(&mut self, mut request: ClaimRequest) -> Result<ClaimResult<Claim>> {
         let unfinished = identities(self, request.excluded.identities.keys().copied().collect())?;
         let stale = request.excluded.drop_stale(&unfinished);
 
-        let config = self.config.clone();
-        let rows_fitting = self.rows_fitting;
-        let mut timeout_limit = self.timeout_limit;
         ahead::prepare(&mut self.pool, &request.scope);
-        let few_scheduled_until = self.few_scheduled_until;
-        let claimed = self.take_session(|pooled| {
-            pooled.session.ensure_commits_finish()?;
-            let statements = Arc::clone(&pooled.statements);
-            let begun = pooled.begun.take();
-            let round_trip = pooled.session.round_trip;
-            let idle_polls = pooled.idle_polls;
-            let rows_max = rows_fitting.min(timeout_limit.rows_max).min(request.rows_max);
-            let mut search = Search::new(&request, &config, rows_fitting);
-            search.rows_max = rows_max;
+        let mut terms = ClaimTerms {
+            request: &request,
+            config: Arc::clone(&self.config),
+            rows_fitting: self.rows_fitting,
+            timeout_limit: self.timeout_limit,
+            few_scheduled_until: self.few_scheduled_until,
+        };
+        let taken = self.take_session(|pooled| claim_on_session(pooled, &mut terms));
 
-            let config = config.clone();
-            let request = request.clone();
-            let began = Instant::now();
-            let result = pooled.session.call_with_prepared(WHAT, move |client, prepared| {
-                let mut queries = PostgresQueries::new(client, prepared, &statements, &config, &request);
-                queries.begun = begun;
-                queries.round_trip = round_trip;
-                queries.few_scheduled_until = few_scheduled_until;
-                queries.idle_polls = idle_polls;
-
-                let taken = take(&mut queries, search.clone());
-                let until = queries.few_scheduled_until;
-                let idle_polls = queries.idle_polls;
-                let batch = taken.or_else(|error| unreadable::retry_claim(queries, search, error))?;
-                Ok((batch, until, idle_polls))
-            });
-
-            // The limit changes here, because the pool may repeat this closure on a new session.
-            if let Err(error) = &result {
-                let took = began.elapsed().saturating_sub(round_trip);
-                timeout_limit = timeout_limit.after_failure(rows_max, error, took);
-            }
-            result
-        });
-
-        self.timeout_limit = timeout_limit;
-        let (mut pooled, (mut batch, few_scheduled_until, idle_polls)) = claimed?;
-        self.timeout_limit = timeout_limit.after_success(batch.events.len());
+        // The lower limit after a timeout must last even if the claim has failed.
+        self.timeout_limit = terms.timeout_limit;
+        let TakenSession { mut pooled, result: attempt } = taken?;
+        let ClaimAttempt { mut batch, few_scheduled_until, idle_polls } = attempt;
+        self.timeout_limit = self.timeout_limit.after_success(batch.events.len());
         pooled.idle_polls = idle_polls;
         self.few_scheduled_until = few_scheduled_until;
         self.rows_fitting = batch.rows_fitting;
@@ -92,7 +84,7 @@ impl Outbox {
 
         if batch.events.is_empty() {
             self.pool.idle.push(pooled);
-            return Ok((None, batch));
+            return Ok(ClaimResult { claim: None, batch });
         }
         // More sessions help only with a backlog. A few events among many rows that cannot be sent are not a backlog.
         if batch.more_after.is_some() && batch.wasted_rows == 0 {
@@ -102,8 +94,50 @@ impl Outbox {
         if request.write_probe != WriteProbe::None {
             claim.probe(request.write_probe)?;
         }
-        Ok((Some(claim), batch))
+        Ok(ClaimResult { claim: Some(claim), batch })
     }
+}
+
+/// Runs the steps of a claim on the session's thread. A timeout lowers the limit in `terms` at once, because the pool
+/// may repeat the claim on a new session.
+fn claim_on_session(pooled: &mut PooledSession, terms: &mut ClaimTerms<'_>) -> Result<ClaimAttempt> {
+    pooled.session.ensure_commits_finish()?;
+    let rows_max = terms.rows_fitting.min(terms.timeout_limit.rows_max).min(terms.request.rows_max);
+    let mut search = Search::new(terms.request, &terms.config, terms.rows_fitting);
+    search.rows_max = rows_max;
+
+    let statements = Arc::clone(&pooled.statements);
+    let begun = pooled.begun.take();
+    let round_trip = pooled.session.round_trip;
+    let idle_polls = pooled.idle_polls;
+    let config = Arc::clone(&terms.config);
+    let request = terms.request.clone();
+    let few_scheduled_until = terms.few_scheduled_until;
+
+    let began = Instant::now();
+    let result = pooled.session.call_with_prepared(WHAT, move |client, prepared| {
+        let mut queries = PostgresQueries::new(client, prepared, &statements, &config, &request);
+        queries.begun = begun;
+        queries.round_trip = round_trip;
+        queries.few_scheduled_until = few_scheduled_until;
+        queries.idle_polls = idle_polls;
+        attempt(queries, search)
+    });
+
+    if let Err(error) = &result {
+        let took = began.elapsed().saturating_sub(round_trip);
+        terms.timeout_limit = terms.timeout_limit.after_failure(rows_max, error, took);
+    }
+    result
+}
+
+/// Runs the steps of a claim, and repeats them if they have met a row that cannot be read.
+fn attempt(mut queries: PostgresQueries<'_>, search: Search) -> Result<ClaimAttempt> {
+    let taken = take(&mut queries, search.clone());
+    let few_scheduled_until = queries.few_scheduled_until;
+    let idle_polls = queries.idle_polls;
+    let batch = taken.or_else(|error| unreadable::retry_claim(queries, search, error))?;
+    Ok(ClaimAttempt { batch, few_scheduled_until, idle_polls })
 }
 
 /// Looks up which event each of `rows` holds now, since a restore or a failover can give a row id to another event.

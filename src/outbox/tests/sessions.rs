@@ -15,7 +15,7 @@ use crate::testing::simulated::{Pause, Wish};
 use super::rows::{Backend, ModelDatabase, kept};
 use super::statements::ModelQueries;
 use crate::outbox::claim::steps::{Search, take};
-use crate::outbox::{Batch, ClaimRequest, Late, LateConfirm, Settled};
+use crate::outbox::{Batch, ClaimRequest, ClaimResult, Late, LateConfirm, Settled};
 
 /// The simulated network path from one relay to the database. It delays statements and loses sessions at random.
 #[derive(Clone)]
@@ -144,7 +144,7 @@ impl<'y> ModelOutbox<'y> {
     pub(crate) fn claimed(
         &mut self,
         task: &mut ModelClaiming<'y>,
-    ) -> Option<Result<(Option<ModelClaim<'y>>, Batch)>> {
+    ) -> Option<Result<ClaimResult<ModelClaim<'y>>>> {
         let rows = Rc::clone(&self.wire.rows);
         let proceeds = || !rows.borrow_mut().chance.one_in(3);
         if let Some(request) = task.todo.take_if(|_| proceeds()) {
@@ -153,7 +153,7 @@ impl<'y> ModelOutbox<'y> {
         task.result.take_if(|_| proceeds())
     }
 
-    fn claim(&mut self, mut request: ClaimRequest) -> Result<(Option<ModelClaim<'y>>, Batch)> {
+    fn claim(&mut self, mut request: ClaimRequest) -> Result<ClaimResult<ModelClaim<'y>>> {
         let pending: Vec<i64> = request.excluded.identities.keys().copied().collect();
         let unfinished = if pending.is_empty() { pending } else { self.unfinished(&pending)? };
         let stale = request.excluded.drop_stale(&unfinished.into_iter().map(|row| (row, row)).collect());
@@ -166,10 +166,10 @@ impl<'y> ModelOutbox<'y> {
         self.rows_fitting = batch.rows_fitting;
         if batch.events.is_empty() {
             self.return_to_pool(session);
-            return Ok((None, batch));
+            return Ok(ClaimResult { claim: None, batch });
         }
         let rows = batch.events.iter().map(|event| event.id).collect();
-        Ok((Some(ModelClaim { session, touched: clock::now(), rows }), batch))
+        Ok(ClaimResult { claim: Some(ModelClaim { session, touched: clock::now(), rows }), batch })
     }
 
     /// Polls a settle. If the caller does not wait, chance decides at which poll the settle runs, and at which poll its
@@ -251,7 +251,7 @@ impl<'y> ModelOutbox<'y> {
 
 pub(crate) struct ModelClaiming<'y> {
     pub(crate) todo: Option<ClaimRequest>,
-    pub(crate) result: Option<Result<(Option<ModelClaim<'y>>, Batch)>>,
+    pub(crate) result: Option<Result<ClaimResult<ModelClaim<'y>>>>,
 }
 
 pub(crate) struct ModelSettling<'y> {

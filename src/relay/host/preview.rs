@@ -9,7 +9,7 @@ use crate::error::finding::Finding;
 use crate::event::Event;
 use crate::event::Row;
 use crate::message::Message;
-use crate::outbox::{ClaimRequest, ClaimScope, Expected, Outbox, SPAN_MAX, ScanKind};
+use crate::outbox::{ClaimRequest, ClaimResult, ClaimScope, Expected, Outbox, SPAN_MAX, ScanKind};
 use crate::policy::{Settlement, decide, end_unsent};
 use crate::source;
 
@@ -156,7 +156,7 @@ pub(crate) fn preview_each(
             expected: Expected::Unknown,
         };
         let request = ClaimRequest::new(scope, limit, std::time::Instant::now());
-        let (claim, batch) = outbox.claim_batch(request)?;
+        let ClaimResult { claim, batch } = outbox.claim_batch(request)?;
         if let Some(claim) = claim {
             claim.give_back()?;
         }
