@@ -45,7 +45,7 @@ use crate::event::Attempt;
 use crate::event::last_error::{ALARM, MissingConfirm};
 
 use super::amiquip::client::ANSWER_LIMIT;
-use super::amiquip::convert::{self, Closed};
+use super::amiquip::convert::{self, ChannelError, Closed};
 use super::suspects::SuspectWindow;
 use super::worker::{ExitCause, WorkerExit, WorkerRole};
 use super::{Job, Session, State};
@@ -95,52 +95,18 @@ impl Session {
 
     /// Takes back the jobs of a worker that has exited. Depending on the cause, the worker is replaced or the
     /// connection is killed.
-    pub(super) fn on_worker_exit(&mut self, exit: WorkerExit) {
-        let WorkerExit { role, cause, in_flight, next_job } = exit;
+    pub(super) fn on_worker_exit(&mut self, mut exit: WorkerExit) {
         self.running_workers -= 1;
-        match role {
-            WorkerRole::Ordinary => self.dispatcher.put_back(next_job.into_iter().collect()),
-            // A probe stays unsent only if the connection has ended, and the probe then gets its outcome together with
-            // all other jobs.
-            WorkerRole::Probe(_) => {}
-            WorkerRole::IsolatedResend(window) => {
-                let window = match cause {
-                    ExitCause::Closed(_) => window.after_close(in_flight.len()),
-                    _ => window,
-                };
-                let queue = self.suspect_queue.take();
-                let unsent_suspects = next_job.into_iter().chain(queue.iter().flat_map(Receiver::try_iter));
-                self.dispatcher.end_isolated_resend(unsent_suspects.collect(), window);
-            }
-        }
+        self.take_back_jobs(&mut exit);
 
+        let WorkerExit { role, cause, in_flight, .. } = exit;
         match (cause, role) {
             _ if matches!(self.state, State::Lost(_)) => {}
             (ExitCause::Finished, WorkerRole::IsolatedResend(_) | WorkerRole::Probe(_)) => {}
             // `nacks.rs` closed this worker's job queue in order to replace its channel.
             (ExitCause::Finished, WorkerRole::Ordinary) => self.add_worker(role, self.job_receiver.clone()),
             (ExitCause::Closed(Closed::Channel(error)), _) => {
-                if error.is_truncated_denial() && !self.auth_backend_works() {
-                    return; // The connection is lost, and every job has its outcome.
-                }
-
-                let deleted = self.deleted_exchange(&in_flight, &error);
-                // A message whose exchange is about to be declared again gets a second try, even if it was alone in
-                // flight. A suspect has had that try, so it cannot close channels for ever.
-                if deleted.is_some() && !in_flight.iter().any(|job| job.is_suspect) {
-                    self.dispatcher.resend_after_close(in_flight, &error, &mut self.exchanges);
-                } else {
-                    self.dispatcher.on_channel_closed(in_flight, &error, &mut self.exchanges);
-                }
-                // Jobs in the workers' queue may go to the exchange that has just failed, and would close the next
-                // channel too. They are taken back, so that they are checked again before sending.
-                self.take_back_unsent();
-                if deleted.is_some_and(|(exchange, kind)| self.declare_exchange(&exchange, kind).is_err()) {
-                    return; // The connection is lost, and every job has its outcome.
-                }
-                if role == WorkerRole::Ordinary {
-                    self.add_worker(role, self.job_receiver.clone());
-                }
+                self.recover_closed_channel(role, in_flight, &error);
             }
             (ExitCause::Stalled, WorkerRole::Probe(_)) => {
                 if in_flight.iter().any(|probe| self.dispatcher.has_confirmed_nothing_beside(probe.id)) {
@@ -158,6 +124,55 @@ impl Session {
                 self.kill_connection(&MissingConfirm::ConnectionLost("a channel worker panicked".into()))
             }
             (ExitCause::Closed(Closed::Connection(why)), _) => drop(self.on_connection_end(why)),
+        }
+    }
+
+    /// Gives the jobs that an exited worker has not published back to the dispatcher.
+    fn take_back_jobs(&mut self, exit: &mut WorkerExit) {
+        let next_job = exit.next_job.take();
+        match exit.role {
+            WorkerRole::Ordinary => self.dispatcher.put_back(next_job.into_iter().collect()),
+            // A probe stays unsent only if the connection has ended, and the probe then gets its outcome together with
+            // all other jobs.
+            WorkerRole::Probe(_) => {}
+            WorkerRole::IsolatedResend(window) => {
+                let window = match exit.cause {
+                    ExitCause::Closed(_) => window.after_close(exit.in_flight.len()),
+                    _ => window,
+                };
+                let queue = self.suspect_queue.take();
+                let unsent_suspects = next_job.into_iter().chain(queue.iter().flat_map(Receiver::try_iter));
+                self.dispatcher.end_isolated_resend(unsent_suspects.collect(), window);
+            }
+        }
+    }
+
+    /// Fails or resends the jobs that were in flight when the broker closed their channel, and replaces the channel of
+    /// an ordinary worker.
+    fn recover_closed_channel(&mut self, role: WorkerRole, in_flight: Vec<Job>, error: &ChannelError) {
+        if error.is_truncated_denial() && !self.auth_backend_works() {
+            return; // The connection is lost, and every job has its outcome.
+        }
+
+        let deleted = self.deleted_exchange(&in_flight, error);
+        // A message whose exchange is about to be declared again gets a second try, even if it was alone in
+        // flight. A suspect has had that try, so it cannot close channels for ever.
+        if deleted.is_some() && !in_flight.iter().any(|job| job.is_suspect) {
+            self.dispatcher.resend_after_close(in_flight, error, &mut self.exchanges);
+        } else {
+            self.dispatcher.on_channel_closed(in_flight, error, &mut self.exchanges);
+        }
+        // Jobs in the workers' queue may go to the exchange that has just failed, and would close the next
+        // channel too. They are taken back, so that they are checked again before sending.
+        self.take_back_unsent();
+
+        if let Some((exchange, kind)) = deleted {
+            if self.declare_exchange(&exchange, kind).is_err() {
+                return; // The connection is lost, and every job has its outcome.
+            }
+        }
+        if role == WorkerRole::Ordinary {
+            self.add_worker(role, self.job_receiver.clone());
         }
     }
 
