@@ -15,16 +15,31 @@ use super::preflight::ExchangeCache;
 use super::suspects::SuspectWindow;
 use super::{Job, JobId, JobResult};
 
+/// A new connection sends only one message, as a test, until the broker has answered. RabbitMQ reports a memory or disk
+/// alarm only after a connection has published, and then stops reading, so any further messages would be stuck in the
+/// socket.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
+enum FirstJob {
+    #[default]
+    Unsent,
+    /// The message has been dispatched, and the other ordinary jobs wait for its answer.
+    InFlight,
+    /// The broker has answered some message. This state lasts as long as the connection.
+    Answered,
+}
+
+/// Suspects (messages that may be faulty) that one worker resends on a separate channel.
+pub(super) struct IsolatedResend {
+    pub(super) suspects: Vec<Job>,
+    /// The limit on how many of them may be unconfirmed.
+    pub(super) window: SuspectWindow,
+}
+
 #[derive(Debug, Default)]
 pub(super) struct Dispatcher {
     /// True while the connection is neither blocked by an alarm nor lost.
     is_open: bool,
-    /// True once the broker has answered a message on this connection. Until then only one message is sent, as a test:
-    /// RabbitMQ reports a memory or disk alarm only after a connection has published, and then stops reading, so any
-    /// further messages would be stuck in the socket.
-    has_answered: bool,
-    /// True while the connection's first message has been dispatched and the broker has not answered yet.
-    is_first_job_in_flight: bool,
+    first_job: FirstJob,
     /// True while a message that may have ended an earlier connection waits or is being resent. Ordinary jobs are
     /// paused during that time, so that they are not in flight if the connection ends again.
     is_suspects_only: bool,
@@ -91,14 +106,16 @@ impl Dispatcher {
     /// Returns the next job for the ordinary workers, if one may be sent now. A job whose destination is known to be
     /// unusable fails instead, and a job that the broker is likely to deny becomes a suspect.
     pub(super) fn next_job(&mut self, exchanges: &ExchangeCache) -> Option<Job> {
-        while self.is_open && !self.is_suspects_only && (self.has_answered || !self.is_first_job_in_flight) {
+        while self.is_open && !self.is_suspects_only && self.first_job != FirstJob::InFlight {
             let job = self.backlog.pop_front()?;
             if let Some(refused) = exchanges.refusal(&job.message) {
                 self.record_outcome(job.id, job.refused(refused));
             } else if exchanges.may_be_denied(&job.message) {
                 self.suspects.push_back(Job { is_suspect: true, ..job });
             } else {
-                self.is_first_job_in_flight = !self.has_answered;
+                if self.first_job == FirstJob::Unsent {
+                    self.first_job = FirstJob::InFlight;
+                }
                 return Some(job);
             }
         }
@@ -110,9 +127,9 @@ impl Dispatcher {
         if self.is_open { self.waiting_probes.pop_front() } else { None }
     }
 
-    /// Hands out the waiting suspects (messages that may be faulty) for a resend on a separate channel, together with
-    /// the limit on how many may be unconfirmed. Returns `None` if there are none, or if they may not be sent yet.
-    pub(super) fn begin_isolated_resend(&mut self) -> Option<(Vec<Job>, SuspectWindow)> {
+    /// Hands out the waiting suspects (messages that may be faulty) for a resend on a separate channel. Returns `None`
+    /// if there are none, or if they may not be sent yet.
+    pub(super) fn begin_isolated_resend(&mut self) -> Option<IsolatedResend> {
         // A message that may end the connection waits until no other message is in flight.
         if !self.is_open || self.is_resending || (self.is_suspects_only && self.is_sending()) {
             return None;
@@ -121,7 +138,10 @@ impl Dispatcher {
         // resend starts with a single message.
         let window = std::mem::take(&mut self.suspect_window);
         self.is_resending = !self.suspects.is_empty();
-        self.is_resending.then(|| (std::mem::take(&mut self.suspects).into(), window))
+        if !self.is_resending {
+            return None;
+        }
+        Some(IsolatedResend { suspects: std::mem::take(&mut self.suspects).into(), window })
     }
 
     /// Records that the resend of possibly faulty messages on a separate channel has ended. The messages that were not
@@ -146,7 +166,9 @@ impl Dispatcher {
     pub(super) fn put_back(&mut self, unsent: Vec<Job>) {
         // A new connection sends one job and waits for the broker's answer before it sends more. If that job is put
         // back, no answer will come, so the wait must end.
-        self.is_first_job_in_flight &= unsent.is_empty();
+        if self.first_job == FirstJob::InFlight && !unsent.is_empty() {
+            self.first_job = FirstJob::Unsent;
+        }
         for job in unsent.into_iter().rev() {
             self.backlog.push_front(job);
         }
@@ -154,7 +176,7 @@ impl Dispatcher {
 
     /// Records the outcomes of jobs that the broker has acked, nacked or returned.
     pub(super) fn record_answers(&mut self, attempts: Vec<(JobId, Attempt)>) {
-        self.has_answered = true;
+        self.first_job = FirstJob::Answered;
         if attempts.iter().any(|(_, attempt)| matches!(attempt.outcome, Outcome::Confirmed(_))) {
             self.probes.values_mut().for_each(|has_other_confirm| *has_other_confirm = true);
         }
@@ -199,7 +221,7 @@ impl Dispatcher {
         let [job] = in_flight.as_slice() else { return self.resend_after_close(in_flight, error, exchanges) };
         // The broker closed the channel because of a message, so it is reading messages. It would not read any during a
         // memory or disk alarm.
-        self.has_answered = true;
+        self.first_job = FirstJob::Answered;
         exchanges.remember_refusal(&job.message, error);
         self.record_outcome(job.id, job.refused(Attempt::refused(error.reason(), error.to_string())));
     }
@@ -216,7 +238,7 @@ impl Dispatcher {
         error: &ChannelError,
         exchanges: &mut ExchangeCache,
     ) {
-        self.has_answered = true; // The broker is reading messages, as in `on_channel_closed`.
+        self.first_job = FirstJob::Answered; // The broker is reading messages, as in `on_channel_closed`.
         let is_named =
             |job: &Job| error.is_about(&job.message.exchange) || error.denies_topic_of(&job.message);
         let names_a_destination = in_flight.iter().any(is_named);

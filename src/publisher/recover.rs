@@ -46,6 +46,7 @@ use crate::event::last_error::{ALARM, MissingConfirm};
 
 use super::amiquip::client::ANSWER_LIMIT;
 use super::amiquip::convert::{self, ChannelError, Closed};
+use super::dispatcher::IsolatedResend;
 use super::suspects::SuspectWindow;
 use super::worker::{ExitCause, WorkerExit, WorkerRole};
 use super::{Job, Session, State};
@@ -197,7 +198,9 @@ impl Session {
     /// Starts a worker that publishes the waiting suspects (messages that may be faulty) on a separate channel. Does
     /// nothing if there are none, or if the dispatcher does not allow them to be sent yet.
     pub(super) fn resend_suspects(&mut self) {
-        let Some((suspects, window)) = self.dispatcher.begin_isolated_resend() else { return };
+        let Some(IsolatedResend { suspects, window }) = self.dispatcher.begin_isolated_resend() else {
+            return;
+        };
         let (job_sender, job_receiver) = unbounded();
         for job in suspects {
             // The broker is first asked whether the job's exchange exists. If it does not, or the destination is known

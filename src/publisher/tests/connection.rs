@@ -12,7 +12,7 @@ use crate::message::Message;
 use super::broker::{ModelledBroker, Nature, queue_of};
 use crate::publisher::amiquip::client::ANSWER_LIMIT;
 use crate::publisher::amiquip::convert::ChannelError;
-use crate::publisher::dispatcher::Dispatcher;
+use crate::publisher::dispatcher::{Dispatcher, IsolatedResend};
 use crate::publisher::preflight::{ExchangeCache, LookupResult};
 use crate::publisher::suspects::SuspectWindow;
 use crate::publisher::worker::attempt;
@@ -182,7 +182,7 @@ impl ModelledConnection {
     /// Models `Session::dispatch`. If possibly faulty messages wait, it starts their resend on a separate channel. Then
     /// it queues the ordinary jobs that may be sent now, and publishes the probes.
     pub(crate) fn dispatch(&mut self, broker: &mut ModelledBroker, now: u64) {
-        while let Some((jobs, window)) = self.dispatcher.begin_isolated_resend() {
+        while let Some(IsolatedResend { suspects: jobs, window }) = self.dispatcher.begin_isolated_resend() {
             let mut queue = VecDeque::new();
             for job in jobs {
                 match self.find_exchange(broker, &job.message).refusal() {
