@@ -108,140 +108,13 @@ impl BrokerAddress {
     }
 
     fn read(text: &str) -> Result<Self, String> {
-        let without_query = text.split('?').next().unwrap_or_default();
-        if without_query.contains([',', ';']) && without_query.matches("://").count() > 1 {
-            return Err(format!("holds several URLs: {HINT_HOST_LIST}"));
-        }
-        // An unencoded @, / or # would split the password, and errors would then show the rest of the password as the
-        // host.
-        let after_scheme = text.split_once("://").map_or(text, |(_, rest)| rest);
-        let before_query = after_scheme.split('?').next().unwrap_or_default();
-        let path = before_query.split_once('/').map_or("", |(_, path)| path);
-        if before_query.matches('@').count() > 1 || path.contains('@') || text.contains('#') {
-            return Err(HINT_ENCODE.into());
-        }
-        if has_stray_password(before_query) {
-            return Err(HINT_SEPARATORS.into());
-        }
-        // The URL parser would silently drop tabs and line breaks, so reject all control characters.
-        if text.contains(char::is_control) {
-            return Err("has a line break, or another character that cannot be seen".into());
-        }
-        // Check the path before parsing, because the URL parser would remove `name/..` from it. A lone `/` is allowed,
-        // because Celery writes the default virtual host as `//`.
-        if path.contains('/') && path != "/" {
-            return Err(
-                "has a / in its virtual host: write the / as %2F; if the part after it is an exchange's \
-                 name, remove that part"
-                    .into(),
-            );
-        }
-
+        check_spelling(text)?;
         let urls = url_per_host(text)?;
         let url = urls.first().ok_or(FORM)?;
-        let mut tls = match url.scheme() {
-            "amqp" | "pyamqp" | "rabbitmq" => None,
-            "amqps" | "rabbitmqs" if cfg!(feature = "tls") => Some(TlsFiles::default()),
-            "amqps" | "rabbitmqs" => {
-                return Err(
-                    "asks for TLS, but outboxd was built without TLS: build it with the feature tls".into()
-                );
-            }
-            _ => return Err(format!("{FORM}, or amqps://")),
-        };
-
-        let mut hosts = Vec::new();
-        for url in &urls {
-            let name =
-                url.host_str().filter(|name| !name.is_empty()).ok_or(format!("names no host: {FORM}"))?;
-            let port = url.port().unwrap_or(if tls.is_some() { PORT_TLS } else { PORT });
-            let host = Host { name: decoded("host", name.trim_matches(['[', ']']))?, port };
-            if host.name.contains(['@', '=', ';']) {
-                return Err(FORM.into());
-            }
-            if !hosts.contains(&host) {
-                hosts.push(host);
-            }
-        }
-
-        // The URL parser removes `.` and `..` from a path, but both are valid names for a virtual host.
-        let dotted = path.to_ascii_lowercase().replace("%2e", ".");
-        let vhost = match url.path() {
-            _ if matches!(dotted.as_str(), "." | "..") => dotted,
-            "" | "/" => "/".into(),
-            path => decoded("virtual host", path.strip_prefix('/').unwrap_or(path))?,
-        };
-
-        let mut heartbeat_s = HEARTBEAT_S;
-        let mut external = false;
-        for (index, (name, value)) in url.query_pairs().enumerate() {
-            if names_password(&value) || has_login(&value) {
-                return Err(HINT_SEPARATORS.into());
-            }
-            match name.as_ref() {
-                "heartbeat" => {
-                    heartbeat_s = value.parse().map_err(|_| "heartbeat: expected seconds from 0 to 65535")?;
-                }
-                "auth_mechanism" => {
-                    external = match value.to_lowercase().as_str() {
-                        "plain" | "amqplain" => false,
-                        "external" => true,
-                        _ => return Err("auth_mechanism: expected plain or external".into()),
-                    };
-                }
-                name if is_among(name, IGNORED) => {}
-                "server_name_indication" if value == "disable" => {
-                    return Err("server_name_indication: disable is not supported; give the host name that \
-                        the broker's certificate was issued for"
-                        .into());
-                }
-                "verify" if tls.is_none() => {
-                    return Err(
-                        "the parameter verify needs amqps://: change the scheme, or remove the parameter"
-                            .into(),
-                    );
-                }
-                "verify" if value == "verify_peer" => {}
-                "verify" => {
-                    return Err("verify: only verify_peer is supported; to trust your own CA, give its \
-                        certificate with cacertfile"
-                        .into());
-                }
-                name => {
-                    let files = tls.as_mut();
-                    let field = match name {
-                        "cacertfile" => files.map(|files| &mut files.ca),
-                        "certfile" => files.map(|files| &mut files.certificate),
-                        "keyfile" => files.map(|files| &mut files.key),
-                        "server_name_indication" => files.map(|files| &mut files.server_name),
-                        _ => {
-                            // If an `@` follows, the `?` may belong to a password, and this name may be the rest of
-                            // that password.
-                            let may_be_password = url.query().is_some_and(|query| query.contains('@'));
-                            let name = describe_parameter(name, index, may_be_password);
-                            return Err(format!(
-                                "{name} is not supported; for TLS use amqps:// with cacertfile, certfile and \
-                                 keyfile"
-                            ));
-                        }
-                    };
-                    if is_file_content(&value) {
-                        return Err(format!("{name}: {PATH_EXPECTED}"));
-                    }
-                    let Some(field) = field else {
-                        return Err(format!("{name} needs a URL that begins with amqps://"));
-                    };
-                    *field = Some(value.into());
-                }
-            }
-        }
-
-        if tls.as_ref().is_some_and(|files| files.certificate.is_some() != files.key.is_some()) {
-            return Err("certfile and keyfile go together: give both or neither".into());
-        }
-        if external && tls.as_ref().is_none_or(|files| files.certificate.is_none()) {
-            return Err("auth_mechanism=external needs certfile and keyfile".into());
-        }
+        let tls = read_scheme(url)?;
+        let hosts = read_hosts(&urls, if tls.is_some() { PORT_TLS } else { PORT })?;
+        let vhost = read_vhost(url, text)?;
+        let Parameters { tls, external, heartbeat_s } = read_parameters(url, tls)?;
 
         let user = if url.username().is_empty() { "guest".into() } else { decoded("user", url.username())? };
         let password = match url.password() {
@@ -250,6 +123,167 @@ impl BrokerAddress {
         };
         Ok(Self { tls, external, hosts, user, password, vhost, heartbeat_s })
     }
+}
+
+/// The settings that the query of a URL can change.
+struct Parameters {
+    tls: Option<TlsFiles>,
+    external: bool,
+    heartbeat_s: u16,
+}
+
+/// Rejects a text that the URL parser would misread or silently change.
+fn check_spelling(text: &str) -> Result<(), String> {
+    let without_query = text.split('?').next().unwrap_or_default();
+    if without_query.contains([',', ';']) && without_query.matches("://").count() > 1 {
+        return Err(format!("holds several URLs: {HINT_HOST_LIST}"));
+    }
+    // An unencoded @, / or # would split the password, and errors would then show the rest of the password as the
+    // host.
+    let before_query = before_query(text);
+    let path = written_path(text);
+    if before_query.matches('@').count() > 1 || path.contains('@') || text.contains('#') {
+        return Err(HINT_ENCODE.into());
+    }
+    if has_stray_password(before_query) {
+        return Err(HINT_SEPARATORS.into());
+    }
+    // The URL parser would silently drop tabs and line breaks, so reject all control characters.
+    if text.contains(char::is_control) {
+        return Err("has a line break, or another character that cannot be seen".into());
+    }
+    // Check the path before parsing, because the URL parser would remove `name/..` from it. A lone `/` is allowed,
+    // because Celery writes the default virtual host as `//`.
+    if path.contains('/') && path != "/" {
+        return Err(
+            "has a / in its virtual host: write the / as %2F; if the part after it is an exchange's \
+                 name, remove that part"
+                .into(),
+        );
+    }
+    Ok(())
+}
+
+/// Returns the part of a URL between `://` and `?`.
+fn before_query(text: &str) -> &str {
+    let after_scheme = text.split_once("://").map_or(text, |(_, rest)| rest);
+    after_scheme.split('?').next().unwrap_or_default()
+}
+
+/// Returns the path of a URL as it is written, without its first slash.
+fn written_path(text: &str) -> &str {
+    before_query(text).split_once('/').map_or("", |(_, path)| path)
+}
+
+/// Returns empty TLS parameters if the URL's scheme asks for TLS, and `None` for an unencrypted connection.
+fn read_scheme(url: &Url) -> Result<Option<TlsFiles>, String> {
+    match url.scheme() {
+        "amqp" | "pyamqp" | "rabbitmq" => Ok(None),
+        "amqps" | "rabbitmqs" if cfg!(feature = "tls") => Ok(Some(TlsFiles::default())),
+        "amqps" | "rabbitmqs" => {
+            Err("asks for TLS, but outboxd was built without TLS: build it with the feature tls".into())
+        }
+        _ => Err(format!("{FORM}, or amqps://")),
+    }
+}
+
+/// Returns the host of each URL, without duplicates.
+fn read_hosts(urls: &[Url], default_port: u16) -> Result<Vec<Host>, String> {
+    let mut hosts = Vec::new();
+    for url in urls {
+        let name = url.host_str().filter(|name| !name.is_empty()).ok_or(format!("names no host: {FORM}"))?;
+        let port = url.port().unwrap_or(default_port);
+        let host = Host { name: decoded("host", name.trim_matches(['[', ']']))?, port };
+        if host.name.contains(['@', '=', ';']) {
+            return Err(FORM.into());
+        }
+        if !hosts.contains(&host) {
+            hosts.push(host);
+        }
+    }
+    Ok(hosts)
+}
+
+/// Returns the virtual host of `url`, which was parsed from `text`.
+fn read_vhost(url: &Url, text: &str) -> Result<String, String> {
+    // The URL parser removes `.` and `..` from a path, but both are valid names for a virtual host.
+    let dotted = written_path(text).to_ascii_lowercase().replace("%2e", ".");
+    match url.path() {
+        _ if matches!(dotted.as_str(), "." | "..") => Ok(dotted),
+        "" | "/" => Ok("/".into()),
+        path => decoded("virtual host", path.strip_prefix('/').unwrap_or(path)),
+    }
+}
+
+/// Reads the URL's query. `tls` is the result of [`read_scheme`], to which the query adds its files.
+fn read_parameters(url: &Url, mut tls: Option<TlsFiles>) -> Result<Parameters, String> {
+    let mut heartbeat_s = HEARTBEAT_S;
+    let mut external = false;
+    for (index, (name, value)) in url.query_pairs().enumerate() {
+        if names_password(&value) || has_login(&value) {
+            return Err(HINT_SEPARATORS.into());
+        }
+        match name.as_ref() {
+            "heartbeat" => {
+                heartbeat_s = value.parse().map_err(|_| "heartbeat: expected seconds from 0 to 65535")?;
+            }
+            "auth_mechanism" => {
+                external = match value.to_lowercase().as_str() {
+                    "plain" | "amqplain" => false,
+                    "external" => true,
+                    _ => return Err("auth_mechanism: expected plain or external".into()),
+                };
+            }
+            name if is_among(name, IGNORED) => {}
+            "server_name_indication" if value == "disable" => {
+                return Err("server_name_indication: disable is not supported; give the host name that \
+                        the broker's certificate was issued for"
+                    .into());
+            }
+            "verify" if tls.is_none() => {
+                return Err(
+                    "the parameter verify needs amqps://: change the scheme, or remove the parameter".into(),
+                );
+            }
+            "verify" if value == "verify_peer" => {}
+            "verify" => {
+                return Err("verify: only verify_peer is supported; to trust your own CA, give its \
+                        certificate with cacertfile"
+                    .into());
+            }
+            "cacertfile" => tls_files(&mut tls, &name, &value)?.ca = Some(value.to_string()),
+            "certfile" => tls_files(&mut tls, &name, &value)?.certificate = Some(value.to_string()),
+            "keyfile" => tls_files(&mut tls, &name, &value)?.key = Some(value.to_string()),
+            "server_name_indication" => {
+                tls_files(&mut tls, &name, &value)?.server_name = Some(value.to_string())
+            }
+            name => return Err(unsupported(url, name, index)),
+        }
+    }
+
+    if tls.as_ref().is_some_and(|files| files.certificate.is_some() != files.key.is_some()) {
+        return Err("certfile and keyfile go together: give both or neither".into());
+    }
+    if external && tls.as_ref().is_none_or(|files| files.certificate.is_none()) {
+        return Err("auth_mechanism=external needs certfile and keyfile".into());
+    }
+    Ok(Parameters { tls, external, heartbeat_s })
+}
+
+/// Returns the TLS parameters in which to store `value`. Fails if the value is a file's content, or the URL has no TLS.
+fn tls_files<'a>(tls: &'a mut Option<TlsFiles>, name: &str, value: &str) -> Result<&'a mut TlsFiles, String> {
+    if is_file_content(value) {
+        return Err(format!("{name}: {PATH_EXPECTED}"));
+    }
+    tls.as_mut().ok_or_else(|| format!("{name} needs a URL that begins with amqps://"))
+}
+
+/// Returns the error for the unknown parameter `name`, which stands at `index` in the URL's query.
+fn unsupported(url: &Url, name: &str, index: usize) -> String {
+    // If an `@` follows, the `?` may belong to a password, and this name may be the rest of that password.
+    let may_be_password = url.query().is_some_and(|query| query.contains('@'));
+    let name = describe_parameter(name, index, may_be_password);
+    format!("{name} is not supported; for TLS use amqps:// with cacertfile, certfile and keyfile")
 }
 
 /// Returns the hosts and the virtual host of a URL as `host:port/vhost`, or an empty text if the URL is invalid.
