@@ -78,7 +78,8 @@ impl Outbox {
     /// so that this method can stop waiting and return false as soon as `is_cancelled` returns true.
     pub(crate) fn open_session(&mut self, is_cancelled: impl FnMut() -> bool) -> bool {
         let open = |outbox: &mut Self| outbox.with_session(|_| Ok(()));
-        self.pool.has_session() || matches!(self.lend_pool_and_wait(open, is_cancelled), Some(Ok(())))
+        self.pool.refresh();
+        self.pool.has_idle() || matches!(self.lend_pool_and_wait(open, is_cancelled), Some(Ok(())))
     }
 
     /// Makes a second `Outbox`, so that background work can use the database while this `Outbox` goes on claiming. The

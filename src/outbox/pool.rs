@@ -169,7 +169,8 @@ impl Outbox {
     pub(super) fn preopen_sessions(&mut self) {
         let pool = &mut self.pool;
         let is_too_soon = pool.preopen_failed.is_some_and(|at| at.elapsed() < SESSION_LIFE);
-        if pool.has_session() || pool.preopening.is_some() || is_too_soon {
+        pool.refresh();
+        if pool.has_idle() || pool.preopening.is_some() || is_too_soon {
             return;
         }
 
@@ -206,7 +207,7 @@ impl Pool {
     /// Returns a second pool, which gets one of the idle sessions if there is one. The sessions of both pools count
     /// towards one limit.
     pub(super) fn split_off(&mut self) -> Self {
-        self.has_session();
+        self.refresh();
         Self {
             idle: self.idle.pop().into_iter().collect(),
             expired: self.expired.take(),
@@ -227,9 +228,8 @@ impl Pool {
         self.peers = self.peers.take().or(peers);
     }
 
-    /// Collects the sessions that have been pre-opened, retires the expired ones, and returns true if an idle session
-    /// remains.
-    pub(super) fn has_session(&mut self) -> bool {
+    /// Collects the sessions that have been pre-opened, and retires the expired ones.
+    pub(super) fn refresh(&mut self) {
         while let Some(received) = self.preopening.as_ref().map(Receiver::try_recv) {
             match received {
                 Ok(preopened) => drop(self.add(preopened)),
@@ -245,9 +245,13 @@ impl Pool {
                 self.expired = Some(expired);
             }
         }
-        if !self.idle.is_empty() {
+        if self.has_idle() {
             self.expired = None;
         }
+    }
+
+    /// Returns whether a session is idle. That session may have expired since the last [`Pool::refresh`].
+    pub(super) fn has_idle(&self) -> bool {
         !self.idle.is_empty()
     }
 
@@ -255,9 +259,11 @@ impl Pool {
     /// is bounded. Fails if every session that it waited for failed to open.
     fn await_preopened(&mut self) -> Result<()> {
         let mut last = Ok(());
-        while !self.has_session() {
+        self.refresh();
+        while !self.has_idle() {
             let Some(Ok(preopened)) = self.preopening.as_ref().map(Receiver::recv) else { return last };
             last = self.add(preopened);
+            self.refresh();
         }
         Ok(())
     }

@@ -73,7 +73,8 @@ impl Store for Outbox {
     type Settling = Settling;
 
     fn has_session(&mut self) -> bool {
-        self.pool.has_session()
+        self.pool.refresh();
+        self.pool.has_idle()
     }
 
     fn begin_claim(&mut self, mut request: ClaimRequest) -> Self::Claiming {

@@ -29,7 +29,7 @@ const ROUND_TRIPS: Range<Duration> = Duration::from_millis(5)..Duration::from_mi
 /// backlog on a distant database, also makes a second idle session send BEGIN for the following claim, which saves that
 /// claim a round trip.
 pub(super) fn prepare(pool: &mut Pool, scope: &ClaimScope) {
-    pool.has_session();
+    pool.refresh();
     pool.idle.sort_by_key(|pooled| pooled.ahead.is_some());
     let Some((own, others)) = pool.idle.split_last_mut() else { return };
 
