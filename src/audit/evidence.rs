@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use crate::message::Address;
 use crate::route::Pattern;
 
 /// Claims commit concurrently, so an event may be marked PUBLISHED up to this many seconds before an event that was
@@ -23,20 +24,24 @@ pub(super) const DESTINATIONS_MAX: usize = 100_000;
 /// wildcard.
 const MANY_KEYS: usize = 20;
 
-/// An exchange and a routing key.
-type ExchangeAndKey = (String, String);
-
 /// Where and when a row was published.
 #[derive(Debug, Default)]
 pub(super) struct Publication {
     pub(super) id: i64,
     pub(super) event_type: String,
-    pub(super) destination: ExchangeAndKey,
+    pub(super) destination: Address,
     /// Whether the event's type alone decides its exchange and routing key.
     pub(super) is_routed_by_type: bool,
     pub(super) created: f64,
     /// When the event was published. This is infinite if the row has no valid time or no event id.
     pub(super) published: f64,
+}
+
+/// The event type and the destination under which the audit groups events.
+#[derive(Debug, PartialEq, Eq, Hash)]
+struct Group {
+    event_type: String,
+    destination: Address,
 }
 
 /// The earliest event in a group of handled events. The consumer's queue must have been bound when this event was
@@ -62,9 +67,9 @@ pub(super) struct Evidence {
     /// Inbox rows from before this time were purged.
     pub(super) purged: Option<f64>,
     first: Option<First>,
-    first_of: HashMap<(String, ExchangeAndKey), First>,
+    first_of: HashMap<Group, First>,
     /// Each destination is here with and without its type, because a type may occur in a routing key by chance.
-    destinations: HashSet<ExchangeAndKey>,
+    destinations: HashSet<Address>,
     keys_of_type: HashMap<String, usize>,
 }
 
@@ -103,7 +108,7 @@ impl Evidence {
         let new = First { id: event.id, published: event.published.min(received), received };
         self.first = Some(self.first.map_or(new, |first| first.earlier(new)));
         let key = self.key(event);
-        let (event_type, destination) = &key;
+        let Group { event_type, destination } = &key;
         if self.destinations.len() < 2 * DESTINATIONS_MAX {
             self.destinations.extend([destination.clone(), event.destination.clone()]);
         }
@@ -118,22 +123,26 @@ impl Evidence {
 
     /// Returns the type and destination under which an event is grouped. The type is removed from the routing key, so
     /// that `eu.order.paid` and `eu.order.refunded` count as the same destination.
-    fn key(&self, event: &Publication) -> (String, ExchangeAndKey) {
-        let Publication { event_type, destination: (exchange, key), .. } = event;
-        let key = if self.routing_keys.is_empty() { key.replace(event_type, "\0") } else { String::new() };
-        (event_type.clone(), (exchange.clone(), key))
+    fn key(&self, event: &Publication) -> Group {
+        let Publication { event_type, destination: Address { exchange, routing_key }, .. } = event;
+        let routing_key =
+            if self.routing_keys.is_empty() { routing_key.replace(event_type, "\0") } else { String::new() };
+        Group {
+            event_type: event_type.clone(),
+            destination: Address { exchange: exchange.clone(), routing_key },
+        }
     }
 
     /// Returns the event types that the consumer has handled, or `None` if none of its handled events is still in the
     /// outbox.
     pub(super) fn handled_types(&self) -> Option<BTreeSet<String>> {
-        self.first.is_some().then(|| self.first_of.keys().map(|(event_type, _)| event_type.clone()).collect())
+        self.first.is_some().then(|| self.first_of.keys().map(|group| group.event_type.clone()).collect())
     }
 
     pub(super) fn is_selected(&self, event: &Publication) -> bool {
         let fits =
             |all: &[Pattern], text: &str| all.is_empty() || all.iter().any(|pattern| pattern.matches(text));
-        let (_, routing_key) = &event.destination;
+        let routing_key = &event.destination.routing_key;
         fits(&self.types, &event.event_type) && fits(&self.routing_keys, &words(routing_key))
     }
 
@@ -141,9 +150,8 @@ impl Evidence {
     /// that the operator has named are trusted; the rest is inferred from the handled events.
     pub(super) fn is_routed_here(&self, event: &Publication) -> bool {
         let key = self.key(event);
-        let (_, destination) = &key;
         let is_known =
-            self.destinations.contains(destination) || self.destinations.contains(&event.destination);
+            self.destinations.contains(&key.destination) || self.destinations.contains(&event.destination);
         match (self.types.is_empty(), self.routing_keys.is_empty()) {
             (true, true) => self.first_of.contains_key(&key),
             (true, false) => is_known,
@@ -305,7 +313,7 @@ mod tests {
     #[test]
     fn unfiltered_parts_of_a_route_are_inferred_from_the_handled_events() {
         let sent_to = |exchange: &str, event_type| Publication {
-            destination: (exchange.into(), format!("eu.{event_type}")),
+            destination: Address { exchange: exchange.into(), routing_key: format!("eu.{event_type}") },
             ..typed(event_type, 1, 500.0)
         };
         let events = [
@@ -335,7 +343,7 @@ mod tests {
             let mut evidence = filtered(false, false);
             // The routing key 0 is added twice, to show that the audit counts distinct keys and not events.
             for key in (0..count).chain([0]) {
-                let destination = (String::new(), format!("{key}"));
+                let destination = Address { exchange: String::new(), routing_key: format!("{key}") };
                 evidence.add(&Publication { destination, ..typed("a", 10, 500.0) }, 500.0);
             }
             evidence
@@ -388,8 +396,10 @@ mod tests {
 
     #[test]
     fn a_hash_wildcard_in_a_routing_key_matches_only_whole_words() {
-        let event =
-            Publication { destination: (String::new(), "eu.order.paid".into()), ..Publication::default() };
+        let event = Publication {
+            destination: Address { exchange: String::new(), routing_key: "eu.order.paid".into() },
+            ..Publication::default()
+        };
         let fits = |pattern: &str| Evidence::new(&[], &[pattern.into()], None).is_selected(&event);
         assert_eq!(["#", "eu.#", "#.paid.#", "eu.*", "*.order.*"].map(fits), [true; 5]);
         assert_eq!(["", "eu", "e.#", "#.aid", "us.#"].map(fits), [false; 5]);

@@ -9,6 +9,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use crate::config::{Database, Settings};
 use crate::error::{Error, Kind, Result};
 use crate::event::Event;
+use crate::message::Overrides;
 use crate::outbox::operate::filter::{Filter, Reference};
 use crate::outbox::operate::list::text;
 use crate::outbox::operate::named::rows_of;
@@ -163,7 +164,7 @@ impl Audited {
             self.other += 1;
             self.new_keys += u64::from(event.published <= grace_began && evidence.may_be_routed_here(event));
             if self.other_examples.len() < EXAMPLES {
-                let (_, routing_key) = &event.destination;
+                let routing_key = &event.destination.routing_key;
                 self.other_examples.insert(format!("{:?} to {:?}", event.event_type, routing_key));
             }
         } else if !evidence.covers(event) {
@@ -328,7 +329,7 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<(Missing, Publication)> {
     let event = Event { exchange, routing_key, ordering_key, ..Event::new(id, "0".repeat(26), &event_type) };
     let route = routing.route(&event_type);
     let destination = route.address(&event).unwrap_or_default();
-    let is_routed_by_type = route.overrides(&event) == (None, None)
+    let is_routed_by_type = route.overrides(&event) == Overrides::NONE
         && (event.ordering_key.is_none() || !route.routing_key.uses("ordering_key"));
 
     let published = match published {

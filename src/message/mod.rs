@@ -61,7 +61,7 @@ impl Message {
 
         let route = routing.route(&event.event_type);
         limits::check_texts(event)?;
-        let (exchange, routing_key) = route.address(event)?;
+        let Address { exchange, routing_key } = route.address(event)?;
         let mut message = Self {
             exchange,
             routing_key,
@@ -107,16 +107,34 @@ impl Message {
     }
 }
 
+/// The exchange and the routing key to which a message is published.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Hash)]
+pub(crate) struct Address {
+    pub(crate) exchange: String,
+    pub(crate) routing_key: String,
+}
+
+/// The exchange and the routing key with which an event's row overrides its route.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Overrides<'a> {
+    pub(crate) exchange: Option<&'a str>,
+    pub(crate) routing_key: Option<&'a str>,
+}
+
+impl Overrides<'_> {
+    pub(crate) const NONE: Self = Self { exchange: None, routing_key: None };
+}
+
 impl RouteEntry {
     /// Returns the event's exchange and routing key. Each comes from the row if the row overrides it, and otherwise
     /// from this route.
-    pub(crate) fn address(&self, event: &Event) -> Result<(String, String), Attempt> {
-        let (own_exchange, own_key) = self.overrides(event);
-        let routing_key = match own_key {
+    pub(crate) fn address(&self, event: &Event) -> Result<Address, Attempt> {
+        let own = self.overrides(event);
+        let routing_key = match own.routing_key {
             Some(key) => key.to_owned(),
             None => limits::routing_key(event, &self.routing_key)?,
         };
-        Ok((own_exchange.unwrap_or(&self.exchange).to_owned(), routing_key))
+        Ok(Address { exchange: own.exchange.unwrap_or(&self.exchange).to_owned(), routing_key })
     }
 
     /// Returns the exchange and the routing key with which the event's row overrides this route.
@@ -124,15 +142,16 @@ impl RouteEntry {
     /// ORMs write an empty string for an unset column. No queue has an empty name, so a row overrides nothing if its
     /// message would go to the default exchange with an empty routing key. In every other case, an empty string is a
     /// real override.
-    pub(crate) fn overrides<'a>(&self, event: &'a Event) -> (Option<&'a str>, Option<&'a str>) {
-        let own = (event.exchange.as_deref(), event.routing_key.as_deref());
-        let is_blank = match own {
+    pub(crate) fn overrides<'a>(&self, event: &'a Event) -> Overrides<'a> {
+        let own =
+            Overrides { exchange: event.exchange.as_deref(), routing_key: event.routing_key.as_deref() };
+        let is_blank = match (own.exchange, own.routing_key) {
             (Some(""), Some("")) => true,
             (None, Some("")) => self.exchange.is_empty(),
             (Some(""), None) => limits::routing_key(event, &self.routing_key).is_ok_and(|key| key.is_empty()),
             _ => false,
         };
-        if is_blank { (None, None) } else { own }
+        if is_blank { Overrides::NONE } else { own }
     }
 
     /// Returns whether the event counts as published if the broker routes it to no queue.
@@ -141,9 +160,8 @@ impl RouteEntry {
     /// meant for one queue, and would be lost if that queue is missing. A message that a blank column has diverted
     /// would be lost although its subscribers exist.
     pub(crate) fn accepts_unroutable(&self, event: &Event) -> bool {
-        let (own_exchange, _) = self.overrides(event);
         self.unroutable == route::Unroutable::Accept
-            && own_exchange != Some("")
+            && self.overrides(event).exchange != Some("")
             && self.diverting_blank(event).is_none()
     }
 
@@ -156,7 +174,8 @@ impl RouteEntry {
         let is_blank = |text: &str| text.trim().is_empty();
         let is_routes_key =
             |key| limits::routing_key(event, &self.routing_key).is_ok_and(|built| built == key);
-        match self.overrides(event) {
+        let own = self.overrides(event);
+        match (own.exchange, own.routing_key) {
             (Some(exchange), _) if is_blank(exchange) && exchange != self.exchange => {
                 Some(BlankColumn::Exchange)
             }

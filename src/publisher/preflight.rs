@@ -9,7 +9,7 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Kind};
 use crate::event::last_error::MissingConfirm;
 use crate::event::{Attempt, Reason};
-use crate::message::{FRAME_MAX, Message, check_frame};
+use crate::message::{Address, FRAME_MAX, Message, check_frame};
 
 use super::amiquip::convert::{self, ChannelError, Closed};
 use super::{Job, Session, State, lost, returns};
@@ -57,16 +57,22 @@ impl LookupResult {
 /// At most this many denied routing keys, and as many denied event types, are remembered, to limit memory use.
 const DENIED_MAX: usize = 4096;
 
+#[derive(PartialEq, Eq, Hash)]
+struct TypeAtExchange {
+    exchange: String,
+    event_type: String,
+}
+
 /// Caches the broker's answers about exchanges and their routing keys, for the life of one connection.
 #[derive(Default)]
 pub(super) struct ExchangeCache {
     pub(super) known: HashMap<String, LookupResult>,
-    /// The pairs of exchange and routing key that a topic permission has denied, each with the broker's error. The
-    /// error is dropped when a new claim begins, because the permission may have been granted since.
-    denied_topics: HashMap<(String, String), Option<String>>,
+    /// The addresses that a topic permission has denied, each with the broker's error. The error is dropped when a new
+    /// claim begins, because the permission may have been granted since.
+    denied_topics: HashMap<Address, Option<String>>,
     /// The pairs of exchange and event type for which the broker has denied a message, and has accepted none since. If
     /// each event has its own routing key, only the type can predict that the next message will be denied too.
-    denied_types: HashSet<(String, String)>,
+    denied_types: HashSet<TypeAtExchange>,
     newest_claim: u64,
 }
 
@@ -137,12 +143,12 @@ pub(super) fn no_queue(queue: &str) -> (u16, String) {
     (NOT_FOUND, format!("NOT_FOUND - no queue '{queue}'"))
 }
 
-fn topic_of(message: &Message) -> (String, String) {
-    (message.exchange.clone(), message.routing_key.clone())
+fn topic_of(message: &Message) -> Address {
+    Address { exchange: message.exchange.clone(), routing_key: message.routing_key.clone() }
 }
 
-fn type_of(message: &Message) -> (String, String) {
-    (message.exchange.clone(), message.event_type.clone())
+fn type_of(message: &Message) -> TypeAtExchange {
+    TypeAtExchange { exchange: message.exchange.clone(), event_type: message.event_type.clone() }
 }
 
 impl Session {

@@ -11,7 +11,7 @@ use crate::config::Settings;
 use crate::event::Event;
 use crate::event::Row;
 use crate::message::properties::ORIGIN;
-use crate::message::{FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
+use crate::message::{Address, FRAME_MAX, Message, POSSIBLE_DUPLICATE, check_frame};
 
 /// The outcome of replaying one event.
 #[derive(Debug, Clone, PartialEq)]
@@ -102,7 +102,7 @@ fn message(event: &Row, replay: &Replay, config: &Settings, age: Duration) -> Re
 
     // The current route may fail to produce a routing key for an old event. The replay does not need that key, so the
     // `ORIGIN` headers are then left out.
-    if let Ok((exchange, routing_key)) = config.routing.route(&event.event_type).address(event) {
+    if let Ok(Address { exchange, routing_key }) = config.routing.route(&event.event_type).address(event) {
         for (name, value) in ORIGIN.into_iter().zip([exchange, routing_key]) {
             message.headers.insert(name.into(), value.into());
         }

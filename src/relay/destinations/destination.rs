@@ -15,6 +15,7 @@
 //! | `tenant-a` | the events of this type and exchange whose key has no words before an id |
 
 use crate::event::Event;
+use crate::message::Address;
 use crate::outbox::DestinationText;
 use crate::route::RouteTable;
 
@@ -44,8 +45,7 @@ impl Destination {
             return Self { group: text.head.clone(), key: text.head };
         }
 
-        let (own_exchange, _) = route.overrides(event);
-        let exchange = own_exchange.unwrap_or(&route.exchange);
+        let exchange = route.overrides(event).exchange.unwrap_or(&route.exchange);
         let group = if exchange.is_empty() { text.full() } else { text.up_to_stem() };
         Self { group, key: text.full() }
     }
@@ -65,7 +65,8 @@ impl Destination {
 
 impl Addresses {
     pub(super) fn of(event: &Event, routing: &RouteTable) -> Self {
-        let (exchange, routing_key) = routing.route(&event.event_type).address(event).unwrap_or_default();
+        let Address { exchange, routing_key } =
+            routing.route(&event.event_type).address(event).unwrap_or_default();
         let pattern = match routing_key.rsplit_once(DestinationText::of(event).rest) {
             Some((before, after)) => format!("{before}*{after}"),
             None => routing_key.clone(),

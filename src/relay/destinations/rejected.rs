@@ -32,7 +32,7 @@ impl Rejected {
     pub(super) fn pauses(&mut self, event: &Event, routing: &RouteTable) -> bool {
         let goes_there = |rejected: &RejectedDestination| {
             let address = routing.route(&event.event_type).address(event);
-            address.is_ok_and(|(exchange, routing_key)| rejected.covers(&exchange, &routing_key))
+            address.is_ok_and(|address| rejected.covers(&address.exchange, &address.routing_key))
         };
         let is_rejected = self.destinations.iter().any(goes_there);
         if is_rejected && self.groups.len() < ENTRIES_MAX {
