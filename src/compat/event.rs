@@ -193,7 +193,7 @@ impl Outbox {
         // This loop is bounded, because the database session has its own deadline.
         loop {
             if let Some(result) = self.settled(&mut settling, Instant::now() + Duration::from_secs(1)) {
-                return result.map(|(settled, _)| settled).map_err(|error| LostClaim { error, confirmed });
+                return result.map(|settled| settled.value).map_err(|error| LostClaim { error, confirmed });
             }
         }
     }

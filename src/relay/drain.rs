@@ -21,7 +21,7 @@
 use std::ops::ControlFlow;
 use std::time::{Duration, Instant};
 
-use crate::clock;
+use crate::clock::{self, Timed};
 use crate::config::Settings;
 use crate::diagnosis::split;
 use crate::error::{Error, Result};
@@ -37,7 +37,7 @@ use super::cursor::Cursor;
 use super::destinations::Destinations;
 use super::engine::{Engine, end_probe, receive_late_confirms};
 use super::limits::RunLimits;
-use super::open_claim::{ClaimedRows, OpenClaim};
+use super::open_claim::{ClaimedRows, Decision, OpenClaim};
 use super::pending::PendingWrites;
 use super::phase::{DrainEnd, DrainPhase};
 use super::report::Reporter;
@@ -449,7 +449,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     /// Reports new outcomes to the cursor and the observers. This happens before the commit, so that an application
     /// which waits for its event in `Stage1` gets the answer sooner.
     fn report_outcomes(&mut self) {
-        for (row, settlement, reason) in self.claims.iter_mut().flat_map(|claim| claim.unreported.drain(..)) {
+        let decisions = self.claims.iter_mut().flat_map(|claim| claim.unreported.drain(..));
+        for Decision { row, settlement, reason } in decisions {
             self.cursor.decided(&row, &settlement);
             self.report.decided(&row, &settlement, reason);
         }
@@ -460,14 +461,14 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
 
     /// Ends a claim that has committed or failed, and updates the counts. Any confirm that did not reach the table is
     /// kept in memory, to be written later.
-    fn end_claim(&mut self, claim: OpenClaim<T>, result: Result<(Settled, Duration)>) {
+    fn end_claim(&mut self, claim: OpenClaim<T>, result: Result<Timed<Settled>>) {
         debug_assert!(
             claim.is_committing() || claim.lost().is_some(),
             "a claim ends by its commit or its loss"
         );
         let rows = &claim.rows;
         self.limits.refund(rows.versions.len().saturating_sub(rows.decided) as u64);
-        let (settled, took) = match result {
+        let Timed { value: settled, took } = match result {
             Ok(committed) => committed,
             Err(error) => {
                 self.pending.confirms.keep_all_of(rows);

@@ -17,9 +17,9 @@
 //! outcomes are dropped, because without the row lock a failure could be counted twice.
 
 use std::collections::HashMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use crate::clock;
+use crate::clock::{self, Timed};
 use crate::config::Settings;
 use crate::confirm::Receipt;
 use crate::error::{Error, Result};
@@ -31,7 +31,7 @@ use crate::publisher::{Job, JobId};
 
 use super::claim_size::ClaimTiming;
 use super::destinations::{Admission, Destinations};
-use super::key_queues::{EventQueue, KeyQueues};
+use super::key_queues::{EventQueue, KeyQueues, Split};
 
 /// A claim from the moment that it is requested until the result of its commit is known.
 ///
@@ -56,7 +56,7 @@ pub(super) struct OpenClaim<T: Store> {
     /// The publisher has these events, and has not given their outcomes yet. The key is the row's id.
     sent: HashMap<i64, Box<Row>>,
     /// These events have an outcome that the drain has not yet reported to the cursor and the observers.
-    pub(super) unreported: Vec<(Box<Row>, Settlement, Option<Reason>)>,
+    pub(super) unreported: Vec<Decision>,
     /// These events were dropped because their destination is paused, or has missed its turn for a probe. The drain has
     /// not yet reported them to the cursor.
     pub(super) paused: EventQueue,
@@ -74,6 +74,14 @@ enum ClaimState<T: Store> {
     Committing(T::Settling),
     /// The database session ended with this error. The claim only waits for the outcomes of the events already sent.
     Lost(Error),
+}
+
+/// An event, and what will be written to its row.
+pub(super) struct Decision {
+    pub(super) row: Box<Row>,
+    pub(super) settlement: Settlement,
+    /// The category of the failure, if the event was not published.
+    pub(super) reason: Option<Reason>,
 }
 
 /// A record of the rows that a claim has locked. If the claim is lost or its commit fails, the relay uses this record
@@ -129,7 +137,10 @@ impl<T: Store> OpenClaim<T> {
         self.rows = rows;
         self.sent.reserve(batch.events.len());
         self.settlements.reserve(batch.events.len());
-        (self.ready, self.key_queues) = KeyQueues::split(batch.events, batch.chains, batch.blocked_keys);
+
+        let Split { ready, key_queues } = KeyQueues::split(batch.events, batch.chains, batch.blocked_keys);
+        self.ready = ready;
+        self.key_queues = key_queues;
     }
 
     /// Sends a keep-alive when one is due, because PostgreSQL ends a session that stays idle in a transaction for too
@@ -171,7 +182,7 @@ impl<T: Store> OpenClaim<T> {
         &mut self,
         table: &mut T,
         deadline: Instant,
-    ) -> Option<Result<(Settled, Duration)>> {
+    ) -> Option<Result<Timed<Settled>>> {
         let ClaimState::Committing(task) = &mut self.state else { return None };
         table.settled(task, deadline)
     }
@@ -283,7 +294,7 @@ impl<T: Store> OpenClaim<T> {
         debug_assert!(self.is_publishing(), "an outcome comes before the claim's settle");
         self.ready.extend(self.key_queues.next_after(row.id, &settlement, config.on_dead));
         self.settlements.push((row.id, settlement.clone()));
-        self.unreported.push((row, settlement, reason));
+        self.unreported.push(Decision { row, settlement, reason });
     }
 }
 

@@ -9,10 +9,11 @@ pub(super) mod probe;
 
 use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use postgres::{Client, Row};
 
+use crate::clock::Timed;
 use crate::confirm::Receipt;
 use crate::error::Error;
 use crate::event::{Tally, last_error};
@@ -68,7 +69,7 @@ fn settle_error(error: postgres::Error) -> Error {
 /// A settle that is running on its session's thread. Its result includes how long the settle took.
 pub(crate) struct Settling {
     pub(super) pooled: Option<PooledSession>,
-    pub(super) result: PendingCall<(Settled, Duration)>,
+    pub(super) result: PendingCall<Timed<Settled>>,
     pub(super) attempts: Option<Attempts>,
 }
 
@@ -88,7 +89,7 @@ pub(super) fn begin(claim: Claim, settlements: Vec<(i64, Settlement)>) -> Settli
             // Roll back at once. The relay may not read the result for a while, and the rows must not stay locked until
             // then.
             .inspect_err(|_| drop(settle.execute("rollback")))?;
-        Ok((settled, settle.began.elapsed()))
+        Ok(Timed { value: settled, took: settle.began.elapsed() })
     });
     Settling { pooled: Some(pooled), result, attempts }
 }

@@ -5,7 +5,7 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use crate::clock;
+use crate::clock::{self, Timed};
 use crate::config::Settings;
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::Tally;
@@ -178,13 +178,16 @@ impl<'y> ModelOutbox<'y> {
         &mut self,
         settling: &mut ModelSettling<'y>,
         until: Instant,
-    ) -> Option<Result<(Settled, Duration)>> {
+    ) -> Option<Result<Timed<Settled>>> {
         let (rows, is_awaited) = (Rc::clone(&self.wire.rows), until > clock::now());
         let proceeds = || is_awaited || rows.borrow_mut().chance.one_in(2);
         if let Some((claim, settlements)) = settling.todo.take_if(|_| proceeds()) {
             settling.result = Some(self.write(claim, &settlements));
         }
-        settling.result.take_if(|_| proceeds()).map(|result| result.map(|it| (it, Duration::ZERO)))
+        settling
+            .result
+            .take_if(|_| proceeds())
+            .map(|result| result.map(|value| Timed { value, took: Duration::ZERO }))
     }
 
     fn write(&mut self, claim: ModelClaim<'y>, settlements: &[(i64, Settlement)]) -> Result<Settled> {

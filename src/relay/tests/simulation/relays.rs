@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use corosensei::{Coroutine, Yielder};
 use crossbeam_channel::Receiver;
 
-use crate::clock;
+use crate::clock::{self, Timed};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::event::Attempt;
@@ -137,11 +137,7 @@ impl<'y> Store for ModelOutbox<'y> {
         claim.begin_settle(settlements)
     }
 
-    fn settled(
-        &mut self,
-        settling: &mut Self::Settling,
-        until: Instant,
-    ) -> Option<Result<(Settled, Duration)>> {
+    fn settled(&mut self, settling: &mut Self::Settling, until: Instant) -> Option<Result<Timed<Settled>>> {
         Self::settled(self, settling, until)
     }
 
