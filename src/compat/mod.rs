@@ -5,3 +5,4 @@ pub(crate) mod config;
 pub(crate) mod event;
 pub mod problem;
 pub(crate) mod routing;
+mod session;

@@ -155,7 +155,7 @@ impl Session {
             suspect_queue: None,
             updates,
             last_update: Instant::now(),
-            answers: Vec::new(),
+            confirm_times: Vec::new(),
         };
 
         for _ in 0..config.workers {

@@ -1,10 +1,6 @@
 //! Recovers from a confirm that never comes, a closed channel and a lost connection. This file gives the affected jobs
 //! their outcomes. It never reconnects and never decides when an event is retried: the relay and `policy` do that.
 //!
-//! Two public methods here have other names in the relay. [`Session::forsake`] is the method that the relay calls
-//! `abandon`: it stops waiting for confirms. [`Session::recall`] is the one that the relay calls `cancel_unsent`: it
-//! cancels the jobs that wait to be published.
-//!
 //! # A confirm that never comes
 //!
 //! The job's outcome is `Outcome::Unknown` with `Reason::NoConfirm`, because the message may or may not be in a
@@ -20,7 +16,7 @@
 //!    channel is closed. Otherwise the node may be cut off from its cluster, and the connection is reset as in case 1.
 //! 3. **The workers hang** inside the client library, where they cannot check their deadlines. If no worker reports
 //!    anything for twice `publish_timeout` plus 5 s, the session resets the connection as in case 1.
-//! 4. **The relay stops waiting** and calls [`Session::forsake`]. Every published job is `Unknown` at once, but the
+//! 4. **The relay stops waiting** and calls [`Session::abandon`]. Every published job is `Unknown` at once, but the
 //!    channels and the connection stay open, and the workers' deadlines keep running. A confirm can then come late: an
 //!    ack is reported as `JobResult::Late`, with the receipt that lets the relay mark the event as published. A late
 //!    nack or return is dropped.
@@ -57,15 +53,14 @@ const EXIT_LIMIT: Duration = Duration::from_secs(2);
 
 impl Session {
     /// Returns whether a late confirm may still arrive. That is a confirm for a job whose outcome was already reported
-    /// as unknown, because the caller stopped waiting with [`Session::forsake`].
+    /// as unknown, because the caller stopped waiting with [`Session::abandon`].
     pub fn awaits_late(&self) -> bool {
         self.dispatcher.awaits_late()
     }
 
     /// Cancels every job that waits to be published. A job that was never published gets the outcome `Unsent`. A job
     /// that waits for a resend gets `Unknown`, or `Busy` if the broker has nacked it.
-    #[doc(alias = "cancel_unsent")]
-    pub fn recall(&mut self) {
+    pub(crate) fn cancel_unsent(&mut self) {
         self.take_back_unsent();
         let unsent_suspects =
             self.suspect_queue.iter().flat_map(Receiver::try_iter).chain(self.nacks.cancel_held()).collect();
@@ -74,9 +69,8 @@ impl Session {
 
     /// Stops waiting for confirms. Unsent jobs are cancelled, and every published job gets the outcome `Unknown` at
     /// once. If the broker still acks such a job, the ack is reported as a late confirm.
-    #[doc(alias = "abandon")]
-    pub fn forsake(&mut self, reason: &str) {
-        self.recall();
+    pub(crate) fn abandon(&mut self, reason: &str) {
+        self.cancel_unsent();
         let abandoned_below = self.dispatcher.abandon(reason);
         self.shared.abandoned_below.fetch_max(abandoned_below, Ordering::Relaxed);
     }
@@ -255,7 +249,7 @@ impl Session {
             let Ok(update) = self.updates.recv_deadline(deadline) else { break };
             self.apply(update);
         }
-        self.recall();
+        self.cancel_unsent();
         self.dispatcher.on_connection_lost(missing_confirm);
     }
 }

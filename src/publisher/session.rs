@@ -25,8 +25,8 @@ use super::worker::{WorkerShared, WorkerUpdate, attempt};
 use super::{ConnectedNode, Job, JobId, JobResult, News, State, TokenExpiry};
 use crate::config::Settings;
 
-/// At most this many confirm latencies are kept until [`Session::answers`] collects them.
-const ANSWERS_MAX: usize = 20_000;
+/// At most this many confirm latencies are kept until [`Session::confirm_times`] collects them.
+const CONFIRM_TIMES_MAX: usize = 20_000;
 
 /// A connection to the broker, with its channel workers: threads that each publish on a channel of their own.
 #[doc(alias = "Connection")]
@@ -62,8 +62,8 @@ pub struct Session {
     /// The time of the last report from any worker, or of the last reason to restart that wait, such as the end of an
     /// alarm. If jobs wait too long after this time, the workers count as stuck and the connection is reset.
     pub(super) last_update: Instant,
-    /// The confirm latencies that [`Session::answers`] has not collected yet.
-    pub(super) answers: Vec<Duration>,
+    /// The confirm latencies that [`Session::confirm_times`] has not collected yet.
+    pub(super) confirm_times: Vec<Duration>,
 }
 
 impl Session {
@@ -87,7 +87,7 @@ impl Session {
             self.take_back_unsent();
         }
         match self.state {
-            State::Lost(_) => self.recall(),
+            State::Lost(_) => self.cancel_unsent(),
             _ => self.dispatch(),
         }
     }
@@ -168,8 +168,8 @@ impl Session {
             WorkerUpdate::Answered(worker, verdicts, times) => {
                 times.iter().for_each(|took| self.window.confirmed(*took));
                 self.shared.window.store(self.window.size, Ordering::Relaxed);
-                let room = ANSWERS_MAX.saturating_sub(self.answers.len());
-                self.answers.extend(times.into_iter().take(room));
+                let room = CONFIRM_TIMES_MAX.saturating_sub(self.confirm_times.len());
+                self.confirm_times.extend(times.into_iter().take(room));
 
                 let outcome = |(job, verdict): (Job, _)| {
                     self.exchanges.remember_permitted(&job.message);
@@ -191,7 +191,7 @@ impl Session {
 
     /// Returns the latency, from publish to confirm, of each message that the broker has answered since the last call.
     /// The list holds at most 20,000 entries.
-    pub fn answers(&mut self) -> Vec<Duration> {
-        std::mem::take(&mut self.answers)
+    pub(crate) fn confirm_times(&mut self) -> Vec<Duration> {
+        std::mem::take(&mut self.confirm_times)
     }
 }

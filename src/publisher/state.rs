@@ -144,7 +144,7 @@ impl Session {
         self.send(vec![Job::new(id, message)]);
 
         let deadline = Instant::now() + PROBE_MAX;
-        let latencies_before = self.answers.len();
+        let latencies_before = self.confirm_times.len();
         let mut others = Vec::new();
         let answer = loop {
             match self.receive(deadline) {
@@ -154,7 +154,7 @@ impl Session {
             }
         };
         self.dispatcher.restore_results(others);
-        self.answers.truncate(latencies_before);
+        self.confirm_times.truncate(latencies_before);
 
         match self.state() {
             State::Open => Ok(answer),

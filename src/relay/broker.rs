@@ -120,15 +120,15 @@ impl Connection for Session {
     }
 
     fn confirm_times(&mut self) -> Vec<Duration> {
-        Self::answers(self)
+        Self::confirm_times(self)
     }
 
     fn cancel_unsent(&mut self) {
-        Self::recall(self);
+        Self::cancel_unsent(self);
     }
 
     fn abandon(&mut self, reason: &str) {
-        Self::forsake(self, reason);
+        Self::abandon(self, reason);
     }
 
     fn awaits_late(&self) -> bool {

@@ -24,8 +24,8 @@ fn play(seed: u64) -> Scenario {
                 match scenario.chance.below(60) {
                     0 => scenario.set_blocked(true),
                     1 => scenario.set_blocked(false),
-                    2 => scenario.recall(),
-                    3 => scenario.forsake(),
+                    2 => scenario.cancel_unsent(),
+                    3 => scenario.abandon(),
                     _ => {}
                 }
             }

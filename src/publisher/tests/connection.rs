@@ -456,15 +456,15 @@ impl ModelledConnection {
         }
     }
 
-    pub(crate) fn recall(&mut self) {
+    pub(crate) fn cancel_unsent(&mut self) {
         self.take_back_unsent();
         let untried = self.resend.as_mut().map(|(_, queue)| queue.drain(..).collect()).unwrap_or_default();
         self.dispatcher.cancel_unsent(untried);
     }
 
-    pub(crate) fn forsake(&mut self, broker: &mut ModelledBroker, reason: &str) {
+    pub(crate) fn abandon(&mut self, broker: &mut ModelledBroker, reason: &str) {
         broker.duplicates_max += self.in_flight();
-        self.recall();
+        self.cancel_unsent();
         self.abandoned_below = self.abandoned_below.max(self.dispatcher.abandon(reason));
     }
 
@@ -486,7 +486,7 @@ impl ModelledConnection {
         }
         self.state = State::Lost(missing_confirm.cause());
         self.dispatcher.set_open(false);
-        self.recall();
+        self.cancel_unsent();
         self.dispatcher.on_connection_lost(missing_confirm);
     }
 

@@ -159,12 +159,12 @@ impl Session<'_> {
         }
     }
 
-    pub(crate) fn recall(&mut self) {
-        self.with(|it, _, _| it.recall());
+    pub(crate) fn cancel_unsent(&mut self) {
+        self.with(|it, _, _| it.cancel_unsent());
     }
 
-    pub(crate) fn forsake(&mut self, reason: &str) {
-        self.with(|it, broker, _| it.forsake(broker, reason));
+    pub(crate) fn abandon(&mut self, reason: &str) {
+        self.with(|it, broker, _| it.abandon(broker, reason));
     }
 
     pub(crate) fn stop_waiting_for_probe(&mut self, id: JobId, attempt: Attempt) {

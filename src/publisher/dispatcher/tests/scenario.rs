@@ -95,12 +95,12 @@ impl Scenario {
         }
     }
 
-    pub(super) fn recall(&mut self) {
-        self.connection.recall();
+    pub(super) fn cancel_unsent(&mut self) {
+        self.connection.cancel_unsent();
     }
 
-    pub(super) fn forsake(&mut self) {
-        self.connection.forsake(&mut self.broker, "given up");
+    pub(super) fn abandon(&mut self) {
+        self.connection.abandon(&mut self.broker, "given up");
     }
 
     pub(super) fn lose(&mut self) {

@@ -178,11 +178,11 @@ impl Connection for Session<'_> {
     }
 
     fn cancel_unsent(&mut self) {
-        Self::recall(self);
+        Self::cancel_unsent(self);
     }
 
     fn abandon(&mut self, reason: &str) {
-        Self::forsake(self, reason);
+        Self::abandon(self, reason);
     }
 
     fn awaits_late(&self) -> bool {
