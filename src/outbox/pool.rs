@@ -288,7 +288,11 @@ impl PooledSession {
         };
         for _ in 0..REPEATS_MAX {
             match work(self) {
-                Err(error) if met_moved_row(&error) => self.session.call(what, rollback).or(Err(error))?,
+                Err(error) if met_moved_row(&error) => {
+                    if self.session.call(what, rollback).is_err() {
+                        return Err(error);
+                    }
+                }
                 done => return done,
             }
         }

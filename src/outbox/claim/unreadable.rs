@@ -36,8 +36,8 @@ pub(super) fn retry_claim(
     mut search: Search,
     error: Error,
 ) -> Result<Batch> {
-    if !queries.met_duplicate_ids {
-        why_unreadable(&mut queries).ok_or(error)?;
+    if !queries.met_duplicate_ids && why_unreadable(&mut queries).is_none() {
+        return Err(error);
     }
     queries.rollback()?;
     search.rows_max = search.rows_max.min(ROWS_MAX);

@@ -296,7 +296,9 @@ impl Settle<'_> {
             let updated = self.attempt(EMPTY_UPDATE_MAX, |settle| {
                 settle.update(sql, OutcomeArrays::default().parameters())
             })?;
-            updated.map(drop).or_else(|error| fail_if_table_wide(&error))?;
+            if let Err(error) = updated {
+                fail_if_table_wide(&error)?;
+            }
         }
         Ok(())
     }
@@ -318,12 +320,13 @@ impl Settle<'_> {
     /// Rolls back to the savepoint of the part that failed with `error`, and returns that error. Fails if the session
     /// is lost.
     pub(super) fn undo_part(&mut self, error: postgres::Error) -> Result<postgres::Error> {
-        match self.execute("rollback to savepoint part; release savepoint part") {
-            Ok(()) => Ok(error),
+        if let Err(lost) = self.execute("rollback to savepoint part; release savepoint part") {
             // The session is lost. If the server ended it during the write, `error` has the server's reason and is more
             // useful.
-            Err(lost) => Err(Some(settle_error(error)).filter(Error::is_transient).unwrap_or(lost)),
+            let of_write = settle_error(error);
+            return Err(if of_write.is_transient() { of_write } else { lost });
         }
+        Ok(error)
     }
 }
 

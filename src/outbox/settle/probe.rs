@@ -23,6 +23,13 @@ pub(in crate::outbox) const PROBING: &str = "checking that the table accepts upd
 /// With fewer failures the individual rows may be at fault, so events are sent as usual.
 const REJECTED_MIN: usize = 3;
 
+/// The table's rejection of a test update.
+struct Rejection {
+    error: Error,
+    /// True if this error alone shows that the table is at fault, as a missing partition does.
+    blames_table: bool,
+}
+
 impl Claim {
     pub(in crate::outbox) fn probe(&mut self, how: WriteProbe) -> Result<()> {
         let sql = self.pooled.statements.clone();
@@ -57,10 +64,13 @@ impl Settle<'_> {
         self.execute("savepoint sample")?;
         self.update_no_row()?;
         let mut rejections = Vec::new();
-        let sample = self.ids(sql::settle::SAMPLE, values![ids = claimed]);
-        // Locking the sample fails if another transaction has just moved one of its rows to another partition. That
-        // move was a successful update, so the table does accept updates, and the probe passes with an empty sample.
-        let sample = sample.or_else(|error| met_moved_row(&error).then(HashSet::new).ok_or(error))?;
+        let sample = match self.ids(sql::settle::SAMPLE, values![ids = claimed]) {
+            Ok(sample) => sample,
+            // Locking the sample fails if another transaction has just moved one of its rows to another partition.
+            // That move was a successful update, so the table does accept updates, and the probe passes.
+            Err(error) if met_moved_row(&error) => HashSet::new(),
+            Err(error) => return Err(error),
+        };
         for id in sample {
             match self.probe_row(id, is_strict)? {
                 Some(rejection) => rejections.push(rejection),
@@ -73,15 +83,16 @@ impl Settle<'_> {
         self.execute("rollback to savepoint sample; release savepoint sample")?;
 
         let are_many = rejections.len() >= REJECTED_MIN;
-        rejections
-            .into_iter()
-            .find(|(_, blames_table)| are_many || *blames_table)
-            .map_or(Ok(()), |(error, _)| Err(error))
+        for rejection in rejections {
+            if are_many || rejection.blames_table {
+                return Err(rejection.error);
+            }
+        }
+        Ok(())
     }
 
-    /// Tries to mark one row as published, and rolls back. Returns `None` if the table accepts the write. Otherwise
-    /// returns the error, and true if that error alone shows that the table is at fault, as a missing partition does.
-    fn probe_row(&mut self, id: i64, is_strict: bool) -> Result<Option<(Error, bool)>> {
+    /// Tries to mark one row as published, and rolls back. Returns `None` if the table accepts the write.
+    fn probe_row(&mut self, id: i64, is_strict: bool) -> Result<Option<Rejection>> {
         // The id goes into the SQL text, because statements that share a round trip cannot have parameters.
         let ids = format!("'{{{id}}}'::int8[]");
         let probe = render(sql::settle::PROBE, &[("statement", self.confirming())]);
@@ -90,15 +101,20 @@ impl Settle<'_> {
         let is_kept =
             |answer: &_| matches!(answer, SimpleQueryMessage::Row(row) if row.try_get("kept").is_ok());
         let error = match self.client.simple_query(&probe) {
-            Ok(answers) => return Ok(answers.iter().any(is_kept).then(|| (self.silent_rejection(), false))),
+            Ok(answers) if answers.iter().any(is_kept) => {
+                return Ok(Some(Rejection { error: self.silent_rejection(), blames_table: false }));
+            }
+            Ok(_) => return Ok(None),
             Err(error) if affects_every_row(&error) => return Err(settle_error(error)),
             Err(error) => self.undo_part(error)?,
         };
 
         // The real update has a longer timeout than this test, so a row that times out here may still be written later.
         // A timeout therefore counts as a rejection only in a strict probe.
-        let is_rejected = is_strict || error.code() != Some(&SqlState::QUERY_CANCELED);
+        if !is_strict && error.code() == Some(&SqlState::QUERY_CANCELED) {
+            return Ok(None);
+        }
         let blames_table = lacks_partition(&error) || Cause::of(&error) == Cause::Unsupported;
-        Ok(is_rejected.then(|| (rejection(&error), blames_table)))
+        Ok(Some(Rejection { error: rejection(&error), blames_table }))
     }
 }
