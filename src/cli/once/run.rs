@@ -15,7 +15,7 @@ use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server, item};
 use crate::event::Tally;
 use crate::monitoring::Figures;
-use crate::outbox::{BacklogSample, are_many_scheduled, sample_backlog};
+use crate::outbox::{BacklogSample, Outbox, are_many_scheduled, sample_backlog};
 use crate::relay::{Happening, Relay, Stop, Trouble};
 use crate::source::{Mover, grouped};
 
@@ -97,6 +97,8 @@ fn lock(run: &Mutex<RunSummary>) -> MutexGuard<'_, RunSummary> {
     run.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
+/// Runs the relay once, and then reads what the summary needs. Each result is stored in `run` at once, because the main
+/// thread may stop waiting at any moment.
 fn relay(
     config: Settings,
     options: &Once,
@@ -105,19 +107,8 @@ fn relay(
     run: &Arc<Mutex<RunSummary>>,
 ) {
     let wants_figures = config.metrics_file.is_some();
-    let observed = Arc::clone(run);
     let relay = Relay::with(config).observed_by(ignored_file::warn_at_refusal(options.ignored_file.clone()));
-    let mut relay = relay.observed_by(move |happening| {
-        if let Happening::Settled { tally, .. } = happening {
-            if let Some(count) = &count {
-                count.add(tally.claimed.saturating_sub(tally.unconfirmed + tally.released));
-            }
-            lock(&observed).tally += *tally;
-        }
-        if let Happening::SilentDestinations(addresses) = happening {
-            lock(&observed).silent = addresses.into();
-        }
-    });
+    let mut relay = relay.observed_by(observe(Arc::clone(run), count));
 
     let began = Instant::now();
     let tick = relay.once(stop, options.max_duration, options.max_events);
@@ -139,50 +130,96 @@ fn relay(
 
     let mut backlog = None;
     if trouble.is_none() && tick.more {
-        match relay.outbox().has_due() {
-            Ok(has_due) => lock(run).drained = !has_due && !relay.mover().is_some_and(Mover::has_more),
-            Err(error) => log::warn!("cannot tell whether more events are due: {error}"),
-        }
+        ask_if_drained(&mut relay, run);
     } else if trouble.is_none() && tick.tally.claimed == 0 && !tick.stopped {
         trouble = relay.probe_broker();
         lock(run).trouble.clone_from(&trouble);
-        // Counting the backlog reads every scheduled event. If there are many, the count is skipped, unless `--json` or
-        // the metrics file needs the numbers.
-        let is_uncounted = !options.json && !wants_figures && are_many_scheduled(relay.outbox()) == Ok(true);
-        if !is_uncounted {
-            backlog = Some(sample_backlog(relay.outbox()));
-        }
-        lock(run).is_uncounted = is_uncounted;
-        lock(run).backlog.clone_from(&backlog);
-        if !options.json {
-            if let Some(Ok(sample)) = &backlog {
-                let note = events::backoff_note(relay.outbox(), &sample.backlog);
-                lock(run).backoff_note = note;
-            }
-        }
+        backlog = read_backlog(relay.outbox(), options, wants_figures, run);
     }
 
     if trouble.as_ref().is_none_or(|trouble| trouble.error.may_be_of_table()) && !stop.requested() {
-        match relay.outbox().findings() {
-            Ok(findings) => {
-                // A finding that is an error is not logged here, because it is printed at the end as the command's
-                // error. If the run has already failed with another error, the finding is logged instead.
-                for finding in &findings {
-                    if trouble.is_some() || !finding.is_error() {
-                        finding.log();
-                    }
-                }
-                lock(run).unusable = findings.iter().chain(&of_sources).find_map(Finding::to_error);
-            }
-            Err(error) => log::debug!("{error}"),
-        }
+        inspect_table(relay.outbox(), trouble.as_ref(), &of_sources, run);
     }
-
     if wants_figures && trouble.is_none_or(|trouble| trouble.error.server() == Server::Broker) {
-        match Figures::gather(relay.outbox(), backlog) {
-            Ok((figures, _)) => lock(run).figures = Some(figures),
-            Err(error) => log::warn!("reading the backlog for metrics_file failed: {error}"),
-        }
+        gather_figures(relay.outbox(), backlog, run);
     }
     relay.close();
+}
+
+/// Returns an observer that keeps the summary and the progress line up to date while the relay works.
+fn observe(run: Arc<Mutex<RunSummary>>, count: Option<Arc<Count>>) -> impl FnMut(Happening<'_>) + Send {
+    move |happening| match happening {
+        Happening::Settled { tally, .. } => {
+            if let Some(count) = &count {
+                count.add(tally.claimed.saturating_sub(tally.unconfirmed + tally.released));
+            }
+            lock(&run).tally += *tally;
+        }
+        Happening::SilentDestinations(addresses) => lock(&run).silent = addresses.into(),
+        _ => {}
+    }
+}
+
+/// Records whether a run that has reached its limit has also sent all that was due.
+fn ask_if_drained(relay: &mut Relay, run: &Mutex<RunSummary>) {
+    match relay.outbox().has_due() {
+        Ok(has_due) => lock(run).drained = !has_due && !relay.mover().is_some_and(Mover::has_more),
+        Err(error) => log::warn!("cannot tell whether more events are due: {error}"),
+    }
+}
+
+/// Counts the waiting events after a run in which none was due, records the counts and returns them.
+///
+/// Counting reads every scheduled event. If there are many, the count is skipped and the result is `None`, unless
+/// `--json` or the metrics file needs the numbers.
+fn read_backlog(
+    outbox: &mut Outbox,
+    options: &Once,
+    wants_figures: bool,
+    run: &Mutex<RunSummary>,
+) -> Option<Result<BacklogSample>> {
+    if !options.json && !wants_figures && are_many_scheduled(outbox) == Ok(true) {
+        lock(run).is_uncounted = true;
+        return None;
+    }
+
+    let backlog = sample_backlog(outbox);
+    lock(run).backlog = Some(backlog.clone());
+    if !options.json {
+        if let Ok(sample) = &backlog {
+            let note = events::backoff_note(outbox, &sample.backlog);
+            lock(run).backoff_note = note;
+        }
+    }
+    Some(backlog)
+}
+
+/// Logs the problems of the table, and records the first problem of the table or a source that keeps events unsent.
+fn inspect_table(
+    outbox: &mut Outbox,
+    trouble: Option<&Trouble>,
+    of_sources: &[Finding],
+    run: &Mutex<RunSummary>,
+) {
+    let findings = match outbox.findings() {
+        Ok(findings) => findings,
+        Err(error) => return log::debug!("{error}"),
+    };
+
+    // A finding that is an error is not logged here, because it is printed at the end as the command's error. If the
+    // run has already failed with another error, the finding is logged instead.
+    for finding in &findings {
+        if trouble.is_some() || !finding.is_error() {
+            finding.log();
+        }
+    }
+    lock(run).unusable = findings.iter().chain(of_sources).find_map(Finding::to_error);
+}
+
+/// Records the figures for the metrics file. `backlog` saves a query if the run has already read it.
+fn gather_figures(outbox: &mut Outbox, backlog: Option<Result<BacklogSample>>, run: &Mutex<RunSummary>) {
+    match Figures::gather(outbox, backlog) {
+        Ok((figures, _)) => lock(run).figures = Some(figures),
+        Err(error) => log::warn!("reading the backlog for metrics_file failed: {error}"),
+    }
 }
