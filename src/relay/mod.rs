@@ -439,15 +439,20 @@ impl Relay {
         };
 
         let mut tally = self.engine.pending.confirms.end_run(total);
-        // The event of a probe that ended late is counted as unconfirmed, and again when it is published. Remove the
-        // first count, except for the events that are still in the table.
+        self.remove_double_counts(&mut tally, probes_ended_before);
+        Tick { tally, ..tick }
+    }
+
+    /// The event of a probe that ended late is counted as unconfirmed, and again when it is published. This removes the
+    /// first count, except for the events that are still in the table. `probes_ended_before` is the number of probes
+    /// that had ended late when the run began.
+    fn remove_double_counts(&self, tally: &mut Tally, probes_ended_before: u64) {
         let destinations = &self.engine.destinations;
         let still_unconfirmed = destinations.unanswered().max(destinations.revisit.is_some().into());
         let removable = tally.unconfirmed.saturating_sub(still_unconfirmed);
         let counted_twice = removable.min(destinations.probes_ended_late - probes_ended_before);
         tally.unconfirmed -= counted_twice;
         tally.claimed -= counted_twice;
-        Tick { tally, ..tick }
     }
 
     /// Finds out whether the broker accepts messages, for a caller that had no events to send. RabbitMQ announces an
