@@ -41,22 +41,8 @@ impl<T: Store, B: Connector> Engine<T, B> {
         first_drain: impl FnOnce(&mut Self, &mut dyn Cursor) -> Result<DrainEnd>,
     ) -> Tick {
         let began = clock::now();
-        let mut end = first_drain(self, cursor);
-        let mut published = 0;
-        let mut fruitless = 0;
-        for _ in 0..RECONNECTS_MAX {
-            fruitless = if self.report.published() > published { 0 } else { fruitless + 1 };
-            published = self.report.published();
-            let may_reconnect = end.is_err() && fruitless <= FRUITLESS_RECONNECTS_MAX && !stop.requested();
-            match self.link.connection.as_mut().map(Connection::state) {
-                Some(State::Lost(reason)) if may_reconnect => {
-                    let to_claim_again = self.report.reconnecting(reason);
-                    self.limits.refund(to_claim_again);
-                }
-                _ => break,
-            }
-            end = drain(self, cursor, mode, stop);
-        }
+        let end = first_drain(self, cursor);
+        let mut end = self.drain_on_new_connections(end, cursor, mode, stop);
 
         if end.as_ref().is_err_and(|error| error.is_stop_at(Server::Broker)) {
             // A stop during the connection attempt does not count as an outage. But if an outage had already begun, the
@@ -85,6 +71,33 @@ impl<T: Store, B: Connector> Engine<T, B> {
         let has_connection = self.link.connection.is_some();
         let tally = self.report.ticked(end.err(), has_connection, self.pending.rejected(), began);
         Tick { tally, stopped, more, trouble: self.report.health.outage().cloned() }
+    }
+
+    /// Drains again on a new connection, for as long as a drain fails because its connection is lost. `end` is the
+    /// result of the tick's first drain, and the result of its last one is returned.
+    fn drain_on_new_connections(
+        &mut self,
+        mut end: Result<DrainEnd>,
+        cursor: &mut dyn Cursor,
+        mode: DrainMode,
+        stop: &Stop,
+    ) -> Result<DrainEnd> {
+        let mut published = 0;
+        let mut fruitless = 0;
+        for _ in 0..RECONNECTS_MAX {
+            fruitless = if self.report.published() > published { 0 } else { fruitless + 1 };
+            published = self.report.published();
+            let may_reconnect = end.is_err() && fruitless <= FRUITLESS_RECONNECTS_MAX && !stop.requested();
+            match self.link.connection.as_mut().map(Connection::state) {
+                Some(State::Lost(reason)) if may_reconnect => {
+                    let to_claim_again = self.report.reconnecting(reason);
+                    self.limits.refund(to_claim_again);
+                }
+                _ => break,
+            }
+            end = drain(self, cursor, mode, stop);
+        }
+        end
     }
 
     /// Returns the time of the next tick: the next poll, or sooner if more events are due or a server has an outage.
