@@ -126,31 +126,35 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
             Settlement::Failed { fail_count, backoff: backoff.min(config.backoff_max), reason: text(why) }
         }
         Outcome::Invalid(why) => Settlement::Dead { fail_count, reason: text(why) },
-        // No confirm came, so the broker may or may not have the message. `fail_count` is not raised, and the text in
-        // `last_error` makes the next send carry the header `x-outboxd-possible-duplicate`.
-        Outcome::Unknown(why) => {
-            // A timeout points to the destination and not to the event, which may have been its probe for hours. So a
-            // timeout causes no back-off, and the count starts again at the first attempt that ends in another way.
-            let is_timeout = last_error::is_timeout(&why);
-            // An alarm is no event's fault, so its attempts must not add up to a back-off, either now or afterwards.
-            let met_alarm = last_error::is_alarm(&why) || before.is_some_and(last_error::is_alarm);
-            let starts_again = met_alarm || (last_error::timed_out(before) && !is_timeout);
-            let in_a_row = if starts_again { 1 } else { unconfirmed_in_a_row(before).saturating_add(1) };
-
-            // If several messages were in flight when the connection was lost, any of them may have caused the loss, so
-            // none backs off. They are resent at once in smaller groups, until the one that breaks the connection is in
-            // flight alone.
-            let backs_off = in_a_row >= BACKOFF_AFTER && !attempt.is_shared && !is_timeout;
-            // This event may break the connection each time it is sent. So even if `backoff_base` is tiny, its back-off
-            // is at least one second for each unconfirmed attempt, up to ten seconds. Other events can use the new
-            // connection meanwhile.
-            let least = Duration::from_secs(in_a_row.min(10).into());
-            Settlement::Unconfirmed {
-                backoff: backs_off.then(|| backoff(in_a_row - BACKOFF_AFTER + 1, config).max(least)),
-                reason: last_error::unconfirmed(in_a_row, &why),
-            }
-        }
+        Outcome::Unknown(why) => decide_unconfirmed(before, &why, attempt.is_shared, config),
         Outcome::Unsent => Settlement::Released,
+    }
+}
+
+/// Decides on an event whose confirm never came, so that the broker may or may not have the message. `fail_count` is
+/// not raised, and the text in `last_error` makes the next send carry the header `x-outboxd-possible-duplicate`.
+///
+/// `before` is the row's present `last_error`. `is_shared` is true if other messages were in flight too.
+fn decide_unconfirmed(before: Option<&str>, why: &str, is_shared: bool, config: &Settings) -> Settlement {
+    // A timeout points to the destination and not to the event, which may have been its probe for hours. So a timeout
+    // causes no back-off, and the count starts again at the first attempt that ends in another way.
+    let is_timeout = last_error::is_timeout(why);
+    // An alarm is no event's fault, so its attempts must not add up to a back-off, either now or afterwards.
+    let met_alarm = last_error::is_alarm(why) || before.is_some_and(last_error::is_alarm);
+    let starts_again = met_alarm || (last_error::timed_out(before) && !is_timeout);
+    let in_a_row = if starts_again { 1 } else { unconfirmed_in_a_row(before).saturating_add(1) };
+
+    // If several messages were in flight when the connection was lost, any of them may have caused the loss, so none
+    // backs off. They are resent at once in smaller groups, until the one that breaks the connection is in flight
+    // alone.
+    let backs_off = in_a_row >= BACKOFF_AFTER && !is_shared && !is_timeout;
+    // This event may break the connection each time it is sent. So even if `backoff_base` is tiny, its back-off is at
+    // least one second for each unconfirmed attempt, up to ten seconds. Other events can use the new connection
+    // meanwhile.
+    let least = Duration::from_secs(in_a_row.min(10).into());
+    Settlement::Unconfirmed {
+        backoff: backs_off.then(|| backoff(in_a_row - BACKOFF_AFTER + 1, config).max(least)),
+        reason: last_error::unconfirmed(in_a_row, why),
     }
 }
 
