@@ -4,7 +4,7 @@
 use super::Alert;
 use crate::config::Settings;
 use crate::error::finding::Finding;
-use crate::publisher::{self, QueueState, Session};
+use crate::publisher::{self, QueueCounts, QueueState, Session};
 use crate::shell;
 
 /// The item of the findings of `check`, and of the alert about a queue whose counts are not known.
@@ -17,7 +17,7 @@ const QUEUE_LENGTH: &str = "queue_length";
 pub(super) fn alerts(session: &mut Session, settings: &Settings) -> Vec<Alert> {
     let alert = |(queue, state): (&String, QueueState)| {
         let finding = match counts(queue, state, settings) {
-            Ok((ready, consumers)) => backlog(queue, ready, consumers, settings)?,
+            Ok(counts) => backlog(queue, counts, settings)?,
             Err(unknown) => unknown,
         };
         Some(Alert { finding: finding.fatal_if(true), queue: Some(queue.clone()) })
@@ -28,9 +28,9 @@ pub(super) fn alerts(session: &mut Session, settings: &Settings) -> Vec<Alert> {
 /// Returns a finding for each queue. It is a warning if that queue would raise an alert.
 pub(super) fn findings(session: &mut Session, settings: &Settings) -> Vec<Finding> {
     let finding = |(queue, state): (&String, QueueState)| match counts(queue, state, settings) {
-        Ok((ready, consumers)) => match backlog(queue, ready, consumers, settings) {
+        Ok(counts) => match backlog(queue, counts, settings) {
             Some(warning) => Finding { item: ITEM, ..warning },
-            None => Finding::ok(ITEM, described(queue, ready, consumers)),
+            None => Finding::ok(ITEM, described(queue, counts)),
         },
         Err(unknown) => unknown,
     };
@@ -52,10 +52,10 @@ fn read_states<'a>(
 }
 
 /// Returns the numbers of the queue's ready messages and consumers, or the warning that says why they are not known.
-fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<(u32, u32), Finding> {
+fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<QueueCounts, Finding> {
     let list = rabbitmqctl("list_queues", "name state", settings);
     let (text, remedy) = match state {
-        QueueState::Counted { ready, consumers } => return Ok((ready, consumers)),
+        QueueState::Counted(counts) => return Ok(counts),
         QueueState::Missing(why) => (
             format!("is missing ({why})"),
             format!("declare it, or correct the setting alert_queues; see: {list}"),
@@ -77,11 +77,11 @@ fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<(u32, u
 }
 
 /// Returns the alert about messages that nobody takes, or that are too many. An empty queue needs no consumer.
-fn backlog(queue: &str, ready: u32, consumers: u32, settings: &Settings) -> Option<Finding> {
-    let text = described(queue, ready, consumers);
+fn backlog(queue: &str, counts: QueueCounts, settings: &Settings) -> Option<Finding> {
+    let text = described(queue, counts);
     let list = rabbitmqctl("list_queues", "name messages_ready consumers", settings);
     // A site that has switched off the first alert still wants the second one for such a queue.
-    if ready > 0 && consumers == 0 && !settings.ignores_alert(NO_CONSUMER) {
+    if counts.ready > 0 && counts.consumers == 0 && !settings.ignores_alert(NO_CONSUMER) {
         let remedy = format!(
             "start its consumer; if it is a dead-letter queue, fix the cause, and move the messages back \
              or delete them (docs/consumers.md); see: {list}"
@@ -90,14 +90,14 @@ fn backlog(queue: &str, ready: u32, consumers: u32, settings: &Settings) -> Opti
     }
 
     let max = settings.alert_queue_max?;
-    if ready <= max || settings.ignores_alert(QUEUE_LENGTH) {
+    if counts.ready <= max || settings.ignores_alert(QUEUE_LENGTH) {
         return None;
     }
     let remedy = format!("restart its consumers if they hang, or add more if they are too slow; see: {list}");
     Some(Finding::warning(QUEUE_LENGTH, format!("{text}, and alert_queue_max is {max}"), remedy))
 }
 
-fn described(queue: &str, ready: u32, consumers: u32) -> String {
+fn described(queue: &str, QueueCounts { ready, consumers }: QueueCounts) -> String {
     let messages = if ready == 1 { "message" } else { "messages" };
     let consumers = match consumers {
         0 => "no consumer".into(),
@@ -130,7 +130,7 @@ mod tests {
         ] {
             let settings =
                 Settings { alert_queue_max: max, alert_ignore: vec![ignored.into()], ..Settings::defaults() };
-            let item = backlog("q", ready, consumers, &settings).map(|alert| alert.item);
+            let item = backlog("q", QueueCounts { ready, consumers }, &settings).map(|alert| alert.item);
             assert_eq!(item, expected, "{ready} ready, {consumers} consumers, {max:?}, {ignored:?}");
         }
     }

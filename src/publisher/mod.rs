@@ -45,6 +45,7 @@ mod worker;
 
 pub(crate) use self::amiquip::client::ANSWER_LIMIT;
 pub use self::amiquip::client::BrokerInfo;
+pub(crate) use self::amiquip::queue_counts::QueueCounts;
 pub(crate) use nodes::NodeOrder;
 pub(crate) use open::{ConnectedNode, NodeSurvey};
 pub(crate) use preflight::LookupResult;

@@ -12,7 +12,7 @@ use crate::event::{Attempt, Reason};
 use crate::message::{Address, FRAME_MAX, Message, check_frame};
 
 use super::amiquip::convert::{self, ChannelError, Closed};
-use super::{Job, Session, State, lost, returns};
+use super::{Job, QueueCounts, Session, State, lost, returns};
 
 /// The reply code for a missing exchange or queue.
 pub(super) const NOT_FOUND: u16 = 404;
@@ -251,12 +251,11 @@ impl Session {
     /// # Errors
     /// Fails if the connection is lost.
     pub fn queue_depth(&mut self, queue: &str) -> Result<Result<Option<u32>, String>, Error> {
-        Ok(self.queue_counts(queue)?.map(|counts| counts.map(|(ready, _)| ready)))
+        Ok(self.queue_counts(queue)?.map(|counts| counts.map(|counts| counts.ready)))
     }
 
     /// Returns the numbers of a queue's ready messages and of its consumers, if the broker reports them.
-    #[allow(clippy::type_complexity)]
-    pub(crate) fn queue_counts(&mut self, queue: &str) -> Result<Result<Option<(u32, u32)>, String>, Error> {
+    pub(crate) fn queue_counts(&mut self, queue: &str) -> Result<Result<Option<QueueCounts>, String>, Error> {
         let mut counts = None;
         let answer = self.request_about(queue, no_queue(queue), |client| {
             counts = client.declare_queue_passively(queue)?;

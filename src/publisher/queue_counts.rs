@@ -9,7 +9,7 @@ use crossbeam_channel::Receiver;
 use super::amiquip::client::{ANSWER_LIMIT, Counted};
 use super::amiquip::convert::{ChannelError, Closed};
 use super::preflight::{NOT_FOUND, no_queue};
-use super::{Session, non_latin};
+use super::{QueueCounts, Session, non_latin};
 
 /// The next queue is asked after this time, while the question stays open on a channel of its own.
 const TURN_MAX: Duration = Duration::from_millis(500);
@@ -23,11 +23,7 @@ const ACCESS_REFUSED: u16 = 403;
 /// What the broker has said about one queue.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum QueueState {
-    /// `ready` leaves out the messages that consumers hold unacknowledged.
-    Counted {
-        ready: u32,
-        consumers: u32,
-    },
+    Counted(QueueCounts),
     /// The broker does not know the queue, or its node is down. The text is the broker's.
     Missing(String),
     /// The user lacks the permission to ask.
@@ -84,7 +80,7 @@ impl Session {
 
 fn state_of(counted: Counted) -> QueueState {
     match counted {
-        Ok(Some((ready, consumers))) => QueueState::Counted { ready, consumers },
+        Ok(Some(counts)) => QueueState::Counted(counts),
         Ok(None) => QueueState::Silent,
         Err(Closed::Channel(ChannelError { code: NOT_FOUND, text })) => QueueState::Missing(text),
         Err(Closed::Channel(ChannelError { code: ACCESS_REFUSED, .. })) => QueueState::Forbidden,

@@ -17,7 +17,7 @@ use crate::message::SHORT_STRING_MAX;
 use crate::outbox::checkpoint::{Checkpoint, CheckpointStore, RENEWAL};
 use crate::outbox::published::{self, Span};
 use crate::outbox::{Filter, Outbox, Reference};
-use crate::publisher::{self, CLOSE_MAX, Job, JobId, JobResult, NodeOrder, Session, State};
+use crate::publisher::{self, CLOSE_MAX, Job, JobId, JobResult, NodeOrder, QueueCounts, Session, State};
 
 /// If the replay has a list of row ids, it looks them up in batches of this size.
 const ROWS_AT_ONCE: usize = 900;
@@ -47,7 +47,7 @@ struct ReplayRun<'a> {
     store: CheckpointStore,
     checkpoint: Checkpoint,
     /// The queue's numbers of ready messages and of consumers when they were last read.
-    seen_counts: Option<(u32, u32)>,
+    seen_counts: Option<QueueCounts>,
     /// The number of events that had been sent when `seen_counts` was read.
     sent_when_seen: u64,
     /// The number of events that were read from the outbox.
@@ -80,7 +80,7 @@ pub(super) fn run(
     let counts = session.queue_counts(&replay.queue)?.or_else(|why| no_queue(&mut store, replay, &why))?;
     let resumed =
         stored.as_ref().map(|checkpoint| Duration::from_secs((fresh.began - checkpoint.span.began) as u64));
-    let depth = counts.map(|(ready, _)| ready);
+    let depth = counts.map(|counts| counts.ready);
     let Start { checkpoint, objection, skipped_max } = Start::new(replay, stored, fresh, depth);
 
     let Checkpoint { span, refused, held_back, .. } = checkpoint;
@@ -206,7 +206,10 @@ impl ReplayRun<'_> {
 
         if self.replayed.dropped > 0 {
             self.pause_until(Instant::now() + STREAM_LAG)?;
-            let with_all = at_start.map(|(ready, _)| (ready.saturating_add(self.replayed.sent as u32), 0));
+            let with_all = at_start.map(|counts| QueueCounts {
+                ready: counts.ready.saturating_add(self.replayed.sent as u32),
+                consumers: 0,
+            });
             if self.session.queue_counts(&self.replay.queue) == Ok(Ok(with_all)) {
                 self.replayed.dropped = 0;
             }
@@ -337,16 +340,16 @@ impl ReplayRun<'_> {
     /// Compares the queue's length with the number of events sent, to count dropped messages. A queue that overflows
     /// with `drop-head` still confirms every message, so only its length shows the loss.
     fn count_dropped(&mut self) -> Result<()> {
-        let Some((was_ready, had_consumers)) = self.seen_counts else { return Ok(()) };
+        let Some(before) = self.seen_counts else { return Ok(()) };
         let counts = self.session.queue_counts(&self.replay.queue)?;
         let counts = counts.or_else(|why| no_queue(&mut self.store, self.replay, &why))?;
-        let Some((ready, consumers)) = counts else { return Ok(()) };
+        let Some(now) = counts else { return Ok(()) };
 
-        let expected = u64::from(was_ready) + self.replayed.sent - self.sent_when_seen;
-        let left = expected.saturating_sub(ready.into());
-        if consumers == 0 && had_consumers == 0 {
+        let expected = u64::from(before.ready) + self.replayed.sent - self.sent_when_seen;
+        let left = expected.saturating_sub(now.ready.into());
+        if now.consumers == 0 && before.consumers == 0 {
             self.replayed.dropped += left;
-        } else if ready > 0 || was_ready > 0 {
+        } else if now.ready > 0 || before.ready > 0 {
             self.replayed.maybe_dropped += left;
         }
         self.seen_counts = counts;

@@ -18,14 +18,14 @@ use crate::route::ExchangeType;
 
 use super::convert::{self, Closed};
 use super::frame_filter::restore_close_reason;
-use super::queue_counts;
+use super::queue_counts::{self, QueueCounts};
 use super::socket::KillSwitch;
 
 /// How long to wait for the broker's answer to one request on an open connection.
 pub(crate) const ANSWER_LIMIT: Duration = Duration::from_secs(5);
 
 /// The numbers of a queue's ready messages and of its consumers, or `None` if the queue itself has not answered.
-pub(in crate::publisher) type Counted = Result<Option<(u32, u32)>, Closed>;
+pub(in crate::publisher) type Counted = Result<Option<QueueCounts>, Closed>;
 
 /// How long to wait for the client to report why its connection ended.
 const REASON_LIMIT: Duration = Duration::from_millis(500);
@@ -122,10 +122,10 @@ impl Client {
     pub(in crate::publisher) fn declare_queue_passively(
         &mut self,
         queue: &str,
-    ) -> Result<Option<(u32, u32)>, Closed> {
+    ) -> Result<Option<QueueCounts>, Closed> {
         self.on_temporary_channel(|channel| {
             let queue = channel.queue_declare_passive(queue)?;
-            Ok(queue.declared_message_count().zip(queue.declared_consumer_count()))
+            Ok(QueueCounts::of(&queue))
         })
     }
 

@@ -25,7 +25,7 @@ pub(super) mod convert;
 mod frame_filter;
 pub(super) mod handshake;
 mod password;
-mod queue_counts;
+pub(super) mod queue_counts;
 pub(super) mod socket;
 #[cfg(feature = "tls")]
 mod tls;

@@ -3,7 +3,7 @@
 
 use std::time::{Duration, Instant};
 
-use amiquip::Channel;
+use amiquip::{Channel, Queue};
 
 /// An answer that takes less than this, beyond the round trip, is the queue's own.
 const OWN_ANSWER_MAX: Duration = Duration::from_millis(200);
@@ -14,9 +14,24 @@ const TRIES: usize = 20;
 /// The round trip is the shortest of this many.
 const ROUND_TRIPS: usize = 5;
 
+/// The numbers that the broker reports of a queue.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct QueueCounts {
+    /// This leaves out the messages that consumers hold unacknowledged.
+    pub(crate) ready: u32,
+    pub(crate) consumers: u32,
+}
+
+impl QueueCounts {
+    /// Reads the broker's answer to a declare.
+    pub(super) fn of(queue: &Queue<'_>) -> Option<Self> {
+        Some(Self { ready: queue.declared_message_count()?, consumers: queue.declared_consumer_count()? })
+    }
+}
+
 /// Returns the numbers of a queue's ready messages and of its consumers, or `None` if the broker only ever gives up
 /// waiting for the queue.
-pub(super) fn believable(channel: &Channel, queue: &str) -> amiquip::Result<Option<(u32, u32)>> {
+pub(super) fn believable(channel: &Channel, queue: &str) -> amiquip::Result<Option<QueueCounts>> {
     let mut round_trip = Duration::ZERO;
     for attempt in 0..TRIES {
         if attempt == 1 {
@@ -24,8 +39,9 @@ pub(super) fn believable(channel: &Channel, queue: &str) -> amiquip::Result<Opti
         }
         let started = Instant::now();
         let answer = channel.queue_declare_passive(queue)?;
-        let counts = answer.declared_message_count().zip(answer.declared_consumer_count());
-        if counts != Some((0, 0)) || started.elapsed() < round_trip + OWN_ANSWER_MAX {
+        let counts = QueueCounts::of(&answer);
+        let may_be_silent = counts == Some(QueueCounts { ready: 0, consumers: 0 });
+        if !may_be_silent || started.elapsed() < round_trip + OWN_ANSWER_MAX {
             return Ok(counts);
         }
     }
