@@ -38,18 +38,32 @@ pub(super) enum PendingReason {
     RejectedInThisRun,
 }
 
+/// The two groups of pending confirms, each of which is written in a transaction of its own.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Confirms {
+    /// The table has not rejected the write of these confirms.
+    Fresh,
+    /// The table has rejected the write of these confirms before.
+    Rejected,
+}
+
+impl PendingReason {
+    fn group(self) -> Confirms {
+        match self {
+            Self::ClaimEnded | Self::RowLocked => Confirms::Fresh,
+            Self::Rejected | Self::RejectedInThisRun => Confirms::Rejected,
+        }
+    }
+}
+
 impl PendingConfirms {
     pub(crate) fn len(&self) -> usize {
         self.kept.len()
     }
 
-    /// Returns the confirms that the table has rejected before if `were_rejected` is true, and all other confirms if it
-    /// is false.
-    pub(super) fn select(&self, were_rejected: bool) -> impl Iterator<Item = &LateConfirm> {
-        self.kept
-            .values()
-            .filter(move |(_, reason)| (*reason >= PendingReason::Rejected) == were_rejected)
-            .map(|(confirm, _)| confirm)
+    pub(super) fn select(&self, which: Confirms) -> impl Iterator<Item = &LateConfirm> {
+        let selected = self.kept.values().filter(move |(_, reason)| reason.group() == which);
+        selected.map(|(confirm, _)| confirm)
     }
 
     /// Remembers the events that a claim leaves unconfirmed, so that a late confirm can be tied to its event.

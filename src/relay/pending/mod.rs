@@ -25,8 +25,8 @@ use super::Stop;
 use super::claim_size::FIRST_ROWS;
 use super::concurrency::CLAIMS_MAX;
 use super::open_claim::ClaimedRows;
-use super::report::Reporter;
-use confirms::{PendingConfirms, PendingReason};
+use super::report::{Reporter, Unmarked};
+use confirms::{Confirms, PendingConfirms, PendingReason};
 
 /// Nothing more is claimed once the table has rejected this many confirms, or this many rows are deferred. The table
 /// then seems to reject every write, and the next process would send all those events again.
@@ -74,7 +74,7 @@ impl PendingWrites {
     /// The test runs until this relay has marked an event as PUBLISHED. Without it, a table that rejects updates would
     /// make every restarted relay send the same events again.
     pub(super) fn write_probe(&self) -> WriteProbe {
-        let (rejected, _) = self.rejected();
+        let rejected = self.rejected().events;
         if self.has_published {
             WriteProbe::None
         } else if rejected >= FIRST_ROWS as u64 / 2 {
@@ -182,7 +182,10 @@ impl PendingWrites {
     pub(super) fn write(&mut self, table: &mut impl Store, report: &mut Reporter, stop: &Stop) -> Result<()> {
         let until = clock::after(self.config.grace / 4);
         let is_cancelled = || stop.requested() && clock::now() >= until;
-        for (were_rejected, due) in [(false, self.due(false)), (true, self.due(true))] {
+        // Both lists are built first, so that a confirm which the first write finds rejected is not tried again at
+        // once.
+        let lists = [Confirms::Fresh, Confirms::Rejected].map(|which| (which, self.due(which)));
+        for (which, due) in lists {
             if due.is_empty() {
                 continue;
             }
@@ -194,19 +197,19 @@ impl PendingWrites {
                 self.last_rejection = Some(refused.error.clone());
             }
             // The next retry waits only if this one has marked fewer events than a new relay's first claim would.
-            if were_rejected && late.written.len() < FIRST_ROWS {
+            if which == Confirms::Rejected && late.written.len() < FIRST_ROWS {
                 self.retries.ran(clock::since(began));
             }
         }
         Ok(())
     }
 
-    /// Returns the confirms to write now: either those that the table has rejected before, or all the others.
-    fn due(&self, were_rejected: bool) -> Vec<LateConfirm> {
-        if were_rejected && !self.retries.is_due() {
+    /// Returns the confirms of one group that are to be written now.
+    fn due(&self, which: Confirms) -> Vec<LateConfirm> {
+        if which == Confirms::Rejected && !self.retries.is_due() {
             return Vec::new();
         }
-        let mut due: Vec<_> = self.confirms.select(were_rejected).cloned().collect();
+        let mut due: Vec<_> = self.confirms.select(which).cloned().collect();
         // A retry after a timeout begins at a random row, or the same slow rows would use up the time of every retry.
         if self.last_rejection.as_ref().is_some_and(was_canceled) && !due.is_empty() {
             let first = Ulid::generate().random() as usize % due.len();
@@ -215,11 +218,11 @@ impl PendingWrites {
         due
     }
 
-    /// Returns the number of confirms that the table rejects, and the error of the last rejection.
-    pub(super) fn rejected(&self) -> (u64, Option<&Error>) {
-        let count = self.confirms.select(true).count();
+    /// Counts the confirms that the table rejects.
+    pub(super) fn rejected(&self) -> Unmarked<'_> {
+        let count = self.confirms.select(Confirms::Rejected).count();
         let error = if count > 0 { self.last_rejection.as_ref() } else { None };
-        (count as u64, error)
+        Unmarked { events: count as u64, error }
     }
 
     /// Fails if too many writes are pending to take another claim.
@@ -229,7 +232,7 @@ impl PendingWrites {
         let confirms_max = self.config.batch_rows.saturating_mul(CLAIMS_MAX).max(PENDING_MAX);
         let confirms = self.confirms.len();
         let deferred = self.backing_off().count();
-        let (rejected, _) = self.rejected();
+        let rejected = self.rejected().events;
 
         let what = if confirms > confirms_max || rejected > PENDING_MAX as u64 {
             format!("the broker has confirmed {confirms} events that cannot be marked as PUBLISHED")

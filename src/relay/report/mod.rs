@@ -50,6 +50,14 @@ const SPLIT_LOG_EVERY: Duration = Duration::from_secs(600);
 
 type Observer = dyn FnMut(Happening<'_>) + Send;
 
+/// The confirmed events that the table does not let the relay mark PUBLISHED.
+#[derive(Debug, PartialEq)]
+pub(super) struct Unmarked<'a> {
+    pub(super) events: u64,
+    /// The table's last error. It is `None` if there are no such events.
+    pub(super) error: Option<&'a Error>,
+}
+
 /// Receives everything that happens in a relay, and passes it on to the log and the observers.
 #[derive(Default)]
 pub(super) struct Reporter {
@@ -358,13 +366,12 @@ impl Reporter {
         }
     }
 
-    /// Reports the end of a tick, and returns the tick's tally. `unmarked` holds the number of confirmed events that
-    /// the table does not let the relay mark PUBLISHED, and the table's error.
+    /// Reports the end of a tick, and returns the tick's tally.
     pub(super) fn ticked(
         &mut self,
         error: Option<Error>,
         has_connection: bool,
-        unmarked: (u64, Option<&Error>),
+        unmarked: Unmarked<'_>,
         began: Instant,
     ) -> Tally {
         let tally = std::mem::take(&mut self.tally);
@@ -384,8 +391,7 @@ impl Reporter {
         if self.health.outage().map(|outage| outage.error.kind()) != error.as_ref().map(Error::kind) {
             self.emit(error.as_ref().map_or(Happening::TroubleEnded, Happening::TroubleBegan));
         }
-        let (events, reason) = unmarked;
-        self.emit(Happening::Unmarked { events, reason });
+        self.emit(Happening::Unmarked { events: unmarked.events, reason: unmarked.error });
         self.emit(Happening::Ticked { tally: &tally, took: clock::since(began), trouble: error.as_ref() });
         if self.logs >= LogScope::Summaries {
             self.event_log.ticked(&tally, began);
