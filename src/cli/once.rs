@@ -124,11 +124,17 @@ fn relay(config: Settings, options: &Once) -> Option<RunSummary> {
 }
 
 fn overdue(grace: Duration, was_signalled: bool) -> String {
-    let end = if was_signalled { "the signal" } else { "--max-duration" };
-    format!(
-        "the run did not stop within its grace period of {grace:?} after {end}. \
-         Events that were in flight will be sent again"
-    )
+    if was_signalled {
+        format!(
+            "the run did not stop within its grace period of {grace:?} after the signal. \
+             Events that were in flight will be sent again"
+        )
+    } else {
+        format!(
+            "the run did not stop within its grace period of {grace:?} after --max-duration. \
+             Events that were in flight will be sent again"
+        )
+    }
 }
 
 /// Starts the progress line if standard error is a terminal. A second database session counts the due events in the

@@ -190,14 +190,17 @@ impl BlankColumn {
 pub(crate) fn diverted(returned: &str, column: BlankColumn) -> String {
     let cause = returned.rsplit_once("; ").map_or(returned, |(cause, _advice)| cause);
     let name = column.name();
-    let for_fanout = match column {
-        BlankColumn::Exchange => "",
-        _ => "; for a fanout or headers exchange, set routing_key = \"\" in the route",
-    };
-    format!(
-        "{cause}; the event's {name} is blank, so unroutable = \"accept\" does not apply: \
-         correct that column, or provide a queue{for_fanout}"
-    )
+    match column {
+        BlankColumn::Exchange => format!(
+            "{cause}; the event's {name} is blank, so unroutable = \"accept\" does not apply: \
+             correct that column, or provide a queue"
+        ),
+        _ => format!(
+            "{cause}; the event's {name} is blank, so unroutable = \"accept\" does not apply: \
+             correct that column, or provide a queue; for a fanout or headers exchange, \
+             set routing_key = \"\" in the route"
+        ),
+    }
 }
 
 /// Returns `why` with the prefix which says that a queue may already have the message.

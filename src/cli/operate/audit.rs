@@ -156,7 +156,7 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
 /// Prints which events the audit left out, and which of its counts are uncertain. This goes to standard error, so that
 /// the user sees it even if standard output is piped.
 fn warn(audit: &Audit, audited: &Audited) {
-    let Audited { on_their_way, not_known, other, unproven, maybe_purged, maybe_missing, .. } = *audited;
+    let Audited { on_their_way, not_known, other, .. } = *audited;
 
     let mut left_out = Vec::new();
     if on_their_way > 0 {
@@ -184,41 +184,45 @@ fn warn(audit: &Audit, audited: &Audited) {
         print::error(format_args!("left out {total}: {}", left_out.join("; ")));
     }
 
-    let caveats = [
-        (
-            audited.new_keys,
-            "as not meant for this consumer, which has never handled their routing keys; they may be \
-             missing all the same, because the consumer's queue seems to be bound with a wildcard: audit \
-             again with the queue's binding key, such as --routing-key '#'",
-        ),
-        (
-            unproven,
-            "as missing, although the consumer has handled no earlier event of their type and destination; \
-             check whether its queue was already bound when they were published",
-        ),
-        (
-            maybe_purged,
-            "as missing, although they are older than the inbox's oldest row; they may have been handled, \
-             if their inbox rows were deleted without a record in event_inbox_purged",
-        ),
-        (
-            maybe_missing,
-            "as neither handled nor missing, because they are older than the inbox's oldest row and their \
-             inbox rows may have been deleted; if no inbox rows were deleted, these events are missing: \
-             add --since to list them",
-        ),
-    ];
-    for (count, caveat) in caveats {
-        if count > 0 {
-            print::error(format_args!("warning: counted {} {caveat}", events(count)));
-        }
-    }
-
+    warn_of_uncertain_counts(audited);
     if !audit.routing_keys.is_empty() && audited.checked() + other == 0 {
         print::error(
             "warning: --routing-key matches no event that the other flags select; routing keys are computed \
              from this command's routes, which must be the relay's",
         );
+    }
+}
+
+fn warn_of_uncertain_counts(audited: &Audited) {
+    if audited.new_keys > 0 {
+        let count = events(audited.new_keys);
+        print::error(format_args!(
+            "warning: counted {count} as not meant for this consumer, which has never handled their routing \
+             keys; they may be missing all the same, because the consumer's queue seems to be bound with a \
+             wildcard: audit again with the queue's binding key, such as --routing-key '#'"
+        ));
+    }
+    if audited.unproven > 0 {
+        let count = events(audited.unproven);
+        print::error(format_args!(
+            "warning: counted {count} as missing, although the consumer has handled no earlier event of their \
+             type and destination; check whether its queue was already bound when they were published"
+        ));
+    }
+    if audited.maybe_purged > 0 {
+        let count = events(audited.maybe_purged);
+        print::error(format_args!(
+            "warning: counted {count} as missing, although they are older than the inbox's oldest row; they \
+             may have been handled, if their inbox rows were deleted without a record in event_inbox_purged"
+        ));
+    }
+    if audited.maybe_missing > 0 {
+        let count = events(audited.maybe_missing);
+        print::error(format_args!(
+            "warning: counted {count} as neither handled nor missing, because they are older than the inbox's \
+             oldest row and their inbox rows may have been deleted; if no inbox rows were deleted, these \
+             events are missing: add --since to list them"
+        ));
     }
 }
 

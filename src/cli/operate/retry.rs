@@ -122,15 +122,17 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
 /// Warns of events that will expire while they wait for their turn. The warning goes to standard error, so that it also
 /// appears with `--json`.
 fn warn_of_deadlines(count: u64, dry_run: bool) {
-    let (will, remedy) = if dry_run {
-        ("would", "give a higher --rate, --expires-in or --no-deadline")
-    } else {
-        ("will", DUE_NOW)
-    };
     let count = report::events(count);
-    print::error(format_args!(
-        "warning: at this --rate, {count} {will} be due only after the deadline, and expire unsent; {remedy}"
-    ));
+    if dry_run {
+        print::error(format_args!(
+            "warning: at this --rate, {count} would be due only after the deadline, and expire unsent; \
+             give a higher --rate, --expires-in or --no-deadline"
+        ));
+    } else {
+        print::error(format_args!(
+            "warning: at this --rate, {count} will be due only after the deadline, and expire unsent; {DUE_NOW}"
+        ));
+    }
 }
 
 /// Returns a usage error if no events are selected, or if the chosen statuses cannot be retried with the given flags.
