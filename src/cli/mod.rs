@@ -38,6 +38,8 @@ use crate::config::read::Input;
 use crate::config::{Database, LogFormat, Problems, TableName};
 use environment::Environment;
 use exit::Exit;
+use print::Format;
+use status::History;
 use systemd::Manager;
 
 /// Returns the definition of the command line, from which the man pages and shell completions are generated.
@@ -98,6 +100,7 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
     }
 
     let has = |switch| matches.get_flag(switch);
+    let format = || if has("json") { Format::Json } else { Format::Text };
     let gather = || settings::gather(name, matches, environment);
     let config = || {
         let gathered = gather();
@@ -127,7 +130,7 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
                 if let Some(warning) = &gathered.ignored_file {
                     warning.log();
                 }
-                preview::preview(&config, has("payload"), has("json"))
+                preview::preview(&config, has("payload"), format())
             })
         }
         "once" => {
@@ -139,7 +142,8 @@ fn perform(name: &str, matches: &ArgMatches, environment: &Environment) -> Exit 
             if let Some(warning) = ignored_file {
                 warning.log();
             }
-            status::status(config, has("json"), !has("no-history"))
+            let history = if has("no-history") { History::Skipped } else { History::Counted };
+            status::status(config, format(), history)
         }),
         "alerts" => config().map(|(config, ignored_file)| alerts::alerts(&config, matches, ignored_file)),
         _ => operate::perform(name, matches, environment),

@@ -6,7 +6,7 @@ use serde::de::IgnoredAny;
 use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
-use super::print;
+use super::print::{self, Format};
 use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::error::{Result, item};
@@ -20,7 +20,7 @@ use crate::text;
 const SHOWN_MAX: usize = 100;
 
 /// Prints what a run would do with the first due events. `with_messages` also prints each whole message.
-pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> Exit {
+pub(crate) fn preview(config: &Settings, with_messages: bool, format: Format) -> Exit {
     let mut events_json = EventsJson::default();
     let mut not_json = NotJson::default();
     let mut misspelt = None;
@@ -30,7 +30,7 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> 
         }
         not_json.count(message);
         let message = if with_messages { message } else { None };
-        if as_json {
+        if format == Format::Json {
             events_json.push(&event_json(event, message));
         } else {
             print::line(print::one_line(&sentence(action(&event.plan), event)));
@@ -59,14 +59,14 @@ pub(crate) fn preview(config: &Settings, with_messages: bool, as_json: bool) -> 
         );
     }
 
-    if as_json {
+    if format == Format::Json {
         events_json.end(&dry_run, &samples);
     }
     let DryRun { preview, findings, .. } = match dry_run {
         Ok(dry_run) => dry_run,
         Err(error) => return print::failure(&error),
     };
-    if !as_json {
+    if format == Format::Text {
         for sample in &samples {
             print_sample(sample);
         }

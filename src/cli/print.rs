@@ -18,6 +18,13 @@ pub(crate) use crate::text::one_line;
 /// The first error that occurred while writing to standard output.
 static LOST: OnceLock<io::Error> = OnceLock::new();
 
+/// The form in which a command prints its result.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Format {
+    Text,
+    Json,
+}
+
 /// Prints one line to standard output.
 pub(crate) fn line(line: impl Display) {
     text(&format!("{line}\n"));

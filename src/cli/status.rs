@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use super::exit::Exit;
-use super::print;
+use super::print::{self, Format};
 use crate::config::Settings;
 use crate::config::TableName;
 use crate::diagnosis::{self, alerts, events};
@@ -22,6 +22,13 @@ use crate::text;
 
 /// The known statuses, in the order in which they are printed. Any other status in the table is printed after them.
 const STATUSES: [&str; 6] = ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"];
+
+/// Says whether `status` reads the finished events, which may be many.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum History {
+    Counted,
+    Skipped,
+}
 
 struct Overview {
     table: TableName,
@@ -58,25 +65,24 @@ struct DatabaseView {
 }
 
 /// Prints the status. The exit code comes from the first outage found, in this order: database, broker, sources.
-pub(crate) fn status(config: Settings, as_json: bool, counts_history: bool) -> Exit {
+pub(crate) fn status(config: Settings, format: Format, history: History) -> Exit {
     let min_age = humantime::format_duration(config.min_age).to_string();
-    let status = read_overview(&config, counts_history);
-    if as_json {
-        print::line(status.json());
-    } else {
-        status.print(&min_age);
+    let status = read_overview(&config, history);
+    match format {
+        Format::Text => status.print(&min_age),
+        Format::Json => print::line(status.json()),
     }
     status.first_outage().map_or(Exit::Done, |error| error.kind().into())
 }
 
-fn read_overview(config: &Settings, counts_history: bool) -> Overview {
+fn read_overview(config: &Settings, history: History) -> Overview {
     let broker = Session::with(config).map(|mut session| {
         let seen = BrokerView { info: session.broker(), node: session.node(), alarms: session.probe() };
         session.close(CLOSE_MAX);
         seen
     });
     let is_broker_usable = broker.as_ref().is_ok_and(|broker| broker.alarms.is_ok());
-    let database = read_database(config, is_broker_usable, counts_history);
+    let database = read_database(config, is_broker_usable, history);
     Overview {
         table: config.database.table.clone(),
         database_address: outbox::describe(&config.database),
@@ -86,7 +92,7 @@ fn read_overview(config: &Settings, counts_history: bool) -> Overview {
     }
 }
 
-fn read_database(config: &Settings, is_broker_usable: bool, counts_history: bool) -> Result<DatabaseView> {
+fn read_database(config: &Settings, is_broker_usable: bool, history: History) -> Result<DatabaseView> {
     let mut outbox = Outbox::with(config);
     let server = outbox.server()?;
     let mut findings = outbox.findings();
@@ -96,13 +102,13 @@ fn read_database(config: &Settings, is_broker_usable: bool, counts_history: bool
         return Err(error);
     }
 
-    let (counts, uncounted) = count(&mut outbox, counts_history);
+    let (counts, uncounted) = count(&mut outbox, history);
     let sample = outbox::sample_backlog(&mut outbox)?;
     let refusals = outbox::refusals(&mut outbox);
     let blocked = outbox.blocked_keys();
     if let Ok(findings) = &mut findings {
         findings.extend(uncounted);
-        if counts_history {
+        if history == History::Counted {
             findings.extend(events::outlived_retention(&mut outbox, config));
         }
     }
@@ -113,7 +119,10 @@ fn read_database(config: &Settings, is_broker_usable: bool, counts_history: bool
 
     let late_after = alerts::usually_late_after(config);
     let sources = diagnosis::sources::survey(&mut outbox, Counting::PendingAndLate(late_after));
-    let read_facts = if counts_history { AlertFacts::read_with_history } else { AlertFacts::read };
+    let read_facts = match history {
+        History::Counted => AlertFacts::read_with_history,
+        History::Skipped => AlertFacts::read,
+    };
     let alerts = read_facts(&mut outbox).map(|facts| {
         let late = |survey| alerts::of_late_rows(survey, late_after, &config.database.table);
         let mut all = alerts::of_events(&facts.corrected_by(&sample), late_after, config);
@@ -142,9 +151,9 @@ fn read_database(config: &Settings, is_broker_usable: bool, counts_history: bool
 
 /// Counts the events by status. If the history is not counted, or is too long to be counted in time, the counts of the
 /// WAITING, FAILED and DEAD events come from their indexes. Also returns a warning if a count has failed.
-fn count(outbox: &mut Outbox, counts_history: bool) -> (Vec<(String, Option<u64>)>, Option<Finding>) {
+fn count(outbox: &mut Outbox, history: History) -> (Vec<(String, Option<u64>)>, Option<Finding>) {
     let mut history_error = None;
-    if counts_history {
+    if history == History::Counted {
         match outbox.counts() {
             Ok(counts) => return (ordered(&counts), None),
             Err(error) => history_error = Some(error),
