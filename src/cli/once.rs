@@ -75,9 +75,9 @@ pub(crate) fn once(config: Settings, options: &Once) -> Exit {
     let metrics_file = config.metrics_file.clone();
     let Settings { min_age, grace, .. } = config;
     let run = relay(config, options);
-    let (error, exit) = match &run {
-        Some(run) => run.result(grace),
-        None => (None, Exit::Internal),
+    let Ending { error, exit } = match &run {
+        Some(run) => run.ending(grace),
+        None => Ending { error: None, exit: Exit::Internal },
     };
 
     // The metrics file is written before the summary is printed, because printing may block on a slow reader.
@@ -158,15 +158,30 @@ fn since(trouble: &Trouble) -> String {
     format!("{error} (since {})", DateTime::<Utc>::from(*since).to_rfc3339_opts(SecondsFormat::Secs, true))
 }
 
+/// The limit that has ended a run.
+struct Bound {
+    /// The flag with its value, such as `--max-events 100`.
+    flag: String,
+    /// The limit's name in the JSON summary.
+    name: &'static str,
+}
+
+/// How the command ends.
+struct Ending {
+    /// The error to print, if there is one.
+    error: Option<String>,
+    exit: Exit,
+}
+
 impl Once {
-    /// Returns the limit that ended the run: as a flag with its value, and as its name in the JSON summary.
-    fn bound(&self, tally: &Tally) -> (String, &'static str) {
+    fn bound(&self, tally: &Tally) -> Bound {
+        let of_events = |events| Bound { flag: format!("--max-events {events}"), name: MAX_EVENTS };
         match (self.max_events, self.max_duration) {
-            (Some(events), None) => (format!("--max-events {events}"), MAX_EVENTS),
-            (Some(events), _) if tally.claimed >= events => (format!("--max-events {events}"), MAX_EVENTS),
+            (Some(events), None) => of_events(events),
+            (Some(events), _) if tally.claimed >= events => of_events(events),
             (_, time) => {
-                let time = format_duration(time.unwrap_or_default()).to_string();
-                (format!("--max-duration {time}"), MAX_DURATION)
+                let time = format_duration(time.unwrap_or_default());
+                Bound { flag: format!("--max-duration {time}"), name: MAX_DURATION }
             }
         }
     }
@@ -178,16 +193,15 @@ impl RunSummary {
         self.stopped || (self.at_bound && !self.drained) || self.has_stuck_rows || self.tally.leaves_work()
     }
 
-    /// Returns the error to print, if there is one, and the exit code.
-    fn result(&self, grace: Duration) -> (Option<String>, Exit) {
+    fn ending(&self, grace: Duration) -> Ending {
         let error =
             self.backlog.as_ref().and_then(|backlog| backlog.as_ref().err()).or(self.unusable.as_ref());
         match (&self.trouble, error) {
-            (Some(trouble), _) => (Some(since(trouble)), trouble.error.kind().into()),
-            (None, Some(error)) => (Some(error.to_string()), error.kind().into()),
-            _ if !self.ended => (Some(overdue(grace, self.stopped)), Exit::Unavailable),
-            _ if self.leaves_work() => (None, Exit::Incomplete),
-            _ => (None, Exit::Done),
+            (Some(trouble), _) => Ending { error: Some(since(trouble)), exit: trouble.error.kind().into() },
+            (None, Some(error)) => Ending { error: Some(error.to_string()), exit: error.kind().into() },
+            _ if !self.ended => Ending { error: Some(overdue(grace, self.stopped)), exit: Exit::Unavailable },
+            _ if self.leaves_work() => Ending { error: None, exit: Exit::Incomplete },
+            _ => Ending { error: None, exit: Exit::Done },
         }
     }
 
@@ -200,7 +214,7 @@ impl RunSummary {
                 shell::command("status", None)
             ),
             _ if self.at_bound => {
-                let (flag, _) = options.bound(&self.tally);
+                let flag = options.bound(&self.tally).flag;
                 format!("{}; stopped by {flag}, {left}", self.tally)
             }
             _ => self.tally.to_string(),
@@ -218,7 +232,7 @@ impl RunSummary {
                 "being_sent": backlog.due,
             })
         });
-        let (_, limit) = options.bound(&self.tally);
+        let limit = options.bound(&self.tally).name;
         let summary = json!({
             "seconds": self.took.as_secs_f64(),
             "stopped": self.stopped,
@@ -297,7 +311,7 @@ mod tests {
             (RunSummary { has_stuck_rows: true, ..ended() }, Exit::Incomplete),
             (RunSummary::default(), Exit::Unavailable),
         ] {
-            assert_eq!(run.result(Duration::ZERO).1, exit);
+            assert_eq!(run.ending(Duration::ZERO).exit, exit);
         }
     }
 }

@@ -246,7 +246,7 @@ fn event_json(event: &Previewed, message: Option<&Message>) -> Value {
 }
 
 fn message_json(message: &Message) -> Value {
-    let (body, body_base64) = text_or_base64(Some(&message.body));
+    let Printable { text: body, base64: body_base64 } = text_or_base64(Some(&message.body));
     json!({
         "mandatory": message.mandatory,
         "properties": properties(message),
@@ -257,12 +257,18 @@ fn message_json(message: &Message) -> Value {
     })
 }
 
-/// Returns the bytes in the first place if they are UTF-8, and otherwise their Base64 in the second.
-pub(super) fn text_or_base64(bytes: Option<&[u8]>) -> (Option<&str>, Option<String>) {
-    let Some(bytes) = bytes else { return (None, None) };
+/// Bytes in a form that can be printed. At most one of the two fields is set.
+pub(super) struct Printable<'a> {
+    /// The bytes themselves, if they are UTF-8.
+    pub(super) text: Option<&'a str>,
+    pub(super) base64: Option<String>,
+}
+
+pub(super) fn text_or_base64(bytes: Option<&[u8]>) -> Printable<'_> {
+    let Some(bytes) = bytes else { return Printable { text: None, base64: None } };
     match std::str::from_utf8(bytes) {
-        Ok(text) => (Some(text), None),
-        Err(_) => (None, Some(BASE64_STANDARD.encode(bytes))),
+        Ok(text) => Printable { text: Some(text), base64: None },
+        Err(_) => Printable { text: None, base64: Some(BASE64_STANDARD.encode(bytes)) },
     }
 }
 

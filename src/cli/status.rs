@@ -64,6 +64,13 @@ struct DatabaseView {
     alerts: Result<Vec<Finding>>,
 }
 
+struct Counts {
+    /// The number of events in each status, or `None` for a status that was not counted.
+    by_status: Vec<(String, Option<u64>)>,
+    /// The warning that a count has failed.
+    warning: Option<Finding>,
+}
+
 /// Prints the status. The exit code comes from the first outage found, in this order: database, broker, sources.
 pub(crate) fn status(config: Settings, format: Format, history: History) -> Exit {
     let min_age = humantime::format_duration(config.min_age).to_string();
@@ -102,7 +109,7 @@ fn read_database(config: &Settings, is_broker_usable: bool, history: History) ->
         return Err(error);
     }
 
-    let (counts, uncounted) = count(&mut outbox, history);
+    let Counts { by_status: counts, warning: uncounted } = count(&mut outbox, history);
     let sample = outbox::sample_backlog(&mut outbox)?;
     let refusals = outbox::refusals(&mut outbox);
     let blocked = outbox.blocked_keys();
@@ -150,12 +157,12 @@ fn read_database(config: &Settings, is_broker_usable: bool, history: History) ->
 }
 
 /// Counts the events by status. If the history is not counted, or is too long to be counted in time, the counts of the
-/// WAITING, FAILED and DEAD events come from their indexes. Also returns a warning if a count has failed.
-fn count(outbox: &mut Outbox, history: History) -> (Vec<(String, Option<u64>)>, Option<Finding>) {
+/// WAITING, FAILED and DEAD events come from their indexes.
+fn count(outbox: &mut Outbox, history: History) -> Counts {
     let mut history_error = None;
     if history == History::Counted {
         match outbox.counts() {
-            Ok(counts) => return (ordered(&counts), None),
+            Ok(counts) => return Counts { by_status: ordered(&counts), warning: None },
             Err(error) => history_error = Some(error),
         }
     }
@@ -179,7 +186,7 @@ fn count(outbox: &mut Outbox, history: History) -> (Vec<(String, Option<u64>)>, 
         }
     };
     let counts = STATUSES.map(|status| (status.to_string(), known.get(status).copied()));
-    (counts.into(), warning)
+    Counts { by_status: counts.into(), warning }
 }
 
 /// Prints one section of the status, or the error that kept it from being read.

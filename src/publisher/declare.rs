@@ -69,7 +69,8 @@ impl Session {
     /// Declares an exchange that the broker has reported as missing, and caches the result.
     pub(super) fn declare_exchange(&mut self, exchange: &str, kind: ExchangeType) -> Result<LookupResult> {
         self.exchanges.known.remove(exchange);
-        let denied = (DENIED, format!("probably ACCESS_REFUSED, but {UNREPORTED}"));
+        let denied =
+            ChannelError { code: DENIED, text: format!("probably ACCESS_REFUSED, but {UNREPORTED}") };
         let answer = self.request_about(exchange, denied, |client| client.declare_exchange(exchange, kind));
         let lookup = match self.refusal_of(answer)? {
             None => {
@@ -96,7 +97,7 @@ impl Session {
         }
         // If the broker cannot say why it rejected the declare, assume that the invalid argument was the reason, and
         // not a missing permission.
-        let invalid = (INVALID, String::new());
+        let invalid = ChannelError { code: INVALID, text: String::new() };
         let answer =
             self.request_about(exchange, invalid, |client| client.declare_exchange_invalidly(exchange, kind));
         let refusal = self.refusal_of(answer)?;
@@ -118,7 +119,8 @@ impl Session {
         if self.find_exchange(exchange)? != LookupResult::Found {
             return Ok(None);
         }
-        let unlike = (INVALID, format!("probably PRECONDITION_FAILED, but {UNREPORTED}"));
+        let unlike =
+            ChannelError { code: INVALID, text: format!("probably PRECONDITION_FAILED, but {UNREPORTED}") };
         let answer = self.request_about(exchange, unlike, |client| client.declare_exchange(exchange, kind));
         let refusal = self.refusal_of(answer)?;
         Ok(refusal.filter(|error| error.code == INVALID).map(|error| error.to_string()))

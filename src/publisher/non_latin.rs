@@ -12,18 +12,17 @@ use super::{CLOSE_MAX, NodeOrder, Session};
 
 impl Session {
     /// Makes a request about the exchange or queue `name`. If the broker ends the connection because it cannot format
-    /// its error text, this method returns a channel error with `code` and `text` instead. The caller passes the error
-    /// with which the request usually fails.
+    /// its error text, this method returns `usual_error` instead: the error with which the request usually fails.
     pub(super) fn request_about(
         &mut self,
         name: &str,
-        (code, text): (u16, String),
+        usual_error: ChannelError,
         mut request: impl FnMut(&mut Client) -> Result<(), Closed>,
     ) -> Result<(), Closed> {
         let Some(mut other) = self.connection_for(name) else { return request(&mut self.client) };
         match request(&mut other.client) {
             Err(Closed::Connection(why)) => match convert::is_internal_error(&other.on_connection_end(why)) {
-                true => Err(Closed::Channel(ChannelError { code, text })),
+                true => Err(Closed::Channel(usual_error)),
                 false => request(&mut self.client),
             },
             answer => {

@@ -138,9 +138,9 @@ impl ExchangeCache {
     }
 }
 
-/// Returns the reply code and text with which the broker says that a queue is missing.
-pub(super) fn no_queue(queue: &str) -> (u16, String) {
-    (NOT_FOUND, format!("NOT_FOUND - no queue '{queue}'"))
+/// Returns the error with which the broker says that a queue is missing.
+pub(super) fn no_queue(queue: &str) -> ChannelError {
+    ChannelError { code: NOT_FOUND, text: format!("NOT_FOUND - no queue '{queue}'") }
 }
 
 fn topic_of(message: &Message) -> Address {
@@ -184,7 +184,7 @@ impl Session {
         if exchange.is_empty() {
             return Ok(LookupResult::Found);
         }
-        let missing = (NOT_FOUND, format!("NOT_FOUND - no exchange '{exchange}'"));
+        let missing = ChannelError { code: NOT_FOUND, text: format!("NOT_FOUND - no exchange '{exchange}'") };
         let answer =
             self.request_about(exchange, missing, |client| client.declare_exchange_passively(exchange));
         let mut lookup = self.lookup_result(answer)?;

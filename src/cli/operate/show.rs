@@ -9,7 +9,7 @@ use super::filter;
 use super::report::{self, fields};
 use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch};
-use crate::cli::preview::text_or_base64;
+use crate::cli::preview::{Printable, text_or_base64};
 use crate::cli::print;
 use crate::error::Error;
 use crate::event::Headers;
@@ -133,7 +133,7 @@ struct Details {
 }
 
 fn envelope_json(message: &Message, with_body: bool) -> Value {
-    let (body, base64) = text_or_base64(with_body.then_some(&message.body));
+    let Printable { text: body, base64 } = text_or_base64(with_body.then_some(&message.body));
     json!({
         "headers": message.headers,
         "body_bytes": message.body.len(),
@@ -168,7 +168,7 @@ fn document(details: Details, payload: bool) -> Value {
         "rows": rows,
         "unreadable": unreadable.into_iter().collect::<Value>(),
     });
-    let (text, base64) = text_or_base64(shown.payload.as_deref());
+    let Printable { text, base64 } = text_or_base64(shown.payload.as_deref());
     let payload = payload.then(|| json!({ "payload": text, "payload_base64": base64 }));
     report::merged(report::merged(columns(&shown), extra), payload.unwrap_or_default())
 }
@@ -224,7 +224,7 @@ fn print(details: Details) {
         ));
     }
     print::line(format_args!("\n{}", print::one_line(&why)));
-    let (text, base64) = text_or_base64(shown.payload.as_deref());
+    let Printable { text, base64 } = text_or_base64(shown.payload.as_deref());
     if let Some(text) = text {
         let payload = for_output(text, |c| c.escape_default().to_string());
         print::line(format_args!("\n{payload}"));
