@@ -36,7 +36,7 @@ pub(crate) trait Store {
     fn begin_claim(&mut self, request: ClaimRequest) -> Self::Claiming;
 
     /// Waits until `until` for a claim that was started. Returns `None` if the claim is still being taken.
-    fn claimed(
+    fn wait_for_claim(
         &mut self,
         task: &mut Self::Claiming,
         until: Instant,
@@ -84,7 +84,11 @@ impl Store for Outbox {
         self.lend_pool(|outbox| outbox.claim_batch(request))
     }
 
-    fn claimed(&mut self, task: &mut Self::Claiming, until: Instant) -> Option<Result<ClaimResult<Claim>>> {
+    fn wait_for_claim(
+        &mut self,
+        task: &mut Self::Claiming,
+        until: Instant,
+    ) -> Option<Result<ClaimResult<Claim>>> {
         self.take_back_pool(task, until)
     }
 

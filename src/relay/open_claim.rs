@@ -125,7 +125,7 @@ impl<T: Store> OpenClaim<T> {
         deadline: Instant,
     ) -> Option<Result<ClaimResult<T::Claim>>> {
         let ClaimState::Claiming(task) = &mut self.state else { return None };
-        table.claimed(task, deadline)
+        table.wait_for_claim(task, deadline)
     }
 
     /// Moves from `Claiming` to `Publishing`.

@@ -141,7 +141,7 @@ impl<'y> ModelOutbox<'y> {
 
     /// Polls a claim that is being taken. Chance decides at which poll the claim runs, and at which poll its result is
     /// returned.
-    pub(crate) fn claimed(
+    pub(crate) fn wait_for_claim(
         &mut self,
         task: &mut ModelClaiming<'y>,
     ) -> Option<Result<ClaimResult<ModelClaim<'y>>>> {

@@ -125,8 +125,12 @@ impl<'y> Store for ModelOutbox<'y> {
         ModelClaiming { todo: Some(request), result: None }
     }
 
-    fn claimed(&mut self, task: &mut Self::Claiming, _: Instant) -> Option<Result<ClaimResult<Self::Claim>>> {
-        Self::claimed(self, task)
+    fn wait_for_claim(
+        &mut self,
+        task: &mut Self::Claiming,
+        _: Instant,
+    ) -> Option<Result<ClaimResult<Self::Claim>>> {
+        Self::wait_for_claim(self, task)
     }
 
     fn keep_alive(claim: &mut Self::Claim) -> Result<Lease> {
