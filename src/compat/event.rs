@@ -192,7 +192,8 @@ impl Outbox {
         let mut settling = Self::begin_settle(claim, settlements);
         // This loop is bounded, because the database session has its own deadline.
         loop {
-            if let Some(result) = self.settled(&mut settling, Instant::now() + Duration::from_secs(1)) {
+            if let Some(result) = self.wait_for_settle(&mut settling, Instant::now() + Duration::from_secs(1))
+            {
                 return result.map(|settled| settled.value).map_err(|error| LostClaim { error, confirmed });
             }
         }

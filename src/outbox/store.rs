@@ -51,7 +51,11 @@ pub(crate) trait Store {
 
     /// Waits until `until` for a settle, and returns its result and duration, or `None` if it is still running. After
     /// an error it is unknown whether the settle has committed.
-    fn settled(&mut self, task: &mut Self::Settling, until: Instant) -> Option<Result<Timed<Settled>>>;
+    fn wait_for_settle(
+        &mut self,
+        task: &mut Self::Settling,
+        until: Instant,
+    ) -> Option<Result<Timed<Settled>>>;
 
     /// Writes the confirms that could not be written during their claim, which marks their events as published, and
     /// waits for the result. `is_cancelled` is called regularly during the wait; if it returns true, this method stops
@@ -100,7 +104,7 @@ impl Store for Outbox {
         settle::begin(claim, settlements)
     }
 
-    fn settled(&mut self, task: &mut Settling, until: Instant) -> Option<Result<Timed<Settled>>> {
+    fn wait_for_settle(&mut self, task: &mut Settling, until: Instant) -> Option<Result<Timed<Settled>>> {
         let result = task.result.wait(until)?;
         if let Some(pooled) = task.pooled.take() {
             if result.is_ok() {

@@ -184,7 +184,7 @@ impl<T: Store> OpenClaim<T> {
         deadline: Instant,
     ) -> Option<Result<Timed<Settled>>> {
         let ClaimState::Committing(task) = &mut self.state else { return None };
-        table.settled(task, deadline)
+        table.wait_for_settle(task, deadline)
     }
 }
 

@@ -174,7 +174,7 @@ impl<'y> ModelOutbox<'y> {
 
     /// Polls a settle. If the caller does not wait, chance decides at which poll the settle runs, and at which poll its
     /// result is returned.
-    pub(crate) fn settled(
+    pub(crate) fn wait_for_settle(
         &mut self,
         settling: &mut ModelSettling<'y>,
         until: Instant,

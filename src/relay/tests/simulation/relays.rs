@@ -141,8 +141,12 @@ impl<'y> Store for ModelOutbox<'y> {
         claim.begin_settle(settlements)
     }
 
-    fn settled(&mut self, settling: &mut Self::Settling, until: Instant) -> Option<Result<Timed<Settled>>> {
-        Self::settled(self, settling, until)
+    fn wait_for_settle(
+        &mut self,
+        settling: &mut Self::Settling,
+        until: Instant,
+    ) -> Option<Result<Timed<Settled>>> {
+        Self::wait_for_settle(self, settling, until)
     }
 
     fn write_late(&mut self, due: Vec<LateConfirm>, _: &dyn Fn() -> bool) -> Option<Result<Late>> {
