@@ -69,7 +69,7 @@ pub(crate) trait Store {
 
     /// Returns the other relays that work on the same table. Only a newly opened session looks for them, so the result
     /// is `None` if no session has looked since the last call.
-    fn peers(&mut self) -> Option<Vec<Peer>>;
+    fn take_peers(&mut self) -> Option<Vec<Peer>>;
 }
 
 impl Store for Outbox {
@@ -123,7 +123,7 @@ impl Store for Outbox {
         self.pool.facts = facts;
     }
 
-    fn peers(&mut self) -> Option<Vec<Peer>> {
+    fn take_peers(&mut self) -> Option<Vec<Peer>> {
         self.pool.peers.take()
     }
 }

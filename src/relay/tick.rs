@@ -62,7 +62,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
 
         self.report.silent(self.destinations.silences());
         self.report_broker_state();
-        if let Some(peers) = self.table.peers() {
+        if let Some(peers) = self.table.take_peers() {
             self.report.saw_peers(&peers);
         }
 

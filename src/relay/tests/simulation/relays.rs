@@ -155,7 +155,7 @@ impl<'y> Store for ModelOutbox<'y> {
         Some(self.settle_late(&due))
     }
 
-    fn peers(&mut self) -> Option<Vec<Peer>> {
+    fn take_peers(&mut self) -> Option<Vec<Peer>> {
         None
     }
 }
