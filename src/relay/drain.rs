@@ -150,7 +150,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             routes_fact,
         } = engine;
 
-        let broker = link.usable(config, stop)?;
+        let broker = link.connect_if_needed(config, stop)?;
         report.connected_to(broker.node());
         // Stage 1 sends only its own application's events, so it need not have the routes of the others.
         let routes = (mode != DrainMode::OnRequest).then_some(routes_fact.as_str());

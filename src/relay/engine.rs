@@ -60,7 +60,8 @@ impl Engine {
 
     /// Implements [`Relay::probe_broker`](super::Relay::probe_broker).
     pub(super) fn probe_broker(&mut self) -> Option<Trouble> {
-        let probed = self.link.usable(&self.config, &Stop::new()).and_then(|connection| connection.probe());
+        let probed =
+            self.link.connect_if_needed(&self.config, &Stop::new()).and_then(|connection| connection.probe());
         self.report.record_result(probed.err());
         self.report.health.outage().cloned()
     }

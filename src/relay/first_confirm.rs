@@ -49,14 +49,14 @@ impl FirstConfirm {
         }
 
         engine.receive_late();
-        let session = engine.link.usable(&engine.config, stop)?;
+        let session = engine.link.connect_if_needed(&engine.config, stop)?;
         let mut rejected = rejected_destinations(session, &engine.config);
         // If the connection was lost, check once more on a new one; otherwise the tick would reconnect and send to
         // unchecked destinations. There is no third try, because a check that itself ends connections must not keep the
         // relay from sending for ever.
         if matches!(session.state(), publisher::State::Lost(_)) {
             engine.receive_late();
-            let session = engine.link.usable(&engine.config, stop)?;
+            let session = engine.link.connect_if_needed(&engine.config, stop)?;
             rejected = rejected_destinations(session, &engine.config);
         }
         let rejected = rejected?;

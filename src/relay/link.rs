@@ -88,7 +88,7 @@ impl<B: Connector> BrokerLink<B> {
 
     /// Returns the open connection, or opens a new one. Fails if a broker alarm has blocked the connection. That
     /// connection is kept, because RabbitMQ announces the end of the alarm on it.
-    pub(super) fn usable(&mut self, config: &Settings, stop: &Stop) -> Result<&mut B::Connection> {
+    pub(super) fn connect_if_needed(&mut self, config: &Settings, stop: &Stop) -> Result<&mut B::Connection> {
         match self.connection.as_mut().map(Connection::state) {
             Some(State::Blocked { reason, .. }) => return Err(blocked(reason)),
             Some(State::Lost(reason)) => {
