@@ -156,7 +156,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         let routes = (mode != DrainMode::OnRequest).then_some(routes_fact.as_str());
         let facts = broker.node().map(|node| split::facts(node, id, routes));
         table.show_to_peers(facts.unwrap_or_default());
-        report.broker_is(broker.state());
+        report.record_broker_state(broker.state());
 
         receive_late_confirms(broker, pending, destinations, LATE_CONFIRMS_MAX);
         pending.write(table, report, stop)?;
@@ -561,7 +561,7 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     fn check_broker(&mut self) {
         self.report.alive(self.broker.confirm_times());
         let state = self.broker.state();
-        self.report.broker_is(state);
+        self.report.record_broker_state(state);
         if state.has_met_channel_limit() {
             self.destinations.use_few_channels();
         }

@@ -163,7 +163,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
     /// Reports the state of the broker's connection. Returns whether the connection was lost since the last report.
     pub(super) fn report_broker_state(&mut self) -> bool {
         let Some(state) = self.link.connection.as_mut().map(Connection::state) else { return false };
-        self.report.broker_is(state) && matches!(state, State::Lost(_))
+        self.report.record_broker_state(state) && matches!(state, State::Lost(_))
     }
 }
 

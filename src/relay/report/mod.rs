@@ -311,12 +311,12 @@ impl Reporter {
     }
 
     /// Records the state of the broker connection, and returns whether the state has changed.
-    pub(super) fn broker_is(&mut self, state: &State) -> bool {
-        self.server_is(Server::Broker, state.into())
+    pub(super) fn record_broker_state(&mut self, state: &State) -> bool {
+        self.record_server_state(Server::Broker, state.into())
     }
 
     /// Records a server's state. If the state has changed, emits the change and returns true.
-    fn server_is(&mut self, server: Server, now: ServerState) -> bool {
+    fn record_server_state(&mut self, server: Server, now: ServerState) -> bool {
         let before = self.health.replace_state(server, now.clone());
         let Some(contact) = Contact::between(&before, &now) else {
             return false;
@@ -379,13 +379,13 @@ impl Reporter {
 
         let server = error.as_ref().map_or(Server::Database, Error::server);
         // Record the state of the server that caused the tick's error; with no error, record the database as usable.
-        // Skip a broker error while a broker connection exists, because `broker_is` records that connection's state.
+        // Skip a broker error while a broker connection exists, because `record_broker_state` covers that connection.
         if server == Server::Database || !has_connection {
             let state = match &error {
                 None => ServerState::Usable,
                 Some(error) => ServerState::Unusable(error.to_string()),
             };
-            self.server_is(server, state);
+            self.record_server_state(server, state);
         }
 
         if self.health.outage().map(|outage| outage.error.kind()) != error.as_ref().map(Error::kind) {
