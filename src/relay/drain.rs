@@ -255,7 +255,9 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         self.keep_claims_alive();
         for claim in self.claims.iter_mut().filter(|claim| claim.is_publishing()) {
             let jobs = claim.take_jobs(self.phase.is_running(), self.destinations, self.config);
-            jobs.iter().for_each(|job| self.report.sending(&job.message));
+            for job in &jobs {
+                self.report.warn_of_misspelt_header(&job.message);
+            }
             if !jobs.is_empty() {
                 self.broker.publish(jobs);
             }

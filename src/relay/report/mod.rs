@@ -146,7 +146,7 @@ impl Reporter {
     }
 
     /// Warns of the first message that has a misspelt reserved header.
-    pub(super) fn sending(&mut self, message: &Message) {
+    pub(super) fn warn_of_misspelt_header(&mut self, message: &Message) {
         if self.has_named_header {
             return;
         }
