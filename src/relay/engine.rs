@@ -187,7 +187,7 @@ pub(super) fn receive_late_confirms(
     if !broker.awaits_late() {
         pending.confirms.expect_no_more();
     }
-    destinations.keep_probes(|job| broker.is_probing(job));
+    destinations.end_lost_probes(|job| broker.is_probing(job));
 }
 
 /// Records the outcome of a probe whose claim has stopped waiting for it. If the broker confirmed the probe, the

@@ -519,7 +519,7 @@ impl Destinations {
     }
 
     /// Ends the probes that have gone with their connection, without an outcome.
-    pub(super) fn keep_probes(&mut self, is_running: impl Fn(JobId) -> bool) {
+    pub(super) fn end_lost_probes(&mut self, is_running: impl Fn(JobId) -> bool) {
         let gone: Vec<JobId> = self.probes().map(|probe| probe.job).filter(|job| !is_running(*job)).collect();
         for job in gone {
             self.end_probe(job, &Attempt::UNSENT);
