@@ -167,7 +167,7 @@ impl Destinations {
         if row.unreadable.is_some() {
             return Admission::Send;
         }
-        if self.rejected.pauses(row, &self.routing) {
+        if self.rejected.pause_if_rejected(row, &self.routing) {
             return Admission::Pause;
         }
         if self.entries.is_empty() {

@@ -29,7 +29,7 @@ impl Rejected {
     }
 
     /// Returns whether the event goes to a rejected destination. If so, later claims leave its group out.
-    pub(super) fn pauses(&mut self, event: &Event, routing: &RouteTable) -> bool {
+    pub(super) fn pause_if_rejected(&mut self, event: &Event, routing: &RouteTable) -> bool {
         let goes_there = |rejected: &RejectedDestination| {
             let address = routing.route(&event.event_type).address(event);
             address.is_ok_and(|address| rejected.covers(&address.exchange, &address.routing_key))
