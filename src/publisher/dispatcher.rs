@@ -92,7 +92,7 @@ impl Dispatcher {
 
     /// Takes the result of a check made before sending, such as whether the job's exchange exists, and returns whether
     /// the job may be sent. If the check gave a `failure`, that is reported as the job's outcome.
-    pub(super) fn admits(&mut self, id: JobId, failure: Option<Attempt>) -> bool {
+    pub(super) fn admit_or_fail(&mut self, id: JobId, failure: Option<Attempt>) -> bool {
         let Some(attempt) = failure else { return true };
         self.results.push_back(JobResult::Attempt(id, attempt));
         false

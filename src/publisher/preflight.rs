@@ -159,7 +159,7 @@ impl Session {
             self.exchanges.saw_claim(job.id.claim);
             let was_open = *self.state() == State::Open;
             let found = self.find_or_declare_exchange(&job.message);
-            self.dispatcher.admits(job.id, preflight_failure(found, was_open))
+            self.dispatcher.admit_or_fail(job.id, preflight_failure(found, was_open))
         });
     }
 
@@ -170,7 +170,9 @@ impl Session {
         // The headers were checked against `FRAME_MAX` when the message was built, so only a lower limit needs a new
         // check.
         if frame_max < FRAME_MAX {
-            jobs.retain(|job| self.dispatcher.admits(job.id, check_frame(&job.message, frame_max).err()));
+            jobs.retain(|job| {
+                self.dispatcher.admit_or_fail(job.id, check_frame(&job.message, frame_max).err())
+            });
         }
         returns::isolate_duplicate_ids(jobs);
     }

@@ -126,7 +126,7 @@ impl Session<'_> {
             self.with(|it, _, _| it.exchanges.saw_claim(job.id.claim));
             let was_open = *self.state() == State::Open;
             let found = self.find_exchange(&job.message.exchange);
-            self.with(|it, _, _| it.dispatcher.admits(job.id, preflight_failure(found, was_open)))
+            self.with(|it, _, _| it.dispatcher.admit_or_fail(job.id, preflight_failure(found, was_open)))
         });
         let (probes, others): (Vec<Job>, Vec<Job>) =
             jobs.into_iter().partition(|job| job.probe_wait.is_some());
