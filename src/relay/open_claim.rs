@@ -227,10 +227,10 @@ impl<T: Store> OpenClaim<T> {
             }
 
             match destinations.admit(&row, &mut decisions) {
-                Admission::Send => jobs.extend(self.job_of(row, config)),
+                Admission::Send => jobs.extend(self.begin_sending(row, config)),
                 Admission::Probe => {
                     let id = JobId { claim: self.number, row: row.id };
-                    let job = self.job_of(row, config);
+                    let job = self.begin_sending(row, config);
                     if let Some((job, row)) = job.zip(self.sent.get(&id.row)) {
                         let wait = destinations.begin_probe(id, row);
                         jobs.push(job.into_probe(wait));
@@ -253,7 +253,7 @@ impl<T: Store> OpenClaim<T> {
 
     /// Moves an event to `sent`, and returns its job. An event from which no valid message can be built gets its
     /// outcome instead.
-    fn job_of(&mut self, mut row: Box<Row>, config: &Settings) -> Option<Job> {
+    fn begin_sending(&mut self, mut row: Box<Row>, config: &Settings) -> Option<Job> {
         let payload = row.take_payload();
         match Message::of(&row, payload, &config.routing) {
             Ok(message) => {
