@@ -84,7 +84,7 @@ impl KeyQueues {
 
     /// Records the outcome of the event in `row`. Returns the next event with the same ordering key, if that one may be
     /// sent now.
-    pub(super) fn next_after(
+    pub(super) fn record_outcome(
         &mut self,
         row: i64,
         settlement: &Settlement,
@@ -156,7 +156,7 @@ mod tests {
         let mut all = key_queues();
         assert!(!all.is_empty() && all.keys().eq(["k"]));
         let next =
-            [4, 1, 2, 3].map(|row| all.next_after(row, &FINISHED, OnDead::Block).map(|event| event.id));
+            [4, 1, 2, 3].map(|row| all.record_outcome(row, &FINISHED, OnDead::Block).map(|event| event.id));
         assert_eq!(next, [None, Some(2), Some(3), None]);
         assert_eq!(all.into_keys_left().keys, [("k".into(), KeyState::Finished)]);
     }
@@ -166,7 +166,7 @@ mod tests {
         let dead = Settlement::Dead { fail_count: 3, reason: String::new() };
         for (on_dead, state) in [(OnDead::Block, KeyState::Blocked), (OnDead::Skip, KeyState::HasMore)] {
             let mut stopped = key_queues();
-            assert!(stopped.next_after(1, &dead, on_dead).is_none() && stopped.is_empty());
+            assert!(stopped.record_outcome(1, &dead, on_dead).is_none() && stopped.is_empty());
             assert_eq!(stopped.into_keys_left().keys, [("k".into(), state)]);
         }
     }
@@ -175,7 +175,7 @@ mod tests {
     fn a_key_whose_events_were_released_is_claimed_again() {
         let mut all = key_queues();
         all.release();
-        assert!(all.next_after(1, &FINISHED, OnDead::Block).is_none());
+        assert!(all.record_outcome(1, &FINISHED, OnDead::Block).is_none());
         assert_eq!(all.into_keys_left().keys, [("k".into(), KeyState::HasMore)]);
     }
 }

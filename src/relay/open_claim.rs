@@ -243,7 +243,7 @@ impl<T: Store> OpenClaim<T> {
                     self.behind_probe.push_back(row);
                 }
                 Admission::Pause => {
-                    self.key_queues.next_after(row.id, &Settlement::Released, config.on_dead);
+                    self.key_queues.record_outcome(row.id, &Settlement::Released, config.on_dead);
                     self.paused.push_back(row);
                 }
             }
@@ -292,7 +292,7 @@ impl<T: Store> OpenClaim<T> {
     /// ordering key becomes ready to be sent.
     fn record(&mut self, row: Box<Row>, settlement: Settlement, reason: Option<Reason>, config: &Settings) {
         debug_assert!(self.is_publishing(), "an outcome comes before the claim's settle");
-        self.ready.extend(self.key_queues.next_after(row.id, &settlement, config.on_dead));
+        self.ready.extend(self.key_queues.record_outcome(row.id, &settlement, config.on_dead));
         self.settlements.push((row.id, settlement.clone()));
         self.unreported.push(Decision { row, settlement, reason });
     }
