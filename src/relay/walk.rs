@@ -320,7 +320,7 @@ impl Cursor for Walk {
             },
             ClaimScope::DueTimes { rows, .. } => self.due_times_claimed(batch, *rows, took),
         }
-        self.keys.met(batch);
+        self.keys.record_claim(batch);
     }
 
     fn claim_failed(&mut self, scope: ClaimScope) {

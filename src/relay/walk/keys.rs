@@ -119,7 +119,7 @@ impl WaitingKeys {
     }
 
     /// Records the result of any other claim. The keys that the claim took are removed from the queue of resumed keys.
-    pub(super) fn met(&mut self, batch: &Batch) {
+    pub(super) fn record_claim(&mut self, batch: &Batch) {
         let taken: HashSet<&String> = batch.chains.iter().map(|chain| &chain.key).collect();
         self.resumed.retain(|key| !taken.contains(key));
         add(&mut self.missed, batch.missed.iter().cloned());

@@ -466,7 +466,7 @@ fn a_row_that_a_claim_by_range_has_skipped_is_read_again() {
 fn locked_rows_are_asked_for_twice_a_second_however_often_the_relay_wakes_up() {
     let mut walk = Model::beside(10_000).walk;
     let locked = || Batch { missed: vec![Head::OfKey("a".into())], ..Batch::default() };
-    walk.keys.met(&locked());
+    walk.keys.record_claim(&locked());
     let mut claims = 0;
     for _ in 0..50 {
         set_clock(Some(clock::after(SECOND / 50)));
@@ -489,7 +489,7 @@ fn a_locked_key_is_asked_for_between_polls_only_in_the_first_seconds_after_a_nud
             walk.nudged();
         }
         let locked = || Batch { missed: vec![head.clone()], ..Batch::default() };
-        walk.keys.met(&locked());
+        walk.keys.record_claim(&locked());
         walk.is_between_polls = true;
         let mut claims = 0;
         while let Some(at) = walk.deferred_until().filter(|_| claims < 100) {
