@@ -20,7 +20,7 @@ pub(super) struct KeyQueues {
     key_indexes: HashMap<i64, usize>,
     /// The ordering keys for which this claim has locked rows but may not send them, because the key's first event is
     /// not in this claim.
-    withheld: Vec<String>,
+    blocked_keys: Vec<String>,
     /// True once all waiting events have been dropped. The flag avoids repeated work, because the drain calls `release`
     /// on an old claim in every round of its loop.
     is_released: bool,
@@ -49,7 +49,7 @@ pub(super) struct KeysLeft {
     pub(super) keys: Vec<(String, KeyState)>,
     /// The ordering keys for which the claim had locked rows but could not send them. Other claims have passed over
     /// those locked rows meanwhile, so the relay should try these keys again.
-    pub(super) withheld: Vec<String>,
+    pub(super) blocked_keys: Vec<String>,
 }
 
 /// The events of a new claim.
@@ -61,7 +61,7 @@ pub(super) struct Split {
 
 impl KeyQueues {
     /// Splits a claim's events into the first of each ordering key and the later ones.
-    pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, withheld: Vec<String>) -> Split {
+    pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, blocked_keys: Vec<String>) -> Split {
         let mut keys = Vec::new();
         let mut key_indexes = HashMap::new();
         for Chain { key, ids, more } in chains {
@@ -79,7 +79,7 @@ impl KeyQueues {
             queue.push_back(Box::new(event));
         }
         ready.extend(keys.iter_mut().filter_map(|key| key.waiting.pop_front()));
-        Split { ready, key_queues: Self { keys, key_indexes, withheld, is_released: false } }
+        Split { ready, key_queues: Self { keys, key_indexes, blocked_keys, is_released: false } }
     }
 
     /// Records the outcome of the event in `row`. Returns the next event with the same ordering key, if that one may be
@@ -122,7 +122,7 @@ impl KeyQueues {
     pub(super) fn into_keys_left(self) -> KeysLeft {
         KeysLeft {
             keys: self.keys.into_iter().map(|key| (key.name, key.state)).collect(),
-            withheld: self.withheld,
+            blocked_keys: self.blocked_keys,
         }
     }
 }

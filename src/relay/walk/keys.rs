@@ -139,7 +139,7 @@ impl WaitingKeys {
             self.requested.remove(&head);
             self.resumed.extend((state == KeyState::HasMore).then_some(key));
         }
-        self.request(left.withheld.into_iter().map(Head::OfKey));
+        self.request(left.blocked_keys.into_iter().map(Head::OfKey));
     }
 }
 

@@ -376,8 +376,10 @@ fn polls_search_after_a_slow_answer_and_stop_searching_after_two_quick_polls() {
 fn the_keys_of_a_failed_claim_are_requested_again_in_a_claim_of_their_own() {
     let mut model = Model::beside(0);
     let keys = [("a", KeyState::HasMore), ("b", KeyState::Blocked), ("c", KeyState::Finished)];
-    let left =
-        KeysLeft { keys: keys.map(|(key, state)| (key.into(), state)).into(), withheld: vec!["d".into()] };
+    let left = KeysLeft {
+        keys: keys.map(|(key, state)| (key.into(), state)).into(),
+        blocked_keys: vec!["d".into()],
+    };
     model.walk.settled(left, &Tally::default());
     let failed = model.walk.next(ROWS_MAX, &HashSet::new).unwrap();
     model.walk.claim_failed(failed);
@@ -390,14 +392,14 @@ fn the_keys_of_a_failed_claim_are_requested_again_in_a_claim_of_their_own() {
 #[test]
 fn a_key_whose_outcomes_were_not_written_is_not_resumed() {
     let mut model = Model::beside(0);
-    let left = KeysLeft { keys: vec![("a".into(), KeyState::HasMore)], withheld: Vec::new() };
+    let left = KeysLeft { keys: vec![("a".into(), KeyState::HasMore)], blocked_keys: Vec::new() };
     model.walk.settled(left, &Tally { gone: 1, ..Tally::default() });
     assert!(model.walk.is_over());
 }
 
 fn resume(walk: &mut Walk, keys: impl IntoIterator<Item = impl ToString>) {
     let keys = keys.into_iter().map(|key| (key.to_string(), KeyState::HasMore)).collect();
-    walk.settled(KeysLeft { keys, withheld: Vec::new() }, &Tally::default());
+    walk.settled(KeysLeft { keys, blocked_keys: Vec::new() }, &Tally::default());
 }
 
 #[test]

@@ -38,7 +38,7 @@ fn one_event(keys: &[String]) -> Batch {
 }
 
 fn left(key: &str, state: KeyState) -> KeysLeft {
-    KeysLeft { keys: vec![(key.into(), state)], withheld: Vec::new() }
+    KeysLeft { keys: vec![(key.into(), state)], blocked_keys: Vec::new() }
 }
 
 #[test]

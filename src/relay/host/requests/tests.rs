@@ -60,7 +60,7 @@ impl Scene {
     /// Commits the open claim of `KEY`.
     fn settle(&mut self, state: KeyState) {
         self.busy_keys.remove(KEY);
-        let left = KeysLeft { keys: vec![(KEY.into(), state)], withheld: Vec::new() };
+        let left = KeysLeft { keys: vec![(KEY.into(), state)], blocked_keys: Vec::new() };
         self.requests.settled(left, &Tally::default());
     }
 
@@ -171,7 +171,7 @@ fn an_event_behind_an_open_claim_of_its_key_is_claimed_once_more_after_the_settl
     assert_eq!((scene.next(), call.new_answers()), (None, vec![]));
     scene.settle(KeyState::Finished);
     assert_eq!(scene.claim(taken("a")), events(&["a"]));
-    let of_another_claim = KeysLeft { keys: Vec::new(), withheld: Vec::new() };
+    let of_another_claim = KeysLeft { keys: Vec::new(), blocked_keys: Vec::new() };
     scene.requests.settled(of_another_claim, &Tally::default());
     assert_eq!(scene.next(), None);
 }
@@ -184,7 +184,7 @@ fn an_event_behind_an_open_claim_of_its_key_is_not_claimed_again_when_other_clai
     let call = scene.call(&["a"]);
     scene.claim(held_back("a"));
     for keys in [vec![], vec![("other".into(), KeyState::Finished)]] {
-        scene.requests.settled(KeysLeft { keys, withheld: Vec::new() }, &Tally::default());
+        scene.requests.settled(KeysLeft { keys, blocked_keys: Vec::new() }, &Tally::default());
         assert_eq!((scene.next(), call.new_answers()), (None, vec![]));
     }
     scene.settle(KeyState::HasMore);
