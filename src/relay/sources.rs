@@ -18,7 +18,7 @@ use super::report::line::LogLine;
 use super::walk::Walk;
 use super::{Happening, Stop, Tick, subject};
 use crate::error::Result;
-use crate::source::{Flow, Moved, Mover, Unsettled, grouped};
+use crate::source::{Flow, Moved, Mover, UnsettledCount, grouped};
 
 /// While rows are still being moved, a drain starts as soon as this many moved events are waiting, or after
 /// `DRAIN_DELAY_MAX`. Most moves end sooner, and so need no second database session.
@@ -54,7 +54,7 @@ impl Sources {
         &mut self,
         engine: &mut Engine,
         walk: &mut dyn Cursor,
-        unsettled: &Arc<Unsettled>,
+        unsettled: &Arc<UnsettledCount>,
         stop: &Stop,
     ) -> Result<DrainEnd> {
         let rows_max = engine.limits.movable();

@@ -33,7 +33,7 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::event::Tally;
 use crate::outbox::{Batch, ClaimScope, SPAN_MAX, ScanKind};
-use crate::source::Unsettled;
+use crate::source::UnsettledCount;
 
 use super::cursor::Cursor;
 use super::key_queues::KeysLeft;
@@ -82,7 +82,7 @@ pub(super) struct Walk {
     has_lost_writes: bool,
     /// The number of events that were moved from source tables and are not settled yet. The count is shared with the
     /// thread that moves them.
-    pub(super) unsettled: Arc<Unsettled>,
+    pub(super) unsettled: Arc<UnsettledCount>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -19,9 +19,9 @@ const WAKE_UP: Duration = Duration::from_millis(5);
 
 /// An estimate of how many moved events the drain has yet to settle.
 #[derive(Debug, Default)]
-pub(crate) struct Unsettled(AtomicUsize);
+pub(crate) struct UnsettledCount(AtomicUsize);
 
-impl Unsettled {
+impl UnsettledCount {
     pub(crate) fn get(&self) -> usize {
         self.0.load(Relaxed)
     }
@@ -47,7 +47,7 @@ impl Unsettled {
 
 /// Tells the mover when to wait for the drain. One `Flow` lasts for one call of `Mover::move_rows`.
 pub(crate) struct Flow<'a> {
-    unsettled: &'a Unsettled,
+    unsettled: &'a UnsettledCount,
     is_halted: &'a dyn Fn() -> bool,
     /// The number of moved rows that `report` has already added to `unsettled`.
     reported: Cell<usize>,
@@ -57,7 +57,7 @@ pub(crate) struct Flow<'a> {
 }
 
 impl<'a> Flow<'a> {
-    pub(crate) fn new(unsettled: &'a Unsettled, is_halted: &'a dyn Fn() -> bool) -> Self {
+    pub(crate) fn new(unsettled: &'a UnsettledCount, is_halted: &'a dyn Fn() -> bool) -> Self {
         Self {
             unsettled,
             is_halted,

@@ -72,7 +72,7 @@ mod transaction;
 mod turn;
 mod zone;
 
-pub(crate) use flow::{Flow, Unsettled};
+pub(crate) use flow::{Flow, UnsettledCount};
 pub(crate) use grants::missing_grants;
 pub(crate) use group::{TableFinding, grouped};
 pub(crate) use mover::Mover;
