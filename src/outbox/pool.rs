@@ -311,7 +311,7 @@ impl PooledSession {
 
     fn new(mut session: DatabaseSession, database: &Database, claim: Option<&Settings>) -> Result<Self> {
         let table = database.table.clone();
-        let begin = session.begin();
+        let begin = session.begin_sql();
         let definition = session
             .call("looking at the table", move |client| table::check::complete(client, &begin, &table))?;
 

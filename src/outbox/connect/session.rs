@@ -347,7 +347,7 @@ impl DatabaseSession {
     }
 
     /// Returns the SQL that begins a transaction and sets its timeouts, for use with [`within_limits`].
-    pub(crate) fn begin(&self) -> Arc<str> {
+    pub(crate) fn begin_sql(&self) -> Arc<str> {
         Arc::clone(&self.begin)
     }
 
@@ -439,7 +439,7 @@ impl DatabaseSession {
         work: impl FnOnce(&mut Transaction<'_>) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let name = what.to_owned();
-        let begin = self.begin();
+        let begin = self.begin_sql();
         self.call(what, move |client| {
             let failed = |error: postgres::Error| failure(&name, &error);
             let builder = client.build_transaction().isolation_level(IsolationLevel::ReadCommitted);
@@ -464,7 +464,7 @@ impl DatabaseSession {
         work: impl FnOnce(&mut Client) -> std::result::Result<T, postgres::Error> + Send + 'static,
     ) -> Result<T> {
         let name = what.to_owned();
-        let begin = self.begin();
+        let begin = self.begin_sql();
         self.call(what, move |client| within_limits(client, &begin, &name, work))
     }
 }

@@ -79,7 +79,7 @@ impl Inspector {
         work: impl FnOnce(&mut Client, &str) -> Result<T> + Send + 'static,
     ) -> Result<T> {
         let session = self.session()?;
-        let begin = session.begin();
+        let begin = session.begin_sql();
         let result = session.call(what, move |client| work(client, &begin));
         if result.is_err() {
             // The session may be in the middle of a transaction, so it is not used again.

@@ -59,7 +59,7 @@ impl CheckpointStore {
     pub(crate) fn lock(&mut self) -> Result<bool> {
         let database = &self.outbox.database;
         let mut session = SessionOpener::default().open(database)?;
-        let begin = session.begin();
+        let begin = session.begin_sql();
         let idle_ms = database.claim_max_idle.as_millis().to_string();
         let parameters = values![table = quoted_table(&database.table), idle_ms].or(&self.key);
         let is_ours = session.call(LOCKING, move |client| {

@@ -31,7 +31,7 @@ impl Outbox {
     pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
         self.with_session(|pooled| {
-            let begin = pooled.session.begin();
+            let begin = pooled.session.begin_sql();
             let definition = pooled.definition.clone();
             let settings = settings.clone();
             pooled
@@ -44,7 +44,7 @@ impl Outbox {
     fn reread_findings(&mut self, depth: Depth) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
         self.with_session(|pooled| {
-            let begin = pooled.session.begin();
+            let begin = pooled.session.begin_sql();
             let settings = settings.clone();
             pooled.session.call(WHAT, move |client| findings(client, &begin, &settings, depth))
         })

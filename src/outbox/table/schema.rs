@@ -115,7 +115,7 @@ fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
         Err(error) if error.kind() == Kind::Configuration => SessionOpener::default().open(database)?,
         opened => opened?,
     };
-    let begin = session.begin();
+    let begin = session.begin_sql();
     let database = database.clone();
     session.call_for(INIT_MAX, "init", move |client| {
         let done = Init { client, table: &database.table, notifies }.run(&database, &begin)?;

@@ -126,7 +126,7 @@ fn is_foreign(session: &mut DatabaseSession, table: &TableName) -> Result<bool> 
 
 /// Returns the table's definition, or `None` if its columns are not those of an outbox.
 fn outbox_definition(session: &mut DatabaseSession, table: &TableName) -> Result<Option<TableDefinition>> {
-    let begin = session.begin();
+    let begin = session.begin_sql();
     let table = table.clone();
     match session.call(WHAT, move |client| TableDefinition::read(client, &begin, &table)) {
         Err(error) if error.kind() != Kind::Configuration => Err(error),
