@@ -114,7 +114,7 @@ pub(crate) fn json_string(text: &str) -> String {
 
 /// Splits the text before the first unescaped character for which `is_end` is true. A backslash escapes the next
 /// character. Returns the first part without the escaping backslashes, and the remaining text.
-pub(crate) fn unescaped(text: &str, is_end: fn(char) -> bool) -> (String, &str) {
+pub(crate) fn split_unescaped(text: &str, is_end: fn(char) -> bool) -> (String, &str) {
     let mut value = String::new();
     let mut chars = text.char_indices();
     while let Some((at, c)) = chars.next() {
@@ -151,13 +151,13 @@ pub fn shell_word(text: &str) -> String {
 }
 
 /// Returns an identifier in double quotes, as SQL text. The identifier must hold no NUL.
-pub(crate) fn quoted(identifier: &str) -> String {
+pub(crate) fn quote_identifier(identifier: &str) -> String {
     format!("\"{}\"", identifier.replace('"', "\"\""))
 }
 
 /// Returns the text as an SQL string constant. With the prefix `E`, a backslash means the same whatever
 /// `standard_conforming_strings` is.
-pub(crate) fn literal(text: &str) -> String {
+pub(crate) fn quote_literal(text: &str) -> String {
     let prefix = if text.contains('\\') { "E" } else { "" };
     format!("{prefix}'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
@@ -168,7 +168,7 @@ mod tests {
 
     #[test]
     fn backslashes_and_quotes_are_doubled_in_a_string_constant() {
-        assert_eq!([literal("a'b"), literal(r"a\'b")], ["'a''b'", r"E'a\\''b'"]);
+        assert_eq!([quote_literal("a'b"), quote_literal(r"a\'b")], ["'a''b'", r"E'a\\''b'"]);
     }
 
     #[test]

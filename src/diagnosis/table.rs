@@ -221,7 +221,7 @@ fn unreadable_sequence(name: &str, role: &str) -> Finding {
         format!(
             "not checked: role {role} may not read {name}, so it is not known whether it is ahead of all ids"
         ),
-        format!("grant select on sequence {name} to {}", text::quoted(role)),
+        format!("grant select on sequence {name} to {}", text::quote_identifier(role)),
     )
 }
 

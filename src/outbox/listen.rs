@@ -11,7 +11,7 @@ use crate::error::{Error, Kind, Result, Server};
 
 use super::connect::failure::failure;
 use super::connect::session::{DatabaseSession, SessionOpener};
-use super::sql::{self, ClientExt, quoted, quoted_table, render, values};
+use super::sql::{self, ClientExt, quote_identifier, quoted_table, render, values};
 use super::table::function::Function;
 use super::table::{QueryResult, missing};
 use crate::config::url::database::DatabaseAddress;
@@ -140,7 +140,7 @@ fn begin(client: &mut Client, table: &TableName) -> QueryResult<(Option<String>,
     let row = client.row(sql::listen::CHANNEL, values)?;
     let channel: Option<String> = row.try_get("channel")?;
     if let Some(channel) = &channel {
-        client.batch_execute(&render(sql::listen::BEGIN, &[("channel", &quoted(channel))]))?;
+        client.batch_execute(&render(sql::listen::BEGIN, &[("channel", &quote_identifier(channel))]))?;
     }
     Ok((channel, row.try_get("has_trigger")?))
 }

@@ -22,7 +22,7 @@ use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{ClientExt, Step, columns, source, values};
 use crate::outbox::table::{init_command, widen_event_id};
 use crate::shell;
-use crate::text::literal;
+use crate::text::quote_literal;
 
 /// What a batch does with a row.
 #[derive(Clone, PartialEq)]
@@ -175,7 +175,7 @@ impl SourceBatch {
         let rows = self.rows.iter().take(count);
         let versions: Vec<_> =
             rows.map(|(row, beforehand)| beforehand.is_none().then_some(&row.version)).collect();
-        literal(&json!(versions).to_string())
+        quote_literal(&json!(versions).to_string())
     }
 }
 

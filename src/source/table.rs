@@ -15,7 +15,7 @@ use crate::outbox::connect::failure::{failure, outdated};
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Prepared, Statements, Step, Values, quoted_table, render, source, values};
 use crate::outbox::table::QueryResult;
-use crate::text::literal;
+use crate::text::quote_literal;
 
 /// One query checks this many tables for pending rows. If that query fails, each of its tables is examined separately.
 const TABLES_PER_QUERY: usize = 50;
@@ -148,7 +148,7 @@ impl SourceTable {
         match self.source.get(key) {
             // The SQL may end in a `--` comment. The added line break keeps that comment from swallowing the rest of
             // the statement.
-            Some(sql) => sql.replace("{schema}", &literal(schema)) + "\n",
+            Some(sql) => sql.replace("{schema}", &quote_literal(schema)) + "\n",
             None if key == "order_by" => "age(xmin) desc".into(),
             None => "null".into(),
         }

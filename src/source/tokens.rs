@@ -152,7 +152,7 @@ fn after_token(sql: &str) -> Option<&str> {
 
 fn after_escape_string(mut sql: &str) -> Option<&str> {
     while let Some(inside) = sql.strip_prefix('\'') {
-        let (_, rest) = crate::text::unescaped(inside, |c| c == '\'');
+        let (_, rest) = crate::text::split_unescaped(inside, |c| c == '\'');
         sql = rest.strip_prefix('\'')?;
     }
     Some(sql)

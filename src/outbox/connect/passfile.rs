@@ -8,7 +8,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use crate::config::url::{PATH_EXPECTED, is_file_content};
-use crate::text::unescaped;
+use crate::text::split_unescaped;
 
 /// At most this many bytes of the password file are read. A real password file is far smaller.
 const FILE_MAX: u64 = 1024 * 1024;
@@ -113,7 +113,7 @@ struct Field<'a> {
 
 /// Parses the first field of `text`.
 fn field(text: &str) -> Field<'_> {
-    let (value, rest) = unescaped(text, |c| c == ':');
+    let (value, rest) = split_unescaped(text, |c| c == ':');
     Field { value, after_colon: rest.strip_prefix(':'), is_wildcard: text.strip_suffix(rest) == Some("*") }
 }
 

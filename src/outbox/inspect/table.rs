@@ -10,7 +10,8 @@ use super::Inspector;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::settle::probe::{PROBING, probe};
 use crate::outbox::sql::{
-    self, ClientExt, Statements, claim_values, integer, quoted, quoted_table, render, suffixed, values,
+    self, ClientExt, Statements, claim_values, integer, quote_identifier, quoted_table, render, suffixed,
+    values,
 };
 use crate::outbox::table::QueryResult;
 use crate::outbox::table::advice::{self, Depth};
@@ -253,11 +254,11 @@ impl Inspector {
 fn grants(row: &Row, name: &str, role: &str) -> QueryResult<(Grants, Vec<String>)> {
     let schema: String = row.try_get("schema")?;
     let table = quoted_table(&TableName { schema: Some(schema.clone()), name: name.into() });
-    let grant = |right: &str, on: &str| format!("grant {right} on {on} to {}", quoted(role));
+    let grant = |right: &str, on: &str| format!("grant {right} on {on} to {}", quote_identifier(role));
     let mut missing = Vec::new();
     let mut names = Vec::new();
     for (column, right, object, in_words) in [
-        ("may_use_schema", "usage", &format!("schema {}", quoted(&schema)), "the table's schema"),
+        ("may_use_schema", "usage", &format!("schema {}", quote_identifier(&schema)), "the table's schema"),
         ("may_read", "select", &table, "the table"),
         // The relay does not write expired_at, but `retry` does.
         ("may_write", &format!("update ({}, expired_at)", WRITTEN.join(", ")), &table, "the table"),
@@ -277,9 +278,10 @@ fn grants(row: &Row, name: &str, role: &str) -> QueryResult<(Grants, Vec<String>
         sees: match (row.try_get("has_row_security")?, row.try_get("has_policy")?) {
             (false, _) => Sees::All,
             (true, true) => Sees::Some,
-            (true, false) => {
-                Sees::None(format!("create policy outboxd on {table} to {} using (true)", quoted(role)))
-            }
+            (true, false) => Sees::None(format!(
+                "create policy outboxd on {table} to {} using (true)",
+                quote_identifier(role)
+            )),
         },
         bytes: u64::try_from(row.try_get::<_, i64>("bytes")?).unwrap_or(0),
     };
@@ -289,7 +291,10 @@ fn grants(row: &Row, name: &str, role: &str) -> QueryResult<(Grants, Vec<String>
 /// Returns true if `plan` has an index scan on `index`. The server quotes the name only if necessary, so both spellings
 /// are searched for.
 fn goes_along(plan: &[String], index: &str) -> bool {
-    let forms = [format!("Index Scan using {index} on "), format!("Index Scan using {} on ", quoted(index))];
+    let forms = [
+        format!("Index Scan using {index} on "),
+        format!("Index Scan using {} on ", quote_identifier(index)),
+    ];
     plan.iter().any(|line| forms.iter().any(|form| line.contains(form.as_str())))
 }
 

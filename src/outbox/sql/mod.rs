@@ -22,8 +22,8 @@ use std::time::Duration;
 use crate::config::Settings;
 use crate::config::{Database, OnDead, TableName};
 use crate::message::HEADERS_TEXT_MAX;
-use crate::text::literal;
-pub(super) use crate::text::quoted;
+pub(super) use crate::text::quote_identifier;
+use crate::text::quote_literal;
 
 pub(crate) use named::{ClientExt, Values, columns, from_row, values, with_constant};
 pub(crate) use prepared::{Prepared, Step};
@@ -215,7 +215,7 @@ pub(super) fn limits_begin(database: &Database) -> String {
 /// Returns the configured time zone as a SQL literal. If none is configured, returns `default`, which selects the
 /// session's own zone.
 fn time_zone(database: &Database) -> String {
-    database.time_zone.as_deref().map_or("default".into(), literal)
+    database.time_zone.as_deref().map_or("default".into(), quote_literal)
 }
 
 /// Returns the parameters of the SQL parts `state`, `size` and `fetched`. `drain_age` is zero, so a claim overrides it.
@@ -255,8 +255,8 @@ pub(super) fn suffixed(table: &TableName, suffix: &str) -> String {
 /// Returns the table's name, quoted for use in SQL.
 pub(crate) fn quoted_table(table: &TableName) -> String {
     match &table.schema {
-        Some(schema) => format!("{}.{}", quoted(schema), quoted(&table.name)),
-        None => quoted(&table.name),
+        Some(schema) => format!("{}.{}", quote_identifier(schema), quote_identifier(&table.name)),
+        None => quote_identifier(&table.name),
     }
 }
 

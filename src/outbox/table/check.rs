@@ -16,8 +16,8 @@ use crate::error::{Error, Kind, Result, item};
 use crate::outbox::connect::cause::lacks_replica_identity;
 use crate::outbox::connect::failure::failure;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, ClientExt, quoted, quoted_table, render, values};
-use crate::text::literal;
+use crate::outbox::sql::{self, ClientExt, quote_identifier, quoted_table, render, values};
+use crate::text::quote_literal;
 
 /// The column `last_error` must hold at least this many characters, or the relay's marks for possible duplicates may be
 /// cut off.
@@ -137,12 +137,12 @@ impl Write {
         let field = |column: &&Column| {
             let varies = column.is_generated || VARYING.split(' ').any(|name| name == column.name);
             let value = match (self.value(column), &column.default) {
-                (Some(value), _) => value.map_or("null".into(), literal),
+                (Some(value), _) => value.map_or("null".into(), quote_literal),
                 (None, Some(default)) if !varies => default.clone(),
                 _ if varies || column.is_not_null => unknown(column).into(),
                 _ => "null".into(),
             };
-            format!("({value})::{} as {}", column.base, quoted(&column.name))
+            format!("({value})::{} as {}", column.base, quote_identifier(&column.name))
         };
         columns.iter().map(field).collect::<Vec<_>>().join(", ")
     }
@@ -237,7 +237,8 @@ fn of_column(
 
     let Column { name, declared, .. } = column;
     let table = quoted_table(&relation.table);
-    let alter = |change: &str| format!("fix it with: alter table {table} alter {} {change}", quoted(name));
+    let alter =
+        |change: &str| format!("fix it with: alter table {table} alter {} {change}", quote_identifier(name));
     let mut findings = Vec::new();
     for (obstacle, writes) in refused {
         let (cause, fix) = match obstacle {
@@ -294,7 +295,7 @@ fn obstacle(client: &mut Client, column: &Column, write: &Write) -> QueryResult<
         return Ok(None);
     }
 
-    let value = value.map_or("null".into(), literal);
+    let value = value.map_or("null".into(), quote_literal);
     let cast = render(sql::check::VALUE, &[("value", &value), ("type", &column.declared)]);
     let refused = attempt(client, &cast, values![])?.err();
     Ok(refused.as_ref().and_then(postgres::Error::as_db_error).and_then(|error| match *error.code() {
@@ -338,7 +339,7 @@ fn of_constraints(
         let name: &str = row.try_get("name")?;
         let child: Option<&str> = row.try_get("child")?;
         let drop = format!("fix it with: alter table {} drop constraint {name}", child.unwrap_or(&table));
-        let more = |between| statuses(&refused, literal).join(between);
+        let more = |between| statuses(&refused, quote_literal).join(between);
         // If the constraint covers only `status`, the remedy extends it to more statuses instead of dropping it.
         let fix = match row.try_get::<_, Option<&str>>("referenced")? {
             _ if names != ["status"] || !row.try_get::<_, bool>("has_one_column")? => {

@@ -2,8 +2,8 @@
 
 use crate::config::TableName;
 
-use crate::outbox::sql::{self, quoted, quoted_table, render, schema, suffixed, without_comments};
-use crate::text::literal;
+use crate::outbox::sql::{self, quote_identifier, quoted_table, render, schema, suffixed, without_comments};
+use crate::text::quote_literal;
 
 /// This SQL creates the table, or adds the columns that an existing table lacks. The earlier file `0001` is no longer
 /// applied, because its `event_id` is too short for a UUID.
@@ -118,8 +118,8 @@ pub(super) fn quoted_index(table: &TableName, index: Index) -> String {
 
 /// Returns the statement that creates the table's schema, or an empty string if the table's name has no schema.
 pub(super) fn schema_create(table: &TableName) -> String {
-    let Some(schema) = table.schema.as_deref().map(quoted) else { return String::new() };
-    let name = literal(&schema);
+    let Some(schema) = table.schema.as_deref().map(quote_identifier) else { return String::new() };
+    let name = quote_literal(&schema);
     let outer = dollar_quote("do", table);
     render(sql::init::SCHEMA_CREATE, &[("schema", &schema), ("schema_name", &name), ("outer", &outer)])
         + "\n\n"
@@ -137,9 +137,9 @@ pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> Str
     render(
         sql::init::IN_SCHEMA,
         &[
-            ("statement", &statement.replace('%', "%%").replace(&quoted(UNKNOWN), "%1$s")),
+            ("statement", &statement.replace('%', "%%").replace(&quote_identifier(UNKNOWN), "%1$s")),
             ("inner", &dollar_quote("sql", table)),
-            ("table_name", &literal(&quoted_table(table))),
+            ("table_name", &quote_literal(&quoted_table(table))),
         ],
     ) + "\n"
 }
@@ -157,8 +157,9 @@ pub(super) fn dollar_quote(word: &str, table: &TableName) -> String {
 /// Replaces the placeholders in `text` with the names of the table and its indexes.
 pub(super) fn named(text: &str, table: &TableName) -> String {
     let name = quoted_table(table);
-    let literal = literal(&name);
-    let indexes = Index::ALL.map(|index| (index.placeholder(), quoted(&suffixed(table, index.suffix()))));
+    let literal = quote_literal(&name);
+    let indexes =
+        Index::ALL.map(|index| (index.placeholder(), quote_identifier(&suffixed(table, index.suffix()))));
     let mut values =
         vec![("table", name.as_str()), ("table_name", &literal), ("concurrently", "concurrently")];
     values.extend(indexes.iter().map(|(placeholder, index)| (placeholder.as_str(), index.as_str())));

@@ -11,7 +11,7 @@ use super::{QueryResult, init_command};
 use crate::error::finding::Finding;
 use crate::error::item;
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, schema, suffixed, values};
-use crate::text::literal;
+use crate::text::quote_literal;
 
 /// The dollar quote that encloses a function's body in the schema files.
 const BODY: &str = "$body$";
@@ -114,7 +114,7 @@ impl Function {
             &[
                 ("function", &self.name(table)),
                 ("notify", &self.name(table)),
-                ("trigger", &sql::quoted(&suffixed(table, "notify"))),
+                ("trigger", &sql::quote_identifier(&suffixed(table, "notify"))),
                 ("append", &Self::Append.name(table)),
                 ("table", &quoted),
                 ("payload_type", payload_type),
@@ -186,14 +186,14 @@ pub(super) const CHOOSE_OTHER_NAME: &str = "tables named outbox and event_outbox
 pub(super) fn unless_taken(table: &TableName, statements: &str) -> String {
     let bare = TableName { schema: None, ..table.clone() };
     let signatures: Vec<_> =
-        Function::all(PayloadType::TEXT).map(|function| literal(&function.signature(&bare))).collect();
+        Function::all(PayloadType::TEXT).map(|function| quote_literal(&function.signature(&bare))).collect();
     render(
         sql::init::UNLESS_TAKEN,
         &[
             ("statement", statements.trim_end()),
             ("outer", &dollar_quote("checked", table)),
-            ("schema", &literal(table.schema.as_deref().unwrap_or_default())),
-            ("table_name", &literal(&quoted_table(&bare))),
+            ("schema", &quote_literal(table.schema.as_deref().unwrap_or_default())),
+            ("table_name", &quote_literal(&quoted_table(&bare))),
             ("signatures", &signatures.join(",\n    ")),
         ],
     ) + "\n"

@@ -9,7 +9,7 @@ use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
-use crate::text::literal;
+use crate::text::quote_literal;
 
 /// Builds one index without blocking writers, and continues an interrupted build. [`IndexAction::DropIncomplete`]
 /// drops the incomplete index instead.
@@ -49,7 +49,8 @@ pub(super) fn findings(client: &mut Client, table: &TableName) -> QueryResult<Ve
 
     let mut plans = String::new();
     for status in ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"] {
-        let explain = render(sql::partition::HOLDING, &[("table", &quoted), ("value", &literal(status))]);
+        let explain =
+            render(sql::partition::HOLDING, &[("table", &quoted), ("value", &quote_literal(status))]);
         // An error is ignored here, because other checks report a missing privilege or enum label.
         let Some(row) = attempt(client, &explain, values![])?.unwrap_or_default().pop() else { continue };
         let plan: &str = row.try_get(0)?;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::text::literal;
+use crate::text::quote_literal;
 
 /// These words in a column's name say nothing about its role, as in `is_sent`, `ProcessedOnUtc` or
 /// `event_payload_json`.
@@ -231,7 +231,7 @@ impl SourceColumn {
             return None;
         }
         let is_bare = self.is("bool") || (self.is("number") && value.parse::<i64>().is_ok());
-        Some(if is_bare { value.into() } else { literal(value) })
+        Some(if is_bare { value.into() } else { quote_literal(value) })
     }
 }
 

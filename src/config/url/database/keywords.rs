@@ -5,7 +5,7 @@
 use std::collections::BTreeMap;
 
 use crate::config::url::{describe_parameter, is_among, is_same_name, names_password};
-use crate::text::quoted;
+use crate::text::quote_identifier;
 
 /// The value of each libpq keyword. If a keyword is repeated, its last value counts, except that repeated servers in a
 /// URL's query form a list.
@@ -187,7 +187,7 @@ pub(super) fn as_libpq(keyword: &str, value: String) -> String {
 }
 
 fn as_identifier(name: String) -> String {
-    if name.bytes().all(|byte| byte.is_ascii_lowercase()) { name } else { quoted(&name) }
+    if name.bytes().all(|byte| byte.is_ascii_lowercase()) { name } else { quote_identifier(&name) }
 }
 
 fn unsupported(name: &str, index: usize, may_be_password: bool) -> String {

@@ -10,7 +10,7 @@ use percent_encoding::percent_decode_str;
 
 use super::keywords::{self, Parameters, keyword};
 use crate::config::url::{HINT_ENCODE, has_login, has_stray_password, is_among, names_password};
-use crate::text::{unescaped, unquoted};
+use crate::text::{split_unescaped, unquoted};
 
 /// The error text for a string that has none of the accepted forms.
 pub(crate) const FORM: &str = "expected postgres://user:password@host:port/database";
@@ -243,8 +243,8 @@ fn semicolon_value(text: &str) -> Result<(String, &str), String> {
 /// Parses a value that ends at a space or is in single quotes, and returns it with the remaining text. A backslash
 /// escapes the next character.
 fn libpq_value(text: &str) -> Result<(String, &str), String> {
-    let Some(inside) = text.strip_prefix('\'') else { return Ok(unescaped(text, char::is_whitespace)) };
-    let (value, rest) = unescaped(inside, |c| c == '\'');
+    let Some(inside) = text.strip_prefix('\'') else { return Ok(split_unescaped(text, char::is_whitespace)) };
+    let (value, rest) = split_unescaped(inside, |c| c == '\'');
     Ok((value, rest.strip_prefix('\'').ok_or("has a value without its closing quote")?))
 }
 
