@@ -173,7 +173,7 @@ impl ClaimQueries for BisectingQueries<'_> {
 
         for column_count in [3, 2, 1, 0] {
             let Bisected { rows: read, failed } =
-                self.bisect(&bad, |queries, ids| remains(queries, ids, column_count))?;
+                self.bisect(&bad, |queries, ids| fetch_minimal_rows(queries, ids, column_count))?;
             rows.extend(read);
             bad = failed.into_iter().map(|(id, _)| id).collect();
         }
@@ -198,7 +198,7 @@ impl ClaimQueries for BisectingQueries<'_> {
 
 /// Reads just enough of unreadable rows to mark them as DEAD and to name them in the log. `column_count` says how many
 /// of `event_id`, `event_type` and `last_error` to read, since each of them may be unreadable too.
-fn remains(queries: &mut PostgresQueries<'_>, ids: &[i64], column_count: i32) -> Result<Vec<Row>> {
+fn fetch_minimal_rows(queries: &mut PostgresQueries<'_>, ids: &[i64], column_count: i32) -> Result<Vec<Row>> {
     queries.query(sql::claim::REMAINS, values![ids, values = column_count], |row| {
         let text = |column| lossy(row, column).map(Option::unwrap_or_default);
         let mut event = Event::new(row.try_get("id")?, text("event_id")?, text("event_type")?);
