@@ -12,14 +12,8 @@ use crate::event::Reason;
 use crate::message::Message;
 use crate::route::ExchangeType;
 
-use super::amiquip::convert::{ChannelError, Closed};
+use super::amiquip::convert::{ACCESS_REFUSED, ChannelError, Closed, PRECONDITION_FAILED};
 use super::{Job, LookupResult, Session, lost};
-
-/// The reply code ACCESS_REFUSED.
-const DENIED: u16 = 403;
-
-/// The reply code PRECONDITION_FAILED.
-const INVALID: u16 = 406;
 
 /// The reason why a reply code is only a guess; see `non_latin.rs`.
 const UNREPORTED: &str = "RabbitMQ cannot report errors for names with characters outside Latin-1";
@@ -70,7 +64,7 @@ impl Session {
     pub(super) fn declare_exchange(&mut self, exchange: &str, kind: ExchangeType) -> Result<LookupResult> {
         self.exchanges.known.remove(exchange);
         let denied =
-            ChannelError { code: DENIED, text: format!("probably ACCESS_REFUSED, but {UNREPORTED}") };
+            ChannelError { code: ACCESS_REFUSED, text: format!("probably ACCESS_REFUSED, but {UNREPORTED}") };
         let answer = self.request_about(exchange, denied, |client| client.declare_exchange(exchange, kind));
         let lookup = match self.refusal_of(answer)? {
             None => {
@@ -97,11 +91,11 @@ impl Session {
         }
         // If the broker cannot say why it rejected the declare, assume that the invalid argument was the reason, and
         // not a missing permission.
-        let invalid = ChannelError { code: INVALID, text: String::new() };
+        let invalid = ChannelError { code: PRECONDITION_FAILED, text: String::new() };
         let answer =
             self.request_about(exchange, invalid, |client| client.declare_exchange_invalidly(exchange, kind));
         let refusal = self.refusal_of(answer)?;
-        Ok(refusal.filter(|error| error.code == DENIED).map(|error| explain(exchange, &error)))
+        Ok(refusal.filter(|error| error.code == ACCESS_REFUSED).map(|error| explain(exchange, &error)))
     }
 
     /// Compares an existing exchange with the one that the relay would declare, and returns the broker's description of
@@ -119,11 +113,13 @@ impl Session {
         if self.find_exchange(exchange)? != LookupResult::Found {
             return Ok(None);
         }
-        let unlike =
-            ChannelError { code: INVALID, text: format!("probably PRECONDITION_FAILED, but {UNREPORTED}") };
+        let unlike = ChannelError {
+            code: PRECONDITION_FAILED,
+            text: format!("probably PRECONDITION_FAILED, but {UNREPORTED}"),
+        };
         let answer = self.request_about(exchange, unlike, |client| client.declare_exchange(exchange, kind));
         let refusal = self.refusal_of(answer)?;
-        Ok(refusal.filter(|error| error.code == INVALID).map(|error| error.to_string()))
+        Ok(refusal.filter(|error| error.code == PRECONDITION_FAILED).map(|error| error.to_string()))
     }
 
     fn type_to_declare(&self, message: &Message) -> Option<ExchangeType> {
@@ -144,7 +140,7 @@ impl Session {
 /// Returns the error for a declare that the broker rejected.
 fn explain(exchange: &str, error: &ChannelError) -> Finding {
     let remedy = match error.code {
-        DENIED => {
+        ACCESS_REFUSED => {
             "give the broker's user the configure permission on the exchange, \
              or declare the exchange yourself"
         }
@@ -161,7 +157,8 @@ mod tests {
 
     #[test]
     fn the_text_of_a_denied_declare_is_read_back_as_a_missing_exchange() {
-        let text = explain("shop", &ChannelError { code: DENIED, text: "ACCESS_REFUSED".into() }).to_string();
+        let text = explain("shop", &ChannelError { code: ACCESS_REFUSED, text: "ACCESS_REFUSED".into() })
+            .to_string();
         assert_eq!(last_error::reason(&text), Reason::NoExchange);
     }
 }

@@ -11,11 +11,8 @@ use crate::event::last_error::MissingConfirm;
 use crate::event::{Attempt, Reason};
 use crate::message::{Address, FRAME_MAX, Message, check_frame};
 
-use super::amiquip::convert::{self, ChannelError, Closed};
+use super::amiquip::convert::{self, ACCESS_REFUSED, ChannelError, Closed, NOT_FOUND, RESOURCE_LOCKED};
 use super::{Job, QueueCounts, Session, State, lost, returns};
-
-/// The reply code for a missing exchange or queue.
-pub(super) const NOT_FOUND: u16 = 404;
 
 /// The broker's answer to the question whether an exchange or a queue exists.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -219,10 +216,11 @@ impl Session {
     /// connection has ended instead, every job gets its outcome and an error is returned.
     fn lookup_result(&mut self, answer: Result<(), Closed>) -> Result<LookupResult, Error> {
         match answer {
-            // The broker answers 405 (RESOURCE_LOCKED) for a queue that exists but is exclusive to another
-            // connection.
-            Ok(()) | Err(Closed::Channel(ChannelError { code: 405, .. })) => Ok(LookupResult::Found),
-            Err(Closed::Channel(ChannelError { code: 403, .. })) => Ok(LookupResult::Hidden),
+            // The broker answers RESOURCE_LOCKED for a queue that exists but is exclusive to another connection.
+            Ok(()) | Err(Closed::Channel(ChannelError { code: RESOURCE_LOCKED, .. })) => {
+                Ok(LookupResult::Found)
+            }
+            Err(Closed::Channel(ChannelError { code: ACCESS_REFUSED, .. })) => Ok(LookupResult::Hidden),
             Err(Closed::Channel(error)) => Ok(LookupResult::after(&error)),
             Err(Closed::Connection(why)) => Err(lost(&self.on_connection_end(why))),
         }

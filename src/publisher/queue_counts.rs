@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::Receiver;
 
 use super::amiquip::client::{ANSWER_LIMIT, Counted};
-use super::amiquip::convert::{ChannelError, Closed};
-use super::preflight::{NOT_FOUND, no_queue};
+use super::amiquip::convert::{ACCESS_REFUSED, ChannelError, Closed, NOT_FOUND};
+use super::preflight::no_queue;
 use super::{QueueCounts, Session, non_latin};
 
 /// The next queue is asked after this time, while the question stays open on a channel of its own.
@@ -17,8 +17,6 @@ const TURN_MAX: Duration = Duration::from_millis(500);
 /// No further queue is asked after this time. Then the open questions get `LATE_ANSWER_MAX` more.
 const REQUEST_PHASE_MAX: Duration = Duration::from_secs(25);
 const LATE_ANSWER_MAX: Duration = Duration::from_secs(10);
-
-const ACCESS_REFUSED: u16 = 403;
 
 /// What the broker has said about one queue.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -11,6 +11,13 @@ use crate::message::Message;
 use crate::config::LoginNames;
 use crate::config::url::broker::BrokerAddress;
 
+// These are reply codes of AMQP 0-9-1, with the names that the specification gives them.
+pub(in crate::publisher) const ACCESS_REFUSED: u16 = 403;
+pub(in crate::publisher) const NOT_FOUND: u16 = 404;
+pub(in crate::publisher) const RESOURCE_LOCKED: u16 = 405;
+pub(in crate::publisher) const PRECONDITION_FAILED: u16 = 406;
+const NOT_ALLOWED: u16 = 530;
+
 /// Passes the message to the client's I/O thread. `Ok` does not mean that the broker has received the message.
 pub(in crate::publisher) fn publish(channel: &Channel, message: &Message) -> amiquip::Result<()> {
     channel.basic_publish(
@@ -90,7 +97,7 @@ impl Closed {
             // The broker's auth backend (an LDAP server, for example) could not check the permission. No event is at
             // fault, so this counts as a connection error. Older brokers send the same error when the connection's
             // token has expired.
-            amiquip::Error::ServerClosedChannel { code: 403, message, .. }
+            amiquip::Error::ServerClosedChannel { code: ACCESS_REFUSED, message, .. }
                 if names_backend_error(message) =>
             {
                 Self::Connection(describe(error))
@@ -113,8 +120,8 @@ pub(crate) struct ChannelError {
 impl ChannelError {
     pub(in crate::publisher) fn reason(&self) -> Reason {
         match self.code {
-            403 => Reason::Denied,
-            404 => Reason::NoExchange,
+            ACCESS_REFUSED => Reason::Denied,
+            NOT_FOUND => Reason::NoExchange,
             _ if self.text.contains("message size ") => Reason::TooLarge,
             _ => Reason::Other,
         }
@@ -123,7 +130,7 @@ impl ChannelError {
     /// Returns whether this is an access error whose text the broker has cut off at 255 bytes. If the real cause is a
     /// failure of the broker's auth backend, the text says so only at its end, so that part may be missing.
     pub(in crate::publisher) fn is_truncated_denial(&self) -> bool {
-        self.code == 403 && self.text.ends_with("...")
+        self.code == ACCESS_REFUSED && self.text.ends_with("...")
     }
 
     /// Returns whether this error means that no message can be published to `exchange`, because the exchange is
@@ -132,13 +139,13 @@ impl ChannelError {
     pub(in crate::publisher) fn is_about(&self, exchange: &str) -> bool {
         let name = if exchange.is_empty() { "amq.default" } else { exchange };
         let is_named = self.text.contains(&format!("exchange '{name}'"));
-        matches!(self.code, 403 | 404) && is_named && !self.text.contains("access to topic")
+        matches!(self.code, ACCESS_REFUSED | NOT_FOUND) && is_named && !self.text.contains("access to topic")
     }
 
     /// Returns whether a topic permission denies the message's routing key on its exchange.
     pub(in crate::publisher) fn denies_topic_of(&self, message: &Message) -> bool {
         let Message { exchange, routing_key, .. } = message;
-        self.code == 403
+        self.code == ACCESS_REFUSED
             && self.text.contains(&format!("access to topic '{routing_key}' in exchange '{exchange}'"))
     }
 }
@@ -195,18 +202,19 @@ pub(in crate::publisher) fn opening_failed(
             failed(denied, "login refused, or the broker ended the connection during the login")
                 .with_remedy(format!("{check_credentials}; the URL's virtual host is {vhost:?}"))
         }
-        ServerClosedConnection { code: 530, message } if names_limit(message) => {
+        ServerClosedConnection { code: NOT_ALLOWED, message } if names_limit(message) => {
             failed(unavailable, message).with_remedy(AT_LIMIT)
         }
-        ServerClosedConnection { code: 530 | 403, message }
+        ServerClosedConnection { code: NOT_ALLOWED | ACCESS_REFUSED, message }
             if names_backend_error(message) || message.contains("limit cannot be queried") =>
         {
             failed(unavailable, message).with_remedy("see the log of that RabbitMQ node")
         }
         ExhaustedChannelIds => failed(unavailable, &describe(error)).with_remedy(AT_LIMIT),
-        ServerClosedConnection { code: 530 | 403, message } => failed(denied, message).with_remedy(format!(
-            "check the virtual host in {url}, read as {vhost:?}, and the user's permissions on it"
-        )),
+        ServerClosedConnection { code: NOT_ALLOWED | ACCESS_REFUSED, message } => failed(denied, message)
+            .with_remedy(format!(
+                "check the virtual host in {url}, read as {vhost:?}, and the user's permissions on it"
+            )),
         #[cfg(feature = "tls")]
         TlsHandshake { source } if source.to_string().contains("certificate") => {
             failed(Kind::Configuration, &source.to_string())
