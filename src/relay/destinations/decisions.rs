@@ -33,14 +33,14 @@ pub(in crate::relay) struct Decisions {
 impl Destinations {
     /// Prepares to decide on the `ready` events of a claim that has locked its rows at `locked_at`.
     pub(in crate::relay) fn decisions(&self, ready: &[Box<Row>], locked_at: Instant) -> Decisions {
-        let untried = if self.entries.is_empty() { 0 } else { self.count_untried(ready) };
+        let untried = if self.tracked.is_empty() { 0 } else { self.count_untried(ready) };
         Decisions { locked_at, untried, made: HashMap::new() }
     }
 
     /// Returns whether a claim's events go on waiting without a new decision. They do while any claim waits for a
     /// probe, until their own claim is older than [`PROBE_WAIT`].
     pub(in crate::relay) fn keeps_waiting(&self, locked_at: Instant) -> bool {
-        clock::since(locked_at) <= PROBE_WAIT && self.entries.values().any(Entry::is_awaited)
+        clock::since(locked_at) <= PROBE_WAIT && self.tracked.values().any(Entry::is_awaited)
     }
 
     pub(super) fn decide(&mut self, destination: &Destination, decisions: &mut Decisions) -> Admission {
@@ -73,7 +73,7 @@ impl Destinations {
         let mut untried = HashSet::new();
         let mut needs_probe = HashMap::new();
         let destinations = ready.iter().map(|row| Destination::of(row, &self.routing));
-        for destination in destinations.filter(|destination| !self.entries.contains_key(&destination.key)) {
+        for destination in destinations.filter(|destination| !self.tracked.contains_key(&destination.key)) {
             let known = needs_probe.entry(self.decided_as(&destination).to_owned());
             if *known.or_insert_with(|| self.needs_probe(&destination)) {
                 untried.insert(destination.key);
@@ -84,7 +84,7 @@ impl Destinations {
 
     /// Returns a text that is the same for all destinations of which the relay knows the same.
     fn decided_as<'d>(&self, Destination { group, key }: &'d Destination) -> &'d str {
-        if self.entries.contains_key(key) {
+        if self.tracked.contains_key(key) {
             key
         } else if self.members(group).next().is_some() {
             group
@@ -101,14 +101,14 @@ impl Destinations {
     /// An event that reaches a silent queue without a probe holds up all others for `publish_timeout`. Saving only a
     /// few probes is not worth that risk.
     fn may_skip_probe(&self, Destination { group, key }: &Destination, untried: usize) -> bool {
-        if self.entries.contains_key(key) {
+        if self.tracked.contains_key(key) {
             false
         } else if key != group {
             untried > PROBES_PER_GROUP && nearly_all_confirm(self.members(group))
         } else {
             // Thousands of destinations may each be a group of their own, as the queues of the default exchange are.
             // Their threshold is higher, because dozens of new event types may all be bound to the silent queue.
-            let alone = self.entries.iter().filter(|(key, entry)| **key == entry.group);
+            let alone = self.tracked.iter().filter(|(key, entry)| **key == entry.group);
             untried > PROBES_MAX && nearly_all_confirm(alone.map(|(_, entry)| entry))
         }
     }

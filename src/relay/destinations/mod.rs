@@ -103,7 +103,7 @@ pub(super) struct Destinations {
     routing: RouteTable,
     publish_timeout: Duration,
     /// The destinations that may be silent or were probed, by [`Destination::key`]. The map is empty while all is well.
-    entries: BTreeMap<String, Entry>,
+    tracked: BTreeMap<String, Entry>,
     probes_max: usize,
     /// False after a timeout, until a probe is answered or a drain has seen all due events. Probes that are likely to
     /// fail wait for that, with the exceptions in `has_room_for_probe`. On a distant broker such probes could use up
@@ -130,7 +130,7 @@ impl Destinations {
         Self {
             routing: config.routing.clone(),
             publish_timeout: config.publish_timeout,
-            entries: BTreeMap::new(),
+            tracked: BTreeMap::new(),
             probes_max: PROBES_MAX,
             has_tried_others: false,
             trusts_last_error: true,
@@ -145,7 +145,7 @@ impl Destinations {
     /// because there may be thousands. Otherwise the events with the fewest tries come first, so that one odd event
     /// cannot fail every probe of its destination.
     pub(super) fn sort(&self, ready: &mut [Box<Row>]) {
-        if self.entries.is_empty() {
+        if self.tracked.is_empty() {
             return;
         }
 
@@ -170,7 +170,7 @@ impl Destinations {
         if self.rejected.pause_if_rejected(row, &self.routing) {
             return Admission::Pause;
         }
-        if self.entries.is_empty() {
+        if self.tracked.is_empty() {
             return Admission::Send;
         }
         let destination = self.destination_of(row);
@@ -184,7 +184,7 @@ impl Destinations {
     /// because the publisher has to single it out before it backs off.
     fn may_end_connections(&self, row: &Row, destination: &Destination) -> bool {
         // A row does not show that its probe was lost after the claim had stopped waiting.
-        let has_lost_probe = self.entries.get(&destination.key).is_some_and(|entry| entry.has_lost_probe);
+        let has_lost_probe = self.tracked.get(&destination.key).is_some_and(|entry| entry.has_lost_probe);
         let tries = last_error::unconfirmed_in_a_row(row.last_error.as_deref());
         // Another probe could be written as a timeout, which would start the count of lost connections again.
         let has_lost_connection = tries > 0 && !last_error::timed_out(row.last_error.as_deref());
@@ -198,7 +198,7 @@ impl Destinations {
     fn destination_of(&self, event: &Event) -> Destination {
         let shared = Destination::of(event, &self.routing);
         let alone = Destination::of_row(event.id);
-        if self.entries.contains_key(&alone.key) && self.admission(&shared) == Admission::Send {
+        if self.tracked.contains_key(&alone.key) && self.admission(&shared) == Admission::Send {
             alone
         } else {
             shared
@@ -206,14 +206,14 @@ impl Destinations {
     }
 
     fn admission(&self, destination: &Destination) -> Admission {
-        if let Some(probed) = self.entries.get(&destination.key).filter(|entry| entry.probe().is_some()) {
+        if let Some(probed) = self.tracked.get(&destination.key).filter(|entry| entry.probe().is_some()) {
             return if probed.is_awaited() { Admission::Wait } else { Admission::Pause };
         }
         if !self.needs_probe(destination) {
             Admission::Send
         } else if !self.has_room_for_probe(destination, self.probes().count()) {
             Admission::Pause
-        } else if self.entries.values().any(Entry::is_awaited) {
+        } else if self.tracked.values().any(Entry::is_awaited) {
             // Probes begin one at a time, because a confirm may make the next one needless, and because the drain is
             // blocked while a probe's channel is opened.
             Admission::Wait
@@ -225,7 +225,7 @@ impl Destinations {
     /// Returns whether `admission` would pause the destination. Counting the running probes takes a scan of all
     /// destinations, so a caller that asks about each destination counts the probes once.
     fn is_paused(&self, destination: &Destination, running_probes: usize) -> bool {
-        match self.entries.get(&destination.key).filter(|entry| entry.probe().is_some()) {
+        match self.tracked.get(&destination.key).filter(|entry| entry.probe().is_some()) {
             Some(probed) => !probed.is_awaited(),
             None => self.needs_probe(destination) && !self.has_room_for_probe(destination, running_probes),
         }
@@ -237,7 +237,7 @@ impl Destinations {
             State::Confirming => false,
             State::PossiblySilent | State::Undecided | State::Silent => true,
             State::Untried if self.has_member(group, State::Confirming) => self.has_recent_silence(group),
-            State::Untried => self.entries.values().any(Entry::is_alarming),
+            State::Untried => self.tracked.values().any(Entry::is_alarming),
         }
     }
 
@@ -254,7 +254,7 @@ impl Destinations {
     fn has_room_for_probe(&self, destination: &Destination, running_probes: usize) -> bool {
         // A destination that has found no room for a long time gets its turn, or its recovery would go unnoticed.
         let has_waited =
-            self.entries.get(&destination.key).is_some_and(|entry| entry.idle_time() >= self.long_wait());
+            self.tracked.get(&destination.key).is_some_and(|entry| entry.idle_time() >= self.long_wait());
         let is_likely_to_fail = self.is_likely_to_fail(destination);
         // Such a destination goes before the untried ones if no probe is running; many probes could use up
         // `publish_timeout`. It also does if it has waited longest, or those with earlier rows would take every turn.
@@ -270,14 +270,14 @@ impl Destinations {
     }
 
     fn has_waited_longest(&self, destination: &Destination) -> bool {
-        let failed = self.entries.iter().filter(|(_, entry)| entry.has_failed_probe());
+        let failed = self.tracked.iter().filter(|(_, entry)| entry.has_failed_probe());
         failed.min_by_key(|(_, entry)| entry.since).is_some_and(|(key, _)| *key == destination.key)
     }
 
     /// Returns whether a probe of the destination has failed before, or its group has had probes and no answer.
     fn is_likely_to_fail(&self, destination: &Destination) -> bool {
         let Destination { group, key } = destination;
-        self.entries.get(key).is_some_and(Entry::has_failed_probe)
+        self.tracked.get(key).is_some_and(Entry::has_failed_probe)
             || (self.members(group).any(Entry::is_unanswered) && !self.has_member(group, State::Confirming))
     }
 
@@ -289,7 +289,7 @@ impl Destinations {
         let running_probes = self.probes().count();
         let is_paused = |destination| self.is_paused(&destination, running_probes);
         let mut of_untried = HashMap::new();
-        for (key, Entry { group, .. }) in &self.entries {
+        for (key, Entry { group, .. }) in &self.tracked {
             let own = is_paused(Destination { group: group.clone(), key: key.clone() });
             let untried = *of_untried.entry(group).or_insert_with(|| is_paused(Destination::untried(group)));
             match (own, untried) {
@@ -314,21 +314,21 @@ impl Destinations {
 
     /// Returns whether a probe is running for a destination whose state is one of `states`.
     pub(super) fn is_probing(&self, states: &[State]) -> bool {
-        self.entries.values().any(|entry| entry.probe().is_some() && states.contains(&entry.state()))
+        self.tracked.values().any(|entry| entry.probe().is_some() && states.contains(&entry.state()))
     }
 
     /// Returns the number of destinations whose last probe has failed or is still running.
     pub(super) fn unanswered(&self) -> u64 {
         let lacks_answer = |entry: &&Entry| entry.probe().is_some() || entry.has_failed_probe();
-        self.entries.values().filter(lacks_answer).count() as u64
+        self.tracked.values().filter(lacks_answer).count() as u64
     }
 
     fn state(&self, destination: &Destination) -> State {
-        self.entries.get(&destination.key).map_or(State::Untried, Entry::state)
+        self.tracked.get(&destination.key).map_or(State::Untried, Entry::state)
     }
 
     fn members(&self, group: &str) -> impl Iterator<Item = &Entry> {
-        let from_group = self.entries.range::<str, _>((Bound::Included(group), Bound::Unbounded));
+        let from_group = self.tracked.range::<str, _>((Bound::Included(group), Bound::Unbounded));
         from_group.map(|(_, entry)| entry).take_while(move |entry| entry.group == group)
     }
 
@@ -337,7 +337,7 @@ impl Destinations {
     }
 
     fn probes(&self) -> impl Iterator<Item = &Probe> {
-        self.entries.values().filter_map(Entry::probe)
+        self.tracked.values().filter_map(Entry::probe)
     }
 
     fn long_wait(&self) -> Duration {
@@ -362,7 +362,7 @@ impl Destinations {
     /// Marks untried destinations as possibly silent if they differ from a silent one only in the type of their events.
     /// They lead to the same queue, however many other destinations confirm.
     fn mark_other_types(&mut self, rows: &[Row]) {
-        let silent = self.entries.values().filter(|entry| entry.state() == State::Silent);
+        let silent = self.tracked.values().filter(|entry| entry.state() == State::Silent);
         let silent: HashSet<Addresses> = silent.map(|entry| entry.addresses.clone()).collect();
         if silent.is_empty() {
             return;
@@ -395,7 +395,7 @@ impl Destinations {
 
     /// Makes every destination need a probe again. After a timeout, more queues may be silent than before.
     fn forget_confirms(&mut self) {
-        self.entries.retain(|_, entry| entry.state() != State::Confirming);
+        self.tracked.retain(|_, entry| entry.state() != State::Confirming);
     }
 
     fn mark_possibly_silent(&mut self, event: &Event) {
@@ -407,15 +407,15 @@ impl Destinations {
     /// Returns the entry of the event's destination. If the map is full, the entry that was idle longest makes room.
     /// Those whose probes have failed go last.
     fn track(&mut self, Destination { group, key }: Destination, event: &Event) -> &mut Entry {
-        if self.entries.len() >= ENTRIES_MAX && !self.entries.contains_key(&key) {
-            let without_probe = self.entries.iter().filter(|(_, entry)| entry.probe().is_none());
+        if self.tracked.len() >= ENTRIES_MAX && !self.tracked.contains_key(&key) {
+            let without_probe = self.tracked.iter().filter(|(_, entry)| entry.probe().is_none());
             let idlest =
                 without_probe.max_by_key(|(_, entry)| (!entry.has_failed_probe(), entry.idle_time()));
             if let Some(idlest) = idlest.map(|(key, _)| key.clone()) {
-                self.entries.remove(&idlest);
+                self.tracked.remove(&idlest);
             }
         }
-        self.entries.entry(key).or_insert_with(|| Entry::new(group, Addresses::of(event, &self.routing)))
+        self.tracked.entry(key).or_insert_with(|| Entry::new(group, Addresses::of(event, &self.routing)))
     }
 
     /// Replaces the list of destinations that `check` would reject.
@@ -433,7 +433,7 @@ impl Destinations {
         // an untried destination.
         let unused_after = 2 * self.long_wait();
         let mut forgotten = Vec::new();
-        self.entries.retain(|_, entry| {
+        self.tracked.retain(|_, entry| {
             let is_kept = entry.state() == State::Confirming || entry.idle_time() < unused_after;
             if !is_kept && entry.has_failed_probe() {
                 forgotten.push(entry.addresses.clone());
@@ -441,8 +441,8 @@ impl Destinations {
             is_kept
         });
 
-        if self.entries.values().all(|entry| entry.state() == State::Confirming) {
-            self.entries.clear();
+        if self.tracked.values().all(|entry| entry.state() == State::Confirming) {
+            self.tracked.clear();
             self.trusts_last_error |= has_found_all;
         } else if has_found_all && !self.has_tried_others {
             self.has_tried_others = true;
@@ -507,7 +507,7 @@ impl Destinations {
         // silent destination has to answer for itself, unless it was only a sample of a silent group.
         let of_event = Destination::of_row(job.row).group;
         let timeout = self.publish_timeout;
-        self.entries.retain(|_, entry| match entry.state() {
+        self.tracked.retain(|_, entry| match entry.state() {
             _ if entry.group != group && entry.group != of_event => true,
             State::Confirming => true,
             State::Silent => entry.idle_time() < timeout || (entry.group == group && !was_group_silent),
@@ -537,14 +537,14 @@ impl Destinations {
     /// Returns whether the event's job is a probe. This runs for every outcome, so it does not scan the destinations.
     fn is_probe(&self, job: JobId, event: &Event) -> bool {
         let has_job = |destination: Destination| {
-            self.entries.get(&destination.key).and_then(Entry::probe).is_some_and(|probe| probe.job == job)
+            self.tracked.get(&destination.key).and_then(Entry::probe).is_some_and(|probe| probe.job == job)
         };
-        !self.entries.is_empty()
+        !self.tracked.is_empty()
             && (has_job(Destination::of(event, &self.routing)) || has_job(Destination::of_row(event.id)))
     }
 
     fn probed_by(&mut self, job: JobId) -> Option<&mut Entry> {
-        self.entries.values_mut().find(|entry| entry.probe().is_some_and(|probe| probe.job == job))
+        self.tracked.values_mut().find(|entry| entry.probe().is_some_and(|probe| probe.job == job))
     }
 }
 

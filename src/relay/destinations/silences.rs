@@ -11,7 +11,7 @@ use super::{Admission, Destinations, PROBES_PER_GROUP};
 impl Destinations {
     /// Returns the destinations whose probes have timed out, without duplicates.
     pub(in crate::relay) fn silences(&self) -> Vec<Silence> {
-        let failed = self.entries.values().filter(|entry| entry.has_failed_probe());
+        let failed = self.tracked.values().filter(|entry| entry.has_failed_probe());
         let groups: BTreeSet<&String> = failed.map(|entry| &entry.group).collect();
 
         let mut silences = BTreeSet::new();
@@ -37,14 +37,14 @@ impl Destinations {
         let is_named = |Addresses { exchange, routing_key, pattern }: &Addresses| {
             *exchange == silence.exchange && [routing_key, pattern].contains(&&silence.routing_key)
         };
-        let mut failed = self.entries.values().filter(|entry| entry.has_failed_probe());
+        let mut failed = self.tracked.values().filter(|entry| entry.has_failed_probe());
         forgotten.iter().any(is_named) && !failed.any(|entry| is_named(&entry.addresses))
     }
 
     /// Returns whether a group is reported under one pattern, such as `order.*`. That is so if its untried destinations
     /// have to wait too, or if several of its destinations are unconfirmed and none confirms.
     pub(super) fn is_reported_as_group(&self, group: &str) -> bool {
-        let has_one_destination = self.entries.contains_key(group);
+        let has_one_destination = self.tracked.contains_key(group);
         if has_one_destination {
             return false;
         }

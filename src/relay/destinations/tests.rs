@@ -78,7 +78,7 @@ impl Scene {
     fn assert_both_decisions_agree(&self) {
         let destinations = &self.destinations;
         let running_probes = destinations.probes().count();
-        for (key, Entry { group, .. }) in &destinations.entries {
+        for (key, Entry { group, .. }) in &destinations.tracked {
             let known = Destination { group: group.clone(), key: key.clone() };
             for destination in [known, Destination::untried(group)] {
                 let is_paused = destinations.is_paused(&destination, running_probes);
@@ -552,7 +552,7 @@ fn a_silent_destination_is_forgotten_once_it_has_had_no_event_for_long() {
     scene.time_out(probe, MissingConfirm::Overdue);
     pass_time(long);
     assert_eq!(scene.destinations.drained(true).len(), 1, "the log has to say that it was forgotten");
-    assert!(scene.destinations.entries.is_empty());
+    assert!(scene.destinations.tracked.is_empty());
 }
 
 #[test]
@@ -594,6 +594,6 @@ fn the_number_of_tracked_destinations_is_limited_and_a_silent_one_does_not_make_
         scene.destinations.begin_probe(job(&row), &row);
         scene.receive(&row, &confirmed());
     }
-    assert_eq!(scene.destinations.entries.len(), ENTRIES_MAX);
+    assert_eq!(scene.destinations.tracked.len(), ENTRIES_MAX);
     assert_eq!(scene.silent_keys(), ["order.0"]);
 }
