@@ -326,7 +326,7 @@ impl Cursor for Walk {
     fn claim_failed(&mut self, scope: ClaimScope) {
         match scope {
             ClaimScope::Keys(keys) => self.keys.resume(keys),
-            ClaimScope::Heads(heads) => self.keys.request(heads),
+            ClaimScope::Heads(heads) => self.keys.queue_heads(heads),
             _ => {}
         }
     }

@@ -98,7 +98,7 @@ const PATCHES: &[(&str, &str, &str)] = &[
     ),
     (
         "relay/walk/keys.rs",
-        "add(&mut self.requested, std::mem::take(",
+        "add(&mut self.heads_to_claim, std::mem::take(",
         r#"if crate::defect("no-takeover") { self.missed.clear(); }"#,
     ),
     // The rest is `refusals-without-claim`: the settlements of a lost claim are written on another session.

@@ -32,7 +32,7 @@ pub(super) struct WaitingKeys {
     resumed: VecDeque<String>,
     /// The heads that the current drain asks for. They may be locked or blocked, so the claim leaves the later events
     /// of their keys alone.
-    requested: BTreeSet<Head>,
+    heads_to_claim: BTreeSet<Head>,
     /// The due heads that a claim could not take. A later poll asks for them again, because the relay that is sending
     /// them may end at any time.
     missed: BTreeSet<Head>,
@@ -43,7 +43,7 @@ impl WaitingKeys {
     pub(super) fn new() -> Self {
         Self {
             resumed: VecDeque::new(),
-            requested: BTreeSet::new(),
+            heads_to_claim: BTreeSet::new(),
             missed: BTreeSet::new(),
             small_claims: FEW_KEYS_THROTTLE,
         }
@@ -51,7 +51,7 @@ impl WaitingKeys {
 
     /// Returns whether the current drain has no key left to ask for.
     pub(super) fn is_empty(&self) -> bool {
-        self.resumed.is_empty() && self.requested.is_empty()
+        self.resumed.is_empty() && self.heads_to_claim.is_empty()
     }
 
     pub(super) fn are_many(&self) -> bool {
@@ -66,7 +66,7 @@ impl WaitingKeys {
         self.resumed.len() < FEW_EVENTS && !self.small_claims.is_due()
     }
 
-    /// Returns a scope with up to `count` resumed keys, or else with requested heads. A key that an open claim has is
+    /// Returns a scope with up to `count` resumed keys, or else with queued heads. A key that an open claim has is
     /// dropped, because that claim's settle resumes it.
     pub(super) fn take(&mut self, count: usize, mut busy_keys: HashSet<String>) -> Option<ClaimScope> {
         let resumed = from_fn(|| self.resumed.pop_front());
@@ -76,8 +76,8 @@ impl WaitingKeys {
         }
 
         let is_busy = |head: &Head| matches!(head, Head::OfKey(key) if busy_keys.contains(key));
-        let requested = from_fn(|| self.requested.pop_first());
-        let heads: Vec<Head> = requested.filter(|head| !is_busy(head)).take(count).collect();
+        let heads = from_fn(|| self.heads_to_claim.pop_first());
+        let heads: Vec<Head> = heads.filter(|head| !is_busy(head)).take(count).collect();
         (!heads.is_empty()).then_some(ClaimScope::Heads(heads))
     }
 
@@ -85,8 +85,8 @@ impl WaitingKeys {
         self.resumed.extend(keys);
     }
 
-    pub(super) fn request(&mut self, heads: impl IntoIterator<Item = Head>) {
-        add(&mut self.requested, heads);
+    pub(super) fn queue_heads(&mut self, heads: impl IntoIterator<Item = Head>) {
+        add(&mut self.heads_to_claim, heads);
     }
 
     /// Returns whether a claim could not take the head of a key. A missed row without a key holds up no other event.
@@ -96,7 +96,7 @@ impl WaitingKeys {
 
     /// Makes the next claims try again for the due events that earlier claims could not lock.
     pub(super) fn request_missed(&mut self) {
-        add(&mut self.requested, std::mem::take(&mut self.missed));
+        add(&mut self.heads_to_claim, std::mem::take(&mut self.missed));
     }
 
     /// Forgets the missed heads, because a pass over the whole table will find them again.
@@ -125,7 +125,7 @@ impl WaitingKeys {
         add(&mut self.missed, batch.missed.iter().cloned());
         // A claim without events is never settled, so `settled` will not queue its blocked keys.
         if batch.events.is_empty() {
-            self.request(batch.blocked_keys.iter().cloned().map(Head::OfKey));
+            self.queue_heads(batch.blocked_keys.iter().cloned().map(Head::OfKey));
         }
     }
 
@@ -136,10 +136,10 @@ impl WaitingKeys {
             // A search also misses the keys that this relay is sending itself.
             let head = Head::OfKey(key.clone());
             self.missed.remove(&head);
-            self.requested.remove(&head);
+            self.heads_to_claim.remove(&head);
             self.resumed.extend((state == KeyState::HasMore).then_some(key));
         }
-        self.request(left.blocked_keys.into_iter().map(Head::OfKey));
+        self.queue_heads(left.blocked_keys.into_iter().map(Head::OfKey));
     }
 }
 
