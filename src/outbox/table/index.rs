@@ -57,11 +57,11 @@ pub(super) fn state(client: &mut Client, table: &TableName, index: Index) -> Que
     let values = values![index = quoted_index(table, index), table = quoted_table(table)];
     let rows = client.rows(sql::table::INDEX_STATE, values)?;
     let Some(row) = rows.first() else { return Ok(IndexState::Missing) };
-    let definition = row.try_get("definition")?;
+    let index_sql = row.try_get("definition")?;
     Ok(match (row.try_get("is_ours")?, row.try_get("is_valid")?) {
         (false, _) => IndexState::Foreign,
         (true, false) => IndexState::Invalid,
-        (true, true) if fits(index, definition) => IndexState::Usable,
+        (true, true) if fits(index, index_sql) => IndexState::Usable,
         (true, true) => IndexState::Different,
     })
 }
@@ -166,14 +166,14 @@ fn fragments(index: Index) -> Option<&'static [&'static str]> {
     }
 }
 
-/// Returns true if `definition` contains all fragments of the partial `index`, and no other fragment that distinguishes
+/// Returns true if `index_sql` contains all fragments of the partial `index`, and no other fragment that distinguishes
 /// outboxd's indexes. The whole text cannot be compared, because the server adds casts that depend on the column types.
-fn fits(index: Index, definition: &str) -> bool {
+fn fits(index: Index, index_sql: &str) -> bool {
     let Some(expected) = fragments(index) else { return false };
     let of_all_indexes = Index::ALL.into_iter().filter_map(fragments).flatten().copied();
     let mut distinguishing = of_all_indexes.chain(["'PUBLISHED'", "'EXPIRED'", "'SKIPPED'"]);
-    definition.starts_with("btree (")
-        && distinguishing.all(|fragment| definition.contains(fragment) == expected.contains(&fragment))
+    index_sql.starts_with("btree (")
+        && distinguishing.all(|fragment| index_sql.contains(fragment) == expected.contains(&fragment))
 }
 
 #[cfg(test)]
@@ -198,8 +198,8 @@ mod tests {
             (Index::Refused, refused),
         ];
         for index in Index::ALL {
-            for (defined, definition) in all {
-                assert_eq!(fits(index, definition), index == defined, "{index:?} {definition}");
+            for (defined, index_sql) in all {
+                assert_eq!(fits(index, index_sql), index == defined, "{index:?} {index_sql}");
             }
             for other in [
                 "",
