@@ -61,7 +61,7 @@ impl crate::outbox::Inspector {
     /// # Errors
     /// The database cannot be reached, or rejects a query.
     pub fn suggestions(&mut self) -> Result<Vec<Suggestion>> {
-        let suggestions = self.findings()?.into_iter().map(|finding| Suggestion {
+        let suggestions = self.full_table_findings()?.into_iter().map(|finding| Suggestion {
             about: finding.item,
             what: finding.text,
             remedy: finding.remedy.unwrap_or_default(),

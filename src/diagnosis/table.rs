@@ -187,7 +187,7 @@ fn columns(table: &TableName, payload: &str) -> Finding {
 }
 
 fn schema_findings(inspector: &mut Inspector) -> Result<Vec<Finding>> {
-    let mut findings = inspector.findings()?;
+    let mut findings = inspector.full_table_findings()?;
     for (item, text) in [
         (item::STATUS, "the status column accepts every status"),
         (

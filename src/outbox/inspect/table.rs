@@ -145,7 +145,8 @@ impl Inspector {
         Ok(definition.payload().name)
     }
 
-    pub(crate) fn findings(&mut self) -> Result<Vec<Finding>> {
+    /// Runs all checks of the table, and not only the quick ones of a relay.
+    pub(crate) fn full_table_findings(&mut self) -> Result<Vec<Finding>> {
         let settings = self.config.clone();
         self.on_session("looking at the table", move |client, begin| {
             advice::findings(client, begin, &settings, Depth::Full)
