@@ -107,23 +107,23 @@ impl Evidence {
         // `retry` can publish an event again after it was received, so the earlier of the two times is used.
         let new = First { id: event.id, published: event.published.min(received), received };
         self.first = Some(self.first.map_or(new, |first| first.earlier(new)));
-        let key = self.key(event);
-        let Group { event_type, destination } = &key;
+        let group = self.group_of(event);
+        let Group { event_type, destination } = &group;
         if self.destinations.len() < 2 * DESTINATIONS_MAX {
             self.destinations.extend([destination.clone(), event.destination.clone()]);
         }
         if self.is_selected(event) {
-            if !self.first_of.contains_key(&key) {
+            if !self.first_of.contains_key(&group) {
                 *self.keys_of_type.entry(event_type.clone()).or_default() += 1;
             }
-            self.first_of.entry(key).and_modify(|first| *first = first.earlier(new)).or_insert(new);
+            self.first_of.entry(group).and_modify(|first| *first = first.earlier(new)).or_insert(new);
         }
         self.first_of.len() <= DESTINATIONS_MAX
     }
 
     /// Returns the type and destination under which an event is grouped. The type is removed from the routing key, so
     /// that `eu.order.paid` and `eu.order.refunded` count as the same destination.
-    fn key(&self, event: &Publication) -> Group {
+    fn group_of(&self, event: &Publication) -> Group {
         let Publication { event_type, destination: Address { exchange, routing_key }, .. } = event;
         let routing_key =
             if self.routing_keys.is_empty() { routing_key.replace(event_type, "\0") } else { String::new() };
@@ -149,11 +149,11 @@ impl Evidence {
     /// Returns whether an event that matches the operator's filters is routed to this consumer. Types and routing keys
     /// that the operator has named are trusted; the rest is inferred from the handled events.
     pub(super) fn is_routed_here(&self, event: &Publication) -> bool {
-        let key = self.key(event);
+        let group = self.group_of(event);
         let is_known =
-            self.destinations.contains(&key.destination) || self.destinations.contains(&event.destination);
+            self.destinations.contains(&group.destination) || self.destinations.contains(&event.destination);
         match (self.types.is_empty(), self.routing_keys.is_empty()) {
-            (true, true) => self.first_of.contains_key(&key),
+            (true, true) => self.first_of.contains_key(&group),
             (true, false) => is_known,
             (false, true) => event.is_routed_by_type || is_known,
             (false, false) => true,
@@ -175,7 +175,7 @@ impl Evidence {
     /// with it.
     pub(super) fn proves(&self, event: &Publication) -> bool {
         let follows_first = self.first.is_some_and(|first| first.precedes(event));
-        let own = self.first_of.get(&self.key(event));
+        let own = self.first_of.get(&self.group_of(event));
         own.is_some_and(|own| own.precedes(event) || (follows_first && event.published == own.published))
     }
 
@@ -186,7 +186,7 @@ impl Evidence {
         }
         // Suppose that the consumer missed a series of events, and retention has deleted all earlier ones from the
         // outbox. The first events that were handled after the gap then count as proof that the queue was bound.
-        let ends_gap = match (self.first, self.first_of.get(&self.key(event))) {
+        let ends_gap = match (self.first, self.first_of.get(&self.group_of(event))) {
             (Some(first), Some(own)) => own.published <= first.published + SETTLE_SECONDS,
             _ => false,
         };

@@ -159,7 +159,7 @@ fn since(trouble: &Trouble) -> String {
 }
 
 /// The limit that has ended a run.
-struct Bound {
+struct Limit {
     /// The flag with its value, such as `--max-events 100`.
     flag: String,
     /// The limit's name in the JSON summary.
@@ -174,14 +174,14 @@ struct Ending {
 }
 
 impl Once {
-    fn bound(&self, tally: &Tally) -> Bound {
-        let of_events = |events| Bound { flag: format!("--max-events {events}"), name: MAX_EVENTS };
+    fn limit(&self, tally: &Tally) -> Limit {
+        let of_events = |events| Limit { flag: format!("--max-events {events}"), name: MAX_EVENTS };
         match (self.max_events, self.max_duration) {
             (Some(events), None) => of_events(events),
             (Some(events), _) if tally.claimed >= events => of_events(events),
             (_, time) => {
                 let time = format_duration(time.unwrap_or_default());
-                Bound { flag: format!("--max-duration {time}"), name: MAX_DURATION }
+                Limit { flag: format!("--max-duration {time}"), name: MAX_DURATION }
             }
         }
     }
@@ -214,7 +214,7 @@ impl RunSummary {
                 shell::command("status", None)
             ),
             _ if self.at_bound => {
-                let flag = options.bound(&self.tally).flag;
+                let flag = options.limit(&self.tally).flag;
                 format!("{}; stopped by {flag}, {left}", self.tally)
             }
             _ => self.tally.to_string(),
@@ -232,7 +232,7 @@ impl RunSummary {
                 "being_sent": backlog.due,
             })
         });
-        let limit = options.bound(&self.tally).name;
+        let limit = options.limit(&self.tally).name;
         let summary = json!({
             "seconds": self.took.as_secs_f64(),
             "stopped": self.stopped,

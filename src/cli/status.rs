@@ -109,12 +109,12 @@ fn read_database(config: &Settings, is_broker_usable: bool, history: History) ->
         return Err(error);
     }
 
-    let Counts { by_status: counts, warning: uncounted } = count(&mut outbox, history);
+    let counts = count(&mut outbox, history);
     let sample = outbox::sample_backlog(&mut outbox)?;
     let refusals = outbox::refusals(&mut outbox);
     let blocked = outbox.blocked_keys();
     if let Ok(findings) = &mut findings {
-        findings.extend(uncounted);
+        findings.extend(counts.warning);
         if history == History::Counted {
             findings.extend(events::outlived_retention(&mut outbox, config));
         }
@@ -143,7 +143,7 @@ fn read_database(config: &Settings, is_broker_usable: bool, history: History) ->
     let backoff_note = events::backoff_note(&mut outbox, &sample.backlog);
     Ok(DatabaseView {
         server,
-        counts,
+        counts: counts.by_status,
         sample,
         backoff_note,
         refusals,

@@ -1,4 +1,5 @@
-//! Holds released types that must not gain fields, and converts them to and from the internal types.
+//! Keeps released types, which must not gain fields, and released method names. It converts those types to and from the
+//! internal ones.
 
 pub mod check;
 pub(crate) mod config;

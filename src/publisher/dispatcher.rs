@@ -127,8 +127,7 @@ impl Dispatcher {
         if self.is_open { self.waiting_probes.pop_front() } else { None }
     }
 
-    /// Hands out the waiting suspects (messages that may be faulty) for a resend on a separate channel. Returns `None`
-    /// if there are none, or if they may not be sent yet.
+    /// Hands out the waiting suspects for a resend. Returns `None` if there are none, or if they may not be sent yet.
     pub(super) fn begin_isolated_resend(&mut self) -> Option<IsolatedResend> {
         // A message that may end the connection waits until no other message is in flight.
         if !self.is_open || self.is_resending || (self.is_suspects_only && self.is_sending()) {

@@ -160,11 +160,10 @@ impl Job {
         // copy too.
         let lost_its_route = matches!(refusal.reason, Some(Reason::Unroutable | Reason::NoExchange));
         let may_have_arrived = self.was_nacked || (self.in_doubt && lost_its_route);
-        if !may_have_arrived {
-            return refusal;
-        }
-        if let Outcome::Refused(why) = &mut refusal.outcome {
-            *why = last_error::in_doubt(why);
+        if may_have_arrived {
+            if let Outcome::Refused(why) = &mut refusal.outcome {
+                *why = last_error::in_doubt(why);
+            }
         }
         refusal
     }

@@ -54,6 +54,7 @@ impl LookupResult {
 /// At most this many denied routing keys, and as many denied event types, are remembered, to limit memory use.
 const DENIED_MAX: usize = 4096;
 
+/// An event type on one exchange.
 #[derive(PartialEq, Eq, Hash)]
 struct TypeAtExchange {
     exchange: String,
@@ -251,7 +252,7 @@ impl Session {
     /// # Errors
     /// Fails if the connection is lost.
     pub fn queue_depth(&mut self, queue: &str) -> Result<Result<Option<u32>, String>, Error> {
-        Ok(self.queue_counts(queue)?.map(|counts| counts.map(|counts| counts.ready)))
+        Ok(self.queue_counts(queue)?.map(|answer| answer.map(|counts| counts.ready)))
     }
 
     /// Returns the numbers of a queue's ready messages and of its consumers, if the broker reports them.

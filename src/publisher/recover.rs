@@ -53,7 +53,7 @@ const EXIT_LIMIT: Duration = Duration::from_secs(2);
 
 impl Session {
     /// Returns whether a late confirm may still arrive. That is a confirm for a job whose outcome was already reported
-    /// as unknown, because the caller stopped waiting with [`Session::abandon`].
+    /// as unknown, because the caller stopped waiting with [`Session::forsake`].
     pub fn awaits_late(&self) -> bool {
         self.dispatcher.awaits_late()
     }
@@ -92,7 +92,7 @@ impl Session {
     /// connection is killed.
     pub(super) fn on_worker_exit(&mut self, mut exit: WorkerExit) {
         self.running_workers -= 1;
-        self.take_back_jobs(&mut exit);
+        self.take_back_jobs_of(&mut exit);
 
         let WorkerExit { role, cause, in_flight, .. } = exit;
         match (cause, role) {
@@ -122,8 +122,9 @@ impl Session {
         }
     }
 
-    /// Gives the jobs that an exited worker has not published back to the dispatcher.
-    fn take_back_jobs(&mut self, exit: &mut WorkerExit) {
+    /// Gives the jobs that an exited worker has not published back to the dispatcher. This takes `next_job` out of
+    /// `exit`.
+    fn take_back_jobs_of(&mut self, exit: &mut WorkerExit) {
         let next_job = exit.next_job.take();
         match exit.role {
             WorkerRole::Ordinary => self.dispatcher.put_back(next_job.into_iter().collect()),
@@ -150,15 +151,15 @@ impl Session {
         }
 
         let deleted = self.deleted_exchange(&in_flight, error);
-        // A message whose exchange is about to be declared again gets a second try, even if it was alone in
-        // flight. A suspect has had that try, so it cannot close channels for ever.
+        // A message whose exchange is about to be declared again gets a second try, even if it was alone in flight. A
+        // suspect has had that try, so it cannot close channels for ever.
         if deleted.is_some() && !in_flight.iter().any(|job| job.is_suspect) {
             self.dispatcher.resend_after_close(in_flight, error, &mut self.exchanges);
         } else {
             self.dispatcher.on_channel_closed(in_flight, error, &mut self.exchanges);
         }
-        // Jobs in the workers' queue may go to the exchange that has just failed, and would close the next
-        // channel too. They are taken back, so that they are checked again before sending.
+        // Jobs in the workers' queue may go to the exchange that has just failed, and would close the next channel too.
+        // They are taken back, so that they are checked again before sending.
         self.take_back_unsent();
 
         if let Some((exchange, kind)) = deleted {

@@ -37,7 +37,7 @@ use super::cursor::Cursor;
 use super::destinations::Destinations;
 use super::engine::{Engine, end_probe, receive_late_confirms};
 use super::limits::RunLimits;
-use super::open_claim::{ClaimedRows, Decision, OpenClaim};
+use super::open_claim::{ClaimedRows, DecidedEvent, OpenClaim};
 use super::pending::PendingWrites;
 use super::phase::{DrainEnd, DrainPhase};
 use super::report::Reporter;
@@ -315,7 +315,7 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         let mut claim = self.claims.remove(index);
         match claim.wait_for_rows(self.table, deadline) {
             Some(Ok(ClaimResult { claim: transaction, batch })) => {
-                self.claim_succeeded(claim, transaction, batch)
+                self.claim_succeeded(claim, transaction, batch);
             }
             Some(Err(error)) => self.claim_failed(claim.scope, error),
             None if stop.requested() && clock::since(claim.requested_at) >= CLAIM_AT_STOP_MAX => {
@@ -451,8 +451,8 @@ impl<T: Store, C: Connection> Drain<'_, T, C> {
     /// Reports new outcomes to the cursor and the observers. This happens before the commit, so that an application
     /// which waits for its event in `Stage1` gets the answer sooner.
     fn report_outcomes(&mut self) {
-        let decisions = self.claims.iter_mut().flat_map(|claim| claim.unreported.drain(..));
-        for Decision { row, settlement, reason } in decisions {
+        let decided = self.claims.iter_mut().flat_map(|claim| claim.unreported.drain(..));
+        for DecidedEvent { row, settlement, reason } in decided {
             self.cursor.decided(&row, &settlement);
             self.report.decided(&row, &settlement, reason);
         }

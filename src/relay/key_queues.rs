@@ -53,15 +53,15 @@ pub(super) struct KeysLeft {
 }
 
 /// The events of a new claim.
-pub(super) struct Split {
+pub(super) struct ClaimedEvents {
     /// These events may be sent at once.
     pub(super) ready: EventQueue,
     pub(super) key_queues: KeyQueues,
 }
 
 impl KeyQueues {
-    /// Splits a claim's events into the first of each ordering key and the later ones.
-    pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, blocked_keys: Vec<String>) -> Split {
+    /// Splits a claim's events into those that may be sent at once and those that wait for an earlier one of their key.
+    pub(super) fn split(events: Vec<Row>, chains: Vec<Chain>, blocked_keys: Vec<String>) -> ClaimedEvents {
         let mut keys = Vec::new();
         let mut key_indexes = HashMap::new();
         for Chain { key, ids, more } in chains {
@@ -79,7 +79,7 @@ impl KeyQueues {
             queue.push_back(Box::new(event));
         }
         ready.extend(keys.iter_mut().filter_map(|key| key.waiting.pop_front()));
-        Split { ready, key_queues: Self { keys, key_indexes, blocked_keys, is_released: false } }
+        ClaimedEvents { ready, key_queues: Self { keys, key_indexes, blocked_keys, is_released: false } }
     }
 
     /// Records the outcome of the event in `row`. Returns the next event with the same ordering key, if that one may be
@@ -146,7 +146,7 @@ mod tests {
     fn key_queues() -> KeyQueues {
         let events = (1..=4).map(|id| crate::event::Event::new(id, "01", "t").into()).collect();
         let chain = Chain { key: "k".into(), ids: vec![1, 2, 3], more: false };
-        let Split { ready, key_queues } = KeyQueues::split(events, vec![chain], Vec::new());
+        let ClaimedEvents { ready, key_queues } = KeyQueues::split(events, vec![chain], Vec::new());
         assert_eq!(ready.iter().map(|event| event.id).collect::<Vec<_>>(), [4, 1]);
         key_queues
     }

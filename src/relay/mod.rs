@@ -443,9 +443,9 @@ impl Relay {
         Tick { tally, ..tick }
     }
 
-    /// The event of a probe that ended late is counted as unconfirmed, and again when it is published. This removes the
-    /// first count, except for the events that are still in the table. `probes_ended_before` is the number of probes
-    /// that had ended late when the run began.
+    /// Removes a count for each event whose probe ended late, because such an event is counted as unconfirmed and again
+    /// when it is published. Events that are still in the table keep their count. `probes_ended_before` is the number
+    /// of probes that had ended late when the run began.
     fn remove_double_counts(&self, tally: &mut Tally, probes_ended_before: u64) {
         let destinations = &self.engine.destinations;
         let still_unconfirmed = destinations.unanswered().max(destinations.revisit.is_some().into());

@@ -31,7 +31,7 @@ use crate::publisher::{Job, JobId};
 
 use super::claim_size::ClaimTiming;
 use super::destinations::{Admission, Destinations};
-use super::key_queues::{EventQueue, KeyQueues, Split};
+use super::key_queues::{ClaimedEvents, EventQueue, KeyQueues};
 
 /// A claim from the moment that it is requested until the result of its commit is known.
 ///
@@ -56,7 +56,7 @@ pub(super) struct OpenClaim<T: Store> {
     /// The publisher has these events, and has not given their outcomes yet. The key is the row's id.
     sent: HashMap<i64, Box<Row>>,
     /// These events have an outcome that the drain has not yet reported to the cursor and the observers.
-    pub(super) unreported: Vec<Decision>,
+    pub(super) unreported: Vec<DecidedEvent>,
     /// These events were dropped because their destination is paused, or has missed its turn for a probe. The drain has
     /// not yet reported them to the cursor.
     pub(super) paused: EventQueue,
@@ -77,7 +77,7 @@ enum ClaimState<T: Store> {
 }
 
 /// An event, and what will be written to its row.
-pub(super) struct Decision {
+pub(super) struct DecidedEvent {
     pub(super) row: Box<Row>,
     pub(super) settlement: Settlement,
     /// The category of the failure, if the event was not published.
@@ -138,7 +138,8 @@ impl<T: Store> OpenClaim<T> {
         self.sent.reserve(batch.events.len());
         self.settlements.reserve(batch.events.len());
 
-        let Split { ready, key_queues } = KeyQueues::split(batch.events, batch.chains, batch.blocked_keys);
+        let ClaimedEvents { ready, key_queues } =
+            KeyQueues::split(batch.events, batch.chains, batch.blocked_keys);
         self.ready = ready;
         self.key_queues = key_queues;
     }
@@ -294,7 +295,7 @@ impl<T: Store> OpenClaim<T> {
         debug_assert!(self.is_publishing(), "an outcome comes before the claim's settle");
         self.ready.extend(self.key_queues.record_outcome(row.id, &settlement, config.on_dead));
         self.settlements.push((row.id, settlement.clone()));
-        self.unreported.push(Decision { row, settlement, reason });
+        self.unreported.push(DecidedEvent { row, settlement, reason });
     }
 }
 

@@ -156,8 +156,12 @@ impl Walk {
             return None;
         }
         let missed_keys = self.follows_missed_keys().then(|| clock::after(DUE_TIMES_PAUSE));
-        let times =
-            [self.sweeps.wanted_at(), self.due_times.wanted_at(), missed_keys, self.passes.skipped_until()];
+        let times = [
+            self.sweeps.next_claim_at(),
+            self.due_times.next_claim_at(),
+            missed_keys,
+            self.passes.skipped_until(),
+        ];
         times.into_iter().flatten().min()
     }
 
@@ -171,8 +175,8 @@ impl Walk {
                     || self.passes.skipped_until().is_some_and(may_continue)
             }
             Search::Keys => !self.keys.is_empty(),
-            Search::DueTimes => self.due_times.wanted_at().is_some_and(may_continue),
-            Search::Sweep => self.sweeps.wanted_at().is_some_and(may_continue),
+            Search::DueTimes => self.due_times.next_claim_at().is_some_and(may_continue),
+            Search::Sweep => self.sweeps.next_claim_at().is_some_and(may_continue),
         }
     }
 
@@ -232,8 +236,8 @@ impl Walk {
     }
 
     fn sweep_claimed(&mut self, batch: &Batch) {
-        if let Some(whole_sweep) = self.sweeps.record(batch) {
-            self.passes.record_whole_sweep(&whole_sweep, batch);
+        if let Some(sweep) = self.sweeps.record(batch) {
+            self.passes.record_sweep_at_end(&sweep, batch);
         }
     }
 }
@@ -303,7 +307,7 @@ impl Cursor for Walk {
             Search::Pass => Some(self.passes.scope(rows, rows_max, self.is_thorough)),
             Search::Keys => self.keys.take(rows_max, busy_keys()).or_else(|| self.next(rows_max, busy_keys)),
             Search::DueTimes => Some(self.due_times.scope(rows)),
-            Search::Sweep => Some(self.sweeps.scope(self.passes.left_behind(), rows_max)),
+            Search::Sweep => Some(self.sweeps.scope(self.passes.last_id_for_sweep(), rows_max)),
         }
     }
 

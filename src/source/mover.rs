@@ -21,8 +21,7 @@ use super::turn::{LISTED_MAX, Moved, Turn, TurnEnd, TurnLimits};
 use crate::config::Settings;
 use crate::error::Result;
 use crate::outbox::Outbox;
-use crate::outbox::pool::PooledSession;
-use crate::outbox::pool::TakenSession;
+use crate::outbox::pool::{PooledSession, TakenSession};
 
 /// `move_rows` returns after this time, so that its caller can report the findings. A turn that has begun is finished
 /// first.

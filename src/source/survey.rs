@@ -21,8 +21,7 @@ use crate::error::{Error, Kind, Result, Server, item};
 use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
-use crate::outbox::pool::PooledSession;
-use crate::outbox::pool::TakenSession;
+use crate::outbox::pool::{PooledSession, TakenSession};
 use crate::outbox::sql::{ClientExt, claim_values, inspect, seconds, survey, values};
 
 /// A survey examines this many of each table's first pending rows. That is enough to find stuck rows, because they stay

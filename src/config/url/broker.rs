@@ -138,10 +138,10 @@ fn check_spelling(text: &str) -> Result<(), String> {
     if without_query.contains([',', ';']) && without_query.matches("://").count() > 1 {
         return Err(format!("holds several URLs: {HINT_HOST_LIST}"));
     }
-    // An unencoded @, / or # would split the password, and errors would then show the rest of the password as the
-    // host.
+
     let before_query = before_query(text);
     let path = written_path(text);
+    // An unencoded @, / or # would split the password, and errors would then show the rest of it as the host.
     if before_query.matches('@').count() > 1 || path.contains('@') || text.contains('#') {
         return Err(HINT_ENCODE.into());
     }
@@ -157,7 +157,7 @@ fn check_spelling(text: &str) -> Result<(), String> {
     if path.contains('/') && path != "/" {
         return Err(
             "has a / in its virtual host: write the / as %2F; if the part after it is an exchange's \
-                 name, remove that part"
+             name, remove that part"
                 .into(),
         );
     }
@@ -237,7 +237,7 @@ fn read_parameters(url: &Url, mut tls: Option<TlsFiles>) -> Result<Parameters, S
             name if is_among(name, IGNORED) => {}
             "server_name_indication" if value == "disable" => {
                 return Err("server_name_indication: disable is not supported; give the host name that \
-                        the broker's certificate was issued for"
+                    the broker's certificate was issued for"
                     .into());
             }
             "verify" if tls.is_none() => {
@@ -248,14 +248,14 @@ fn read_parameters(url: &Url, mut tls: Option<TlsFiles>) -> Result<Parameters, S
             "verify" if value == "verify_peer" => {}
             "verify" => {
                 return Err("verify: only verify_peer is supported; to trust your own CA, give its \
-                        certificate with cacertfile"
+                    certificate with cacertfile"
                     .into());
             }
             "cacertfile" => tls_files(&mut tls, &name, &value)?.ca = Some(value.to_string()),
             "certfile" => tls_files(&mut tls, &name, &value)?.certificate = Some(value.to_string()),
             "keyfile" => tls_files(&mut tls, &name, &value)?.key = Some(value.to_string()),
             "server_name_indication" => {
-                tls_files(&mut tls, &name, &value)?.server_name = Some(value.to_string())
+                tls_files(&mut tls, &name, &value)?.server_name = Some(value.to_string());
             }
             name => return Err(unsupported(url, name, index)),
         }

@@ -104,7 +104,7 @@ pub(crate) enum Head {
     Row(i64),
 }
 
-/// The search in id order that a claim serves. `relay/walk.rs` describes the pass and the sweep.
+/// The search in id order that a claim serves. `relay/walk/passes.rs` and `sweeps.rs` describe the two.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ScanKind {
     Pass,

@@ -121,7 +121,7 @@ fn claim_on_session(pooled: &mut PooledSession, terms: &mut ClaimTerms<'_>) -> R
         queries.round_trip = round_trip;
         queries.few_scheduled_until = few_scheduled_until;
         queries.idle_polls = idle_polls;
-        attempt(queries, search)
+        take_or_retry(queries, search)
     });
 
     if let Err(error) = &result {
@@ -132,7 +132,7 @@ fn claim_on_session(pooled: &mut PooledSession, terms: &mut ClaimTerms<'_>) -> R
 }
 
 /// Runs the steps of a claim, and repeats them if they have met a row that cannot be read.
-fn attempt(mut queries: PostgresQueries<'_>, search: Search) -> Result<ClaimAttempt> {
+fn take_or_retry(mut queries: PostgresQueries<'_>, search: Search) -> Result<ClaimAttempt> {
     let taken = take(&mut queries, search.clone());
     let few_scheduled_until = queries.few_scheduled_until;
     let idle_polls = queries.idle_polls;

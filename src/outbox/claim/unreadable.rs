@@ -85,23 +85,23 @@ impl BisectingQueries<'_> {
         items: &[I],
         read: impl Fn(&mut PostgresQueries<'_>, &[I]) -> Result<Vec<T>>,
     ) -> Result<Bisected<T, I>> {
-        let mut good = Vec::new();
-        let mut bad = Vec::new();
+        let mut rows = Vec::new();
+        let mut failed = Vec::new();
         let mut parts = Bisect::new(items);
         while let Some(part) = parts.next() {
             // Each part gets a savepoint of its own. Rolling back to an earlier savepoint would release the rows locked
             // since then.
             self.queries.execute("savepoint part")?;
             match read(&mut self.queries, part) {
-                Ok(rows) => good.extend(rows),
+                Ok(of_part) => rows.extend(of_part),
                 Err(error) => {
                     let why = why_unreadable(&mut self.queries).ok_or(error)?;
                     self.queries.execute("rollback to savepoint part; release savepoint part")?;
-                    bad.extend(parts.split(part).map(|item| (item.clone(), why)));
+                    failed.extend(parts.split(part).map(|item| (item.clone(), why)));
                 }
             }
         }
-        Ok(Bisected { rows: good, failed: bad })
+        Ok(Bisected { rows, failed })
     }
 }
 

@@ -91,7 +91,7 @@ impl Settle<'_> {
         Ok(())
     }
 
-    /// Tries to mark one row as published, and rolls back. Returns `None` if the table accepts the write.
+    /// Tries to mark one row as published, and rolls back. Returns `None` unless the table rejects the write.
     fn probe_row(&mut self, id: i64, is_strict: bool) -> Result<Option<Rejection>> {
         // The id goes into the SQL text, because statements that share a round trip cannot have parameters.
         let ids = format!("'{{{id}}}'::int8[]");

@@ -40,7 +40,7 @@ pub(super) enum PendingReason {
 
 /// The two groups of pending confirms, each of which is written in a transaction of its own.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum Confirms {
+pub(super) enum ConfirmGroup {
     /// The table has not rejected the write of these confirms.
     Fresh,
     /// The table has rejected the write of these confirms before.
@@ -48,10 +48,10 @@ pub(super) enum Confirms {
 }
 
 impl PendingReason {
-    fn group(self) -> Confirms {
+    fn group(self) -> ConfirmGroup {
         match self {
-            Self::ClaimEnded | Self::RowLocked => Confirms::Fresh,
-            Self::Rejected | Self::RejectedInThisRun => Confirms::Rejected,
+            Self::ClaimEnded | Self::RowLocked => ConfirmGroup::Fresh,
+            Self::Rejected | Self::RejectedInThisRun => ConfirmGroup::Rejected,
         }
     }
 }
@@ -61,8 +61,8 @@ impl PendingConfirms {
         self.kept.len()
     }
 
-    pub(super) fn select(&self, which: Confirms) -> impl Iterator<Item = &LateConfirm> {
-        let selected = self.kept.values().filter(move |(_, reason)| reason.group() == which);
+    pub(super) fn select(&self, group: ConfirmGroup) -> impl Iterator<Item = &LateConfirm> {
+        let selected = self.kept.values().filter(move |(_, reason)| reason.group() == group);
         selected.map(|(confirm, _)| confirm)
     }
 

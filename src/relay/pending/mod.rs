@@ -26,7 +26,7 @@ use super::claim_size::FIRST_ROWS;
 use super::concurrency::CLAIMS_MAX;
 use super::open_claim::ClaimedRows;
 use super::report::{Reporter, Unmarked};
-use confirms::{Confirms, PendingConfirms, PendingReason};
+use confirms::{ConfirmGroup, PendingConfirms, PendingReason};
 
 /// Nothing more is claimed once the table has rejected this many confirms, or this many rows are deferred. The table
 /// then seems to reject every write, and the next process would send all those events again.
@@ -182,10 +182,9 @@ impl PendingWrites {
     pub(super) fn write(&mut self, table: &mut impl Store, report: &mut Reporter, stop: &Stop) -> Result<()> {
         let until = clock::after(self.config.grace / 4);
         let is_cancelled = || stop.requested() && clock::now() >= until;
-        // Both lists are built first, so that a confirm which the first write finds rejected is not tried again at
-        // once.
-        let lists = [Confirms::Fresh, Confirms::Rejected].map(|which| (which, self.due(which)));
-        for (which, due) in lists {
+        // Both lists are built first, so that a confirm that the first write finds rejected is not retried at once.
+        let lists = [ConfirmGroup::Fresh, ConfirmGroup::Rejected].map(|group| (group, self.due(group)));
+        for (group, due) in lists {
             if due.is_empty() {
                 continue;
             }
@@ -197,7 +196,7 @@ impl PendingWrites {
                 self.last_rejection = Some(refused.error.clone());
             }
             // The next retry waits only if this one has marked fewer events than a new relay's first claim would.
-            if which == Confirms::Rejected && late.written.len() < FIRST_ROWS {
+            if group == ConfirmGroup::Rejected && late.written.len() < FIRST_ROWS {
                 self.retries.ran(clock::since(began));
             }
         }
@@ -205,11 +204,11 @@ impl PendingWrites {
     }
 
     /// Returns the confirms of one group that are to be written now.
-    fn due(&self, which: Confirms) -> Vec<LateConfirm> {
-        if which == Confirms::Rejected && !self.retries.is_due() {
+    fn due(&self, group: ConfirmGroup) -> Vec<LateConfirm> {
+        if group == ConfirmGroup::Rejected && !self.retries.is_due() {
             return Vec::new();
         }
-        let mut due: Vec<_> = self.confirms.select(which).cloned().collect();
+        let mut due: Vec<_> = self.confirms.select(group).cloned().collect();
         // A retry after a timeout begins at a random row, or the same slow rows would use up the time of every retry.
         if self.last_rejection.as_ref().is_some_and(was_canceled) && !due.is_empty() {
             let first = Ulid::generate().random() as usize % due.len();
@@ -220,7 +219,7 @@ impl PendingWrites {
 
     /// Counts the confirms that the table rejects.
     pub(super) fn rejected(&self) -> Unmarked<'_> {
-        let count = self.confirms.select(Confirms::Rejected).count();
+        let count = self.confirms.select(ConfirmGroup::Rejected).count();
         let error = if count > 0 { self.last_rejection.as_ref() } else { None };
         Unmarked { events: count as u64, error }
     }

@@ -56,8 +56,8 @@ fn lose(pending: &mut PendingWrites, batch: &Batch) {
     pending.confirms.keep_all_of(&rows);
 }
 
-fn due(pending: &PendingWrites, which: Confirms) -> Vec<Identity> {
-    pending.due(which).iter().map(|it| it.version.identity).collect()
+fn due(pending: &PendingWrites, group: ConfirmGroup) -> Vec<Identity> {
+    pending.due(group).iter().map(|it| it.version.identity).collect()
 }
 
 fn wait(time: Duration) {
@@ -82,9 +82,10 @@ fn try_all(pending: &mut PendingWrites, written: &[i64], refused: &[i64], open: 
         refused: refused.iter().copied().map(confirm).collect(),
         open: open.into(),
     };
-    let tally = pending
-        .confirms
-        .record_write(&[pending.due(Confirms::Fresh), pending.due(Confirms::Rejected)].concat(), &late);
+    let tally = pending.confirms.record_write(
+        &[pending.due(ConfirmGroup::Fresh), pending.due(ConfirmGroup::Rejected)].concat(),
+        &late,
+    );
     (tally.claimed, tally.published, tally.unwritten)
 }
 
@@ -111,9 +112,15 @@ fn rejected_confirms_are_written_separately_and_after_a_pause() {
     reject(&mut pending, Unsettled { alone: false, ..confirm(2) }).unwrap();
     assert_eq!(pending.rejected(), Unmarked { events: 2, error: Some(&error()) });
     pending.retries.ran(SECOND / RETRY_PAUSE_FACTOR);
-    assert_eq!((due(&pending, Confirms::Fresh), due(&pending, Confirms::Rejected)), (vec![0, 3], vec![]));
+    assert_eq!(
+        (due(&pending, ConfirmGroup::Fresh), due(&pending, ConfirmGroup::Rejected)),
+        (vec![0, 3], vec![])
+    );
     wait(SECOND);
-    assert_eq!((due(&pending, Confirms::Fresh), due(&pending, Confirms::Rejected)), (vec![0, 3], vec![1, 2]));
+    assert_eq!(
+        (due(&pending, ConfirmGroup::Fresh), due(&pending, ConfirmGroup::Rejected)),
+        (vec![0, 3], vec![1, 2])
+    );
 }
 
 #[test]
@@ -160,8 +167,8 @@ fn a_late_confirm_applies_to_the_original_event_even_if_the_row_id_was_reused() 
     pending.confirms.expect_late(1, &ClaimedRows::of(&batch(1, 7, Some(last_error::RETRIED))), &unconfirmed);
     pending.confirms.expect_late(2, &ClaimedRows::of(&batch(1, 8, None)), &unconfirmed);
     pending.confirms.keep_late(JobId { claim: 1, row: 1 }, receipt(), None);
-    assert_eq!(due(&pending, Confirms::Fresh), [7]);
-    assert_eq!(pending.due(Confirms::Fresh)[0].version.retried.as_deref(), Some(last_error::RETRIED));
+    assert_eq!(due(&pending, ConfirmGroup::Fresh), [7]);
+    assert_eq!(pending.due(ConfirmGroup::Fresh)[0].version.retried.as_deref(), Some(last_error::RETRIED));
 }
 
 #[test]
@@ -215,7 +222,7 @@ fn a_confirm_is_kept_if_its_settle_could_not_lock_the_row_again() {
     pending
         .keep_unwritten(&claim(7), Settled { confirmed: vec![(7, receipt())], ..Settled::default() })
         .unwrap();
-    assert_eq!(due(&pending, Confirms::Fresh), [7]);
+    assert_eq!(due(&pending, ConfirmGroup::Fresh), [7]);
 }
 
 /// A claim may lose its lock right after taking it. An operator can then retry the event, and the old confirm must not
@@ -227,7 +234,7 @@ fn the_confirm_of_a_lost_claim_dates_from_the_moment_when_its_row_was_locked() {
     rows.remember_outcomes(&[(7, Settlement::Published(receipt()))]);
     wait(SECOND);
     pending.confirms.keep_all_of(&rows);
-    assert_eq!(pending.due(Confirms::Fresh)[0].since, rows.locked_at);
+    assert_eq!(pending.due(ConfirmGroup::Fresh)[0].since, rows.locked_at);
 }
 
 #[test]
@@ -235,7 +242,7 @@ fn a_confirm_inherits_nothing_from_the_confirm_of_another_event_in_the_same_row(
     let mut pending = with_pending_confirms(0);
     lose(&mut pending, &batch(7, 1, Some(last_error::RETRIED)));
     lose(&mut pending, &batch(7, 2, None));
-    let Version { identity, retried } = &pending.due(Confirms::Fresh)[0].version;
+    let Version { identity, retried } = &pending.due(ConfirmGroup::Fresh)[0].version;
     assert_eq!((*identity, retried), (2, &None));
 }
 
@@ -247,7 +254,7 @@ fn tries_begin_at_different_rows_only_after_a_timeout() {
             reject(&mut pending, Unsettled { error: error().with_sqlstate(sqlstate), ..confirm(row) })
                 .unwrap();
         }
-        let first_rows: HashSet<_> = (0..10).map(|_| due(&pending, Confirms::Rejected)[0]).collect();
+        let first_rows: HashSet<_> = (0..10).map(|_| due(&pending, ConfirmGroup::Rejected)[0]).collect();
         assert_eq!(first_rows.len() > 1, differ, "{sqlstate}");
     }
 }

@@ -226,11 +226,11 @@ impl Reporter {
         self.emit(Happening::Settled { tally, took });
     }
 
-    /// Reports that the relay is not stuck. `answers` holds the broker's response time for each message that it has
-    /// answered since the last call.
-    pub(super) fn alive(&mut self, answers: Vec<Duration>) {
+    /// Reports that the relay is not stuck. `confirm_times` holds the broker's response time for each message that it
+    /// has answered since the last call.
+    pub(super) fn alive(&mut self, confirm_times: Vec<Duration>) {
         self.emit(Happening::Alive);
-        for took in answers {
+        for took in confirm_times {
             self.emit(Happening::Answered { took });
         }
     }

@@ -28,7 +28,7 @@ impl DueTimes {
     }
 
     /// Returns the earliest time of the search's next claim, or `None` if no search is requested.
-    pub(super) fn wanted_at(&self) -> Option<Instant> {
+    pub(super) fn next_claim_at(&self) -> Option<Instant> {
         self.is_requested.then_some(self.paused_until)
     }
 

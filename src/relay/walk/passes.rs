@@ -56,7 +56,7 @@ impl Passes {
 
     /// Returns the highest id that the passes leave to the sweep. That includes the rows which the running pass has
     /// read, because a pass through a backlog may take minutes and does not return to them.
-    pub(super) fn left_behind(&self) -> i64 {
+    pub(super) fn last_id_for_sweep(&self) -> i64 {
         let passed = self.running.map_or(START, |pass| pass.position);
         self.new_ids.after.max(passed)
     }
@@ -123,7 +123,7 @@ impl Passes {
     }
 
     /// Learns from a sweep that has reached the table's end with the claim of `batch`.
-    pub(super) fn record_whole_sweep(&mut self, sweep: &Scan, batch: &Batch) {
+    pub(super) fn record_sweep_at_end(&mut self, sweep: &Scan, batch: &Batch) {
         self.uses_full_passes |= sweep.was_cheap();
 
         // If the last events in the table have lower ids than the start of the next pass, the id sequence may have been
@@ -140,14 +140,21 @@ impl Passes {
 struct NewIds {
     /// The rows up to this id are left to the other searches.
     after: i64,
-    /// The highest id that a pass has seen, and the time [`COMMIT_DELAY`] later. The id becomes `after` once a pass has
-    /// read those rows again from that time on.
-    next: Option<(i64, Instant)>,
-    /// The id up to which a pass has read many rows that cannot be sent. Until the time in `next`, passes skip these
+    next: Option<Candidate>,
+    /// The id up to which a pass has read many rows that cannot be sent. Until `next` is committed, passes skip these
     /// rows, because frequent polls would read them again and again.
     after_blocked: i64,
     /// True if the last pass has skipped such rows. Another pass must then follow, even if no poll asks for it.
     has_skipped: bool,
+}
+
+/// The highest id that a pass has seen. It becomes [`NewIds::after`] once a pass has read the rows up to it again, from
+/// `committed_at` on.
+#[derive(Debug, Clone, Copy)]
+struct Candidate {
+    id: i64,
+    /// The time by which the rows with lower ids count as committed. It is [`COMMIT_DELAY`] after the id was seen.
+    committed_at: Instant,
 }
 
 impl NewIds {
@@ -157,14 +164,17 @@ impl NewIds {
 
     /// Begins a pass over the recent rows. A pass that is thorough skips none of them.
     fn begin_pass(&mut self, is_thorough: bool) -> Scan {
-        let is_early = self.next.is_some_and(|(_, at)| clock::now() < at);
+        let is_early = self.next.is_some_and(|next| clock::now() < next.committed_at);
         self.has_skipped = is_early && !is_thorough && self.after_blocked > self.after;
         Scan::new(ScanKind::Pass, if self.has_skipped { self.after_blocked } else { self.after })
     }
 
     /// Returns the time at which a pass has to read the rows that the last one has skipped.
     fn skipped_until(&self) -> Option<Instant> {
-        self.next.map(|(_, at)| at).filter(|_| self.has_skipped)
+        if !self.has_skipped {
+            return None;
+        }
+        self.next.map(|next| next.committed_at)
     }
 
     /// Advances the id after which the next pass begins. `highest` is the highest id that the last claim of the
@@ -172,13 +182,15 @@ impl NewIds {
     fn advance(&mut self, pass: &Scan, highest: Option<i64>) {
         let highest = highest.unwrap_or(pass.position);
         let last_done = pass.first_left.map_or(i64::MAX, |left| left.saturating_sub(1));
-        let committed = self.next.take_if(|(_, at)| pass.began >= *at).map_or(self.after, |(id, _)| id);
+        let committed =
+            self.next.take_if(|next| pass.began >= next.committed_at).map_or(self.after, |next| next.id);
 
         self.has_skipped &= pass.start > self.after;
         self.after = self.after.max(committed).min(last_done);
         let after_blocked = if pass.was_cheap() { self.after_blocked } else { highest };
         self.after_blocked = after_blocked.min(last_done);
-        let candidate = (highest > self.after).then(|| (highest, clock::after(COMMIT_DELAY)));
-        self.next = self.next.or(candidate);
+        if self.next.is_none() && highest > self.after {
+            self.next = Some(Candidate { id: highest, committed_at: clock::after(COMMIT_DELAY) });
+        }
     }
 }

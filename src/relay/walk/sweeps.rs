@@ -37,7 +37,7 @@ impl Sweeps {
     }
 
     /// Returns the earliest time of the sweep's next claim, or `None` if no sweep is running or requested.
-    pub(super) fn wanted_at(&self) -> Option<Instant> {
+    pub(super) fn next_claim_at(&self) -> Option<Instant> {
         (self.running.is_some() || self.is_requested).then_some(self.paused_until)
     }
 
