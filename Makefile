@@ -3,7 +3,7 @@
 .POSIX:
 # Two targets at once would install packages at the same time, and overload the tests that measure a time.
 .NOTPARALLEL:
-.PHONY: help prepare build check test test-slow test-release lint poll-sql compat semver chaos chaos-cluster chaos-mutants interop interop-newest fuzz demo servers page matrix bench newest oldest install deb dist dist-check clean
+.PHONY: help prepare build check test test-slow test-release coverage lint poll-sql compat semver chaos chaos-cluster chaos-mutants interop interop-newest fuzz demo servers page matrix bench newest oldest install deb dist dist-check clean
 
 PREFIX ?= /usr/local
 # How long `make chaos` has faults and `make fuzz` tries each target, in seconds.
@@ -13,7 +13,7 @@ export PATH := $(PATH):$(if $(CARGO_HOME),$(CARGO_HOME)/bin:)$(HOME)/.cargo/bin
 CARGO ?= cargo
 
 # These targets start servers or make sockets, which cannot work in every TMPDIR.
-WITH_SOCKETS = check test test-slow test-release poll-sql compat chaos chaos-cluster chaos-mutants interop demo servers page matrix bench dist-check
+WITH_SOCKETS = check test test-slow test-release coverage poll-sql compat chaos chaos-cluster chaos-mutants interop demo servers page matrix bench dist-check
 $(WITH_SOCKETS): export TMPDIR := $(shell sh tests/temp-folder.sh)
 
 help: ## list the targets
@@ -44,6 +44,12 @@ test-slow: ## run the tests that take long or need namespaces or further tools, 
 # A dependency may behave differently in a release build. The first line of the build's record is the binary's path.
 test-release: prepare build ## run the quick tests on real servers with the release binary
 	@OUTBOXD_TEST_BINARY="$$(sed 1q target/last-build)" CARGO="$(CARGO)" bash tests/suite.sh release
+
+# CI does not run this. docs/development.md says where to get the tools.
+coverage: ## show which lines of src the quick tests run; SLOW=yes adds the slow tests
+	@sh tests/prerequisites.sh $(if $(SLOW),test-slow,test)
+	@$(CARGO) llvm-cov --version || { echo "run: cargo install --locked cargo-llvm-cov"; exit 1; }
+	@CARGO="$(CARGO)" bash tests/coverage.sh fast $(if $(SLOW),slow)
 
 lint: ## check format and lints, and build the documentation
 	@sh tests/prerequisites.sh lint

@@ -39,7 +39,7 @@ pub use self::hostile::{Behaviour, Hostile};
 pub use self::nodes::Nodes;
 pub use self::pooler::Pooler;
 pub use self::postgres::{Postgres, PostgresOptions};
-pub use self::process::{Output, Proc, as_without_package};
+pub use self::process::{Output, Proc, as_without_package, coverage_variable};
 pub use self::proxy::{Direction, Proxy};
 pub use self::rabbit::{Rabbit, RabbitOptions};
 pub use self::root::search_path;

@@ -53,6 +53,7 @@ impl Proc {
             .env("HOME", "/nonexistent")
             // This keeps the program from reading the settings of a package that is installed on this machine.
             .env("OUTBOXD_CONFIG", "/dev/null")
+            .envs(coverage_variable())
             .envs(environment.iter().copied())
             .args(arguments.iter().map(OsStr::new));
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(stderr);
@@ -221,4 +222,11 @@ impl Capture {
         let lines = text.split_inclusive('\n').filter(|line| ended || line.ends_with('\n'));
         lines.map(str::trim_end).find(|line| line.contains(pattern)).map(str::to_owned)
     }
+}
+
+/// Returns the variable that tells a program where to write its counters, if `make coverage` has set it. A test that
+/// clears a program's environment has to pass this on.
+pub fn coverage_variable() -> Option<(&'static str, String)> {
+    const NAME: &str = "LLVM_PROFILE_FILE";
+    Some((NAME, std::env::var(NAME).ok()?))
 }

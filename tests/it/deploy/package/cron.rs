@@ -54,7 +54,7 @@ mod slow {
     use super::*;
     use crate::check::grants::grant_as_documented;
     use crate::deploy::package::{CONFIGURATION, Package, output, succeeds};
-    use crate::harness::{ExchangeType, Postgres, PostgresOptions, Servers, unique};
+    use crate::harness::{ExchangeType, Postgres, PostgresOptions, Servers, coverage_variable, unique};
     use crate::world::{World, init};
 
     /// Returns the user id and group id that stand for `app`. Only root can become another user. Anyone else runs the
@@ -71,7 +71,7 @@ mod slow {
         for (_schedule, command) in crontab.lines().filter_map(|line| line.split_once(" app ")) {
             let variables = crontab.lines().filter_map(|line| line.split_once('='));
             let mut shell = Command::new("/bin/sh");
-            shell.uid(user).gid(group).current_dir("/").env_clear().envs(variables);
+            shell.uid(user).gid(group).current_dir("/").env_clear().envs(coverage_variable()).envs(variables);
             let job = output(shell.args(["-c", command]));
             assert!(
                 job.status.success() && job.stdout.is_empty() && job.stderr.is_empty(),

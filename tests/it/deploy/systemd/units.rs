@@ -5,7 +5,7 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
-use crate::harness::wait_until;
+use crate::harness::{coverage_variable, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, temp_path};
 
 /// The unit files. The services come first, because `verify` takes the first four.
@@ -85,7 +85,12 @@ fn the_exec_start_line_of_each_service_is_a_valid_command() {
         let unit = fs::read_to_string(format!("packaging/{name}")).unwrap();
         let line = unit.lines().find_map(|line| line.strip_prefix("ExecStart=/usr/bin/outboxd ")).unwrap();
         let line = line.replace("${CREDENTIALS_DIRECTORY}", "/nonexistent");
-        let output = Command::new(OUTBOXD).args(line.split(' ')).env_clear().output().unwrap();
+        let output = Command::new(OUTBOXD)
+            .args(line.split(' '))
+            .env_clear()
+            .envs(coverage_variable())
+            .output()
+            .unwrap();
         let said = String::from_utf8_lossy(&output.stderr).into_owned();
         assert_eq!(output.status.code(), Some(78), "{name}: {said}");
         assert!(said.contains("/nonexistent/outboxd.toml"), "{name}: {said}");
