@@ -152,4 +152,31 @@ mod tests {
         assert_eq!(observed.problems(), [Problem::Blocked("memory".into())]);
         assert_eq!(Observed::default().problems(), []);
     }
+
+    #[test]
+    fn a_failed_probe_of_the_broker_counts_as_an_alarm() {
+        assert_eq!(Condition::of_broker(&Ok(Alarms::NotKnown)), Condition::Usable);
+        let error = crate::publisher::blocked("low on memory");
+        assert_eq!(Condition::of_broker(&Err(error.clone())), Condition::Blocked(error.to_string()));
+    }
+
+    #[test]
+    fn an_unusable_server_is_reported_with_its_reason() {
+        let observed = Observed { database: Condition::Unusable("gone".into()), ..Observed::default() };
+        assert_eq!(observed.problems(), [Problem::Unusable(Server::Database, "gone".into())]);
+    }
+
+    #[test]
+    fn each_problem_has_its_urgency_and_the_command_that_shows_more() {
+        for (problem, is_urgent, command) in [
+            (Problem::Refused(WAIT_MAX), false, "list --status failed"),
+            (Problem::Refused(2 * WAIT_MAX), true, "list --status failed"),
+            (Problem::Dead(1), false, "list --status dead"),
+            (Problem::Unmarked(1), false, "check"),
+            (Problem::Unattended { due: 1, oldest: WAIT_MAX }, true, "once"),
+            (Problem::Overdue(2 * WAIT_MAX), true, "status"),
+        ] {
+            assert_eq!((problem.is_urgent(), problem.command()), (is_urgent, command), "{problem:?}");
+        }
+    }
 }

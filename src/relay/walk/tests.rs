@@ -453,6 +453,27 @@ fn a_key_is_asked_for_again_after_a_claim_that_has_locked_its_rows_and_could_sen
 }
 
 #[test]
+fn the_heads_of_a_failed_claim_are_requested_again() {
+    let mut walk = Model::beside(0).walk;
+    let scope = ClaimScope::Heads(vec![Head::OfKey("a".into())]);
+    walk.claim_failed(scope.clone());
+    assert_eq!(walk.next(ROWS_MAX, &HashSet::new), Some(scope));
+}
+
+/// Such a search would find the same rows again at once, and send their events without end.
+#[test]
+fn no_search_continues_between_polls_after_outcomes_were_not_written() {
+    let mut walk = Model::beside(100_000).walk;
+    walk.begin();
+    assert!(walk.deferred_until().is_some());
+    walk.settled(
+        KeysLeft { keys: Vec::new(), blocked_keys: Vec::new() },
+        &Tally { gone: 1, ..Tally::default() },
+    );
+    assert_eq!(walk.deferred_until(), None);
+}
+
+#[test]
 fn a_row_that_a_claim_by_range_has_skipped_is_read_again() {
     let mut model = Model::beside(100_000);
     // The row in the gap stands for one that another relay has locked, and leaves behind.

@@ -51,6 +51,19 @@ fn valid_text_that_postgresql_truncates_within_a_character_does_not_fail_the_eve
 }
 
 #[test]
+fn an_unreadable_event_holds_back_its_own_key_and_no_other() {
+    let mut world = world_in("SQL_ASCII");
+    let queue = world.queue();
+    let unreadable = odd(&mut world, &queue, "ordering_key = 'a', payload = E'\\xff'");
+    let behind = odd(&mut world, &queue, "ordering_key = 'a'");
+    let others = [(); 2].map(|()| odd(&mut world, &queue, "ordering_key = 'b'"));
+    world.once(&[], 75);
+    assert_eq!(ended(&mut world), [unreadable]);
+    assert_eq!(world.row(behind).status, "WAITING");
+    assert_eq!(world.arrivals(&queue), others.map(|id| world.row(id).event_id));
+}
+
+#[test]
 fn stage_1_says_which_event_cannot_be_read() {
     let mut world = world_in("SQL_ASCII");
     let queue = world.queue();

@@ -1,4 +1,5 @@
-//! The outcomes of the jobs that wait for a worker when a channel or the connection ends, or when they are abandoned.
+//! The released `Session`: its questions to the broker, and the outcomes of the jobs that wait for a worker when a
+//! channel or the connection ends, or when they are cancelled or abandoned.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -94,4 +95,44 @@ fn a_worker_does_not_send_a_job_that_was_abandoned_while_the_worker_held_it() {
     session.send(vec![job(&queue, 4)]);
     outcomes(&mut session, 4);
     assert_eq!(world.arrivals(&queue), ["1", "4"]);
+}
+
+#[test]
+fn recall_cancels_a_job_that_no_worker_has_taken_and_leaves_the_published_one() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let (mut session, proxy) = stalled(&mut world, &queue);
+    session.recall();
+    proxy.heal();
+    let all = outcomes(&mut session, 3);
+    // The second job is sent if the worker already holds it.
+    assert!(matches!(all[..], [Confirmed(_), Confirmed(_) | Unsent, Unsent]), "{all:?}");
+}
+
+#[test]
+fn answers_returns_the_time_of_each_confirm_once() {
+    let world = World::new();
+    let queue = world.queue();
+    let mut session = open(&world);
+    session.answers();
+    session.send(vec![job(&queue, 1), job(&queue, 2)]);
+    outcomes(&mut session, 2);
+    assert_eq!([session.answers().len(), session.answers().len()], [2, 0]);
+}
+
+#[test]
+fn a_session_says_whether_an_exchange_or_a_queue_exists_and_how_many_messages_are_ready() {
+    let world = World::new();
+    let queue = world.queue();
+    let missing = format!("{queue}-missing");
+    let mut session = open(&world);
+    session.send(vec![job(&queue, 1)]);
+    outcomes(&mut session, 1);
+
+    assert_eq!(session.check_exchange("amq.topic"), Ok(Ok(())));
+    assert_eq!(session.check_queue(&queue), Ok(Ok(())));
+    assert_eq!(session.queue_depth(&queue), Ok(Ok(Some(1))));
+    for answer in [session.check_exchange(&missing), session.check_queue(&missing)] {
+        assert!(matches!(&answer, Ok(Err(why)) if why.contains("NOT_FOUND")), "{answer:?}");
+    }
 }

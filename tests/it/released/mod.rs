@@ -6,6 +6,8 @@
 #[path = "../../released/cb5e2dd0/api.rs"]
 mod api;
 pub mod cargo;
+mod check;
+mod claims;
 mod command_line;
 mod config;
 mod jobs;
