@@ -39,3 +39,25 @@ impl Attempts {
         (drain_began..=drain_began + self.resolution).contains(&self.settle_began)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    /// A later drain has to try these events again, and the table itself shows the attempts of a drain's later seconds.
+    #[test]
+    fn attempts_are_early_only_in_a_drain_that_began_shortly_before_them() {
+        let unconfirmed = Settlement::Unconfirmed { backoff: None, reason: String::new() };
+        let attempts = Attempts::of(&[(1, unconfirmed), (2, Settlement::Released)], SECOND / 2).unwrap();
+        assert_eq!(attempts.rows, [1]);
+
+        let settle = attempts.settle_began;
+        for (drain_began, expected) in
+            [(settle - 2 * SECOND, false), (settle - SECOND, true), (settle, true), (settle + SECOND, false)]
+        {
+            assert_eq!(attempts.are_early_in(drain_began), expected);
+        }
+    }
+}

@@ -63,6 +63,18 @@ fn an_unreadable_event_holds_back_its_own_key_and_no_other() {
     assert_eq!(world.arrivals(&queue), others.map(|id| world.row(id).event_id));
 }
 
+/// The claim that looks for the unreadable row has to start over, because the rows do not fit into `batch_bytes`.
+#[test]
+fn an_unreadable_event_among_large_ones_is_the_only_one_that_becomes_dead() {
+    let mut world = world_in("SQL_ASCII");
+    let queue = world.queue();
+    let unreadable = odd(&mut world, &queue, "payload = E'\\xff'");
+    let large = [(); 3].map(|()| odd(&mut world, &queue, "payload = repeat('x', 40000)"));
+    world.once(&["--batch-bytes", "64KiB"], 75);
+    assert_eq!(ended(&mut world), [unreadable]);
+    assert_eq!(world.arrivals(&queue).len(), large.len());
+}
+
 #[test]
 fn stage_1_says_which_event_cannot_be_read() {
     let mut world = world_in("SQL_ASCII");

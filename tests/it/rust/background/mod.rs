@@ -210,6 +210,8 @@ fn an_observer_panic_stops_the_relay_but_not_the_application() {
     let handle = relay.spawn().unwrap();
     let reason = wait_until("the panic is told", DEADLINE, || handle.status().panicked);
     assert_eq!(reason, "no host likes this");
+    let unflushed = handle.flush(DEADLINE).unwrap_err();
+    assert!(unflushed.what().ends_with("the relay has panicked: no host likes this"), "{unflushed}");
     assert_eq!(handle.stop(DEADLINE), Stopped::Panicked(reason));
     wait_until("the claim is given up", DEADLINE, || (free(&mut world) == 1).then_some(()));
 }
