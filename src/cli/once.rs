@@ -166,7 +166,7 @@ struct Limit {
     name: &'static str,
 }
 
-/// How the command ends.
+/// The error message and the exit code with which `once` ends.
 struct Ending {
     /// The error to print, if there is one.
     error: Option<String>,

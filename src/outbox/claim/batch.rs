@@ -104,7 +104,7 @@ pub(crate) enum Head {
     Row(i64),
 }
 
-/// The search in id order that a claim serves. `relay/walk/passes.rs` and `sweeps.rs` describe the two.
+/// Says which search in id order a claim belongs to: a pass (`relay/walk/passes.rs`) or a sweep (`sweeps.rs`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ScanKind {
     Pass,

@@ -9,8 +9,8 @@ use crate::outbox::ClaimScope;
 
 use super::COMMIT_DELAY;
 
-/// The relay searches for events whose back-off or scheduled time has ended at most this often, however often it polls.
-/// The same holds for the rows that other sessions have locked.
+/// The relay pauses at least this long between two searches by due time, however often it polls. It also waits this
+/// long before it asks again for rows that other sessions have locked.
 pub(super) const DUE_TIMES_PAUSE: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]

@@ -36,7 +36,7 @@ impl Newest {
         self.throttle.ran(Duration::ZERO);
     }
 
-    /// Ends the pause. The other claims still get their share.
+    /// Ends the pause. The next claim of the newest rows still waits for [`BACKLOG_CLAIMS_MIN`] other claims.
     pub(super) fn reset_throttle(&mut self) {
         self.throttle = NEWEST_THROTTLE;
     }

@@ -49,7 +49,7 @@ impl Passes {
         self.uses_full_passes || self.wants_revisit
     }
 
-    /// Returns the time at which a pass has to read the rows that the last one has skipped.
+    /// Returns when another pass is due, if the last pass has skipped recent rows that could not be sent.
     pub(super) fn skipped_until(&self) -> Option<Instant> {
         self.new_ids.skipped_until()
     }
@@ -169,7 +169,7 @@ impl NewIds {
         Scan::new(ScanKind::Pass, if self.has_skipped { self.after_blocked } else { self.after })
     }
 
-    /// Returns the time at which a pass has to read the rows that the last one has skipped.
+    /// Returns when another pass is due, if the last pass has skipped recent rows that could not be sent.
     fn skipped_until(&self) -> Option<Instant> {
         if !self.has_skipped {
             return None;
