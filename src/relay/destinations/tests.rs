@@ -171,6 +171,18 @@ fn a_silent_destination_is_paused_until_its_probe_is_confirmed() {
 }
 
 #[test]
+fn a_probe_that_is_lost_with_its_connection_frees_its_row_and_is_followed_by_another() {
+    let (mut scene, probe) = Scene::beside_silent("billing");
+    scene.destinations.end_lost_probes(|running| running == probe);
+    assert_eq!(Vec::from_iter(scene.destinations.rows_in_probes()), [probe.row]);
+    scene.assert_paused("billing");
+
+    scene.destinations.end_lost_probes(|_| false);
+    assert_eq!(scene.destinations.rows_in_probes().count(), 0);
+    assert_eq!((scene.offer("billing"), scene.silent_keys()), (Probe, vec!["billing".to_owned()]));
+}
+
+#[test]
 fn after_a_timeout_on_a_broker_that_is_well_one_confirm_clears_every_destination() {
     let mut scene = Scene::after_a_timeout_of("order.1");
     let first = scene.row("order.1");

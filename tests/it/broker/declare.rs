@@ -1,9 +1,11 @@
 //! A route's `declare`: which exchanges the relay declares, when, and what a refused declare costs.
 
-use outboxd::config::{Declare, NewRoute, Unroutable};
-use outboxd::relay::{Answer, Stage1};
+use std::time::Duration;
 
-use crate::harness::{ExchangeType, rabbit, unique, wait_until};
+use outboxd::config::{Declare, NewRoute, Unroutable};
+use outboxd::relay::{Answer, Relay, Stage1, Stop};
+
+use crate::harness::{Direction, ExchangeType, rabbit, unique, wait_until};
 use crate::world::{DEADLINE, World};
 
 const ACCEPT: &str = "unroutable = \"accept\"\n";
@@ -110,6 +112,35 @@ fn a_running_relay_declares_a_deleted_exchange_again_without_failing_an_event() 
         assert_eq!(world.published(), published, "{relay}");
     }
     assert_eq!(type_of(&exchange).as_deref(), Some("topic"));
+}
+
+#[test]
+fn a_connection_that_ends_while_a_deleted_exchange_is_declared_again_fails_no_event() {
+    /// The client answers the closing of a channel with a frame of this many bytes.
+    const CLOSE_OK: u64 = 12;
+    let mut world = world();
+    let exchange = unique("deleted");
+    let proxy = world.proxy_broker();
+    let route = NewRoute::new("*", &exchange).declare(Declare::Topic).unroutable(Unroutable::Accept);
+    let builder = world.builder().route(route).max_failures(1).backoff_base(Duration::from_millis(1));
+    let mut relay = Relay::with(builder.build().unwrap());
+    let mut send_event = |world: &mut World| {
+        let before = proxy.bytes(Direction::ToServer);
+        world.insert("order.paid", "{}");
+        wait_until("the event has ended", DEADLINE, || {
+            relay.tick(&Stop::new());
+            (world.count("WAITING") == 0).then_some(())
+        });
+        proxy.bytes(Direction::ToServer) - before
+    };
+    // The bytes for the first event include the login and the declare.
+    send_event(&mut world);
+    let message_bytes = send_event(&mut world);
+
+    world.broker.delete_exchange(&exchange);
+    proxy.cut_after(Direction::ToServer, message_bytes + CLOSE_OK + 1);
+    send_event(&mut world);
+    assert_eq!((world.published(), proxy.accepted()), (3, 2));
 }
 
 #[test]

@@ -4,7 +4,9 @@
 use std::thread;
 use std::time::Duration;
 
-use crate::harness::{Proc, breakable, wait_until};
+use outboxd::relay::{Relay, Stop};
+
+use crate::harness::{Direction, Proc, breakable, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
 /// The number of events in the drain that an alarm interrupts.
@@ -72,5 +74,39 @@ mod slow {
         assert_eq!(world.arrivals(&queue).len(), usize::try_from(EVENTS).unwrap(), "{relay}");
         let counted = "select coalesce(sum(fail_count), 0) from event_outbox";
         assert_eq!(world.client.query_one(counted, &[]).unwrap().get::<_, i64>(0), 0);
+    }
+
+    #[test]
+    fn a_confirm_that_comes_during_a_later_drain_marks_its_event_as_published() {
+        let mut world = World::new();
+        let queue = world.queue();
+        let proxy = world.proxy_broker();
+        // With one worker, the late confirm reaches the relay before the confirm of the next event.
+        let builder = world.builder().set("workers", "1").publish_timeout(DEADLINE);
+        let mut relay = Relay::with(builder.grace(Duration::from_secs(2)).build().unwrap());
+        // Runs a tick, and calls `then` once the queue has `count` messages.
+        let mut tick = |world: &World, count, then: &dyn Fn(&Stop)| {
+            let stop = Stop::new();
+            thread::scope(|scope| {
+                scope.spawn(|| relay.tick(&stop));
+                wait_until("the event has arrived", DEADLINE, || {
+                    (world.broker.queue_len(&queue) == count).then_some(())
+                });
+                then(&stop);
+            });
+        };
+        world.insert(&queue, "{}");
+        tick(&world, 1, &|_| ());
+
+        proxy.stall(Direction::ToClient);
+        let late = world.insert(&queue, "{}");
+        tick(&world, 2, &Stop::request);
+        assert_eq!(world.row(late).status, "WAITING");
+
+        // The event is not sent again, so only its late confirm can mark it.
+        world.sql(&format!("update event_outbox set available_at = now() + '1 day' where id = {late}"));
+        world.insert(&queue, "{}");
+        tick(&world, 3, &|_| proxy.heal());
+        assert_eq!((world.published(), world.arrivals(&queue).len()), (3, 3));
     }
 }
