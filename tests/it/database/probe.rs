@@ -61,6 +61,29 @@ fn nothing_is_sent_if_the_server_does_not_support_the_settle_statement() {
     assert_refused(&mut world, &queue, 78, &["0A000", "use a trigger instead"]);
 }
 
+/// The policy raises the SQLSTATE with which PostgreSQL reports a row that has just moved to another partition.
+#[test]
+fn the_write_probe_passes_if_its_sample_meets_a_row_that_has_moved() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 2);
+    // The probe takes a sample only if the table rejects the first row.
+    world.sql(&refusals(1)[2]);
+    world.sql(
+        "create sequence samples; grant usage on sequence samples to public;
+        create function moved() returns boolean language plpgsql as $$ begin
+            if current_query() not like '%outboxd_oldest%' then return true; end if;
+            raise 'sample %', nextval('samples') using errcode = 'serialization_failure';
+        end $$;
+        alter table event_outbox enable row level security;
+        create policy moved on event_outbox using (moved())",
+    );
+    world.database.url = world.create_role("select, update").url;
+    let output = world.once(&[], 75);
+    assert_eq!(output.stdout, "claimed 2: published 1, not written 1\n", "{output:?}");
+    assert!(world.client.query_one("select is_called from samples", &[]).unwrap().get::<_, bool>(0));
+}
+
 /// These tests take several seconds each.
 mod slow {
     use super::*;

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use outboxd::outbox::{Outbox, Scope};
 use outboxd::policy::Settlement;
+use outboxd::relay::{Relay, Stop};
 
 use super::refusing::refusals;
 use super::{RUN, lines};
@@ -218,5 +219,24 @@ mod slow {
             world.row(id).last_error.is_some(),
             "the next message must be marked as a possible duplicate"
         );
+    }
+
+    #[test]
+    fn a_relay_sends_nothing_more_once_the_table_has_rejected_over_a_thousand_confirms() {
+        const BACKLOG: i64 = 3000;
+        let mut world = World::new();
+        let queue = world.queue();
+        world.insert_many(&queue, BACKLOG);
+        // The first row can be marked, so the write probe passes.
+        world.sql("alter table event_outbox add check (status <> 'PUBLISHED' or id = 1)");
+        let mut relay = Relay::with(world.builder().set("batch_rows", "200").build().unwrap());
+        let mut sent_by_tick = || {
+            let error = relay.tick(&Stop::new()).trouble.unwrap().error.to_string();
+            assert!(error.contains("events that cannot be marked as PUBLISHED"), "{error}");
+            world.arrivals(&queue).len()
+        };
+        let sent = sent_by_tick();
+        assert!((1001..2000).contains(&sent), "{sent}");
+        assert_eq!(sent_by_tick(), 0);
     }
 }

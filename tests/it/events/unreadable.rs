@@ -75,6 +75,21 @@ fn an_unreadable_event_among_large_ones_is_the_only_one_that_becomes_dead() {
     assert_eq!(world.arrivals(&queue).len(), large.len());
 }
 
+/// In a zone west of Greenwich, this time lies after the end of `timestamptz`.
+#[test]
+fn an_event_with_a_time_that_is_out_of_range_is_the_only_one_that_becomes_dead() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.sql("alter table event_outbox alter expired_at type timestamp");
+    world.database.url += "?options=-c%20TimeZone%3DAmerica/Caracas";
+    let unreadable = odd(&mut world, &queue, "expired_at = '294276-12-31 23:59:59'");
+    world.insert(&queue, "{}");
+    world.once(&[], 75);
+    assert_eq!((ended(&mut world), world.published()), (vec![unreadable], 1));
+    let why = world.row(unreadable).last_error.unwrap();
+    assert!(why.contains("out of range") && why.contains("SQLSTATE 22008"), "{why}");
+}
+
 #[test]
 fn stage_1_says_which_event_cannot_be_read() {
     let mut world = world_in("SQL_ASCII");

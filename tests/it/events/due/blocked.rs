@@ -143,4 +143,18 @@ mod slow {
             });
         assert!(lookups <= attempts_max, "{lookups} lookups for at most {attempts_max} attempts");
     }
+
+    #[test]
+    fn without_the_index_by_due_time_a_relay_still_finds_an_old_event_that_becomes_due() {
+        let (mut world, queue) = blocked(6000);
+        world.sql("drop index event_outbox_due");
+        let scheduled = world.insert_with(&queue, "{}", "available_at", "now() + '1 day'");
+        world.insert(&queue, "{}");
+        let relay = world.start(&RUN);
+        world.wait_for_published_by(&relay, 1);
+
+        world.sql(&format!("update event_outbox set available_at = now() + '3 s' where id = {scheduled}"));
+        world.wait_for_published_by(&relay, 2);
+        assert!(!relay.output().1.contains("outage"), "{relay}");
+    }
 }
