@@ -37,6 +37,15 @@ fn touching_a_claim_asks_the_server_only_after_the_given_time() {
 }
 
 #[test]
+fn the_debug_output_of_a_claim_has_nothing_of_its_session_or_its_events() {
+    let mut world = World::new();
+    let row = world.insert("t", "{}");
+    let scope = Scope::Events(vec![world.row(row).event_id]);
+    let look = Outbox::with(&world.settings()).claim(&scope, Duration::ZERO).unwrap();
+    assert_eq!(format!("{:?}", look.claimed.unwrap().claim), "claim");
+}
+
+#[test]
 fn an_event_is_risky_after_a_lost_connection_but_not_after_a_timeout_or_a_refusal() {
     for (last_error, expected) in [
         ("unconfirmed x1: the connection ended", true),

@@ -2,12 +2,12 @@
 //! channel or the connection ends, or when they are cancelled or abandoned.
 
 use std::collections::BTreeMap;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use outboxd::config::Config;
+use outboxd::config::{Broker, Config};
 use outboxd::event::Outcome::{self, Confirmed, Refused, Unknown, Unsent};
 use outboxd::message::Message;
-use outboxd::publisher::{Job, JobId, News, Session};
+use outboxd::publisher::{Job, JobId, News, Session, State};
 
 use crate::harness::{Direction, Proxy, wait_until};
 use crate::world::{DEADLINE, World};
@@ -16,7 +16,11 @@ use crate::world::{DEADLINE, World};
 fn open(world: &World) -> Session {
     let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap().broker;
     (config.workers, config.window_bytes) = (1, 1);
-    let mut session = Session::open(&config).unwrap();
+    open_with(&config)
+}
+
+fn open_with(config: &Broker) -> Session {
+    let mut session = Session::open(config).unwrap();
     // A new connection gives its workers only one job until the broker has answered.
     session.send(vec![Job::new(JobId { claim: 0, row: 0 }, Message::probe())]);
     outcomes(&mut session, 1);
@@ -85,6 +89,22 @@ fn jobs_that_no_worker_has_taken_are_unsent_once_the_connection_is_lost() {
     assert!(matches!(session.wait(Instant::now()), Some(News::Outcome(_, Unsent))));
 }
 
+/// Before it sends a job on a channel of its own, the session asks whether the job's exchange exists.
+#[test]
+fn a_job_is_not_refused_if_the_connection_ends_during_the_question_for_its_exchange() {
+    let mut world = World::new();
+    let proxy = world.proxy_broker();
+    let mut session = open(&world);
+    let mut alone = job("any", 1);
+    alone.alone = true;
+    alone.message.exchange = "amq.topic".into();
+    proxy.cut_after(Direction::ToServer, 0);
+    session.send(vec![alone]);
+    let all = outcomes(&mut session, 1);
+    assert!(matches!(all[..], [Unknown(_)]), "{all:?}");
+    assert!(matches!(session.state(), State::Lost(_)), "{session:?}");
+}
+
 #[test]
 fn a_worker_does_not_send_a_job_that_was_abandoned_while_the_worker_held_it() {
     let mut world = World::new();
@@ -134,5 +154,38 @@ fn a_session_says_whether_an_exchange_or_a_queue_exists_and_how_many_messages_ar
     assert_eq!(session.queue_depth(&queue), Ok(Ok(Some(1))));
     for answer in [session.check_exchange(&missing), session.check_queue(&missing)] {
         assert!(matches!(&answer, Ok(Err(why)) if why.contains("NOT_FOUND")), "{answer:?}");
+    }
+}
+
+#[test]
+fn the_debug_output_of_a_session_has_only_its_state() {
+    assert_eq!(format!("{:?}", open(&World::new())), "Session { state: Open, .. }");
+}
+
+/// These tests wait for real timeouts.
+mod slow {
+    use super::*;
+
+    /// The client library blocks a worker once 16 MiB wait for the socket. The worker then cannot check its deadline.
+    #[test]
+    fn the_session_ends_the_connection_if_its_worker_hangs_in_the_client_library() {
+        const JOBS: usize = 20_000;
+        let mut world = World::new();
+        let proxy = world.proxy_broker();
+        let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap().broker;
+        (config.workers, config.window, config.window_bytes) = (1, JOBS, usize::MAX);
+        config.publish_timeout = Duration::from_secs(3);
+        let mut session = open_with(&config);
+
+        proxy.stall(Direction::ToServer);
+        let message = Message { body: vec![0; 2048], ..Message::probe() };
+        let jobs = (1..).map(|row| Job::new(JobId { claim: 1, row }, message.clone()));
+        session.send(jobs.take(JOBS).collect());
+        let deadline = Instant::now() + DEADLINE;
+        let all = Vec::from_iter(std::iter::from_fn(|| session.wait(deadline)));
+
+        assert!(matches!(session.state(), State::Lost(why) if why.contains("stuck")), "{session:?}");
+        assert_eq!(all.len(), JOBS);
+        assert!(all.iter().all(|news| matches!(news, News::Outcome(_, Unknown(_) | Unsent))));
     }
 }

@@ -48,6 +48,15 @@ fn wait_for_claim(world: &mut World) {
     });
 }
 
+#[test]
+fn the_debug_output_of_a_handle_has_the_relays_status() {
+    let world = World::new();
+    let handle = Relay::with(settings(&world)).spawn().unwrap();
+    has_ticked(&handle);
+    let text = format!("{handle:?}");
+    assert!(text.starts_with("RelayHandle { status: ") && text.contains("last_tick: Some("), "{text}");
+}
+
 /// The test's lock stands for another replica, which has claimed the first event before the second was committed.
 #[test]
 fn a_nudge_sends_an_event_whose_predecessor_another_relay_is_still_sending() {
