@@ -171,7 +171,7 @@ fn a_silent_destination_is_paused_until_its_probe_is_confirmed() {
 }
 
 #[test]
-fn a_probe_that_is_lost_with_its_connection_frees_its_row_and_is_followed_by_another() {
+fn a_probe_that_is_lost_with_its_connection_frees_its_row_and_its_destination_is_probed_again() {
     let (mut scene, probe) = Scene::beside_silent("billing");
     scene.destinations.end_lost_probes(|running| running == probe);
     assert_eq!(Vec::from_iter(scene.destinations.rows_in_probes()), [probe.row]);

@@ -106,6 +106,15 @@ fn too_many_pending_confirms_are_an_error_that_names_the_reason() {
 }
 
 #[test]
+fn rejected_confirms_have_a_limit_that_does_not_grow_with_the_size_of_a_claim() {
+    let mut pending = with_pending_confirms(2 * LIMIT);
+    pending.config.batch_rows = 10 * PENDING_MAX;
+    (0..LIMIT).for_each(|row| reject(&mut pending, confirm(row)).unwrap());
+    let error = reject(&mut pending, confirm(LIMIT)).unwrap_err().to_string();
+    assert!(error.contains("events that cannot be marked as PUBLISHED"), "{error}");
+}
+
+#[test]
 fn rejected_confirms_are_written_separately_and_after_a_pause() {
     let mut pending = with_pending_confirms(4);
     reject(&mut pending, confirm(1)).unwrap();

@@ -138,6 +138,7 @@ fn a_connection_that_ends_while_a_deleted_exchange_is_declared_again_fails_no_ev
     let message_bytes = send_event(&mut world);
 
     world.broker.delete_exchange(&exchange);
+    // The last byte that passes belongs to the frame which opens a channel for the declare.
     proxy.cut_after(Direction::ToServer, message_bytes + CLOSE_OK + 1);
     send_event(&mut world);
     assert_eq!((world.published(), proxy.accepted()), (3, 2));

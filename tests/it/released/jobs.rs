@@ -91,7 +91,7 @@ fn jobs_that_no_worker_has_taken_are_unsent_once_the_connection_is_lost() {
 
 /// Before it sends a job on a channel of its own, the session asks whether the job's exchange exists.
 #[test]
-fn a_job_is_not_refused_if_the_connection_ends_during_the_question_for_its_exchange() {
+fn a_job_is_unknown_if_the_connection_ends_while_its_exchange_is_looked_up() {
     let mut world = World::new();
     let proxy = world.proxy_broker();
     let mut session = open(&world);
