@@ -234,8 +234,8 @@ fn run(
     let mut cursor = published::walk(outbox, &audit.filter, span)?;
     while let Some(ids) = cursor.next(outbox)? {
         let mut rows = publications(outbox, &ids, &mut audited.not_known)?;
-        rows.retain(|(_, publication)| evidence.is_selected(publication));
-        let handled = inbox.handled(rows.iter().map(|(event, _)| event.event_id.clone()).collect())?;
+        rows.retain(|row| evidence.is_selected(&row.publication));
+        let handled = inbox.handled(rows.iter().map(|row| row.event.event_id.clone()).collect())?;
         if handled.len() < rows.len() {
             // The inbox may have been purged since the last page, which would make handled events look missing.
             evidence.purged = inbox.purged()?;
@@ -244,7 +244,7 @@ fn run(
 
         let mut missing = Vec::new();
         let mut limited_at = None;
-        for (event, publication) in rows {
+        for PublishedRow { event, publication } in rows {
             if handled.contains(&event.event_id) {
                 audited.handled += 1;
             } else if audited.count_unhandled(&publication, &evidence, began - seconds(audit.grace)) {
@@ -280,7 +280,7 @@ fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64)
 
         let references: Vec<_> = page.keys().cloned().map(Reference::Event).collect();
         let ids = rows_of(outbox, &references)?.concat();
-        for (event, publication) in publications(outbox, &ids, &mut 0)? {
+        for PublishedRow { event, publication } in publications(outbox, &ids, &mut 0)? {
             let Some(received) = page.get(&event.event_id) else { continue };
             if !evidence.add(&publication, *received) {
                 let many = format!(
@@ -292,12 +292,14 @@ fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64)
     }
 }
 
+struct PublishedRow {
+    /// The event as the audit lists it if the consumer has missed it.
+    event: Missing,
+    publication: Publication,
+}
+
 /// Reads the outbox rows with these ids. A row with a damaged value is left out, and counted in `unreadable`.
-fn publications(
-    outbox: &mut Outbox,
-    ids: &[i64],
-    unreadable: &mut u64,
-) -> Result<Vec<(Missing, Publication)>> {
+fn publications(outbox: &mut Outbox, ids: &[i64], unreadable: &mut u64) -> Result<Vec<PublishedRow>> {
     let config = outbox.config.clone();
     let query = |ids| Query::new(WHAT, sql::audit::ROWS, values![ids]);
     let count = |_: &mut Outbox, _, _| {
@@ -307,7 +309,7 @@ fn publications(
     read_rows(outbox, ids, query, |row| read(row, &config.routing), count)
 }
 
-fn read(row: &Fields, routing: &RouteTable) -> Result<(Missing, Publication)> {
+fn read(row: &Fields, routing: &RouteTable) -> Result<PublishedRow> {
     let id = row.get("id")?;
     let published: Option<f64> = row.get("published")?;
     let event_id = row.get::<Option<Vec<u8>>>("event_id")?.and_then(|bytes| String::from_utf8(bytes).ok());
@@ -337,7 +339,8 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<(Missing, Publication)> {
         _ => f64::INFINITY,
     };
     let created = row.get::<Option<f64>>("created")?.unwrap_or(published);
-    Ok((missing, Publication { id, event_type, destination, is_routed_by_type, created, published }))
+    let publication = Publication { id, event_type, destination, is_routed_by_type, created, published };
+    Ok(PublishedRow { event: missing, publication })
 }
 
 fn time(epoch: f64) -> Option<SystemTime> {

@@ -35,10 +35,11 @@ pub(super) fn check(
     };
     let mut may_read = true;
     let mut bytes = 0;
-    if let Some((grants, names)) = all_grants.iter().find(|(grants, _)| grants.is_meant) {
+    if let Some(named) = all_grants.iter().find(|named| named.grants.is_meant) {
+        let grants = &named.grants;
         may_read = grants.missing.is_empty() && !matches!(grants.sees, Sees::None(_));
         bytes = grants.bytes;
-        findings.extend(rights(grants, names, role, settings.retention.is_some()));
+        findings.extend(rights(grants, &named.missing_names, role, settings.retention.is_some()));
         if !may_read {
             let extra = extra_grants(settings, inspector, role, &grants.schema);
             findings.extend(or_unchecked(item::GRANTS, extra));

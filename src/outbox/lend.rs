@@ -19,7 +19,14 @@ const CANCEL_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// A handle for work on a background thread that has borrowed the idle sessions. If the handle is dropped, those
 /// sessions close when the work ends.
-pub(crate) type Task<T> = Receiver<(Outbox, Result<T>)>;
+pub(crate) type Task<T> = Receiver<TaskReply<T>>;
+
+/// The reply that the background thread sends when its work has ended.
+pub(crate) struct TaskReply<T> {
+    /// The thread's own `Outbox`, which has the pool.
+    lent: Outbox,
+    result: Result<T>,
+}
 
 impl Outbox {
     /// Lends the pool to a new background thread, which runs `work`. [`Outbox::take_back_pool`] joins that thread.
@@ -40,7 +47,7 @@ impl Outbox {
         // If the thread cannot be spawned, `reply` is dropped, and `take_back_pool` reports that as an error.
         let _ = thread::Builder::new().name("outboxd-task".into()).spawn(move || {
             let result = work(&mut lent);
-            let _ = reply.send((lent, result));
+            let _ = reply.send(TaskReply { lent, result });
         });
         task
     }
@@ -49,7 +56,7 @@ impl Outbox {
     /// pool. Returns `None`, and replaces nothing, if the task is still running.
     pub(crate) fn take_back_pool<T>(&mut self, task: &Task<T>, until: Instant) -> Option<Result<T>> {
         match task.recv_deadline(until) {
-            Ok((lent, result)) => {
+            Ok(TaskReply { lent, result }) => {
                 *self = lent;
                 Some(result)
             }

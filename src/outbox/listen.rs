@@ -77,7 +77,7 @@ impl Listener {
         self.session = None;
         let mut session = self.opening.open(&self.database)?;
         let table = self.database.table.clone();
-        let (channel, has_trigger) = session
+        let Listening { channel, has_trigger } = session
             .within_limits("starting to listen for notifications", move |client| begin(client, &table))?;
         self.channel = channel.ok_or_else(|| missing(&self.database.table))?;
         self.session = Some(session);
@@ -133,16 +133,22 @@ impl Listener {
     }
 }
 
-/// Runs LISTEN on the table's channel. Returns the channel's name, or `None` if the table does not exist, and whether
-/// the table has the notify trigger.
-fn begin(client: &mut Client, table: &TableName) -> QueryResult<(Option<String>, bool)> {
+struct Listening {
+    /// The name of the table's channel, or `None` if the table does not exist.
+    channel: Option<String>,
+    /// This is true if the table has the notify trigger.
+    has_trigger: bool,
+}
+
+/// Runs LISTEN on the table's channel.
+fn begin(client: &mut Client, table: &TableName) -> QueryResult<Listening> {
     let values = values![table = quoted_table(table), function = Function::Notify.signature(table)];
     let row = client.row(sql::listen::CHANNEL, values)?;
     let channel: Option<String> = row.try_get("channel")?;
     if let Some(channel) = &channel {
         client.batch_execute(&render(sql::listen::BEGIN, &[("channel", &quote_identifier(channel))]))?;
     }
-    Ok((channel, row.try_get("has_trigger")?))
+    Ok(Listening { channel, has_trigger: row.try_get("has_trigger")? })
 }
 
 fn receive(client: &mut Client, limit: Duration, what: &str) -> Result<Vec<String>> {

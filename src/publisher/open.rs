@@ -50,6 +50,13 @@ pub(crate) struct NodeSurvey {
     pub(crate) failed: Vec<(Node, Error)>,
 }
 
+/// A connection to the first node that works. [`Session::survey`] needs the other fields to test the remaining nodes.
+struct FirstConnection {
+    session: Session,
+    nodes: Nodes,
+    handshake: Handshake,
+}
+
 impl Session {
     /// Opens a connection to one of the broker's nodes, with a channel for each worker. Takes at most `open_timeout`,
     /// including name resolution.
@@ -66,14 +73,13 @@ impl Session {
 
     pub(crate) fn open_in(config: &Settings, order: NodeOrder) -> Result<Self> {
         // An error such as an untrusted certificate has a kind that names no server.
-        let (session, ..) =
-            Self::open_first(config, order).map_err(|error| error.of_server(Server::Broker))?;
-        Ok(session)
+        let first = Self::open_first(config, order).map_err(|error| error.of_server(Server::Broker))?;
+        Ok(first.session)
     }
 
     /// Opens a connection as [`Session::open`] does, and also tests whether each of the other nodes accepts one.
     pub(crate) fn survey(config: &Settings) -> Result<NodeSurvey> {
-        let (session, mut nodes, handshake) = Self::open_first(config, NodeOrder::Random)?;
+        let FirstConnection { session, mut nodes, handshake } = Self::open_first(config, NodeOrder::Random)?;
         let test_node = |node: &Node, socket, share: TimeShare| {
             let other = Self::open_on(config, &handshake, node, socket, share)?;
             let connected_to = other.connected_to.clone();
@@ -87,9 +93,7 @@ impl Session {
         Ok(NodeSurvey { session, usable, failed: nodes.failures() })
     }
 
-    /// Connects to the first node that works. Also returns the untried nodes and the login data, so that
-    /// [`Session::survey`] can go on to test those nodes.
-    fn open_first(config: &Settings, order: NodeOrder) -> Result<(Self, Nodes, Handshake)> {
+    fn open_first(config: &Settings, order: NodeOrder) -> Result<FirstConnection> {
         let began = Instant::now();
         let login = config.amqp_url.login(Server::Broker, config.open_timeout)?;
         let mut address = BrokerAddress::parse(&login.url).map_err(|reason| login.invalid(&reason))?;
@@ -100,7 +104,7 @@ impl Session {
         match nodes.next(|node, socket, share| Self::open_on(config, &handshake, node, socket, share)) {
             Some(mut session) => {
                 session.token_expiry = login.expires.map(|expires| TokenExpiry::new(Instant::now(), expires));
-                Ok((session, nodes, handshake))
+                Ok(FirstConnection { session, nodes, handshake })
             }
             None => Err(login.explain(nodes.error(&handshake.address))),
         }

@@ -76,6 +76,6 @@ pub(crate) use flow::{Flow, UnsettledCount};
 pub(crate) use grants::missing_grants;
 pub(crate) use group::{TableFinding, grouped};
 pub(crate) use mover::Mover;
-pub(crate) use survey::{Counting, Survey, check, preview, sample, survey};
+pub(crate) use survey::{Counting, NewestEvent, Survey, check, preview, sample, survey};
 pub(crate) use table::tables;
 pub(crate) use turn::Moved;

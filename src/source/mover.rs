@@ -18,7 +18,7 @@ use super::held::Held;
 use super::state::TableState;
 use super::table::{SourceTable, are_idle};
 use super::turn::{LISTED_MAX, Moved, Turn, TurnEnd, TurnLimits};
-use crate::config::Settings;
+use crate::config::{Settings, TableName};
 use crate::error::Result;
 use crate::outbox::Outbox;
 use crate::outbox::pool::{PooledSession, TakenSession};
@@ -31,7 +31,11 @@ const MOVING_MAX: Duration = Duration::from_secs(10);
 const TURN_ROWS_MIN: usize = 100;
 
 /// A table is known by the number of its source and by its name, because two sources may share a table.
-type TableId = (usize, String);
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+struct TableId {
+    source_number: usize,
+    name: String,
+}
 
 #[derive(Default)]
 pub(crate) struct Mover {
@@ -138,11 +142,11 @@ impl Mover {
         config: &Arc<Settings>,
     ) -> Result<BTreeMap<TableId, SourceTable>> {
         let mut all = BTreeMap::new();
-        for (number, source) in config.sources.iter().enumerate() {
-            let tables = SourceTable::all(pooled, config, source, |name| {
-                self.tables.contains_key(&(number, name.to_string()))
-            })?;
-            all.extend(tables.into_iter().map(|table| ((number, table.found.name.to_string()), table)));
+        for (source_number, source) in config.sources.iter().enumerate() {
+            let id_of = |name: &TableName| TableId { source_number, name: name.to_string() };
+            let tables =
+                SourceTable::all(pooled, config, source, |name| self.tables.contains_key(&id_of(name)))?;
+            all.extend(tables.into_iter().map(|table| (id_of(&table.found.name), table)));
         }
         Ok(all)
     }
@@ -185,10 +189,7 @@ impl Mover {
         // A new process does not know which tables the last one has served. So it takes them in a random order, or runs
         // of `once` that end early would never reach the last ones.
         let random = RandomState::new();
-        let random_rank = |id: &TableId| {
-            let (source_number, _) = id;
-            (random.hash_one(tables.get(id).map(order_group)), *source_number)
-        };
+        let random_rank = |id: &TableId| (random.hash_one(tables.get(id).map(order_group)), id.source_number);
         self.queue.make_contiguous().sort_by_cached_key(random_rank);
         // Tables with a backlog come last, because they may have to wait for the drain. Among them, the table whose
         // last turn is longest ago goes first.

@@ -11,7 +11,7 @@ use super::earlier::earlier;
 use super::fault::{Fault, SourceResult, problem};
 use super::held::{Held, PendingRow};
 use super::table::{SourceTable, are_idle};
-use super::tokens::{joined, sort_items, tokens};
+use super::tokens::{SortItem, joined, sort_items, tokens};
 use super::transaction::Access;
 use super::turn::{Moved, Turn, TurnLimits};
 use super::{TableFinding, done, expressions, grants, index, zone};
@@ -62,13 +62,19 @@ pub(crate) enum Counting {
     PendingAndLate(Duration),
 }
 
+struct SurveyedTable {
+    table: DescribedTable,
+    /// The first rows that would be moved.
+    rows: Vec<PendingRow>,
+}
+
 /// Counts each source's pending rows, and checks whether the first ones could be moved. The role needs only the
 /// privilege to read the rows.
 pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source], counting: Counting) -> Result<Vec<Survey>> {
     each_table(outbox, sources, false, |pooled, table, survey| {
         let is_idle = survey.pending == Some(0);
-        let (table, rows) = if is_idle {
-            (plan_events(pooled, table)?, Vec::new())
+        let SurveyedTable { table, rows } = if is_idle {
+            SurveyedTable { table: plan_events(pooled, table)?, rows: Vec::new() }
         } else {
             survey.fill(pooled, table, counting)?
         };
@@ -91,7 +97,7 @@ pub(crate) fn preview(
 ) -> Result<Vec<Survey>> {
     let mut left = limit;
     each_table(outbox, sources, false, |pooled, table, survey| {
-        let (table, rows) = survey.fill(pooled, table, Counting::Pending)?;
+        let SurveyedTable { table, rows } = survey.fill(pooled, table, Counting::Pending)?;
         // The rows are read one at a time, because payloads may be large.
         for row in rows.into_iter().take(left) {
             if let Some(event) = as_event(pooled, &table, row.version, false)? {
@@ -103,14 +109,21 @@ pub(crate) fn preview(
     })
 }
 
-/// Returns the event that the source's newest row would become if it were pending, with the name of that row's table.
-/// If the source has several tables, the first table that has a row is used. If the row cannot be read, a warning is
-/// added to `findings`.
+/// The event that a source's newest row would become if it were pending.
+pub(crate) struct NewestEvent {
+    /// The source's table that has the row.
+    pub(crate) table: TableName,
+    /// The event, as a claim would fetch it from the outbox.
+    pub(crate) row: Row,
+}
+
+/// Returns the event that the source's newest row would become. If the source has several tables, the first table that
+/// has a row is used. If the row cannot be read, a warning is added to `findings`.
 pub(crate) fn sample(
     outbox: &mut Outbox,
     source: &Source,
     findings: &mut Vec<Finding>,
-) -> Result<Option<(TableName, Row)>> {
+) -> Result<Option<NewestEvent>> {
     let mut found = None;
     let mut has_tried = false;
     let surveys = each_table(outbox, std::slice::from_ref(source), true, |pooled, table, _| {
@@ -127,7 +140,7 @@ pub(crate) fn sample(
         has_tried = last.is_some();
         if let Some(last) = last {
             let event = as_event(pooled, &table, last.try_get("outboxd_row")?, true)?;
-            found = event.map(|event| (table.found.name.clone(), event));
+            found = event.map(|row| NewestEvent { table: table.found.name.clone(), row });
         }
         Ok(())
     })?;
@@ -145,7 +158,7 @@ pub(crate) fn sample(
 
 fn reversed(order_by: &str) -> String {
     let order_by = tokens(order_by);
-    let items = sort_items(&order_by).into_iter().map(|(expression, direction)| {
+    let items = sort_items(&order_by).into_iter().map(|SortItem { expression, direction }| {
         let is_descending = direction.first().is_some_and(|word| word.is("desc"));
         format!("{} {}", joined(expression), if is_descending { "asc" } else { "desc" })
     });
@@ -174,7 +187,7 @@ pub(crate) fn check(outbox: &mut Outbox, sources: &[Source], counting: Counting)
         if table.found.exists {
             table.transact(pooled, Access::Scan, privileges)?;
         }
-        let (table, rows) = survey.fill(pooled, table, counting)?;
+        let SurveyedTable { table, rows } = survey.fill(pooled, table, counting)?;
         survey.findings.extend(advice(pooled, &table, &rows)?);
         table.transact(pooled, Access::Read, plan_done)?;
         // `done` is tried only on a table without triggers, because a rollback does not undo all that a trigger may do.
@@ -236,13 +249,13 @@ impl Survey {
         self.findings.append(&mut other.findings);
     }
 
-    /// Fills in the survey of one table. Returns the table's description, and the first rows that would be moved.
+    /// Fills in the survey of one table.
     fn fill(
         &mut self,
         pooled: &mut PooledSession,
         table: &SourceTable,
         counting: Counting,
-    ) -> SourceResult<(DescribedTable, Vec<PendingRow>)> {
+    ) -> SourceResult<SurveyedTable> {
         let table = describe(pooled, table)?;
         let mut held = Held::default();
         let mut rows = Vec::new();
@@ -273,7 +286,7 @@ impl Survey {
         }
         self.findings.extend(findings?);
         if is_hidden {
-            return Ok((table, rows));
+            return Ok(SurveyedTable { table, rows });
         }
 
         if let Counting::Late(after) | Counting::PendingAndLate(after) = counting {
@@ -287,7 +300,7 @@ impl Survey {
                 }
             }
         }
-        Ok((table, rows))
+        Ok(SurveyedTable { table, rows })
     }
 }
 

@@ -80,15 +80,23 @@ pub(super) fn split<'a>(tokens: &'a [Token<'a>], separator: &str) -> Vec<&'a [To
     tokens.split(separates).collect()
 }
 
-/// Splits the list after ORDER BY. Returns each item's expression, and the words after it, such as `desc nulls last`.
-pub(super) fn sort_items<'a>(order_by: &'a [Token<'a>]) -> Vec<(&'a [Token<'a>], &'a [Token<'a>])> {
+/// An item of the list after ORDER BY.
+pub(super) struct SortItem<'a> {
+    pub(super) expression: &'a [Token<'a>],
+    /// The words after the expression, such as `desc nulls last`.
+    pub(super) direction: &'a [Token<'a>],
+}
+
+/// Splits the list after ORDER BY.
+pub(super) fn sort_items<'a>(order_by: &'a [Token<'a>]) -> Vec<SortItem<'a>> {
     let parts = |item: &'a [Token<'a>]| {
         let words =
             item.iter().rev().take_while(|token| token.is_any(&["asc", "desc", "nulls", "first", "last"]));
         let tail = item.len() - words.count();
         // A column may be called `first` or `last`, so the direction begins at one of the other words.
-        let direction = item.iter().skip(tail).position(|token| token.is_any(&["asc", "desc", "nulls"]));
-        item.split_at(direction.map_or(item.len(), |index| tail + index))
+        let start = item.iter().skip(tail).position(|token| token.is_any(&["asc", "desc", "nulls"]));
+        let (expression, direction) = item.split_at(start.map_or(item.len(), |index| tail + index));
+        SortItem { expression, direction }
     };
     split(unwrapped(order_by), ",").into_iter().map(parts).collect()
 }

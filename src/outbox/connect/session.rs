@@ -63,6 +63,12 @@ impl Connecting {
     }
 }
 
+/// An attempt to connect whose login has succeeded.
+struct LoggedIn {
+    calls: Sender<Call>,
+    facts: LoginFacts,
+}
+
 /// Returns the time after which a new attempt is overdue. The time grows by half with each `unanswered` attempt since
 /// the server's last answer. So a day of silence leaves about 20 threads.
 ///
@@ -119,7 +125,7 @@ impl SessionOpener {
             let named = if count == 1 { what.clone() } else { server.to_string() };
 
             match self.attempt(address, server, limit, &named) {
-                Ok(Some((calls, facts))) => {
+                Ok(Some(LoggedIn { calls, facts })) => {
                     let session = DatabaseSession::new(calls, address, database, facts);
                     let Some(why) = skip_reason(address.target, facts.access) else {
                         // Later calls may never get to the remaining servers, whose sessions would then stay open.
@@ -153,7 +159,7 @@ impl SessionOpener {
         server: &DatabaseServer,
         limit: Duration,
         what: &str,
-    ) -> Result<Option<(Sender<Call>, LoginFacts)>> {
+    ) -> Result<Option<LoggedIn>> {
         let mut attempt = match self.take_pending(server) {
             Some(attempt) => attempt,
             None => {
@@ -169,7 +175,7 @@ impl SessionOpener {
                 Ok(facts) => {
                     // The other attempts would hold connections, and give later calls their outdated answers.
                     self.lock_pending().retain(|other| other.server != *server);
-                    return Ok(Some((attempt.calls, facts?)));
+                    return Ok(Some(LoggedIn { calls: attempt.calls, facts: facts? }));
                 }
                 Err(RecvTimeoutError::Timeout) if left.is_zero() => break,
                 Err(RecvTimeoutError::Timeout) => self.swap_for_finished(&mut attempt),

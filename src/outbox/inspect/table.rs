@@ -41,6 +41,13 @@ pub struct Grants {
     pub bytes: u64,
 }
 
+/// Adds the name of each missing privilege to [`Grants`], which must not gain a field.
+pub(crate) struct NamedGrants {
+    pub(crate) grants: Grants,
+    /// The name of the privilege that each statement in [`Grants::missing`] grants, such as "select on the table".
+    pub(crate) missing_names: Vec<String>,
+}
+
 /// The events that row security lets a role see and change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Sees {
@@ -97,12 +104,11 @@ impl Inspector {
     /// # Errors
     /// Fails if the database cannot be reached or returns an error.
     pub fn grants(&mut self, role: &str) -> Result<Vec<Grants>> {
-        Ok(self.rights(role)?.into_iter().map(|(grants, _)| grants).collect())
+        Ok(self.rights(role)?.into_iter().map(|named| named.grants).collect())
     }
 
-    /// Works like [`Inspector::grants`], and also names the privilege that each statement in [`Grants::missing`]
-    /// grants.
-    pub(crate) fn rights(&mut self, role: &str) -> Result<Vec<(Grants, Vec<String>)>> {
+    /// Works like [`Inspector::grants`], and also names each missing privilege.
+    pub(crate) fn rights(&mut self, role: &str) -> Result<Vec<NamedGrants>> {
         let table = self.database.table.clone();
         let role = role.to_owned();
         self.in_transaction("looking at the role's privileges", move |client| {
@@ -252,12 +258,12 @@ impl Inspector {
     }
 }
 
-fn grants(row: &Row, name: &str, role: &str) -> QueryResult<(Grants, Vec<String>)> {
+fn grants(row: &Row, name: &str, role: &str) -> QueryResult<NamedGrants> {
     let schema: String = row.try_get("schema")?;
     let table = quoted_table(&TableName { schema: Some(schema.clone()), name: name.into() });
     let grant = |right: &str, on: &str| format!("grant {right} on {on} to {}", quote_identifier(role));
     let mut missing = Vec::new();
-    let mut names = Vec::new();
+    let mut missing_names = Vec::new();
     for (column, right, object, in_words) in [
         ("may_use_schema", "usage", &format!("schema {}", quote_identifier(&schema)), "the table's schema"),
         ("may_read", "select", &table, "the table"),
@@ -266,7 +272,7 @@ fn grants(row: &Row, name: &str, role: &str) -> QueryResult<(Grants, Vec<String>
     ] {
         if !row.try_get::<_, bool>(column)? {
             missing.push(grant(right, object));
-            names.push(format!("{right} on {in_words}"));
+            missing_names.push(format!("{right} on {in_words}"));
         }
     }
 
@@ -286,7 +292,7 @@ fn grants(row: &Row, name: &str, role: &str) -> QueryResult<(Grants, Vec<String>
         },
         bytes: u64::try_from(row.try_get::<_, i64>("bytes")?).unwrap_or(0),
     };
-    Ok((grants, names))
+    Ok(NamedGrants { grants, missing_names })
 }
 
 /// Returns true if `plan` has an index scan on `index`. The server quotes the name only if necessary, so both spellings

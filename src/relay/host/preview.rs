@@ -11,7 +11,7 @@ use crate::event::Row;
 use crate::message::Message;
 use crate::outbox::{ClaimRequest, ClaimResult, ClaimScope, Expected, Outbox, SPAN_MAX, ScanKind};
 use crate::policy::{Settlement, decide, end_unsent};
-use crate::source;
+use crate::source::{self, NewestEvent};
 
 use crate::relay::walk::START;
 
@@ -120,11 +120,11 @@ pub(crate) fn sample(
     findings: &mut Vec<Finding>,
 ) -> Result<Option<Sample>> {
     let found = source::sample(&mut Outbox::with(config), source, findings)?;
-    let Some((table, mut row)) = found else { return Ok(None) };
+    let Some(NewestEvent { table, mut row }) = found else { return Ok(None) };
     // An old row may have expired since it was sent, but the sample should still show its message.
     row.event.over_max_age = false;
     row.event.expires_in = row.event.expires_in.filter(|left| !left.is_zero());
-    let (event, message) = previewed(row, config);
+    let PreviewedRow { event, message } = previewed(row, config);
     Ok(Some(Sample { table, event, message }))
 }
 
@@ -139,7 +139,7 @@ pub(crate) fn preview_each(
     let mut seen = Preview { more: true, ..Preview::default() };
     let mut after = START;
     let mut list = |events: &mut Vec<Previewed>, row: Row| {
-        let (event, message) = previewed(row, config);
+        let PreviewedRow { event, message } = previewed(row, config);
         // Events beyond the limit only prove that more are due.
         if events.len() < limit {
             show(&event, message.as_ref());
@@ -192,14 +192,25 @@ pub(crate) fn preview_each(
     Ok(DryRun { preview: seen, findings, idle_sources })
 }
 
-fn previewed(mut row: Row, config: &Settings) -> (Previewed, Option<Message>) {
-    let (plan, message) = plan(&mut row, config);
+struct PreviewedRow {
+    event: Previewed,
+    /// The event's message, if the relay would publish one.
+    message: Option<Message>,
+}
+
+fn previewed(mut row: Row, config: &Settings) -> PreviewedRow {
+    let PlanAndMessage { plan, message } = plan(&mut row, config);
     let Event { id, event_id, event_type, ordering_key, .. } = row.event;
-    (Previewed { id, event_id, event_type, ordering_key, plan }, message)
+    PreviewedRow { event: Previewed { id, event_id, event_type, ordering_key, plan }, message }
+}
+
+struct PlanAndMessage {
+    plan: Plan,
+    message: Option<Message>,
 }
 
 /// Returns what the relay would do with the event, and the message if it would publish one.
-fn plan(event: &mut Row, config: &Settings) -> (Plan, Option<Message>) {
+fn plan(event: &mut Row, config: &Settings) -> PlanAndMessage {
     let payload = event.take_payload();
     let unsent = match (end_unsent(event, config), Message::of(event, payload, &config.routing)) {
         (Some(ended), _) => ended,
@@ -207,7 +218,7 @@ fn plan(event: &mut Row, config: &Settings) -> (Plan, Option<Message>) {
         (None, Ok(message)) => {
             let exchange = message.exchange.clone();
             let routing_key = message.routing_key.clone();
-            return (Plan::Publish { exchange, routing_key }, Some(message));
+            return PlanAndMessage { plan: Plan::Publish { exchange, routing_key }, message: Some(message) };
         }
     };
     let plan = match unsent {
@@ -216,5 +227,5 @@ fn plan(event: &mut Row, config: &Settings) -> (Plan, Option<Message>) {
         Settlement::Failed { reason, .. } | Settlement::Unconfirmed { reason, .. } => Plan::Refuse(reason),
         Settlement::Published(_) | Settlement::Released => Plan::Refuse("it cannot be sent".into()),
     };
-    (plan, None)
+    PlanAndMessage { plan, message: None }
 }

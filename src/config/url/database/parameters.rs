@@ -131,10 +131,14 @@ fn insert_repeated(found: &mut Parameters, hosts: &[String], addresses: &[String
     if matches!(hosts, [only] if only.starts_with('/')) {
         return;
     }
-    let listed = hosts.iter().flat_map(|list| list.split(','));
-    // Text that is not `host:port` may be an IPv6 address, so it is passed on as a host and validated later.
-    let (names, own_ports): (Vec<_>, Vec<_>) =
-        listed.map(|host| host_and_port(host).unwrap_or((host, ""))).unzip();
+    let mut names = Vec::new();
+    let mut own_ports = Vec::new();
+    for host in hosts.iter().flat_map(|list| list.split(',')) {
+        // Text that is not `host:port` may be an IPv6 address, so it is passed on as a host and validated later.
+        let HostAndPort { name, port } = host_and_port(host).unwrap_or(HostAndPort { name: host, port: "" });
+        names.push(name);
+        own_ports.push(port);
+    }
     insert_servers(found, &names, &own_ports);
 }
 
@@ -147,7 +151,7 @@ fn insert_hosts(found: &mut Parameters, hosts: &str) -> Result<(), String> {
     let mut names = Vec::new();
     let mut ports = Vec::new();
     for host in hosts.split(',') {
-        let (name, port) = host_and_port(host)?;
+        let HostAndPort { name, port } = host_and_port(host)?;
         names.push(decoded(name)?);
         ports.push(port);
     }
@@ -172,15 +176,21 @@ fn insert_servers(found: &mut Parameters, names: &[impl Borrow<str>], ports: &[&
     }
 }
 
-/// Splits `host`, `host:port` or `[address]:port` into the host and the port. The port is empty if the text has none.
-fn host_and_port(text: &str) -> Result<(&str, &str), String> {
+struct HostAndPort<'a> {
+    name: &'a str,
+    /// The port is empty if the text has none.
+    port: &'a str,
+}
+
+/// Splits `host`, `host:port` or `[address]:port` into the host and the port.
+fn host_and_port(text: &str) -> Result<HostAndPort<'_>, String> {
     let (name, rest) = match text.strip_prefix('[') {
         Some(address) => address.split_once(']').ok_or(FORM)?,
         None => text.split_at_checked(text.find(':').unwrap_or(text.len())).ok_or(FORM)?,
     };
     match rest.strip_prefix(':') {
-        None if rest.is_empty() => Ok((name, "")),
-        Some(port) if port.bytes().all(|byte| byte.is_ascii_digit()) => Ok((name, port)),
+        None if rest.is_empty() => Ok(HostAndPort { name, port: "" }),
+        Some(port) if port.bytes().all(|byte| byte.is_ascii_digit()) => Ok(HostAndPort { name, port }),
         _ => Err(HINT_ENCODE.into()),
     }
 }
