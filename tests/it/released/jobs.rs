@@ -169,7 +169,8 @@ mod slow {
     /// The client library blocks a worker once 16 MiB wait for the socket. The worker then cannot check its deadline.
     #[test]
     fn the_session_ends_the_connection_if_its_worker_hangs_in_the_client_library() {
-        const JOBS: usize = 20_000;
+        // The worker hangs after about 3,000 jobs, which also fill the socket's buffers and the client's queue of frames.
+        const JOBS: usize = 8_000;
         let mut world = World::new();
         let proxy = world.proxy_broker();
         let mut config = Config::new(&world.database.url, &world.amqp_url).unwrap().broker;
@@ -178,7 +179,7 @@ mod slow {
         let mut session = open_with(&config);
 
         proxy.stall(Direction::ToServer);
-        let message = Message { body: vec![0; 2048], ..Message::probe() };
+        let message = Message { body: vec![0; 8 * 1024], ..Message::probe() };
         let jobs = (1..).map(|row| Job::new(JobId { claim: 1, row }, message.clone()));
         session.send(jobs.take(JOBS).collect());
         let deadline = Instant::now() + DEADLINE;
