@@ -59,3 +59,8 @@ fn a_program_that_flushes_and_monitors_its_relay_compiles_and_sends_the_same_mes
 fn a_program_that_gives_its_routes_and_source_in_rust_compiles_and_sends_the_same_messages() {
     host_sends_its_messages("93b6eefb");
 }
+
+#[test]
+fn a_program_that_locks_its_keys_and_reads_a_sqlstate_compiles_and_sends_the_same_messages() {
+    host_sends_its_messages("ae49f627");
+}
