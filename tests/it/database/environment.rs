@@ -212,7 +212,22 @@ mod slow {
         );
         assert!(output.stderr.contains(&expected), "{output:?}");
         let output = enqueue(&[("DATABASE_URL", &url)], 77);
-        assert!(output.stderr.contains("set the password in DATABASE_URL\n"), "{output:?}");
+        let remedy = "set the password in DATABASE_URL, or name a password file there with passfile=PATH\n";
+        assert!(output.stderr.contains(remedy), "{output:?}");
+    }
+
+    /// Every user of the machine can read a flag, so the remedy has to offer another place for the password.
+    #[test]
+    fn the_remedy_for_a_missing_password_keeps_it_out_of_a_flag() {
+        let (_server, world) = guarded();
+        let url = world.database.url_as("app");
+        let list = |url: &str| Proc::run(OUTBOXD, &["list", "--database-url", url], &[], DEADLINE);
+        let refused = list(&url);
+        assert!(refused.stderr.contains("passfile=PATH"), "{refused:?}");
+
+        let home = Home::with("*:*:*:app:right");
+        let listed = list(&format!("{url}?passfile={}", home.file().display()));
+        assert_eq!(listed.code, Some(0), "{listed:?}");
     }
 
     #[test]
