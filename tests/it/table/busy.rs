@@ -1,5 +1,6 @@
 //! `init` on a database in use: beside long transactions, behind a pooler, and after a migration tool.
 
+use std::collections::BTreeSet;
 use std::thread;
 use std::time::Duration;
 
@@ -76,6 +77,38 @@ mod slow {
             migrating.join().unwrap().unwrap();
             assert_eq!(running.wait(DEADLINE).code, Some(0));
         }
+    }
+
+    /// A batch job appends ordered events in one transaction, and now and then waits for a key that a request holds.
+    #[test]
+    fn init_does_not_name_a_transaction_again_after_each_of_its_waits_for_a_key() {
+        let mut world = World::new();
+        world.sql("drop index event_outbox_expiring");
+        let mut job = world.database.connect();
+        job.batch_execute("begin; select outbox_append('t', '{}')").unwrap();
+        let pid: i32 = job.query_one("select pg_backend_pid()", &[]).unwrap().get(0);
+        let job_line = format!("waits for session {pid} of");
+        let mut running = Proc::spawn(OUTBOXD, &["init"], &database_env(&world.database.url));
+        running.wait_for_line(&job_line, DEADLINE);
+
+        world.sql("begin; select outbox_lock_keys(array['order-7'])");
+        thread::scope(|scope| {
+            scope.spawn(|| job.batch_execute("select outbox_append_ordered('t', '{}', 'order-7')").unwrap());
+            running.wait_for_line("waits for an advisory lock", DEADLINE);
+            world.sql("commit");
+        });
+        // `init` looks once a second, so after a few more looks it has seen the end of the wait.
+        let last_look = "select max(query_start)::text from pg_stat_activity
+            where datname = current_database() and pid <> pg_backend_pid() and state = 'idle'";
+        let mut looks = BTreeSet::new();
+        wait_until("init has looked a few more times", DEADLINE, || {
+            looks.extend(world.client.query_one(last_look, &[]).unwrap().get::<_, Option<String>>(0));
+            (looks.len() > 3).then_some(())
+        });
+
+        job.batch_execute("commit").unwrap();
+        let ended = running.wait(DEADLINE);
+        assert_eq!((ended.code, ended.stderr.matches(&job_line).count()), (Some(0), 2), "{ended:?}");
     }
 
     #[test]
