@@ -31,6 +31,22 @@ fn check_warns_of_white_space_before_a_hash_sign_in_the_exchange_or_the_routing_
 }
 
 #[test]
+fn check_takes_a_hash_sign_in_a_quoted_value_of_the_configuration_file_for_no_comment() {
+    let world = World::new();
+    let queue = format!("{} #1", world.queue());
+    world.broker.declare_queue(&queue, &[]);
+    world.configure(&format!("routing_key = \"{queue}\""));
+    let warns = |variables: &[(&str, &str)]| {
+        let told = Told::by(&["--config", world.config_path()], &[&world.env()[..], variables].concat());
+        told.ends(0);
+        told.about("configuration").iter().any(|(state, ..)| state == "warning")
+    };
+    assert!(!warns(&[]));
+    // A variable overrides the file, and may come from an env file.
+    assert!(warns(&[("OUTBOXD_ROUTING_KEY", &queue)]));
+}
+
+#[test]
 fn the_refusal_of_a_url_names_its_comment_and_hides_its_password() {
     let world = World::new();
     let mut database = url::Url::parse(&world.database.url).unwrap();
