@@ -1,6 +1,9 @@
 //! A shop writes an order and its event in one transaction, and publishes the event right after the commit (stage 1).
 //!
 //! Set `DATABASE_URL` and `AMQP_URL`, and run `cargo run --example embed`. The program exits after three orders.
+//!
+//! A real application also installs a `log` backend, and runs `outboxd alerts` (`docs/monitoring.md`). Otherwise nobody
+//! learns of an event that the relay makes DEAD.
 
 #![allow(clippy::print_stdout, reason = "an example is there to be read")]
 
@@ -35,8 +38,8 @@ fn main() -> Result<()> {
     // Starting the relay and stage 1 succeeds even while a server is down.
     let settings = servers
         .settings()
-        // Both stages use this route, which sends all events about orders to one queue and adds a header to each.
-        .route(NewRoute::to_queue("order.*", "orders").header("app", "shop"))
+        // Both stages use this route, which sends all events about orders to one queue.
+        .route(NewRoute::to_queue("order.*", "orders"))
         .interval(Duration::from_secs(1))
         .min_age(Duration::from_secs(2))
         .build()?;
@@ -94,8 +97,7 @@ fn place_order(tx: &mut Transaction<'_>, item: &str) -> Result<(i64, String)> {
     let event = NewEvent::new("order.created")
         .payload(json!({ "order": order, "item": item }))
         .ordering_key(key)
-        .ordered()
-        .header("tenant", "acme");
+        .ordered();
     let event_id = outboxd::append(tx, &event)?;
     Ok((order, event_id))
 }

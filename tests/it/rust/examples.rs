@@ -60,8 +60,6 @@ fn the_embed_example_sends_only_committed_events() {
     let messages = arrived(&world, "orders", &events);
     let bodies: Vec<&str> = messages.iter().map(Message::text).collect();
     assert_eq!(bodies, [r#"{"item":"a kettle","order":1}"#, r#"{"item":"a teapot","order":3}"#]);
-    let tenant = AmqpValue::LongString("acme".into());
-    assert!(messages.iter().all(|it| it.headers.get("tenant") == Some(&tenant)), "{messages:?}");
 
     // The example prints the expected outcome of each of its three orders.
     for line in ["order 1 is placed. Its event: published", "order 2 was rolled back. Its event: not found"] {
@@ -113,6 +111,49 @@ fn the_consumer_example_reads_a_quorum_queue() {
     world.broker.declare_queue(&queue, &[("x-queue-type", AmqpValue::LongString("quorum".into()))]);
     world.insert(&queue, "{}");
     world.once(&[], 0);
+    Proc::spawn(example("consumer"), &[&queue], &world.env()).wait_for_line("handled: {}", DEADLINE);
+}
+
+/// RabbitMQ 4 has a delivery limit of 20 by default. The test sets a lower one, which RabbitMQ 3 applies too.
+#[test]
+fn a_message_that_ends_the_consumer_example_takes_no_other_message_with_it() {
+    let mut world = World::new();
+    let queue = unique("quorum");
+    let quorum = ("x-queue-type", AmqpValue::LongString("quorum".into()));
+    world.broker.declare_queue(&queue, &[quorum, ("x-delivery-limit", AmqpValue::LongInt(1))]);
+    // The invoice of the first event fails, but only after the broker has had time to deliver the other events.
+    world.sql(
+        "create function is_valid(paid text) returns bool language sql as 'select paid <> ''bad'' from pg_sleep(0.1)';
+        create table example_invoices (paid text check (is_valid(paid)))",
+    );
+    for payload in ["bad", "second", "third"] {
+        world.insert_with(&queue, payload, "ordering_key", "'order-7'");
+    }
+    world.once(&["--min-age", "0s"], 0);
+
+    let start = || Proc::spawn(example("consumer"), &[&queue], &world.env());
+    let mut consumer = start();
+    let mut client = world.database.connect();
+    wait_until("both good events are handled", DEADLINE, || {
+        if !consumer.is_running() {
+            consumer = start();
+        }
+        (client.query("table example_invoices", &[]).unwrap().len() == 2).then_some(())
+    });
+}
+
+/// A fault of the consumer's own table fails every message alike, so rejecting would empty the queue.
+#[test]
+fn the_consumer_example_leaves_a_message_in_the_queue_if_its_table_rejects_the_invoice() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.sql("create table example_invoices (paid text, tenant text not null)");
+    world.insert(&queue, "{}");
+    world.once(&[], 0);
+    let ended = Proc::run(example("consumer"), &[&queue], &world.env(), DEADLINE);
+    assert_eq!(ended.code, Some(1), "{ended:?}");
+
+    world.sql("alter table example_invoices alter tenant set default 'acme'");
     Proc::spawn(example("consumer"), &[&queue], &world.env()).wait_for_line("handled: {}", DEADLINE);
 }
 
