@@ -148,6 +148,12 @@ pub struct Tick {
 /// The check of the table logs problems that cause no error, such as a missing index, or row security that hides all
 /// events. A host of `tick` or `drain` learns of them only from [`outbox().advice()`](Outbox::advice). It deletes old
 /// events with [`Outbox::purge`]; only a `retention` of zero works in all four ways.
+///
+/// If every exchange of the routes is missing, a new `spawn` or `run` holds their events back, while repeated calls of
+/// `drain` or `tick` make them DEAD. `docs/monitoring.md` has the conditions.
+///
+/// `drain` and `tick` do not return the error of a [source](crate::config::Source), such as a missing privilege. A host
+/// learns of it from the log, a [`Monitor`](crate::Monitor) or [`Happening::Findings`], and not from `advice`.
 pub struct Relay {
     engine: Engine,
     walk: Walk,

@@ -132,6 +132,9 @@ impl Source {
     }
 
     /// Sets the time at which the event expires. By default it does not.
+    ///
+    /// The deadline also holds in the queue. RabbitMQ can drop or dead-letter a message that no consumer has taken in
+    /// time, although its event is PUBLISHED.
     #[must_use]
     pub fn expired_at(self, sql: impl Into<String>) -> Self {
         self.set("expired_at", sql)

@@ -300,8 +300,11 @@ pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Res
 /// for other transactions that hold one of the keys, and only the session's own timeouts, such as `lock_timeout`,
 /// bound that wait.
 ///
-/// Each key takes a place in the server's lock table, which by default holds about 12,000. Split more keys over several
-/// transactions, or raise `max_locks_per_transaction`.
+/// At REPEATABLE READ, the call takes the transaction's snapshot before it waits. So the transaction does not see what
+/// the key's last holder wrote.
+///
+/// Each key takes a place in the server's lock table, which all sessions share, and other writers and logins fail while
+/// it is full. So split a large job into transactions of 1,000 keys, or raise `max_locks_per_transaction`.
 ///
 /// # Errors
 /// Every error aborts the transaction: a timeout, a deadlock, a full lock table, a key that contains a NUL, a missing

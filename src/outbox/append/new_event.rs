@@ -30,7 +30,6 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 /// rejects an event that the relay could never send.
 ///
 /// ```no_run
-/// use std::time::Duration;
 /// use outboxd::NewEvent;
 /// use outboxd::postgres::{Client, NoTls};
 /// use serde_json::json;
@@ -39,9 +38,7 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 /// let event = NewEvent::new("order.paid")
 ///     .payload(json!({"order": 7, "total": "49.90"}))
 ///     .ordering_key("order-7")
-///     .ordered()
-///     .header("tenant", "acme")
-///     .expires_in(Duration::from_secs(3600));
+///     .ordered();
 ///
 /// let mut client = Client::connect("postgres://app@localhost/app", NoTls)?;
 /// let mut tx = client.transaction()?;
@@ -211,6 +208,9 @@ impl NewEvent {
 
     /// Makes the event expire after `life`, measured by the database's clock. The duration must be at least a
     /// microsecond, longer than [`NewEvent::available_in`], and at most 100 years. Default: no deadline.
+    ///
+    /// The deadline also holds in the queue. RabbitMQ can drop or dead-letter a message that no consumer has taken in
+    /// time, although its event is PUBLISHED.
     pub fn expires_in(self, life: Duration) -> Self {
         Self { expires_in: Some(life), ..self }
     }

@@ -25,7 +25,8 @@ pub enum Deadline {
     Keep,
     /// The deadline is removed.
     Drop,
-    /// The new deadline is this long after the event's new due time.
+    /// The new deadline is this long after the event's new due time. It also holds in the queue, so RabbitMQ can drop
+    /// or dead-letter a message that no consumer has taken in time.
     Within(Duration),
 }
 

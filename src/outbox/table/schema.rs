@@ -82,8 +82,9 @@ pub fn init(database: &Database) -> Result<Initialised> {
 
 /// Creates the outbox table with its indexes and functions, or adds the parts that an existing table lacks.
 ///
-/// Call it outside a migration tool's advisory lock. An index build waits for the replicas that wait for that lock, so
-/// none of them would start. Several replicas may call this function at the same time without a lock.
+/// Call it outside a migration tool's lock and transaction. An index build can wait for that transaction, and for the
+/// replicas that wait for that lock, so none of them would start. Several replicas may call this function at the same
+/// time without a lock.
 ///
 /// # Errors
 /// Fails if the database cannot be reached or returns an error, if the connection goes through a pooler, or if the
