@@ -1,5 +1,5 @@
-//! The Rust of the README, of `docs/rust.md` and of the rustdoc's first page does its job as it is printed. Only the
-//! addresses are replaced.
+//! The Rust of the README, of `docs/rust.md` and of the rustdoc's first page does its job as it is printed. Only
+//! fixed addresses are replaced.
 
 use std::path::{Path, PathBuf};
 
@@ -34,7 +34,7 @@ fn assert_publishes(program: &Path, queue: &str) -> World {
 
 #[test]
 fn the_program_of_the_readme_publishes_its_event_or_fails_in_words() {
-    let program = first_program("readme", manual::blocks(include_str!("../../../../README.md"), "rust")[0]);
+    let program = compile("readme", manual::blocks(include_str!("../../../../README.md"), "rust")[0], &[]);
     let world = assert_publishes(&program, "order.created");
     world.broker.delete_queue("order.created");
     for (amqp_url, words) in [
