@@ -92,6 +92,18 @@ fn both_ways_to_cancel_an_event_say_whether_they_came_in_time() {
     assert_eq!((world.count("SKIPPED"), world.published()), (2, 2));
 }
 
+/// A DEAD event has to be cancelled too, or a later `retry` would send it.
+#[test]
+fn the_statement_that_cancels_an_event_takes_each_one_that_could_still_be_sent() {
+    let mut world = World::new();
+    insert_each_status(&mut world, "reminder", "order-7");
+    for event_id in texts(&mut world, "select event_id from event_outbox") {
+        world.sql(&code("update event_outbox").replace("'ID'", &format!("'{event_id}'")));
+    }
+    let statuses = texts(&mut world, "select status from event_outbox order by id");
+    assert_eq!(statuses, ["PUBLISHED", "EXPIRED", "SKIPPED", "SKIPPED", "SKIPPED", "SKIPPED"]);
+}
+
 /// An empty variable counts as unset, so a command that passed the URL in `DATABASE_URL` fell back on production's.
 #[test]
 fn the_staging_command_leaves_production_alone_if_its_variable_is_empty() {
