@@ -153,7 +153,8 @@ pub struct Tick {
 /// `drain` or `tick` make them DEAD. `docs/monitoring.md` has the conditions.
 ///
 /// `drain` and `tick` do not return the error of a [source](crate::config::Source), such as a missing privilege. A host
-/// learns of it from the log, a [`Monitor`](crate::Monitor) or [`Happening::Findings`], and not from `advice`.
+/// learns of it from the log, [`Monitor::readiness`](crate::Monitor::readiness) or [`Happening::Findings`], and not
+/// from `advice`.
 pub struct Relay {
     engine: Engine,
     walk: Walk,

@@ -21,6 +21,7 @@
 //! replay.rows = Some(rows.named(audit.selection()));
 //! let replayed = replay.run_with(&settings, |_| true)?;
 //! println!("sent {}; complete: {}", replayed.sent, replayed.is_complete());
+//! println!("left out, because their deadline has passed: {}", replayed.expired);
 //! # Ok(())
 //! # }
 //! ```

@@ -300,8 +300,8 @@ pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Res
 /// for other transactions that hold one of the keys, and only the session's own timeouts, such as `lock_timeout`,
 /// bound that wait.
 ///
-/// At REPEATABLE READ, the call takes the transaction's snapshot before it waits. So the transaction does not see what
-/// the key's last holder wrote.
+/// At REPEATABLE READ or SERIALIZABLE, the call takes the transaction's snapshot before it waits. So the transaction
+/// does not see what the key's last holder wrote.
 ///
 /// Each key takes a place in the server's lock table, which all sessions share, and other writers and logins fail while
 /// it is full. So split a large job into transactions of 1,000 keys, or raise `max_locks_per_transaction`.

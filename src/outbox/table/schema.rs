@@ -83,7 +83,7 @@ pub fn init(database: &Database) -> Result<Initialised> {
 /// Creates the outbox table with its indexes and functions, or adds the parts that an existing table lacks.
 ///
 /// Call it outside a migration tool's lock and transaction. An index build can wait for that transaction, and for the
-/// replicas that wait for that lock, so none of them would start. Several replicas may call this function at the same
+/// replicas that wait for that lock, so no replica would start. Several replicas may call this function at the same
 /// time without a lock.
 ///
 /// # Errors

@@ -31,7 +31,7 @@ fn check_warns_of_white_space_before_a_hash_sign_in_the_exchange_or_the_routing_
 }
 
 #[test]
-fn check_takes_a_hash_sign_in_a_quoted_value_of_the_configuration_file_for_no_comment() {
+fn check_does_not_warn_of_a_hash_sign_in_a_quoted_value_of_the_configuration_file() {
     let world = World::new();
     let queue = format!("{} #1", world.queue());
     world.broker.declare_queue(&queue, &[]);
