@@ -37,7 +37,10 @@ impl Shape {
     fn floor(self) -> f64 {
         match self {
             Self::AllCalls | Self::CallsLeftOut | Self::BesideBacklog => 1000.0,
-            Self::BesideSilentQueue | Self::BesideLongCall => 250.0,
+            Self::BesideSilentQueue => 250.0,
+            // Another key can wait a second at the end of the long call, and the machine's speed decides how many
+            // measured events meet that wait. So unchanged code gives 100 to 370 ms.
+            Self::BesideLongCall => 750.0,
         }
     }
 }

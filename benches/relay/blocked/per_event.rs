@@ -39,7 +39,9 @@ pub fn one_key(world: &World) -> Table {
         let pages = counts.pages / published;
         let ratio = pages / *first_row.get_or_insert(pages);
         table.row(&count(backlog.count), &[count(published as usize), number(pages), number(ratio)]);
-        floor::at_most("the ratio", ratio, 2.0);
+        // The pages that a relay reads as it starts are divided among the events that the machine publishes in this
+        // time. So unchanged code gives 1.45 with 15,000 events, and 2.0 with 5,400.
+        floor::at_most("the ratio", ratio, 2.5);
     }
     table
 }
