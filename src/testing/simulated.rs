@@ -3,18 +3,31 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
+/// Code that reads the simulated time this often, without waiting in between, is in an endless loop.
+const READS_MAX: u64 = 2_000_000;
+
 thread_local! {
+    static READS: Cell<u64> = const { Cell::new(0) };
     static NOW: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
 /// Returns this thread's simulated time, or `None` if the thread uses the machine's clock.
+///
+/// # Panics
+/// Panics in an endless loop. Only a wait advances the simulated time, so no time limit could end that loop.
 pub(crate) fn now() -> Option<Instant> {
-    NOW.get()
+    let now = NOW.get()?;
+    READS.set(READS.get() + 1);
+    if READS.get() == READS_MAX {
+        panic!("the simulated time was read {READS_MAX} times without a wait");
+    }
+    Some(now)
 }
 
 /// Sets this thread's simulated time. With `None`, the thread uses the machine's clock again.
 pub(crate) fn set_clock(now: Option<Instant>) {
     NOW.set(now);
+    READS.set(0);
 }
 
 /// The condition that a simulated relay waits for.
