@@ -178,6 +178,11 @@ fn a_late_confirm_applies_to_the_original_event_even_if_the_row_id_was_reused() 
     pending.confirms.keep_late(JobId { claim: 1, row: 1 }, receipt(), None);
     assert_eq!(due(&pending, ConfirmGroup::Fresh), [7]);
     assert_eq!(pending.due(ConfirmGroup::Fresh)[0].version.retried.as_deref(), Some(last_error::RETRIED));
+
+    // The events are forgotten once no confirm can come, so that they cannot fill the memory.
+    pending.confirms.expect_no_more();
+    pending.confirms.keep_late(JobId { claim: 2, row: 1 }, receipt(), None);
+    assert_eq!(due(&pending, ConfirmGroup::Fresh), [7]);
 }
 
 #[test]
@@ -201,6 +206,16 @@ fn a_rows_back_off_grows_with_each_rejection_of_its_update_and_resets_after_a_wr
         }
         pending.keep_unwritten(&claim(9), Settled::default()).unwrap();
     }
+}
+
+#[test]
+fn an_event_does_not_inherit_the_back_off_of_another_event_in_the_same_row() {
+    let mut pending = with_pending_confirms(0);
+    reject(&mut pending, dead(9)).unwrap();
+    let other_event = ClaimedRows::of(&batch(9, 10, None));
+    pending.keep_unwritten(&other_event, Settled { refused: vec![dead(9)], ..Settled::default() }).unwrap();
+    wait(2 * SECOND);
+    assert_eq!(pending.excluded(), ExcludedRows::default());
 }
 
 #[test]
@@ -265,5 +280,6 @@ fn tries_begin_at_different_rows_only_after_a_timeout() {
         }
         let first_rows: HashSet<_> = (0..10).map(|_| due(&pending, ConfirmGroup::Rejected)[0]).collect();
         assert_eq!(first_rows.len() > 1, differ, "{sqlstate}");
+        assert_eq!(due(&pending, ConfirmGroup::Fresh), [0; 0]);
     }
 }
