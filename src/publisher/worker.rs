@@ -395,3 +395,6 @@ pub(super) fn attempt(job: &Job, verdict: Verdict) -> Attempt {
 fn is_slow_nack(job: &Job) -> bool {
     job.sent_at.is_some_and(|sent_at| sent_at.elapsed() > ANSWER_LIMIT)
 }
+
+#[cfg(test)]
+mod tests;
