@@ -232,4 +232,16 @@ mod tests {
         assert!(nacks.nacked(1, job("q"), now).is_some());
         assert!(nacks.take_due(1, now + HOLD).unwrap().is_empty());
     }
+
+    #[test]
+    fn a_second_nack_is_reported_on_any_channel_and_an_ack_allows_new_resends() {
+        let (mut nacks, now) = (Nacks::default(), Instant::now());
+        nacks.nacked(1, job("q"), now);
+        let again = nacks.take_due(1, now + HOLD).unwrap().remove(0);
+        nacks.acked(2, &job("q"));
+        assert!(nacks.nacked(2, job("q"), now + HOLD).is_none());
+
+        nacks.take_due(2, now + 2 * HOLD).unwrap();
+        assert!(nacks.nacked(2, again, now + 2 * HOLD).is_some());
+    }
 }

@@ -93,3 +93,44 @@ pub(super) fn refusal(message: &Message, reply: &str) -> Attempt {
     };
     Attempt::refused(Reason::Unroutable, text)
 }
+
+#[cfg(test)]
+mod tests {
+    use amiquip::AmqpProperties;
+
+    use super::*;
+    use crate::confirm::Verdict;
+    use crate::publisher::JobId;
+
+    /// Publishes a message that differs by `change`, and then the message that the broker returns. Says for both
+    /// whether they count as returned.
+    fn marks(change: fn(&mut Message)) -> Vec<bool> {
+        let message = Message { mandatory: true, ..Message::probe() };
+        let mut other = message.clone();
+        change(&mut other);
+        let mut ledger = Ledger::default();
+        ledger.sent(Job::new(JobId { claim: 1, row: 1 }, other));
+        ledger.sent(Job::new(JobId { claim: 1, row: 2 }, message.clone()));
+
+        let Message { exchange, routing_key, message_id, event_type, body: content, .. } = message;
+        let properties = AmqpProperties::default().with_message_id(message_id).with_type_(event_type);
+        let reply_text = "NO_ROUTE".into();
+        mark(
+            &mut ledger,
+            &Return { reply_code: 312, reply_text, exchange, routing_key, content, properties },
+        );
+        ledger.ack(2, true).iter().map(|(_, verdict)| matches!(verdict, Verdict::Returned(_))).collect()
+    }
+
+    #[test]
+    fn a_return_marks_only_the_messages_that_cannot_be_told_from_it() {
+        assert_eq!(marks(|other| other.mandatory = false), [false, true]);
+        assert_eq!(marks(|other| other.message_id.push('2')), [false, true]);
+        assert_eq!(marks(|other| other.exchange.push('2')), [false, true]);
+        assert_eq!(marks(|other| other.routing_key.push('2')), [false, true]);
+        assert_eq!(marks(|other| other.event_type.push('2')), [false, true]);
+        assert_eq!(marks(|other| other.body.push(2)), [false, true]);
+        assert_eq!(marks(|other| drop(other.headers.insert("h".into(), 2.into()))), [false, true]);
+        assert_eq!(marks(|other| drop(other.headers.insert(BCC.into(), 2.into()))), [true, true]);
+    }
+}

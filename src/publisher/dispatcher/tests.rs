@@ -180,3 +180,121 @@ fn a_lost_connection_ends_a_probe_for_which_nobody_waits() {
     dispatcher.on_connection_lost(&MissingConfirm::NothingConfirmed);
     assert!(matches!(dispatcher.next_result(), Some(JobResult::ProbeEnded(..))));
 }
+
+/// Returns a dispatcher whose broker has answered a first message, with `jobs` waiting.
+fn with_jobs(jobs: Vec<Job>) -> Dispatcher {
+    let mut dispatcher = Dispatcher::new();
+    dispatcher.record_answers(Vec::new());
+    dispatcher.accept(jobs);
+    dispatcher
+}
+
+fn risky(row: i64) -> Job {
+    Job { is_suspect: true, risky: true, ..job(row) }
+}
+
+/// Takes every job that the ordinary workers may have now.
+fn take_ordinary(dispatcher: &mut Dispatcher) -> Vec<Job> {
+    std::iter::from_fn(|| dispatcher.next_job(&ExchangeCache::default())).collect()
+}
+
+fn rows(jobs: &[Job]) -> Vec<i64> {
+    jobs.iter().map(|job| job.id.row).collect()
+}
+
+#[test]
+fn each_kind_of_job_goes_to_its_own_channel_and_only_while_the_connection_is_open() {
+    let pauses: [fn(&mut Dispatcher); 2] = [
+        |dispatcher| dispatcher.set_open(false),
+        |dispatcher| dispatcher.on_connection_lost(&MissingConfirm::WorkersStuck),
+    ];
+    for pause in pauses {
+        let mut dispatcher = with_jobs(Vec::new());
+        pause(&mut dispatcher);
+        dispatcher.accept(vec![job(1), Job { alone: true, ..job(2) }, Job { is_suspect: true, ..job(3) }]);
+        dispatcher.accept(vec![job(4).into_probe(std::time::Duration::ZERO)]);
+        assert!(take_ordinary(&mut dispatcher).is_empty());
+        assert!(dispatcher.begin_isolated_resend().is_none() && dispatcher.next_probe().is_none());
+
+        dispatcher.set_open(true);
+        assert_eq!(rows(&take_ordinary(&mut dispatcher)), [1]);
+        assert_eq!(rows(&dispatcher.begin_isolated_resend().unwrap().suspects), [2, 3]);
+        assert_eq!(dispatcher.next_probe().unwrap().id.row, 4);
+    }
+}
+
+#[test]
+fn a_job_that_may_end_the_connection_is_never_in_flight_with_an_ordinary_job() {
+    let mut dispatcher = with_jobs(vec![job(1)]);
+    take_ordinary(&mut dispatcher);
+    dispatcher.accept(vec![risky(2), job(3)]);
+    assert!(take_ordinary(&mut dispatcher).is_empty() && dispatcher.begin_isolated_resend().is_none());
+
+    dispatcher.record_outcome(job(1).id, Attempt::busy("nacked"));
+    let resent = dispatcher.begin_isolated_resend().unwrap().suspects.remove(0);
+    assert!(take_ordinary(&mut dispatcher).is_empty());
+    dispatcher.end_isolated_resend(Vec::new(), SuspectWindow::default());
+    close_channel(&mut dispatcher, resent);
+    assert!(take_ordinary(&mut dispatcher).is_empty(), "the job waits for another resend");
+
+    dispatcher.cancel_unsent(Vec::new());
+    dispatcher.accept(vec![job(4)]);
+    assert_eq!(rows(&take_ordinary(&mut dispatcher)), [4]);
+}
+
+#[test]
+fn the_next_resend_goes_on_with_the_unsent_suspects_and_the_window_of_the_last() {
+    let mut dispatcher = with_jobs(vec![risky(1), risky(2)]);
+    let unsent = dispatcher.begin_isolated_resend().unwrap().suspects;
+    dispatcher.accept(vec![risky(3)]);
+    let window = SuspectWindow::Halving { candidates: 2, size: 8 };
+    dispatcher.end_isolated_resend(unsent, window);
+    let next = dispatcher.begin_isolated_resend().unwrap();
+    assert_eq!((rows(&next.suspects), next.window), (vec![1, 2, 3], window));
+}
+
+#[test]
+fn jobs_that_are_put_back_keep_their_order_and_the_limit_of_a_new_connection() {
+    let mut dispatcher = Dispatcher::new();
+    dispatcher.accept((1..=3).map(job).collect());
+    let first = take_ordinary(&mut dispatcher);
+    dispatcher.put_back(Vec::new());
+    assert!(take_ordinary(&mut dispatcher).is_empty());
+    dispatcher.put_back(first);
+    assert_eq!(rows(&take_ordinary(&mut dispatcher)), [1]);
+
+    dispatcher.record_answers(Vec::new());
+    let others = take_ordinary(&mut dispatcher);
+    dispatcher.put_back(others);
+    assert_eq!(rows(&take_ordinary(&mut dispatcher)), [2, 3]);
+}
+
+#[test]
+fn a_channel_error_that_names_an_exchange_casts_no_suspicion_on_other_jobs() {
+    // Only a denial is remembered, because the broker can be asked whether an exchange exists.
+    let cases = [
+        (403, "access to exchange 'a' refused", vec![1], true),
+        (404, "no exchange 'a'", vec![1], false),
+        (403, "access refused", vec![1, 2], false),
+    ];
+    for (code, text, suspects, is_remembered) in cases {
+        let for_a = Message { exchange: "a".into(), ..Message::probe() };
+        let mut dispatcher = with_jobs(vec![Job { message: for_a.clone(), ..job(1) }, job(2)]);
+        let mut exchanges = ExchangeCache::default();
+        let in_flight = take_ordinary(&mut dispatcher);
+        dispatcher.on_channel_closed(in_flight, &ChannelError { code, text: text.into() }, &mut exchanges);
+        assert_eq!(rows(&dispatcher.begin_isolated_resend().unwrap().suspects), suspects, "{text}");
+        let known = (exchanges.refusal(&for_a).is_some(), exchanges.may_be_denied(&for_a));
+        assert_eq!(known, (is_remembered, is_remembered), "{text}");
+    }
+}
+
+#[test]
+fn no_late_confirm_is_awaited_from_a_lost_connection() {
+    let mut dispatcher = with_jobs(vec![job(1)]);
+    dispatcher.stop_waiting_for_probe(job(1).id, Attempt::UNSENT);
+    dispatcher.abandon("stopping");
+    assert!(dispatcher.awaits_late(), "the job is no probe");
+    dispatcher.on_connection_lost(&MissingConfirm::WorkersStuck);
+    assert!(!dispatcher.awaits_late());
+}
