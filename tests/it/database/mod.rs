@@ -1,6 +1,7 @@
 //! Connecting to the database, and database faults. In every case no event is lost, every PUBLISHED event has arrived,
 //! no attempt is spent, and the relay recovers by itself.
 
+mod conditions;
 mod deleting;
 mod distance;
 mod environment;

@@ -1,43 +1,18 @@
 //! Conditions in statements that matter only if another session acts at just the wrong moment. No relay can be stopped at
 //! that moment, so these tests run the statements themselves.
 
-use super::sql_texts::{STATEMENTS, filled, find};
+use super::conditions::statement;
+use super::sql_texts::Texts;
 use crate::world::World;
 
-/// The value of each parameter, as SQL.
-const VALUES: [(&str, &str); 14] = [
-    ("drain_age", "0"),
-    ("event_ids", "'{e1, e2, e3, e4}'"),
-    ("first_id", "1"),
-    ("headers_max", "100"),
-    ("keys", "'{k1, k2, k3, k4}'"),
-    ("last_id", "4"),
-    ("max_age", "null"),
-    ("max_failures", "3"),
-    ("min_age", "0"),
-    ("payload_max", "100"),
-    ("resent", "'sent again'"),
-    ("rows_max", "4"),
-    ("sent_before", "'{e1, e2, e3, e4}'"),
-    ("skipped", "'{4}'"),
+/// The values of the parameters that differ from the usual ones, as SQL.
+const VALUES: Texts = &[
+    ("$event_ids", "'{e1, e2, e3, e4}'"),
+    ("$keys", "'{k1, k2, k3, k4}'"),
+    ("$resent", "'sent again'"),
+    ("$sent_before", "'{e1, e2, e3, e4}'"),
+    ("$skipped", "'{4}'"),
 ];
-
-/// Returns a statement of `sql/` with values in place of its parameters.
-fn statement(name: &str) -> String {
-    let ((_, text), (topic, _)) = (find(STATEMENTS, name).unwrap(), name.split_once("::").unwrap());
-    let text = filled(text, topic, &[("holding", "'WAITING', 'FAILED', 'DEAD'")]).text;
-    let mut sql = String::new();
-    for (place, piece) in text.split('\0').enumerate() {
-        if place % 2 == 0 {
-            sql += piece;
-        } else {
-            let (parameter, kind) = piece.split_once(' ').unwrap();
-            let (_, value) = find(&VALUES, parameter).unwrap_or_else(|| panic!("{parameter} needs a value"));
-            sql += &format!("({value}::{kind})");
-        }
-    }
-    sql
-}
 
 /// Replaces the outbox's rows by due events with the ids 1 to `count`. Row 1 has the event id `e1` and the key `k1`.
 fn write(world: &mut World, count: i64) {
@@ -59,7 +34,7 @@ fn a_claim_skips_the_rows_that_another_relay_has_settled_since_the_claims_statem
     let mut other_relay = world.database.connect();
     for name in ["claim::lock_wanted", "claim::newest", "claim::keys", "claim::events"] {
         write(&mut world, 3);
-        world.sql(&format!("begin; declare claim cursor for {}", statement(name)));
+        world.sql(&format!("begin; declare claim cursor for {}", statement(name, VALUES)));
         let settle = "update event_outbox set status = 'PUBLISHED' where id = 1;
             update event_outbox set status = 'FAILED', fail_count = 1, available_at = 'infinity' where id = 2";
         other_relay.batch_execute(settle).unwrap();
@@ -75,7 +50,7 @@ fn a_claim_skips_an_unlocked_row_that_its_relay_still_has_in_flight() {
     write(&mut world, 4);
     world.sql("delete from event_outbox where id < 3");
     for name in ["claim::lock_wanted", "claim::newest", "claim::keys"] {
-        assert_eq!(ids(&mut world, &statement(name)), [3], "{name}");
+        assert_eq!(ids(&mut world, &statement(name, VALUES)), [3], "{name}");
     }
 }
 
@@ -87,7 +62,7 @@ fn a_source_that_sends_events_again_neither_deletes_nor_resets_an_unfinished_one
     world.sql(
         "update event_outbox set status = ('{WAITING, FAILED, DEAD, PUBLISHED}'::text[])[id], fail_count = 2",
     );
-    world.sql(&statement("source::resend"));
+    world.sql(&statement("source::resend", VALUES));
     let rows = world.client.query("select status || ' ' || fail_count from event_outbox order by id", &[]);
     let rows: Vec<String> = rows.unwrap().iter().map(|row| row.get(0)).collect();
     assert_eq!(rows, ["WAITING 2", "FAILED 2", "FAILED 0"]);

@@ -156,6 +156,7 @@ fn an_outcome_counts_as_written_only_if_the_updated_row_shows_it() {
         ("return old", &[0, 1, 2, 3, 4][..]),
         ("new.status := old.status; return new", &[0, 1, 2, 3]),
         ("new.fail_count := old.fail_count; return new", &[1]),
+        ("new.available_at := '2020-01-01'; return new", &[1]),
         ("new.last_error := old.last_error; return new", &[4]),
         ("new.last_error := left(new.last_error, 15); return new", &[]),
         ("new.last_retried_at := '2020-01-01'; return new", &[]),
