@@ -292,14 +292,32 @@ mod tests {
     use super::*;
     use crate::config::Config;
     use crate::event::Event;
+    use crate::outbox::Head;
 
-    /// A table whose rows are all due. The row with the id 2 has an ordering key.
+    /// A table whose rows are all due. The rows with the ids 2 and 3 have the ordering key `k`.
+    #[derive(Default)]
     struct Table {
         ids: Vec<i64>,
+        /// The row that another relay has locked.
+        busy: Option<i64>,
+        /// The row that can be locked, but that a fetch does not find.
+        hidden: Option<i64>,
         /// The server's time for listing the ids.
         listing: Duration,
         /// The statements that the claim has run to find its events.
         statements: Vec<&'static str>,
+    }
+
+    impl Table {
+        fn of(rows: usize) -> Self {
+            Self { ids: (1..).take(rows).collect(), ..Self::default() }
+        }
+
+        fn claim(&mut self, scope: ClaimScope, rows_max: usize) -> Result<Batch> {
+            let request = ClaimRequest::new(scope, rows_max, crate::clock::now());
+            let config = Settings::from(Config::new("postgres://h/d", "amqp://h").unwrap());
+            take(self, Search::new(&request, &config, usize::MAX))
+        }
     }
 
     impl ClaimQueries for Table {
@@ -325,24 +343,37 @@ mod tests {
             Ok(())
         }
 
-        fn lock(&mut self, scope: &ClaimScope, _: usize) -> Result<LockedRows<Locked>> {
+        fn lock(&mut self, scope: &ClaimScope, rows_max: usize) -> Result<LockedRows<Locked>> {
+            let key = |id| matches!(id, 2 | 3).then(|| "k".into());
             let mut ids = self.ids.clone();
+            let mut span = SpanSummary::default();
             if let ClaimScope::Range { after, last, .. } = scope {
                 self.statements.push("lock");
                 ids.retain(|id| after < id && id <= last);
             } else {
                 self.statements.push("search");
+                if let ClaimScope::Span { rows, .. } = scope {
+                    ids.truncate(*rows);
+                }
+                let heads =
+                    ids.iter().filter(|id| **id != 3).map(|id| (*id, Head::of(*id, key(*id)))).collect();
+                span = SpanSummary { rows: ids.len(), last_id: ids.last().copied(), heads, ..span };
             }
-            let locked = |id| Locked { id, bytes: 1, key: (id == 2).then(|| "k".into()) };
-            Ok(LockedRows::without_span(ids.into_iter().map(locked).collect()))
+
+            ids.retain(|id| Some(*id) != self.busy);
+            ids.truncate(rows_max);
+            // Some statements return their rows in another order than by id.
+            let rows = ids.into_iter().rev().map(|id| Locked { id, bytes: 1, key: key(id) }).collect();
+            Ok(LockedRows { rows, span })
         }
 
         fn list_unfinished(&mut self, _: &[String], _: &[i64]) -> Result<Vec<UnfinishedRow>> {
-            Ok(vec![UnfinishedRow { key_index: 0, id: 2 }])
+            Ok([2, 3].map(|id| UnfinishedRow { key_index: 0, id }).into())
         }
 
         fn fetch(&mut self, ids: &[i64]) -> Result<Vec<Row>> {
-            Ok(ids.iter().map(|id| Event::new(*id, "01", "t").into()).collect())
+            let found = ids.iter().filter(|id| Some(**id) != self.hidden);
+            Ok(found.map(|id| Event::new(*id, "01", "t").into()).collect())
         }
 
         fn why_not_claimed(&mut self, _: &[String]) -> Result<Vec<LeftEvent>> {
@@ -350,14 +381,14 @@ mod tests {
         }
     }
 
+    fn span(rows: usize, expected: Expected) -> ClaimScope {
+        ClaimScope::Span { scan: ScanKind::Pass, after: i64::MIN, rows, is_first: true, expected }
+    }
+
     /// Runs the first claim of a poll on a table with `rows` rows. Returns the claim's statements and its batch.
     fn poll(expected: Expected, rows: usize, listing: Duration) -> (Vec<&'static str>, Batch) {
-        let scope =
-            ClaimScope::Span { scan: ScanKind::Pass, after: i64::MIN, rows: 100, is_first: true, expected };
-        let request = ClaimRequest::new(scope, 100, crate::clock::now());
-        let config = Settings::from(Config::new("postgres://h/d", "amqp://h").unwrap());
-        let mut table = Table { ids: (1..).take(rows).collect(), listing, statements: Vec::new() };
-        let batch = take(&mut table, Search::new(&request, &config, usize::MAX)).unwrap();
+        let mut table = Table { listing, ..Table::of(rows) };
+        let batch = table.claim(span(100, expected), 100).unwrap();
         (table.statements, batch)
     }
 
@@ -391,6 +422,35 @@ mod tests {
             assert_eq!((batch.span.rows, batch.wasted_rows, batch.more_after), (rows, 0, None));
             assert!(batch.span.took < CHEAP_TIME && !batch.span.skips_scheduled, "{batch:?}");
         }
+    }
+
+    /// Another relay has locked row 4 of 6.
+    #[test]
+    fn a_claim_reports_where_to_continue_and_which_rows_it_has_passed_without_taking_them() {
+        let search = |rows| span(rows, Expected::Unknown);
+        let range = ClaimScope::Range { scan: ScanKind::Pass, after: 0, last: 5 };
+        for (name, scope, rows_max, more_after, wasted_rows, missed) in [
+            ("full before the row", search(9), 3, Some(3), 0, &[][..]),
+            ("full after the row", search(9), 4, Some(5), 0, &[4]),
+            ("the span ends", search(4), 9, Some(4), 1, &[4]),
+            ("the table ends", search(9), 9, None, 1, &[4]),
+            ("a range", range, 9, Some(0), 0, &[]),
+            ("few events", span(9, Expected::Few), 9, None, 0, &[]),
+            ("few events fill the claim", span(9, Expected::Few), 3, Some(3), 0, &[]),
+            ("heads fill the claim", ClaimScope::Heads(Vec::new()), 3, Some(3), 0, &[4, 5, 6]),
+        ] {
+            let batch = Table { busy: Some(4), ..Table::of(6) }.claim(scope, rows_max).unwrap();
+            assert_eq!((batch.more_after, batch.wasted_rows), (more_after, wasted_rows), "{name}");
+            assert_eq!(batch.missed, Vec::from_iter(missed.iter().copied().map(Head::Row)), "{name}");
+        }
+    }
+
+    /// Row 3 would otherwise overtake row 2.
+    #[test]
+    fn a_claim_fails_if_it_cannot_fetch_a_row_that_it_has_locked() {
+        let error =
+            Table { hidden: Some(2), ..Table::of(3) }.claim(span(9, Expected::Unknown), 9).unwrap_err();
+        assert!(error.to_string().contains("fetched 2 rows, but had locked 3"), "{error}");
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Migrations beside a relay. A migration waits for the open claims, and the application's writers wait behind it. So no
 //! wait for the database may keep a claim open, and none may delay a stop.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use outboxd::Settings;
 use outboxd::relay::{Happening, Relay, Stop, Stopped};
 use postgres::Client;
 
-use super::{Batch, EVENTS, RUN, TERMINATE_CLAIMS, behind_a_proxy};
+use super::{Batch, CLAIMS, EVENTS, RUN, TERMINATE_CLAIMS, behind_a_proxy};
 use crate::harness::{Direction, wait_until};
 use crate::world::{DEADLINE, World};
 
@@ -102,24 +102,75 @@ fn a_migration_runs_after_the_open_claim_and_before_the_next_one() {
     }
 }
 
+/// From the age of two seconds, the claim looks for a migration once a second. It stays open until there is one.
+#[test]
+fn a_claim_that_waits_for_a_silent_broker_gives_way_to_a_migration() {
+    // Missed heartbeats would end the claim too.
+    let mut world = World::new();
+    world.amqp_url += "?heartbeat=600";
+    let mut batch = Batch::unconfirmed(world, &["--publish-timeout", "10m"]);
+    let client = &mut batch.world.client;
+    let last_look = format!(
+        "select extract(epoch from query_start - xact_start)::float8 {CLAIMS}
+         and state = 'idle in transaction' and query like '%pg_blocking_pids(pid)%'"
+    );
+    let mut age_at_look_after = |earlier: f64| {
+        wait_until("the claim looks for a migration", DEADLINE, || {
+            let age: f64 = client.query_opt(&last_look, &[]).unwrap()?.get(0);
+            (age > earlier).then_some(age)
+        })
+    };
+    let first = age_at_look_after(0.0);
+    let second = age_at_look_after(first);
+    assert!(first > 1.9 && second > first + 0.9, "the claim looked after {first} s and {second} s");
+
+    let migration = "create index on event_outbox (event_type)";
+    client
+        .batch_execute(&format!("begin; set local lock_timeout = {}; {migration}", DEADLINE.as_millis()))
+        .unwrap();
+    let noted = "select from event_outbox where last_error like 'unconfirmed%had to go on%'";
+    assert_eq!(client.query(noted, &[]).unwrap().len() as i64, EVENTS);
+    batch.broker.heal();
+    client.batch_execute("commit").unwrap();
+    batch.recovers(EVENTS as usize);
+}
+
+/// The observer holds the relay before its first message, until the claim is old enough to look for a migration. The
+/// role may not do that, and a statement that failed would end the claim.
+#[test]
+fn a_claim_sends_once_its_keep_alive_is_answered_even_if_the_role_may_not_see_locks() {
+    let (mut world, database) = behind_a_proxy();
+    let (queue, role) = (world.queue(), world.create_role("select, update"));
+    world.sql("revoke select on pg_locks from public");
+    world.insert(&queue, "{}");
+    let database = Arc::new(database);
+    let network = Arc::clone(&database);
+    let settings = Settings::builder(&role.url, &world.amqp_url).build().unwrap();
+    let mut relay = Relay::with(settings).observed_by(move |happening| {
+        if matches!(happening, Happening::Claimed { events: 1, .. }) {
+            network.stall(Direction::ToClient);
+            thread::sleep(Duration::from_millis(2100));
+        }
+    });
+    let ticking = thread::spawn(move || relay.tick(&Stop::new()));
+    wait_for_sessions(
+        &mut world.client,
+        1,
+        "state = 'idle in transaction' and query like '%has_table_privilege%pg_locks%'",
+    );
+
+    // A faulty relay would send the event within this time, or give up its claim.
+    thread::sleep(Duration::from_millis(700));
+    assert_eq!(world.broker.queue_len(&queue), 0);
+    database.heal();
+    wait_until("the drain ends", DEADLINE, || ticking.is_finished().then_some(()));
+    let tick = ticking.join().unwrap();
+    assert!(tick.trouble.is_none() && tick.tally.published == 1, "{tick:?}");
+}
+
 /// These tests limit the time of a stop, or take several seconds.
 mod slow {
     use super::*;
-
-    #[test]
-    fn a_claim_that_waits_for_a_silent_broker_gives_way_to_a_migration() {
-        let mut batch = Batch::unconfirmed(World::new(), &["--publish-timeout", "50s"]);
-        let client = &mut batch.world.client;
-        client
-            .batch_execute("begin; set local lock_timeout = '10s'; create index on event_outbox (event_type)")
-            .unwrap();
-        let noted =
-            client.query("select from event_outbox where last_error like 'unconfirmed%'", &[]).unwrap();
-        assert_eq!(noted.len() as i64, EVENTS);
-        batch.broker.heal();
-        client.batch_execute("commit").unwrap();
-        batch.recovers(EVENTS as usize);
-    }
 
     #[test]
     fn a_stopping_relay_does_not_wait_for_a_silent_database_while_connecting_or_claiming() {
