@@ -36,6 +36,54 @@ fn rows_are_moved_from_a_source_table_with_an_update_rule() {
     assert_eq!(app.bodies(), ["a"]);
 }
 
+/// The broker confirms at most 20 events of the busy key a second.
+#[test]
+fn the_backlog_of_a_busy_key_stays_in_its_source_while_other_keys_pass_and_then_follows_without_a_poll() {
+    let mut app = App::new(&[]);
+    app.sql(
+        "insert into app (key, body) select 'busy', '' from generate_series(1, 15000);
+         insert into app (key, body) values ('other', ''), (null, '')",
+    );
+    let proxy = app.proxy_broker();
+    proxy.delay(Direction::ToClient, Duration::from_millis(50));
+    let relay = app.start(&["--interval", "1h", "--batch-rows", "200"]);
+    app.await_true("select bool_and(sent) from app where id > 15000", &relay);
+    // The mover pauses at about 12,000 waiting events. From then on it is at most one batch ahead of the drain.
+    let moved = app.number("select count(*) from event_outbox");
+    assert!(moved < 14_000, "{moved} rows were moved");
+    let published = app.published();
+    app.await_published(published + 60, &relay);
+    let waiting = app.count("WAITING");
+    assert!(waiting <= moved + 200, "{moved} rows were moved, and later {waiting} events wait");
+
+    // To save time, the test deletes the events instead of waiting until they are published.
+    proxy.heal();
+    app.await_true(
+        "with gone as (delete from event_outbox where id in (select id from event_outbox for update skip locked))
+         select bool_and(sent) from app",
+        &relay,
+    );
+}
+
+/// The first failure is that of a statement timeout, and the second that of a pooler's `query_timeout`.
+#[test]
+fn batches_shrink_after_a_slow_one_has_failed_and_then_grow_again() {
+    for failure in ["pg_cancel_backend", "pg_terminate_backend"] {
+        let mut app = App::new(&[]);
+        app.sql(&format!(
+            "create function slow() returns trigger language plpgsql as $$ begin
+                 perform pg_sleep(0.7), {failure}(pg_backend_pid()), pg_sleep(60) from marked having count(*) > 50;
+                 return null;
+             end $$;
+             create trigger slow after update on app referencing new table as marked execute function slow();
+             insert into app (body) select '' from generate_series(1, 51)"
+        ));
+        let relay = app.start(&RUN);
+        app.await_published(51, &relay);
+        assert!(app.number("select count(distinct xmin::text) from app") < 25, "{failure}");
+    }
+}
+
 /// These tests need a large table, or wait for a timeout.
 mod slow {
     use super::*;
@@ -148,21 +196,5 @@ mod slow {
         );
         app.once(&[], 0);
         assert_eq!(app.published(), 51);
-    }
-
-    /// A pooler's `query_timeout` ends a session in this way.
-    #[test]
-    fn a_slow_batch_that_loses_its_session_is_followed_by_smaller_ones() {
-        let mut app = App::new(&[]);
-        app.sql(
-            "create function slow() returns trigger language plpgsql as $$ begin
-                 perform pg_sleep(3), pg_terminate_backend(pg_backend_pid()) from marked having count(*) > 50;
-                 return null;
-             end $$;
-             create trigger slow after update on app referencing new table as marked execute function slow();
-             insert into app (body) select '' from generate_series(1, 51)",
-        );
-        let relay = app.start(&RUN);
-        app.await_published(51, &relay);
     }
 }

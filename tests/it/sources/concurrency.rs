@@ -99,6 +99,21 @@ fn an_idle_poll_holds_the_locks_of_one_tenant_at_a_time() {
     assert!(!is_asleep_with_lock_on(&mut app, "t_1.app"));
 }
 
+#[test]
+fn a_migration_of_one_source_does_not_hold_up_another() {
+    let mut app = App::new(&[]);
+    app.configure(&(app.source(&[]) + &app.source(&[("table", "other")])));
+    app.sql(&format!("create table other {TABLE}; insert into app (body) values ('a'); insert into other (body) values ('b')"));
+    let mut migration = app.database.connect();
+    migration.batch_execute("begin; alter table app add more int").unwrap();
+    let mut relay = app.start(&RUN);
+    app.await_published(1, &relay);
+    relay.wait_for_line("55P03", DEADLINE);
+    migration.batch_execute("commit").unwrap();
+    app.await_published(2, &relay);
+    assert_eq!(app.bodies(), ["b", "a"]);
+}
+
 fn is_asleep_with_lock_on(app: &mut App, table: &str) -> bool {
     let sessions = format!(
         "select count(*) from pg_locks join pg_stat_activity using (pid)
@@ -107,7 +122,7 @@ fn is_asleep_with_lock_on(app: &mut App, table: &str) -> bool {
     app.number(&sessions) > 0
 }
 
-/// These tests take several seconds each.
+/// This test starts a server.
 mod slow {
     use super::*;
 
@@ -139,20 +154,5 @@ mod slow {
         app.sql(&format!("select pg_cancel_backend(pid) {writers}"));
         writer.join().unwrap().unwrap();
         app.await_published(1, &relay);
-    }
-
-    #[test]
-    fn a_migration_of_one_source_does_not_hold_up_another() {
-        let mut app = App::new(&[]);
-        app.configure(&(app.source(&[]) + &app.source(&[("table", "other")])));
-        app.sql(&format!("create table other {TABLE}; insert into app (body) values ('a'); insert into other (body) values ('b')"));
-        let mut migration = app.database.connect();
-        migration.batch_execute("begin; alter table app add more int").unwrap();
-        let mut relay = app.start(&RUN);
-        app.await_published(1, &relay);
-        relay.wait_for_line("55P03", DEADLINE);
-        migration.batch_execute("commit").unwrap();
-        app.await_published(2, &relay);
-        assert_eq!(app.bodies(), ["b", "a"]);
     }
 }

@@ -132,6 +132,9 @@ fn a_duplicate_event_id_is_detected_even_without_a_unique_index() {
     let mut app = App::new(&[("event_id", "extra")]);
     app.sql(
         "alter table event_outbox drop constraint event_outbox_event_id_key;
+         create index on event_outbox (event_id);
+         create unique index on event_outbox (event_id, id);
+         create unique index on event_outbox (event_id) where status = 'DEAD';
          insert into app (body) values ('first'), ('second')",
     );
     says(&app.once(&[], 75).stderr, &["id = '2'", "a different event"]);

@@ -1,14 +1,14 @@
 //! A backlog leaves even if its ordering keys take long to compute.
 
-use super::{App, RUN};
+use super::{App, RUN, says};
 
-/// Returns a source with 2,000 rows. The last row's key runs the SQL in `delay` while the first row is pending.
+/// Returns a source with 300 rows. The last row's key runs the SQL in `delay` while the first row is pending.
 fn with_a_slow_key(delay: &str) -> App {
     let mut app = App::new(&[("ordering_key", "key_of(id)")]);
     app.sql(&format!(
-        "insert into app (body) select n from generate_series(1, 2000) as n;
+        "insert into app (body) select n from generate_series(1, 300) as n;
          create function key_of(n int) returns text stable cost 1 language plpgsql as $$ begin
-             if n = 2000 then
+             if n = 300 then
                  perform {delay} from app where id = 1 and not sent;
              end if;
              return n;
@@ -25,6 +25,23 @@ fn a_list_computes_no_key_beyond_its_limit() {
     assert_eq!(app.published(), 10);
 }
 
+/// This SQL fails as a statement timeout does, but sooner. The relay takes a failure after 2 s for a timeout.
+const TIME_OUT: &str = "pg_sleep(2.1), pg_cancel_backend(pg_backend_pid()), pg_sleep(600)";
+
+#[test]
+fn a_long_list_that_is_cancelled_is_no_outage_because_a_shorter_one_follows() {
+    let mut app = with_a_slow_key(TIME_OUT);
+    app.once(&[], 0);
+    assert_eq!(app.published(), 300);
+}
+
+#[test]
+fn a_cancelled_list_is_an_outage_if_it_was_short_already() {
+    let mut app = with_a_slow_key(TIME_OUT);
+    app.sql("delete from app where id between 2 and 299");
+    says(&app.once(&["--max-events", "10"], 69).stderr, &["57014"]);
+}
+
 /// These tests wait for a list to time out.
 mod slow {
     use super::*;
@@ -33,7 +50,7 @@ mod slow {
     fn a_list_that_times_out_is_followed_by_a_shorter_one() {
         let mut app = with_a_slow_key("pg_sleep(600)");
         app.once(&[], 0);
-        assert_eq!(app.published(), 2_000);
+        assert_eq!(app.published(), 300);
     }
 
     /// A pooler's `query_timeout` ends a session in this way.
@@ -41,6 +58,6 @@ mod slow {
     fn a_slow_list_that_loses_its_session_is_followed_by_a_shorter_one() {
         let mut app = with_a_slow_key("pg_sleep(3), pg_terminate_backend(pg_backend_pid())");
         let relay = app.start(&RUN);
-        app.await_published(2_000, &relay);
+        app.await_published(300, &relay);
     }
 }

@@ -1,5 +1,7 @@
 //! A source's row is marked as done if, and only if, its event is appended to the outbox.
 
+use outboxd::policy::RESENT;
+
 use super::{App, says};
 
 /// SQL that decides how a batch is moved. A plain table is moved in one statement, and a table with a rule step by step.
@@ -73,10 +75,11 @@ fn a_listed_row_is_not_moved_if_it_is_no_longer_pending() {
 
 /// The outbox would take these rows, but their events could never be sent.
 #[test]
-fn a_row_with_an_empty_type_or_a_too_long_event_id_stays_pending() {
+fn a_row_with_an_empty_type_or_a_too_long_event_id_or_key_stays_pending() {
     for (change, why) in [
         (("event_type", "''"), "event_type is null or empty"),
         (("event_id", "repeat('é', 128)"), "event_id has more than 255 bytes"),
+        (("ordering_key", "repeat('é', 513)"), "ordering_key has more than 1024 bytes"),
     ] {
         let mut app = app_with_row(&[change], "");
         says(&app.once(&[], 75).stderr, &[why]);
@@ -117,6 +120,34 @@ fn a_dead_event_that_its_source_sends_again_keeps_its_place_in_its_key() {
     );
     app.once(&[], 0);
     assert_eq!(app.bodies(), ["first", "second"]);
+}
+
+/// The first event waits for a retry, so the later events of its key stay as the move has left them.
+#[test]
+fn an_event_that_is_sent_again_starts_afresh_counts_towards_the_limit_and_changes_no_other_event() {
+    let mut app = App::new(&[("event_id", "id")]);
+    app.sql("insert into app (key, body) select 'k', '' from generate_series(1, 5)");
+    app.once(&[], 0);
+    app.sql(
+        "update event_outbox set status = 'DEAD', published_at = null, fail_count = 9, last_error = 'refused',
+             last_retried_at = now(), available_at = 'infinity' where id in (1, 2, 5);
+         update event_outbox set status = 'FAILED' where id = 1;
+         update app set sent = false where id in (2, 3, 4);
+         insert into app (id, key, body) values (0, 'k', '')",
+    );
+    let others = [app.row(4), app.row(5)];
+    app.once(&["--max-events", "3"], 75);
+    assert_eq!([app.row(4), app.row(5)], others);
+
+    // The DEAD event keeps its row. The published one gets a new row, after that of the source's first row.
+    let unsent = "select id from event_outbox where status in ('WAITING', 'FAILED') and id > 1 order by id";
+    let ids = app.client.query(unsent, &[]).unwrap();
+    let rows = Vec::from_iter(ids.iter().map(|id| app.row(id.get(0))));
+    assert_eq!(
+        Vec::from_iter(rows.iter().map(|row| (row.event_id.as_str(), row.last_error.as_deref()))),
+        [("2", Some(RESENT)), ("0", None), ("3", Some(RESENT))]
+    );
+    assert!(rows.iter().all(|row| row.fail_count == 0 && !row.attempted && !row.backs_off), "{rows:?}");
 }
 
 /// The relay lists one row more than it may move, and here it gets through that whole list.

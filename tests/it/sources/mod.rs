@@ -13,6 +13,7 @@ mod reports;
 mod rounds;
 mod stuck;
 mod tables;
+mod turns;
 
 use std::ops::{Deref, DerefMut};
 
@@ -79,6 +80,13 @@ impl App {
     fn await_published(&mut self, count: i64, relay: &Proc) {
         wait_until(&format!("{count} are published:\n{relay}"), DEADLINE, || {
             (self.published() >= count).then_some(())
+        });
+    }
+
+    /// Waits until the query returns true.
+    fn await_true(&mut self, sql: &str, relay: &Proc) {
+        wait_until(&format!("{sql}:\n{relay}"), DEADLINE, || {
+            self.client.query_one(sql, &[]).unwrap().get::<_, bool>(0).then_some(())
         });
     }
 }

@@ -18,6 +18,27 @@ fn holds_back_its_key(app: &mut App, why: &str) {
 }
 
 #[test]
+fn a_row_that_fails_the_list_of_pending_rows_holds_back_only_its_key() {
+    let mut app = App::new(&[("pending", "not sent and extra::int > 0")]);
+    holds_back_its_key(&mut app, "`pending` fails");
+}
+
+/// A trigger with an EXCEPTION clause writes under another transaction id than the relay.
+#[test]
+fn a_row_that_a_subtransaction_makes_pending_again_holds_back_only_its_key() {
+    let mut app = App::new(&[]);
+    app.sql(
+        "create function undo() returns trigger language plpgsql as $$ begin
+             begin update app set sent = false where id = new.id; exception when others then end;
+             return null;
+         end $$;
+         create trigger undo after update on app
+             for each row when (new.sent and new.extra <> '1') execute function undo()",
+    );
+    holds_back_its_key(&mut app, "pending again");
+}
+
+#[test]
 fn check_names_a_row_whose_time_cannot_be_read() {
     let mut app = App::new(&[("available_at", "extra")]);
     app.sql(ROWS);
@@ -89,7 +110,6 @@ mod slow {
             ("payload", "case extra when '1' then body end", "payload is null"),
             ("event_type", &event_type, "event_type is null"),
             ("headers", "'{\"n\": ' || extra || '}'", "`headers` fails"),
-            ("pending", "not sent and extra::int > 0", "`pending` fails"),
             ("order_by", "extra::int desc, id", "`order_by` fails"),
             ("done", "sent = extra::bool", "22P02"),
             ("done", "sent = extra = '1'", "`done` leaves the row pending"),
@@ -125,11 +145,6 @@ mod slow {
             (
                 "trigger t after update on app",
                 "update app set sent = false where id = new.id;",
-                "pending again",
-            ),
-            (
-                "trigger t after update on app",
-                "begin update app set sent = false where id = new.id; exception when others then end;",
                 "pending again",
             ),
             (

@@ -203,15 +203,21 @@ fn a_broken_outbox_sequence_is_reported_as_an_outage_and_not_as_a_bad_row() {
 
 #[test]
 fn a_row_that_the_outbox_rejects_is_reported_without_advice_to_mark_it_done() {
-    let mut app = App::new(&[]);
-    app.sql(
-        "alter table event_outbox add constraint short check (length(payload) < 5);
-         insert into app (body) values ('too long'), ('b')",
-    );
-    let log = app.once(&[], 75).stderr;
-    says(&log, &["id = '1'", "the outbox table rejected the row's event", "short"]);
-    assert!(!log.contains("mark the row as done"), "{log}");
-    assert_eq!(app.bodies(), ["b"]);
+    for rule in [
+        "alter table event_outbox add constraint short check (length(payload) < 5)",
+        "create unique index short on event_outbox (payload);
+         insert into event_outbox (event_id, event_type, payload, status) values ('1', 't', 'too long', 'SKIPPED')",
+        "create function short() returns trigger language plpgsql as 'begin raise unique_violation; end';
+         create trigger short before insert on event_outbox
+             for each row when (length(new.payload) > 4) execute function short()",
+    ] {
+        let mut app = App::new(&[]);
+        app.sql(&format!("{rule}; insert into app (body) values ('too long'), ('b')"));
+        let log = app.once(&[], 75).stderr;
+        says(&log, &["id = '1'", "the outbox table rejected the row's event", "short"]);
+        assert!(!log.contains("mark the row as done"), "{log}");
+        assert_eq!(app.bodies(), ["b"]);
+    }
 }
 
 #[test]
