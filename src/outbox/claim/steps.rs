@@ -445,6 +445,16 @@ mod tests {
         }
     }
 
+    /// Otherwise the claims after one large event would stay small until a restart.
+    #[test]
+    fn a_claim_of_small_events_lets_the_next_claim_grow_again() {
+        let request = ClaimRequest::new(span(9, Expected::Unknown), 9, crate::clock::now());
+        let config = Settings::from(Config::new("postgres://h/d", "amqp://h").unwrap());
+        let batch = take(&mut Table::of(5), Search::new(&request, &config, 1)).unwrap();
+        assert_eq!(batch.events.len(), 1);
+        assert!(batch.rows_fitting >= MANY_ROWS, "{batch:?}");
+    }
+
     /// Row 3 would otherwise overtake row 2.
     #[test]
     fn a_claim_fails_if_it_cannot_fetch_a_row_that_it_has_locked() {

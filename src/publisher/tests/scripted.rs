@@ -112,6 +112,21 @@ fn a_truncated_denial_fails_its_job_only_if_the_auth_backend_works() {
 }
 
 #[test]
+fn a_denied_routing_key_is_kept_off_the_ordinary_channel_until_the_broker_accepts_it() {
+    let mut link = Link::open(|_| {});
+    link.session.publish(jobs(1));
+    let denied = link.expect_message(1);
+    link.peer().close_channel(denied.channel, (403, "access to topic 'k' in exchange 'x' refused"));
+    link.expect_results(&["1 Denied"]);
+
+    let [apart, ordinary, next] = [2, 3, 4].map(|row| {
+        link.session.publish(vec![of_next_claim(row)]);
+        link.confirm(row).channel
+    });
+    assert!(apart != ordinary && ordinary == next);
+}
+
+#[test]
 fn a_job_that_may_end_the_connection_is_published_before_the_waiting_jobs() {
     let mut link = Link::open(|config| config.window = 1);
     link.session.publish(jobs(2));

@@ -1,5 +1,5 @@
 //! Runs a worker on the test's own thread. Its jobs and confirms wait for it, and its past is made up, so that no test
-//! depends on how fast the machine is.
+//! has to wait for a timeout.
 
 use amiquip::ConfirmPayload;
 use crossbeam_channel::unbounded;

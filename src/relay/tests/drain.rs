@@ -203,3 +203,11 @@ fn a_delayed_confirm_that_comes_during_a_later_claim_is_written_too() {
     scene.engine.write_pending(&scene.stop).unwrap();
     assert_eq!(scene.servers().written_late, [1]);
 }
+
+#[test]
+fn a_delayed_confirm_that_comes_between_two_ticks_is_written_without_a_drain() {
+    let mut scene = after_a_long_alarm();
+    scene.servers().confirm(1);
+    scene.engine.write_pending(&scene.stop).unwrap();
+    assert_eq!(scene.servers().written_late, [1]);
+}
