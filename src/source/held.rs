@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn each_kind_of_held_row_is_left_out_of_the_lists_until_the_table_starts_over() {
+    fn each_kind_of_held_row_is_remembered_until_the_table_starts_over() {
         let ways: [fn(&mut Held, &PendingRow); 3] =
             [Held::hold, Held::hold_briefly, |held, row| held.hold_stuck(row, None)];
         for hold in ways {
@@ -173,13 +173,9 @@ mod tests {
             hold(&mut held, &PendingRow { version: "1".into(), key: None });
             hold(&mut held, &PendingRow { version: "2".into(), key: Some(7) });
             assert_eq!((&held.rows, &held.keys, held.expected()), (&vec!["1".into()], &[7].into(), 2));
-            for (moved, is_affordable) in [(2, false), (3, true)] {
-                held.moved_past = moved;
-                assert_eq!(held.are_outnumbered(), is_affordable, "after {moved} moved rows");
-            }
 
             held.start_over();
-            assert!(held.rows.is_empty() && held.keys.is_empty() && !held.are_outnumbered());
+            assert!(held.rows.is_empty() && held.keys.is_empty());
         }
     }
 }

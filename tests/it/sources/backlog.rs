@@ -65,14 +65,17 @@ fn the_backlog_of_a_busy_key_stays_in_its_source_while_other_keys_pass_and_then_
     );
 }
 
-/// The first failure is that of a statement timeout, and the second that of a pooler's `query_timeout`.
+/// The first failure is that of a statement timeout, and the second that of a pooler's `query_timeout`. Each try takes
+/// longer, because on a busy machine a batch must take longer to count as slow.
 #[test]
 fn batches_shrink_after_a_slow_one_has_failed_and_then_grow_again() {
     for failure in ["pg_cancel_backend", "pg_terminate_backend"] {
         let mut app = App::new(&[]);
         app.sql(&format!(
-            "create function slow() returns trigger language plpgsql as $$ begin
-                 perform pg_sleep(0.7), {failure}(pg_backend_pid()), pg_sleep(60) from marked having count(*) > 50;
+            "create sequence tries;
+             create function slow() returns trigger language plpgsql as $$ begin
+                 perform pg_sleep(0.7 * nextval('tries')), {failure}(pg_backend_pid()), pg_sleep(60)
+                 from marked having count(*) > 50;
                  return null;
              end $$;
              create trigger slow after update on app referencing new table as marked execute function slow();

@@ -127,6 +127,7 @@ fn a_source_row_can_be_sent_again_but_a_different_row_with_the_same_event_id_is_
     }
 }
 
+/// None of the three indexes makes `event_id` unique.
 #[test]
 fn a_duplicate_event_id_is_detected_even_without_a_unique_index() {
     let mut app = App::new(&[("event_id", "extra")]);

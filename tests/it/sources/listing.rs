@@ -25,7 +25,7 @@ fn a_list_computes_no_key_beyond_its_limit() {
     assert_eq!(app.published(), 10);
 }
 
-/// This SQL fails as a statement timeout does, but sooner. The relay takes a failure after 2 s for a timeout.
+/// This SQL fails as a statement timeout does, but sooner. The relay treats a failure after 2 s as a timeout.
 const TIME_OUT: &str = "pg_sleep(2.1), pg_cancel_backend(pg_backend_pid()), pg_sleep(600)";
 
 #[test]

@@ -124,7 +124,7 @@ fn a_row_whose_earlier_event_awaits_a_retry_holds_back_its_key_and_lets_the_rela
 }
 
 #[test]
-fn a_flush_does_not_wait_for_a_locked_row_but_for_one_that_follows_its_unsent_event() {
+fn a_flush_skips_a_locked_row_but_waits_for_a_row_whose_earlier_event_is_unsent() {
     let mut app = App::new(&[]);
     app.sql("insert into app (body) values ('locked'), ('again')");
     let mut application = app.database.connect();
@@ -140,5 +140,6 @@ fn a_flush_does_not_wait_for_a_locked_row_but_for_one_that_follows_its_unsent_ev
          update app set sent = false where id = 2;
          insert into app (id, body) values (0, 'new')",
     );
-    assert!(relay.flush(Duration::from_secs(1)).is_err());
+    let error = relay.flush(Duration::from_secs(1)).unwrap_err();
+    assert!(error.what().contains("did not end within"), "{error}");
 }

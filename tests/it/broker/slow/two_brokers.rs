@@ -11,7 +11,7 @@ fn a_second_table_gets_every_event_to_a_second_broker_whose_queue_is_missing_or_
     else {
         panic!("two blocks")
     };
-    let (mut world, mut second) = (World::new(), breakable());
+    let (mut second, mut world) = (breakable(), World::new());
     let queue = world.queue();
     assert_eq!(run_in_shell(init, &world.env()).code, Some(0));
     let write = |world: &mut World| world.sql(&append.replace("order.created", &queue).repeat(10));

@@ -63,9 +63,10 @@ fn a_dropped_handle_logs_one_line_which_is_a_warning_only_if_the_handle_was_unus
             Ok(())
         }
     "#;
+    let program = compile("dropped", source, &[]);
     let world = World::new();
     let environment = [&world.env()[..], &[("RUST_LOG", "info")]].concat();
-    let log = Proc::run(compile("dropped", source, &[]), &[], &environment, DEADLINE).stderr;
+    let log = Proc::run(program, &[], &environment, DEADLINE).stderr;
     let cases = Vec::from_iter(log.split("next case"));
     let expected: [&[&str]; 3] = [&["INFO"], &[], &["WARN"]];
     assert_eq!(cases.len(), expected.len(), "{log}");
