@@ -3,3 +3,5 @@
 pub mod properties;
 #[cfg(test)]
 pub(crate) mod simulated;
+#[cfg(test)]
+pub(crate) mod watchdog;

@@ -1,10 +1,12 @@
 //! What most tests start from: an outbox in a database of its own, a broker, and the relay as a process.
 
-use std::io::{self, Write};
+#[path = "../../src/testing/watchdog.rs"]
+mod watchdog;
+
+use std::fs;
 use std::path::Path;
-use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::mpsc::Sender;
 use std::time::Duration;
-use std::{fs, process, thread};
 
 use outboxd::Settings;
 use outboxd::config::Builder;
@@ -109,21 +111,6 @@ pub fn as_logged(text: &str) -> String {
     text.replace('\\', "\\\\").replace('"', "\\\"")
 }
 
-/// Fails the whole run unless the test drops the result within 15 minutes. A call of the library has no deadline, so a
-/// bug in it would otherwise keep the run from ending.
-fn watchdog() -> Sender<()> {
-    let test = thread::current().name().unwrap_or_default().to_owned();
-    let (guard, dropped) = mpsc::channel();
-    thread::spawn(move || {
-        if dropped.recv_timeout(15 * DEADLINE) == Err(RecvTimeoutError::Timeout) {
-            // The test runner would capture the output of `eprintln!`, and never show it.
-            let _ = writeln!(io::stdout(), "\nthis test does not end:\ntest {test} ... FAILED");
-            process::exit(101);
-        }
-    });
-    guard
-}
-
 impl World {
     /// A world with an empty outbox.
     pub fn new() -> World {
@@ -140,7 +127,14 @@ impl World {
         let client = database.connect();
         let broker = Broker::open(amqp_url);
         let config = NamedTempFile::with_suffix(".toml").unwrap().into_temp_path();
-        World { database, client, broker, amqp_url: amqp_url.into(), config, _watchdog: watchdog() }
+        World {
+            database,
+            client,
+            broker,
+            amqp_url: amqp_url.into(),
+            config,
+            _watchdog: watchdog::start(15 * DEADLINE),
+        }
     }
 
     /// Declares a new queue and returns its name. Without a route, events of the type with this name go to that queue.

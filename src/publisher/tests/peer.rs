@@ -6,7 +6,7 @@
 use std::collections::HashMap;
 use std::io::{self, Read, Write};
 use std::net::{TcpListener, TcpStream};
-use std::sync::{Arc, Mutex, MutexGuard};
+use std::sync::{Arc, Mutex, MutexGuard, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -16,6 +16,7 @@ use crate::config::{Secret, Settings};
 use crate::event::Outcome;
 use crate::message::Message;
 use crate::publisher::{Job, JobId, JobResult, Session};
+use crate::testing::watchdog;
 
 pub(crate) const DEADLINE: Duration = Duration::from_secs(30);
 
@@ -141,6 +142,7 @@ pub(crate) struct Link {
     peer: Arc<Mutex<Peer>>,
     published: Receiver<Published>,
     results: Vec<String>,
+    _watchdog: mpsc::Sender<()>,
 }
 
 impl Link {
@@ -162,8 +164,9 @@ impl Link {
             thread::spawn(move || serve(reader, &served, &sender));
             peer
         });
+        let _watchdog = watchdog::start(4 * DEADLINE);
         let session = Session::with(&config).unwrap();
-        Self { session, peer: accepting.join().unwrap(), published, results: Vec::new() }
+        Self { session, peer: accepting.join().unwrap(), published, results: Vec::new(), _watchdog }
     }
 
     /// Opens a connection and confirms its first message, after which the session sends whole windows.
