@@ -92,9 +92,9 @@ const SHAPES: [Shape; 6] = [
         ..RECOMMENDED
     },
     TRICKLE,
-    // A slow answer makes a poll run the search, and behind a pooler its long text is sent each time. So unchanged code
-    // transfers 255 to 330 MB.
-    Shape { name: "an event every 5 s, behind a pooler", has_pooler: true, goal_megabytes: 330.0, ..TRICKLE },
+    // The number of statements varies from run to run, and behind a pooler each one sends its whole text. So unchanged
+    // code transfers 255 to 380 MB.
+    Shape { name: "an event every 5 s, behind a pooler", has_pooler: true, goal_megabytes: 380.0, ..TRICKLE },
     Shape {
         name: "an event every 5 s, from a source",
         is_source: true,
