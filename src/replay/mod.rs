@@ -25,8 +25,8 @@
 //! # Ok(())
 //! # }
 //! ```
-//! This audit expects only the types that the consumer has handled, from its first event of each on. If the queue was
-//! missing at first, also set `event_types` and `published_since` in the [`filter`](crate::outbox::Audit::filter).
+//! This audit checks only the types that the consumer has handled, and only from its first event of each type. If the
+//! queue was missing at first, set `event_types` and `published_since` in the [`filter`](crate::outbox::Audit::filter).
 
 mod rows;
 mod run;

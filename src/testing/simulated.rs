@@ -3,7 +3,7 @@
 use std::cell::Cell;
 use std::time::{Duration, Instant};
 
-/// Code that reads the simulated time this often, without waiting in between, is in an endless loop.
+/// A test fails after this many reads of the simulated time without a wait, because the code is in an endless loop.
 const READS_MAX: u64 = 2_000_000;
 
 thread_local! {

@@ -6,7 +6,7 @@ use std::sync::mpsc::{self, RecvTimeoutError, Sender};
 use std::time::Duration;
 use std::{process, thread};
 
-/// Names the calling test and ends the run, unless the result is dropped within `limit`.
+/// Returns a guard. If the test still holds it after `limit`, a thread prints the test's name and ends the process.
 pub(crate) fn start(limit: Duration) -> Sender<()> {
     let test = thread::current().name().unwrap_or_default().to_owned();
     let (guard, dropped) = mpsc::channel();

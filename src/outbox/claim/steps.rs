@@ -424,7 +424,7 @@ mod tests {
         }
     }
 
-    /// Another relay has locked row 4 of 6.
+    /// In each case the table has six due rows, and the claim has to skip row 4, which another relay has locked.
     #[test]
     fn a_claim_reports_where_to_continue_and_which_rows_it_has_passed_without_taking_them() {
         let search = |rows| span(rows, Expected::Unknown);
@@ -445,7 +445,7 @@ mod tests {
         }
     }
 
-    /// Otherwise the claims after one large event would stay small until a restart.
+    /// A large event has limited this claim to one row. That limit must not last until a restart.
     #[test]
     fn a_claim_of_small_events_lets_the_next_claim_grow_again() {
         let request = ClaimRequest::new(span(9, Expected::Unknown), 9, crate::clock::now());
@@ -455,7 +455,7 @@ mod tests {
         assert!(batch.rows_fitting >= MANY_ROWS, "{batch:?}");
     }
 
-    /// Row 3 would otherwise overtake row 2.
+    /// Rows 2 and 3 share a key. If the claim went on without row 2, it would send row 3 out of order.
     #[test]
     fn a_claim_fails_if_it_cannot_fetch_a_row_that_it_has_locked() {
         let error =

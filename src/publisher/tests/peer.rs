@@ -46,7 +46,8 @@ pub(crate) struct Peer {
     socket: TcpStream,
     /// The last delivery tag of each open channel.
     tags: HashMap<u16, u64>,
-    /// A declare of one of these exchanges, or a message with one of these routing keys, gets this channel error.
+    /// The channel errors, by name. The broker answers with one if the client declares an exchange of that name, or
+    /// publishes with that routing key.
     pub(crate) refusals: HashMap<&'static str, (u16, &'static str)>,
 }
 

@@ -1,5 +1,5 @@
-//! Runs a worker on the test's own thread. Its jobs and confirms wait for it, and its past is made up, so that no test
-//! has to wait for a timeout.
+//! Runs a worker on the test's own thread. Each test queues the jobs and confirms beforehand, and backdates the
+//! unconfirmed messages, so that it need not wait for a timeout.
 
 use amiquip::ConfirmPayload;
 use crossbeam_channel::unbounded;

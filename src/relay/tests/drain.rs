@@ -58,7 +58,7 @@ fn a_run_ends_within_the_grace_after_its_time_limit_although_no_confirm_comes() 
     assert_eq!(scene.servers().committed, [(1, "unconfirmed")]);
 }
 
-/// Otherwise the events that have failed in a busy drain would never be tried again.
+/// An event that has failed is tried again only in the next drain, so even a busy drain has to end.
 #[test]
 fn a_drain_takes_no_claim_after_one_poll_interval() {
     let mut scene = Scene::new((1..100).map(|row| events([row])));
@@ -83,7 +83,7 @@ fn the_open_claims_are_limited_and_each_new_one_skips_their_rows() {
     }
 }
 
-/// If no outcome can be written, as on a full disk, each drain sends its claims again. Small claims keep those few.
+/// If no outcome can be written, as on a full disk, each drain repeats its events. Small claims limit the duplicates.
 #[test]
 fn claims_are_small_and_test_the_table_until_a_commit_and_are_small_again_after_a_failed_one() {
     let mut scene = Scene::new([]);

@@ -69,7 +69,7 @@ fn a_run_waits_for_a_probe_until_its_confirm_a_stop_the_runs_limit_or_twice_the_
     ];
     for (prepare, may_send, took) in cases {
         let mut scene = with_a_running_probe();
-        // This drain finds that no other destination is left to try, which is a reason to look again.
+        // The first drain has asked for another search, which would end the wait at once. This drain does that search.
         scene.drain().unwrap();
         prepare(&mut scene);
         assert_eq!(scene.engine.wait_for_probes(&AWAITED_BEFORE_EXIT, &scene.stop), may_send);

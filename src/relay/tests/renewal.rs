@@ -3,7 +3,7 @@
 use super::scripted::{SECOND, Scene, TOKEN_LIFE, events, outage};
 use crate::outbox::Lease;
 
-/// Returns a relay whose connection is due for renewal. Each further login waits for the test.
+/// Returns a relay whose connection is due for renewal. The broker answers no further login by itself.
 fn due_for_renewal(mut scene: Scene) -> Scene {
     scene.servers().has_tokens = true;
     scene.drain().unwrap();

@@ -33,7 +33,7 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 pub(super) const GRACE: Duration = Duration::from_secs(8);
 pub(super) const PUBLISH_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Each wait for a server takes a multiple of this time.
+/// The simulated clock advances in steps of this length, so each wait for a server takes at least one step.
 const STEP: Duration = Duration::from_millis(1);
 
 /// A test fails if it takes this much simulated time, so that a relay which waits for ever does not hang it.
@@ -55,11 +55,11 @@ pub(super) struct Servers {
     pub(super) lease: Result<Lease>,
     pub(super) commit: Result<()>,
     pub(super) requests: Vec<ClaimRequest>,
-    /// The outcomes that claims have committed, each as its row's id and a word.
+    /// The outcomes that claims have committed, such as `(7, "published")`, in the order of their rows.
     pub(super) committed: Vec<(i64, &'static str)>,
     /// The rows whose pending confirms the relay has written.
     pub(super) written_late: Vec<i64>,
-    /// The calls that have told the cursor of something other than a claim's usual course.
+    /// The names of the cursor's methods `revisit`, `rewind`, `claim_failed` and `paused`, as the drain called them.
     pub(super) cursor_calls: Vec<&'static str>,
     pub(super) key_states: Vec<KeyState>,
 
@@ -212,7 +212,7 @@ impl Scene {
         let _ = self.servers().held_login.take().unwrap().send(Err(error));
     }
 
-    /// Asserts that the test has taken `time` so far, give or take the relay's pauses between two looks at the servers.
+    /// Asserts that the test has taken `time` so far. Half a second more is allowed, because the relay polls.
     #[track_caller]
     pub(super) fn assert_took(&self, time: Duration) {
         let elapsed = self.servers().elapsed();

@@ -48,7 +48,7 @@ const TRAITS: Texts = &[
     ("as_claimed", "payload = 'as_claimed'"),
 ];
 
-/// The samples for placeholders, and after a `$` the values of parameters.
+/// The usual values for the statements' placeholders and parameters. A parameter's name begins with `$`.
 const USUAL: Texts = &[
     ("among", "true"),
     ("claim_max_idle_ms", "0"),
