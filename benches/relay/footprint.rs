@@ -92,8 +92,7 @@ const SHAPES: [Shape; 6] = [
         ..RECOMMENDED
     },
     TRICKLE,
-    // The number of statements varies from run to run, and behind a pooler each one sends its whole text. So unchanged
-    // code transfers 255 to 380 MB.
+    // The number of statements varies from run to run, so unchanged code transfers 255 to 380 MB.
     Shape { name: "an event every 5 s, behind a pooler", has_pooler: true, goal_megabytes: 380.0, ..TRICKLE },
     Shape {
         name: "an event every 5 s, from a source",

@@ -424,7 +424,7 @@ mod tests {
         }
     }
 
-    /// In each case the table has six due rows, and the claim has to skip row 4, which another relay has locked.
+    /// The table has six due rows, and another relay has locked row 4.
     #[test]
     fn a_claim_reports_where_to_continue_and_which_rows_it_has_passed_without_taking_them() {
         let search = |rows| span(rows, Expected::Unknown);
