@@ -28,6 +28,9 @@ const HISTORY_EVENTS: usize = 100_000;
 /// whether one more of them falls into it.
 const ROOM_FOR_NOISE: f64 = 1.15;
 
+/// The fractions of this number's multiples spread evenly between 0 and 1, even if only every sixth one is taken.
+const GOLDEN_RATIO: f64 = 1.618_033_988_749_895;
+
 const OUTBOX: &str = "event_outbox";
 const LOOP_TABLE: &str = "plain_outbox";
 
@@ -92,8 +95,8 @@ const SHAPES: [Shape; 6] = [
         ..RECOMMENDED
     },
     TRICKLE,
-    // The number of statements varies from run to run, so unchanged code transfers 255 to 380 MB.
-    Shape { name: "an event every 5 s, behind a pooler", has_pooler: true, goal_megabytes: 380.0, ..TRICKLE },
+    // Behind a pooler, each statement is sent with its whole text.
+    Shape { name: "an event every 5 s, behind a pooler", has_pooler: true, goal_megabytes: 330.0, ..TRICKLE },
     Shape {
         name: "an event every 5 s, from a source",
         is_source: true,
@@ -220,13 +223,19 @@ fn start_server() -> Postgres {
     })
 }
 
+/// Writes one event in each slot of [`SECONDS_PER_EVENT`], and each at another place within its slot.
+///
+/// A relay reads its metrics every 30 s, and such a read costs far more if it meets a waiting event. With a fixed rhythm
+/// that divides 30 s, either all reads of a run would meet one, or none.
 fn write_for(deployments: &mut [Deployment], seconds: usize) {
     let began = Instant::now();
-    for second in (0..seconds).step_by(SECONDS_PER_EVENT) {
+    for slot in 0..seconds / SECONDS_PER_EVENT {
+        let place = (slot as f64 * GOLDEN_RATIO).fract();
+        let due = Duration::from_secs_f64((slot as f64 + place) * SECONDS_PER_EVENT as f64);
+        thread::sleep(due.saturating_sub(began.elapsed()));
         deployments.iter_mut().for_each(Deployment::write_event);
-        let next = Duration::from_secs(seconds.min(second + SECONDS_PER_EVENT) as u64);
-        thread::sleep(next.saturating_sub(began.elapsed()));
     }
+    thread::sleep(Duration::from_secs(seconds as u64).saturating_sub(began.elapsed()));
 }
 
 /// A deployment is the database of one case, with its writer and the way by which a program reaches it.
