@@ -19,6 +19,7 @@ mod paths;
 mod progress;
 mod recipes;
 pub mod rotation;
+mod sessions;
 mod slow;
 mod status;
 mod unusable;
