@@ -151,6 +151,22 @@ fn a_probe_that_nobody_waits_for_holds_up_no_job_and_still_reports_its_end() {
     link.expect_results(&["1 ProbeEnded"]);
 }
 
+/// The relay gives up a probe for which the session says no, and waits for one for which it says yes.
+#[test]
+fn a_job_counts_as_a_running_probe_only_if_it_is_a_probe_and_only_until_its_confirm() {
+    let mut link = Link::open(|_| {});
+    link.session.publish(vec![job(1).into_probe(TIMEOUT)]);
+    let probe = link.expect_message(1);
+    link.session.publish(vec![job(2)]);
+    link.expect_message(2);
+    assert!(link.session.is_probing(job(1).id));
+    assert!(!link.session.is_probing(job(2).id));
+
+    link.peer().ack(probe);
+    link.expect_results(&["1 Confirmed"]);
+    assert!(!link.session.is_probing(job(1).id));
+}
+
 #[test]
 fn a_stalled_probe_ends_the_connection_only_if_nothing_was_confirmed_beside_it() {
     let mut link = Link::open(|_| {});

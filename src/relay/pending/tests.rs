@@ -232,6 +232,15 @@ fn too_many_deferred_rows_are_an_error_until_they_are_due_again() {
 }
 
 #[test]
+fn deferred_rows_have_a_limit_that_does_not_grow_with_the_size_of_a_claim() {
+    let mut pending = with_pending_confirms(0);
+    pending.config.batch_rows = 10 * PENDING_MAX;
+    (0..LIMIT).for_each(|row| reject(&mut pending, dead(row)).unwrap());
+    let error = reject(&mut pending, dead(LIMIT)).unwrap_err().to_string();
+    assert!(error.contains("the new status of 1001 events cannot be written"), "{error}");
+}
+
+#[test]
 fn stage_1_skips_a_key_that_a_lost_claim_is_still_sending() {
     let event =
         |id, key: &str| Row::from(Event { ordering_key: Some(key.into()), ..Event::new(id, "01", "t") });

@@ -47,3 +47,16 @@ fn a_connection_is_replaced_neither_before_its_late_confirms_have_been_read_nor_
     scene.servers().begin_alarm();
     assert_eq!(idle(&mut scene, 40), (2, 1));
 }
+
+/// A relay that is always busy, or whose host calls `tick`, never idles between its drains.
+#[test]
+fn drains_replace_the_connection_before_its_token_expires_even_if_the_relay_never_idles() {
+    let mut scene = due_for_renewal(Scene::new([]));
+    scene.servers().holds_logins = false;
+    for _ in 0..2 {
+        scene.drain().unwrap();
+        scene.wait(SECOND);
+    }
+    let servers = scene.servers();
+    assert_eq!((servers.logins, servers.closed_connections), (2, 1));
+}

@@ -1,7 +1,9 @@
 //! The setting `retention` in `run`.
 
+use std::time::Duration;
+
 use super::{DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, SKIPPED, write};
-use crate::harness::wait_until;
+use crate::harness::{Direction, wait_until};
 use crate::world::{DEADLINE, World};
 
 #[test]
@@ -37,6 +39,20 @@ fn run_purges_nothing_without_retention() {
     relay.signal("TERM");
     assert_eq!(relay.wait(DEADLINE).code, Some(0));
     assert_eq!(world.row(old).status, "PUBLISHED");
+}
+
+#[test]
+fn a_purge_that_runs_out_of_time_continues_at_the_next_poll_behind_the_rows_that_it_has_kept() {
+    let mut world = World::new();
+    // A purge reads 5,000 rows at a time.
+    world.insert_many("kept", 6_000);
+    world.sql("update event_outbox set status = 'DEAD'");
+    write(&mut world, PUBLISHED);
+    // At this distance, the first read outlasts the 50 ms that a poll gives to the purge.
+    let proxy = world.proxy_database();
+    proxy.delay(Direction::ToClient, Duration::from_millis(15));
+    let mut relay = world.start(&["--retention", "1h", "--interval", "20ms"]);
+    relay.wait_for_line("msg=\"retention: purged\" events=1", DEADLINE);
 }
 
 /// These tests take several seconds each.
