@@ -12,21 +12,29 @@
 //!
 //! let audit = Audit::new("billing");
 //! let mut rows = Rows::default();
-//! Outbox::with(&settings).audit(&audit, |missing, _| {
+//! let audited = Outbox::with(&settings).audit(&audit, |missing, _| {
 //!     rows.extend(missing.iter().map(|event| event.id));
 //!     true
 //! })?;
+//! // The replay does not send these events, although some of them may be missing.
+//! println!("not checked, because the consumer has handled none like them: {}", audited.other);
+//! println!("not judged, because the inbox does not reach back to them: {}", audited.not_known);
+//! println!("not judged, because they may still be on their way: {}", audited.on_their_way);
 //!
 //! let mut replay = Replay::to("billing");
 //! replay.rows = Some(rows.named(audit.selection()));
 //! let replayed = replay.run_with(&settings, |_| true)?;
-//! println!("sent {}; complete: {}", replayed.sent, replayed.is_complete());
+//! println!("sent {} of the {} that are known to be missing", replayed.sent, audited.missing);
+//! println!("the replay of those is complete: {}", replayed.is_complete());
 //! println!("left out, because their deadline has passed: {}", replayed.expired);
 //! # Ok(())
 //! # }
 //! ```
 //! This audit checks only the types that the consumer has handled, and only from its first event of each type. If the
 //! queue was missing at first, set `event_types` and `published_since` in the [`filter`](crate::outbox::Audit::filter).
+//! It also checks only the routing keys that the consumer has handled. So if each order has a routing key of its own,
+//! set [`routing_keys`](crate::outbox::Audit::routing_keys) to the queue's bindings. An event counts as missing only
+//! once it was published longer ago than [`grace`](crate::outbox::Audit::grace), which is a minute by default.
 
 mod rows;
 mod run;
