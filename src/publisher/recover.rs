@@ -9,8 +9,8 @@
 //! 1. **A worker stalls.** Its oldest message has had no confirm for `publish_timeout` (15 s by default). The session
 //!    then resets the whole connection and becomes `State::Lost`, because RabbitMQ stops reading from a connection that
 //!    has sent a few hundred messages to a silent queue. The unconfirmed jobs of *all* channels are `Unknown`, and jobs
-//!    that were never published are `Unsent`. The reset discards bytes that still wait in the socket, and no confirm
-//!    can arrive afterwards.
+//!    that were never published are `Unsent`. No confirm can arrive after the reset. But an unconfirmed message may
+//!    still reach its queue, because the broker or a proxy may already hold its bytes.
 //! 2. **A probe stalls.** After a timeout, the relay sends single messages to see which destinations confirm, each on a
 //!    channel of its own (`relay/destinations/`). If the broker has confirmed other messages meanwhile, only that
 //!    channel is closed. Otherwise the node may be cut off from its cluster, and the connection is reset as in case 1.

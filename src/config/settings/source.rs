@@ -135,6 +135,8 @@ impl Source {
     ///
     /// The deadline also holds in the queue. RabbitMQ can drop or dead-letter a message that no consumer has taken in
     /// time, although its event is PUBLISHED.
+    ///
+    /// A message that was sent and never confirmed may still reach the consumer, even after its event has expired.
     #[must_use]
     pub fn expired_at(self, sql: impl Into<String>) -> Self {
         self.set("expired_at", sql)

@@ -211,6 +211,8 @@ impl NewEvent {
     ///
     /// The deadline also holds in the queue. RabbitMQ can drop or dead-letter a message that no consumer has taken in
     /// time, although its event is PUBLISHED.
+    ///
+    /// A message that was sent and never confirmed may still reach the consumer, even after its event has expired.
     pub fn expires_in(self, life: Duration) -> Self {
         Self { expires_in: Some(life), ..self }
     }

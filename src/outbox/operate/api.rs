@@ -96,6 +96,8 @@ impl Outbox {
     /// Marks WAITING, FAILED or DEAD events as SKIPPED. A SKIPPED event is not sent unless it is retried, and does not
     /// block its ordering key. The time of the skip is stored in `available_at`.
     ///
+    /// A message that was sent and never confirmed may still reach the consumer, even after its event is skipped.
+    ///
     /// The oldest events are skipped first. Those that block an ordering key come last, so that no relay sends a
     /// selected event because its key was unblocked. An event that is already SKIPPED is not changed again.
     ///
