@@ -47,6 +47,7 @@ struct Shape {
     is_source: bool,
     /// The goals are for the relay's day. The CPU time has none, because it depends on the machine.
     goal_thousand_statements: f64,
+    /// This goal is for the transfer in both directions together.
     goal_megabytes: f64,
 }
 
@@ -134,8 +135,9 @@ impl Case {
     }
 }
 
-/// A cost consists of thousands of statements, megabytes, and seconds of the server's CPU time, in this order.
-type Cost = [f64; 3];
+/// A cost consists of thousands of statements, the megabytes that the server sends, the megabytes that it receives, and
+/// seconds of its CPU time, in this order.
+type Cost = [f64; 4];
 
 pub fn measure(world: &World) -> Vec<Table> {
     // An insert costs more in the outbox than in the loop's table, so each table has its own baseline.
@@ -153,11 +155,12 @@ pub fn measure(world: &World) -> Vec<Table> {
     for (shape, pair) in SHAPES.iter().zip(programs.chunks(2)) {
         let ours = above_baseline(Case::Relay(shape), pair[0]);
         let theirs = above_baseline(Case::Loop(shape), pair[1]);
-        table.row(shape.name, &[0, 1, 2].map(|it| [number(ours[it]), number(theirs[it])]).concat());
-        let [statements, megabytes, _] = ours;
+        table.row(shape.name, &[0, 1, 2, 3].map(|it| [number(ours[it]), number(theirs[it])]).concat());
+        let [statements, sent, received, _] = ours;
         let statements_max = shape.goal_thousand_statements * ROOM_FOR_NOISE;
         floor::at_most("the number of statements in thousands", statements, statements_max);
-        floor::at_most("the transfer in MB", megabytes, shape.goal_megabytes * ROOM_FOR_NOISE);
+        let megabytes_max = shape.goal_megabytes * ROOM_FOR_NOISE;
+        floor::at_most("the transfer in both directions in MB", sent + received, megabytes_max);
     }
     vec![table]
 }
@@ -176,8 +179,10 @@ fn new_table() -> Table {
             "shape",
             "outboxd's statements, thousands",
             "the loop's",
-            "outboxd's transfer, MB",
-            "the loop's",
+            "transfer to outboxd, MB",
+            "to the loop",
+            "transfer from outboxd, MB",
+            "from the loop",
             "PostgreSQL's CPU time for outboxd, s",
             "for the loop",
         ],
@@ -304,7 +309,8 @@ impl<'a> Deployment<'a> {
     fn cost_so_far(&mut self) -> Cost {
         let sql = "select sum(calls)::float8 from pg_stat_statements(showtext => false)";
         let statements: f64 = self.session.query_one(sql, &[]).unwrap().get(0);
-        let bytes = self.proxy.bytes(Direction::ToServer) + self.proxy.bytes(Direction::ToClient);
-        [statements / 1e3, bytes as f64 / 1e6, server_cpu_seconds(self.world.postgres)]
+        let sent = self.proxy.bytes(Direction::ToClient) as f64;
+        let received = self.proxy.bytes(Direction::ToServer) as f64;
+        [statements / 1e3, sent / 1e6, received / 1e6, server_cpu_seconds(self.world.postgres)]
     }
 }
