@@ -129,4 +129,29 @@ mod slow {
         files_are_read_again(&mut guarded);
         the_listener_follows(&mut guarded);
     }
+
+    /// The manual advises this way, because some providers block an address after a few failed logins.
+    #[test]
+    fn a_running_relay_switches_to_a_second_user_without_a_failed_login() {
+        let (mut world, folder) = (World::new(), Folder::new());
+        let queue = world.queue();
+        let first = world.create_role("select, update");
+        let file = folder.write("database_url", &first.url);
+        let environment = [("DATABASE_URL_FILE", file.as_str()), ("AMQP_URL", &world.amqp_url)];
+        let relay = Proc::spawn(OUTBOXD, &[&["run"][..], &FAST].concat(), &environment);
+        world.insert(&queue, "{}");
+        world.wait_for_published_by(&relay, 1);
+
+        let second = world.create_role("select, update");
+        folder.write("database_url", &second.url);
+        let sessions = "select from pg_stat_activity where usename = $1";
+        wait_until("the first user's sessions have ended", DEADLINE, || {
+            (world.client.execute(sessions, &[&first.name]).unwrap() == 0).then_some(())
+        });
+        world.sql(&format!("revoke all on event_outbox from {0}; drop role {0}", first.name));
+
+        world.insert(&queue, "{}");
+        world.wait_for_published_by(&relay, 2);
+        assert!(!relay.output().1.contains("level=error "), "{relay}");
+    }
 }
