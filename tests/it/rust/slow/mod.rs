@@ -1,5 +1,6 @@
-//! These tests compile programs.
+//! These tests compile programs, or wait for a long time.
 
 mod aborting;
 mod logs;
 mod pages;
+mod sleeping;
