@@ -230,8 +230,8 @@ fn start_server() -> Postgres {
 
 /// Writes one event in each slot of [`SECONDS_PER_EVENT`], and each at another place within its slot.
 ///
-/// A relay reads its metrics every 30 s, and such a read costs far more if it meets a waiting event. With a fixed rhythm
-/// that divides 30 s, either all reads of a run would meet one, or none.
+/// A relay reads its metrics every 30 s, and such a read costs far more if it meets a waiting event. With a fixed
+/// rhythm that divides 30 s, either all reads of a run would meet one, or none.
 fn write_for(deployments: &mut [Deployment], seconds: usize) {
     let began = Instant::now();
     for slot in 0..seconds / SECONDS_PER_EVENT {

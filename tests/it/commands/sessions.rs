@@ -11,7 +11,8 @@ fn abandoned_sessions(world: &mut World) -> i64 {
     world.client.query_one(sql, &[]).unwrap().get(0)
 }
 
-/// Without a wait, the process's exit races with the thread that closes the session. `purge` loses that race most often.
+/// Without a wait, the process's exit races with the thread that closes the session. `purge` loses that race
+/// most often.
 #[test]
 fn repeated_runs_of_a_command_do_not_keep_abandoning_their_sessions() {
     let mut world = World::new();

@@ -59,8 +59,8 @@ fn the_service_restarts_after_any_exit_except_for_a_wrong_command_line_or_config
     }
 }
 
-/// The page on `once` advises `DynamicUser=no` and a `User=`. With `RemoveIPC=yes`, the end of each run would then delete
-/// that user's shared memory. A dynamic user needs no such line, because `DynamicUser=yes` implies it.
+/// The page on `once` advises `DynamicUser=no` and a `User=`. With `RemoveIPC=yes`, the end of each run would then
+/// delete that user's shared memory. A dynamic user needs no such line, because `DynamicUser=yes` implies it.
 #[test]
 fn a_service_removes_shared_memory_only_while_its_user_is_a_dynamic_one() {
     for name in &UNITS[..4] {
