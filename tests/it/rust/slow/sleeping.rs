@@ -15,7 +15,8 @@ fn an_embedded_relay_is_quiet_between_its_polls_and_a_nudge_works_after_the_data
     let mut world = World::new();
     let queue = world.queue();
     let proxy = world.proxy_database();
-    let settings = world.builder().interval(Duration::from_secs(3600)).build().unwrap();
+    let settings =
+        world.builder().interval(Duration::from_secs(3600)).min_age(Duration::ZERO).build().unwrap();
     let relay = Relay::with(settings).spawn().unwrap();
     wait_until("the relay has polled", DEADLINE, || relay.status().last_tick.map(|_| ()));
 
@@ -28,7 +29,7 @@ fn an_embedded_relay_is_quiet_between_its_polls_and_a_nudge_works_after_the_data
 
     // A database that goes to sleep ends its sessions.
     proxy.reset();
-    world.insert(&queue, "{}");
+    world.sql(&format!("select outbox_append('{queue}', '{{}}')"));
     relay.nudge();
     world.wait_for_published(1);
 }
