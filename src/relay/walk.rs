@@ -18,9 +18,9 @@
 //! 2. A second later one pass reads these rows again, in case a short transaction has committed a row among them. Other
 //!    passes begin near row 100,000, and each reads a few rows. The sweep begins at row 1.
 //! 3. An operator skips the DEAD event before row 7. The sweep finds row 7 within 40 seconds, and its key is resumed.
-//! 4. A slow transaction commits row 100,003 when the passes already begin at row 100,010. The sweep finds that row
-//!    within two seconds, because it reads the last 1,000 ids after each of its pauses. Had the passes gone beyond row
-//!    101,003 by then, the row would wait until the sweep reaches it.
+//! 4. A slow transaction commits row 100,003 when the passes already begin at row 100,010. The sweep usually finds
+//!    that row within two seconds, because it reads the last 1,000 ids between its spans. Had the passes gone beyond
+//!    row 101,003 by then, the row would wait until the sweep reaches it.
 
 mod due_times;
 mod keys;
