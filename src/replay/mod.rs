@@ -32,7 +32,7 @@
 //! ```
 //! This audit checks only the types that the consumer has handled, and only from its first event of each type. If the
 //! queue was missing at first, set `event_types` and `published_since` in the [`filter`](crate::outbox::Audit::filter).
-//! It also checks only the routing keys that the consumer has handled. So if each order has a routing key of its own,
+//! The audit also checks only the routing keys that the consumer has handled. So if each order has its own routing key,
 //! set [`routing_keys`](crate::outbox::Audit::routing_keys) to the queue's bindings. An event counts as missing only
 //! once it was published longer ago than [`grace`](crate::outbox::Audit::grace), which is a minute by default.
 

@@ -132,7 +132,7 @@ mod slow {
 
     /// The manual advises this way, because some providers block an address after a few failed logins.
     #[test]
-    fn a_running_relay_switches_to_a_second_user_without_a_failed_login() {
+    fn a_running_relay_switches_to_a_second_user_so_that_the_first_can_be_dropped() {
         let (mut world, folder) = (World::new(), Folder::new());
         let queue = world.queue();
         let first = world.create_role("select, update");
