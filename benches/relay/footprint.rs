@@ -28,7 +28,8 @@ const HISTORY_EVENTS: usize = 100_000;
 /// whether one more of them falls into it.
 const ROOM_FOR_NOISE: f64 = 1.15;
 
-/// The fractions of this number's multiples spread evenly between 0 and 1, even if only every sixth one is taken.
+/// An event's place within its slot is the fractional part of a multiple of this number. These places spread evenly
+/// even among every sixth slot, which is how often the metrics are read.
 const GOLDEN_RATIO: f64 = 1.618_033_988_749_895;
 
 const OUTBOX: &str = "event_outbox";
@@ -231,7 +232,7 @@ fn start_server() -> Postgres {
 /// Writes one event in each slot of [`SECONDS_PER_EVENT`], and each at another place within its slot.
 ///
 /// A relay reads its metrics every 30 s, and such a read costs far more if it meets a waiting event. With a fixed
-/// rhythm that divides 30 s, either all reads of a run would meet one, or none.
+/// rhythm that divides 30 s, the reads of a run would tend either all to meet one, or none.
 fn write_for(deployments: &mut [Deployment], seconds: usize) {
     let began = Instant::now();
     for slot in 0..seconds / SECONDS_PER_EVENT {

@@ -151,7 +151,7 @@ fn a_probe_that_nobody_waits_for_holds_up_no_job_and_still_reports_its_end() {
     link.expect_results(&["1 ProbeEnded"]);
 }
 
-/// The relay gives up a probe for which the session says no, and waits for one for which it says yes.
+/// The relay waits for a probe while `is_probing` is true, and otherwise treats the probe as lost.
 #[test]
 fn a_job_counts_as_a_running_probe_only_if_it_is_a_probe_and_only_until_its_confirm() {
     let mut link = Link::open(|_| {});

@@ -130,7 +130,7 @@ mod slow {
         the_listener_follows(&mut guarded);
     }
 
-    /// The manual advises this way, because some providers block an address after a few failed logins.
+    /// The manual advises a second user, because some providers block an address after a few failed logins.
     #[test]
     fn a_running_relay_switches_to_a_second_user_so_that_the_first_can_be_dropped() {
         let (mut world, folder) = (World::new(), Folder::new());

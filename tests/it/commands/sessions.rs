@@ -11,8 +11,8 @@ fn abandoned_sessions(world: &mut World) -> i64 {
     world.client.query_one(sql, &[]).unwrap().get(0)
 }
 
-/// Without a wait, the process's exit races with the thread that closes the session. `purge` loses that race
-/// most often.
+/// Without a wait, the process's exit races with the thread that closes the session. Of all commands, `purge`
+/// then abandons its session most often.
 #[test]
 fn repeated_runs_of_a_command_do_not_keep_abandoning_their_sessions() {
     let mut world = World::new();
@@ -22,7 +22,7 @@ fn repeated_runs_of_a_command_do_not_keep_abandoning_their_sessions() {
         assert_eq!(output.code, Some(0), "{output:?}");
     }
 
-    // The wait is short, so a busy machine may now and then give that thread no time.
+    // A command waits only 100 ms, and a busy machine may now and then not run the session's thread within that time.
     let abandoned = abandoned_sessions(&mut world) - before;
     assert!(abandoned <= RUNS / 10, "{abandoned} of {RUNS} runs have abandoned a session");
 }

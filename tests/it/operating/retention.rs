@@ -48,7 +48,7 @@ fn a_purge_that_runs_out_of_time_continues_at_the_next_poll_behind_the_rows_that
     world.insert_many("kept", 6_000);
     world.sql("update event_outbox set status = 'DEAD'");
     write(&mut world, PUBLISHED);
-    // At this distance, the first read outlasts the 50 ms that a poll gives to the purge.
+    // With this delay on each answer, reading the first 5,000 rows outlasts the 50 ms that a poll gives to the purge.
     let proxy = world.proxy_database();
     proxy.delay(Direction::ToClient, Duration::from_millis(15));
     let mut relay = world.start(&["--retention", "1h", "--interval", "20ms"]);
