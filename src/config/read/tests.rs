@@ -386,6 +386,42 @@ fn the_error_for_a_common_mistake_in_the_file_says_what_to_write() {
     assert!(unanswered.is_empty(), "{unanswered:#?}");
 }
 
+/// Reads a file with the settings `top`, and a source that has the `keys` beside its required ones.
+fn read_source(top: &str, keys: &str) -> Result<(), String> {
+    let text = format!(
+        "{top}\n[[source]]\ntable = 'a'\npending = 'true'\ndone = 'delete'\nevent_type = 'b'\npayload = 'c'\n{keys}"
+    );
+    let mut input = Input::new(&with(&[]), &[]);
+    input.add_toml(&text, "o.toml").unwrap();
+    input.for_relay().map(drop).map_err(|problems| problems.to_string())
+}
+
+#[test]
+fn a_source_with_an_ordering_key_needs_order_by() {
+    let problem = read_source("", "ordering_key = 'key'").unwrap_err();
+    assert!(
+        problem.starts_with("order_by of source 1 in o.toml line 2: missing; a source with"),
+        "{problem}"
+    );
+    for keys in ["", "order_by = 'id'", "order_by = 'id'\nordering_key = 'key'"] {
+        assert_eq!(read_source("", keys), Ok(()), "{keys}");
+    }
+}
+
+#[test]
+fn a_key_that_is_left_empty_is_refused_with_the_choices_that_it_has() {
+    let advice = "is empty; fill in SQL that refers to the table's columns, or delete the line";
+    for key in Source::keys().filter(|key| !Source::REQUIRED.contains(key)) {
+        let expected = format!("{key} of source 1 in o.toml line 8: {advice}");
+        assert_eq!(read_source("", &format!("{key} = \"\"")), Err(expected));
+    }
+    let expected =
+        "table in o.toml line 1: is empty; fill in the outbox's name, or delete the line to use event_outbox";
+    assert_eq!(read_source("table = \"\"", ""), Err(expected.into()));
+    // The default exchange is the empty text of SQL.
+    assert_eq!(read_source("", "exchange = \"''\""), Ok(()));
+}
+
 #[test]
 fn routes_may_not_declare_one_exchange_with_two_types() {
     let build = |exchange: &str, kinds: [&str; 2]| {

@@ -81,8 +81,8 @@ impl Source {
         self.set("payload", sql)
     }
 
-    /// Sets the order in which rows become events, which must be unique within an ordering key. By default no order is
-    /// guaranteed.
+    /// Sets the order in which rows become events, which must be unique within an ordering key. A source with an
+    /// [`ordering_key`](Self::ordering_key) requires it.
     #[must_use]
     pub fn order_by(self, sql: impl Into<String>) -> Self {
         self.set("order_by", sql)
@@ -94,7 +94,8 @@ impl Source {
         self.set("event_id", sql)
     }
 
-    /// Sets the event's [ordering key](crate::NewEvent::ordering_key). By default it has none.
+    /// Sets the event's [ordering key](crate::NewEvent::ordering_key), which requires [`order_by`](Self::order_by).
+    /// By default the event has no key.
     #[must_use]
     pub fn ordering_key(self, sql: impl Into<String>) -> Self {
         self.set("ordering_key", sql)
