@@ -1,4 +1,3 @@
-//! These tests run the compiler, start a server of their own, or wait for a password to expire.
+//! These tests start a server of their own, or wait for a password to expire.
 
-mod host;
 mod secrets;
