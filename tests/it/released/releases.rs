@@ -15,7 +15,7 @@ pub struct Release {
 }
 
 /// The newest release comes last, and `make semver` takes its commit as the baseline.
-pub const RELEASES: [Release; 20] = [
+pub const RELEASES: [Release; 21] = [
     Release { commit: "b8339dc", version: "0.1.0", table: "0.1.0/table-v1.sql" },
     Release { commit: "ccd660d", version: "0.1.0", table: "ccd660d/table-v2.sql" },
     Release { commit: "bc84988", version: "0.1.0", table: "bc84988/table-v3.sql" },
@@ -36,6 +36,7 @@ pub const RELEASES: [Release; 20] = [
     Release { commit: "ae49f627", version: "0.1.17", table: "bc84988/table-v3.sql" },
     Release { commit: "493fe2a8", version: "0.1.18", table: "bc84988/table-v3.sql" },
     Release { commit: "d4cf04ba", version: "0.1.19", table: "bc84988/table-v3.sql" },
+    Release { commit: "77e90a5b", version: "0.1.20", table: "bc84988/table-v3.sql" },
 ];
 
 /// Returns the first release of each table format. A release that keeps the format names the file of the one before it.
