@@ -42,6 +42,8 @@ pub fn parse_toml(text: &str, path: &str) -> Result<(Vec<Given>, Vec<GivenRoute>
 type FileEntries = (Vec<Given>, Vec<GivenRoute>, Vec<Source>);
 
 pub(super) fn parse(text: &str, path: &str) -> Result<FileEntries, Problems> {
+    // The parser would keep the carriage returns of Windows in a text of several lines.
+    let text = &text.replace("\r\n", "\n");
     let document =
         DeTable::parse(text).map_err(|error| Problems(vec![syntax_problem(text, path, &error)]))?;
     if document.get_ref().len() > KEYS_MAX {
@@ -347,6 +349,15 @@ mod tests {
             parse_toml("route = [{event_type = \"x\"}, {event_type = \"y\"}]", "o.toml").unwrap();
         assert_eq!(inline.len(), 2);
         assert_eq!(parse_toml("route = []", "o.toml").unwrap().1, []);
+    }
+
+    #[test]
+    fn windows_line_ends_give_the_same_values_and_lines() {
+        let text =
+            "amqp_password_command = '''\necho \\\n  x'''\n[[route]]\nbody = \"\"\"\n[\n1]\\r\n\"\"\"\n";
+        let (given, routes) = parse_toml(&text.replace('\n', "\r\n"), "o.toml").unwrap();
+        assert_eq!([&given[0].value, &routes[0].entries[0].value], ["echo \\\n  x", "[\n1]\r\n"]);
+        assert_eq!((given, routes), parse_toml(text, "o.toml").unwrap());
     }
 
     #[test]
