@@ -1,7 +1,5 @@
 //! `outboxd alerts`: prints each problem that needs a person now, and nothing if there is none.
 
-use std::io::{self, IsTerminal};
-
 use clap::{ArgMatches, Command};
 use serde_json::{Value, json};
 
@@ -12,7 +10,6 @@ use super::print;
 use crate::config::Settings;
 use crate::diagnosis::alerts::WAIT_MAX;
 use crate::diagnosis::{Alert, Verdict};
-use crate::error::finding::Finding;
 
 const MAX_WAIT: &str = "max_wait";
 
@@ -48,14 +45,7 @@ pub(super) fn command() -> Command {
 }
 
 /// Prints the alerts. A server that could not be looked at decides the exit code.
-pub(super) fn alerts(config: &Settings, matches: &ArgMatches, ignored_file: Option<Finding>) -> Exit {
-    // Only a person gets this warning, because cron would mail it each minute.
-    if let Some(warning) = ignored_file {
-        if io::stderr().is_terminal() {
-            print::note(warning);
-        }
-    }
-
+pub(super) fn alerts(config: &Settings, matches: &ArgMatches) -> Exit {
     let wait_max = matches.get_one(MAX_WAIT).copied().unwrap_or(WAIT_MAX);
     let Verdict { alerts, failures } = Verdict::of(config, wait_max);
     if matches.get_flag("json") {

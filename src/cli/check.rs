@@ -28,7 +28,6 @@ pub(crate) fn check(matches: &ArgMatches, environment: &Environment) -> Exit {
     let mut report = diagnosis::check(&subject);
 
     let mut of_this_machine = configuration(&gathered);
-    of_this_machine.extend(gathered.ignored_file.clone());
     of_this_machine.extend(exposed_passwords(matches));
     report.findings.splice(0..0, of_this_machine);
 
@@ -51,7 +50,7 @@ fn configuration(gathered: &Gathered) -> Vec<Finding> {
     };
     let origins = origins(&gathered.input.given).join(", ");
     let valid = Finding::ok("configuration", format!("valid; given by {origins}{routes}"));
-    [vec![valid], gathered.input.warnings(), gathered.input.comment_warnings()].concat()
+    [vec![valid], gathered.input.warnings()].concat()
 }
 
 fn print(report: &Report) {

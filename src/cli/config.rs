@@ -20,12 +20,7 @@ pub(super) fn command() -> Command {
 
 /// Prints the settings even if some are invalid, because the user then needs to see where they come from.
 pub(super) fn show(matches: &ArgMatches, environment: &Environment, as_json: bool) -> Result<Exit, Problems> {
-    let mut gathered = settings::gather("config", matches, environment);
-    if let Some(warning) = gathered.ignored_file.take() {
-        warning.log();
-    }
-
-    gathered.read(|input| {
+    settings::gather("config", matches, environment).read(|input| {
         let settings = InEffect::of(input);
         let routes = input.routes.iter().map(InEffect::route);
         let sources = input.sources.iter().map(InEffect::source);

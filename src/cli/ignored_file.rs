@@ -1,64 +1,47 @@
-//! Warns the user about an `outboxd.toml` that outboxd does not read. This code never opens that file.
+//! Finds an `outboxd.toml` that seems to be meant for a command which would not read it. Without that file's routes,
+//! events would go to the wrong place, so the command stops.
 //!
-//! A file in the current folder is ignored because a configuration can run password commands and SQL, and must not
-//! depend on the folder in which a command happens to be typed. The file in `/etc/outboxd` is ignored by a command that
-//! is given a server, because the file may describe another outbox.
+//! A file in the current folder is not read because a configuration can run password commands and SQL, and must not
+//! depend on the folder in which a command happens to be typed. The file in `/etc/outboxd` is not read by a command
+//! that is given a server, because the file may describe another outbox.
 
 use std::path::Path;
 
 use super::installed::Service;
-use crate::error::finding::Finding;
-use crate::relay::{Happening, Reason};
+use super::settings::FILE_MAX;
+use crate::config::{Problem, read_text};
 
 const NAME: &str = "outboxd.toml";
 
-/// Returns a warning if an `outboxd.toml` seems to be meant for this command, but is not read. `read` is the path of
-/// the configuration file in use, if there is one.
-pub(super) fn find(etc: &Path, read: Option<&Path>) -> Option<Finding> {
-    match read {
-        Some(_) => in_current_folder(read),
-        None => in_current_folder(None).or_else(|| in_etc(etc)),
+/// Returns the error for a command that names no configuration file, if there is a file that it may have to read.
+/// `uses_package` is true if the command falls back on the package's file.
+pub(super) fn find(etc: &Path, uses_package: bool) -> Option<Problem> {
+    let packaged = Service::Main.file(etc);
+    let local = Path::new(NAME);
+    let is_local_read = uses_package && local.canonicalize().ok() == packaged.canonicalize().ok();
+    if !is_local_read && may_hold_settings(local) {
+        return Some(problem(&format!("{NAME} in the current folder"), local));
     }
+    // A container usually has its URLs in variables, and its file at the package's path.
+    if !uses_package && may_hold_settings(&packaged) {
+        return Some(problem(&packaged.to_string_lossy(), &packaged));
+    }
+    None
 }
 
-/// A container usually has its URLs in variables, and its file at the package's path.
-fn in_etc(etc: &Path) -> Option<Finding> {
-    let file = Service::Main.file(etc);
-    if !file.is_file() {
-        return None;
-    }
+/// Returns whether there is a file with more than comments, which are all that the package's own file has. A file that
+/// cannot be read may hold anything.
+fn may_hold_settings(file: &Path) -> bool {
+    let is_comment = |line: &str| line.trim().is_empty() || line.trim_start().starts_with('#');
+    let has_only_comments = |text: String| text.trim_start_matches('\u{feff}').lines().all(is_comment);
+    file.is_file() && !read_text(file, FILE_MAX).is_ok_and(has_only_comments)
+}
+
+fn problem(subject: &str, file: &Path) -> Problem {
     let file = file.display();
-    let text = format!("{file} is not read, so its settings, routes and sources do not apply");
-    let remedy =
-        format!("set OUTBOXD_CONFIG={file}, or OUTBOXD_CONFIG=/dev/null if that file is for another outbox");
-    Some(Finding::warning("ignored_file", text, remedy))
-}
-
-fn in_current_folder(read: Option<&Path>) -> Option<Finding> {
-    let file = Path::new(NAME).canonicalize().ok().filter(|path| path.is_file())?;
-    let is_read = read.and_then(|path| path.canonicalize().ok()).is_some_and(|path| path == file);
-    if is_read {
-        return None;
-    }
-    let text =
-        format!("{NAME} in the current folder is not read, so its settings, routes and sources do not apply");
-    Some(Finding::warning("ignored_file", text, format!("add --config {NAME}")))
-}
-
-/// Returns an observer that logs `warning` once: when an event is first refused for a reason that a route or a setting
-/// in the ignored file might have prevented.
-pub(super) fn warn_at_refusal(mut warning: Option<Finding>) -> impl FnMut(Happening<'_>) {
-    move |happening| {
-        let Happening::Unpublished { reason, .. } = happening else { return };
-        let depends_on_file = matches!(
-            reason,
-            Reason::Unroutable | Reason::NoExchange | Reason::Denied | Reason::Route | Reason::TooLarge
-        );
-        if !depends_on_file {
-            return;
-        }
-        if let Some(warning) = warning.take() {
-            log::warn!("an event was refused, perhaps because {warning}");
-        }
-    }
+    let why = format!(
+        "this file is not read unless you name it, so its settings, routes and sources would not apply; add \
+         --config {file} or set OUTBOXD_CONFIG={file}, or set OUTBOXD_CONFIG=/dev/null to go without a file"
+    );
+    Problem::new(subject, why)
 }

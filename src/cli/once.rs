@@ -19,7 +19,6 @@ use super::progress::{Progress, WorkTotal};
 use super::signals;
 use super::systemd::Manager;
 use crate::config::Settings;
-use crate::error::finding::Finding;
 use crate::event::Tally;
 use crate::monitoring::{self, LastRun};
 use crate::outbox::{BacklogSample, Outbox};
@@ -40,8 +39,6 @@ pub(crate) struct Once {
     pub(crate) max_events: Option<u64>,
     /// This is true if the summary is printed as JSON.
     pub(crate) json: bool,
-    /// The warning about an ignored `outboxd.toml`. It is logged only if an event is refused.
-    pub(crate) ignored_file: Option<Finding>,
 }
 
 /// Adds the flags that only `once` has.
@@ -61,12 +58,11 @@ pub(super) fn flags(command: Command) -> Command {
 }
 
 /// Returns the options that the flags of `once` set.
-pub(super) fn read(matches: &ArgMatches, ignored_file: Option<Finding>) -> Once {
+pub(super) fn read(matches: &ArgMatches) -> Once {
     Once {
         max_duration: matches.get_one(MAX_DURATION).copied(),
         max_events: matches.get_one(MAX_EVENTS).copied(),
         json: matches.get_flag("json"),
-        ignored_file,
     }
 }
 

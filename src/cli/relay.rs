@@ -5,17 +5,16 @@ use std::thread;
 
 use super::exit::Exit;
 use super::systemd::Manager;
-use super::{ignored_file, logging, once, print, signals};
+use super::{logging, once, print, signals};
 use crate::config::Settings;
 use crate::diagnosis::events;
-use crate::error::finding::Finding;
 use crate::monitoring::{self, Monitor};
 use crate::outbox::{self, Outbox, sample_backlog};
 use crate::publisher;
 use crate::relay::{Happening, Relay};
 
 /// Runs the relay until SIGTERM or SIGINT arrives.
-pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Manager) -> Exit {
+pub(crate) fn run(config: Settings, manager: Manager) -> Exit {
     let Some(stop) = signals::listen(config.grace, manager.clone(), None) else {
         return Exit::Internal;
     };
@@ -30,13 +29,8 @@ pub(crate) fn run(config: Settings, ignored_file: Option<Finding>, manager: Mana
     if let Some(warning) = crate::diagnosis::broker::short_claim(&config) {
         warning.log();
     }
-    // The warning about an ignored `outboxd.toml` is logged at the start too, not only when an event is refused. If
-    // that file defines a source, the source's rows would otherwise wait unnoticed.
-    if let Some(warning) = &ignored_file {
-        warning.log();
-    }
 
-    let mut relay = Relay::with(config.clone()).observed_by(ignored_file::warn_at_refusal(ignored_file));
+    let mut relay = Relay::with(config.clone());
     if let Err(exit) = start_monitoring(&config, &mut relay) {
         return exit;
     }

@@ -12,6 +12,7 @@ use super::ignored_file;
 use super::installed::{self, ETC, Service};
 use super::invocation::{self, Process};
 use super::logging;
+use super::mangled;
 use super::print;
 use super::secrets::{self, why};
 use crate::config::read::{Input, months};
@@ -93,8 +94,6 @@ pub(super) struct Gathered {
     installed: Vec<PathBuf>,
     /// The error for the first file of the packaged service that this user may not read.
     denied: Option<Problem>,
-    /// The warning about an `outboxd.toml` that is not read.
-    pub(super) ignored_file: Option<Finding>,
 }
 
 /// Collects the values of all settings. From then on, suggested commands are written so that they find the same values.
@@ -133,10 +132,11 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
     }
     gathered.add_urls_of_service(command);
 
-    // A user who passes `--config` knows which file is read, and needs no warning about an ignored one.
-    if flag.is_none() {
-        let installed = gathered.installed.first().map(PathBuf::as_path);
-        gathered.ignored_file = ignored_file::find(etc, variable.as_deref().or(installed));
+    if uses_outbox(command, matches) {
+        if file.is_none() {
+            gathered.problems.extend(ignored_file::find(etc, names_no_server));
+        }
+        gathered.problems.extend(mangled::find(&gathered.input));
     }
     gathered.problems.extend(secrets::add(command, environment, &mut gathered.input.given));
 
@@ -150,21 +150,26 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
     gathered
 }
 
+/// Returns whether the command works on the outbox, and so must stop if it is in doubt about the settings. `adopt` runs
+/// before there is a configuration, and an inbox is in the consumer's database.
+fn uses_outbox(command: &Command, matches: &ArgMatches) -> bool {
+    match command.get_name() {
+        "adopt" => false,
+        "init" => !matches.get_flag("inbox"),
+        _ => true,
+    }
+}
+
 fn lacks_setting(Problems(problems): &Problems) -> bool {
     problems.iter().any(Problem::is_missing)
 }
 
 impl Gathered {
-    /// Passes the collected values to `build`. If a required setting is missing, also warns about an ignored
-    /// `outboxd.toml`, which may contain that setting. The error has every problem, and not only the first.
+    /// Passes the collected values to `build`. The error has every problem, and not only the first.
     pub(super) fn read<T>(&self, build: impl FnOnce(&Input) -> Result<T, Problems>) -> Result<T, Problems> {
         let result = self.finish(build(&self.input));
         if result.is_ok() {
             for warning in self.input.warnings() {
-                warning.log();
-            }
-        } else if result.as_ref().is_err_and(lacks_setting) {
-            if let Some(warning) = &self.ignored_file {
                 warning.log();
             }
         }
@@ -328,7 +333,7 @@ fn is_ours(name: &str) -> bool {
 }
 
 /// The maximum size of a configuration file, in bytes. The limit also stops `--config /dev/zero` from reading for ever.
-const FILE_MAX: u64 = 1024 * 1024;
+pub(super) const FILE_MAX: u64 = 1024 * 1024;
 
 #[cfg(test)]
 mod tests {

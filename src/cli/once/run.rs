@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 use crossbeam_channel::{Receiver, at, bounded, never, select};
 
 use super::Once;
-use crate::cli::ignored_file;
 use crate::cli::progress::Count;
 use crate::config::Settings;
 use crate::diagnosis::events;
@@ -107,8 +106,7 @@ fn relay(
     run: &Arc<Mutex<RunSummary>>,
 ) {
     let wants_figures = config.metrics_file.is_some();
-    let relay = Relay::with(config).observed_by(ignored_file::warn_at_refusal(options.ignored_file.clone()));
-    let mut relay = relay.observed_by(observe(Arc::clone(run), count));
+    let mut relay = Relay::with(config).observed_by(observe(Arc::clone(run), count));
 
     let began = Instant::now();
     let tick = relay.once(stop, options.max_duration, options.max_events);

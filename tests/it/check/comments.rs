@@ -1,49 +1,63 @@
-//! An env file keeps a comment that stands behind a value. `check` names that comment, and refuses nothing for it.
+//! An env file keeps a comment that stands behind a value, and a shell makes an unset variable empty.
 
 use super::{PASSWORD, Told};
-use crate::world::World;
+use crate::harness::{ExchangeType, unique};
+use crate::world::{World, run_in_shell};
 
 #[test]
-fn check_warns_of_white_space_before_a_hash_sign_in_the_exchange_or_the_routing_key() {
+fn a_mangled_exchange_or_routing_key_stops_the_relay_and_fails_its_checks() {
     let mut world = World::new();
     let queue = world.queue();
-    for (variable, value, is_comment) in [
-        ("OUTBOXD_ROUTING_KEY", "eu.{event_type} # our region", true),
-        ("OUTBOXD_EXCHANGE", "amq.topic\t#ours", true),
-        ("OUTBOXD_ROUTING_KEY", "C#.{event_type}", false),
-        ("OUTBOXD_EXCHANGE", "shop#1 eu", false),
-    ] {
-        let told = Told::by(&[], &[&world.env()[..], &[(variable, value)]].concat());
-        let warns = told.about("configuration").iter().any(|(state, text, remedy)| {
-            state == "warning" && text.starts_with(variable) && remedy.contains("comment")
-        });
-        assert_eq!(warns, is_comment, "{:?}", told.output);
-    }
-
-    // A queue may really have such a name, so the relay publishes to it, and without a warning.
-    let name = format!("{queue} #1");
-    world.broker.declare_queue(&name, &[]);
+    world.configure(&format!("exchange = 'amq.topic'\nrouting_key = '{queue}'"));
+    world.broker.bind(&queue, "amq.topic", &queue);
     world.insert("t", "{}");
-    Told::of(&world, &["--routing-key", &name]).ends(0);
-    let logged = world.once(&["--routing-key", &name], 0).stderr;
-    assert!(!logged.contains("comment"), "{logged}");
-    assert_eq!(world.published(), 1);
+    for (variable, value, cause) in [
+        ("OUTBOXD_ROUTING_KEY", "eu.{event_type} # our region", "comment"),
+        ("OUTBOXD_EXCHANGE", "amq.topic\t#ours", "comment"),
+        ("OUTBOXD_ROUTING_KEY", "", "is empty"),
+        ("OUTBOXD_EXCHANGE", "", "is empty"),
+        ("OUTBOXD_ROUTING_KEY", "$KEY", "not expanded"),
+    ] {
+        let environment = [&world.env()[..], &[(variable, value)]].concat();
+        for command in ["run", "once", "check", "alerts"] {
+            let line = format!("outboxd {command} --config {}", world.config_path());
+            let output = run_in_shell(&line, &environment);
+            let said = format!("{}{}", output.stdout, output.stderr);
+            assert!(output.code == Some(78) && said.contains(variable) && said.contains(cause), "{output:?}");
+        }
+    }
+    assert!(world.once(&["--routing-key", ""], 78).stderr.contains("--routing-key: is empty"));
+    assert_eq!(world.published(), 0);
+    world.once(&[], 0);
+    assert_eq!(world.arrivals(&queue).len(), 1);
 }
 
 #[test]
-fn check_does_not_warn_of_a_hash_sign_in_a_quoted_value_of_the_configuration_file() {
+fn a_hash_sign_within_a_word_and_an_empty_exchange_that_hides_none_are_accepted() {
     let world = World::new();
-    let queue = format!("{} #1", world.queue());
-    world.broker.declare_queue(&queue, &[]);
-    world.configure(&format!("routing_key = \"{queue}\""));
-    let warns = |variables: &[(&str, &str)]| {
-        let told = Told::by(&["--config", world.config_path()], &[&world.env()[..], variables].concat());
-        told.ends(0);
-        told.about("configuration").iter().any(|(state, ..)| state == "warning")
-    };
-    assert!(!warns(&[]));
-    // A variable overrides the file, and may come from an env file.
-    assert!(warns(&[("OUTBOXD_ROUTING_KEY", &queue)]));
+    for variable in [
+        ("OUTBOXD_ROUTING_KEY", "C#.{event_type}"),
+        ("OUTBOXD_EXCHANGE", "shop#1 eu"),
+        ("OUTBOXD_EXCHANGE", ""),
+    ] {
+        let output = run_in_shell("outboxd config", &[&world.env()[..], &[variable]].concat());
+        assert_eq!(output.code, Some(0), "{output:?}");
+    }
+}
+
+#[test]
+fn the_configuration_file_may_have_an_empty_routing_key_or_one_with_a_hash_sign() {
+    let mut world = World::new();
+    let (queue, exchange) = (world.queue(), unique("x"));
+    world.broker.declare_exchange(&exchange, ExchangeType::Direct);
+    for key in ["", "eu #1"] {
+        world.broker.bind(&queue, &exchange, key);
+        world.configure(&format!("exchange = '{exchange}'\nrouting_key = '{key}'"));
+        world.insert("t", "{}");
+        Told::of(&world, &[]).ends(0);
+        world.once(&[], 0);
+        assert_eq!(world.broker.drain_ready(&queue)[0].routing_key, key);
+    }
 }
 
 #[test]

@@ -1,44 +1,38 @@
-//! An `outboxd.toml` in the current folder is not read, and the commands say so where it matters.
+//! An `outboxd.toml` in the current folder is read only if it is named. Until then, the commands stop.
 
 use super::Folder;
-use crate::harness::{Proc, unique};
-use crate::world::{DEADLINE, OUTBOXD, World, start_shell};
+use crate::harness::{Output, Proc};
+use crate::world::{DEADLINE, OUTBOXD, World};
 
-const WARNING: &str = "outboxd.toml in the current folder is not read";
-
-/// Starts the binary in `folder`. `arguments` are separated by spaces.
-fn start_in(folder: &Folder, arguments: &str, environment: &[(&str, &str)]) -> Proc {
+/// Runs the binary in `folder`, with `config` as `OUTBOXD_CONFIG`. `arguments` are separated by spaces.
+fn run_in(folder: &Folder, world: &World, arguments: &str, config: &str) -> Output {
     let script = format!(r#"cd "$1" && exec "$0" {arguments}"#);
-    Proc::spawn("/bin/sh", &["-c", &script, OUTBOXD, &folder.path("")], environment)
+    let environment = [&world.env()[..], &[("OUTBOXD_CONFIG", config), ("OUTBOXD_MIN_AGE", "0s")]].concat();
+    Proc::spawn("/bin/sh", &["-c", &script, OUTBOXD, &folder.path("")], &environment).wait(DEADLINE)
 }
 
 #[test]
-fn commands_warn_that_outboxd_toml_in_the_current_folder_is_not_read() {
+fn commands_stop_if_outboxd_toml_in_the_current_folder_would_be_ignored() {
     let (mut world, folder) = (World::new(), Folder::new());
-    let warnings = |arguments: &str, environment: &[(&str, &str)]| {
-        let output = start_in(&folder, arguments, environment).wait(DEADLINE);
-        (output.stdout + &output.stderr).matches(WARNING).count()
-    };
-    assert_eq!(warnings("check", &world.env()), 0);
-    let file = folder.write("outboxd.toml", "exchange = 'amq.topic'");
-    for arguments in ["check", "config", "status", "once --dry-run"] {
-        assert_eq!(warnings(arguments, &world.env()), 1, "{arguments}");
+    let (by_type, routed) = (world.queue(), world.queue());
+    folder.write("outboxd.toml", &format!("# The route.\nrouting_key = '{routed}'"));
+    world.insert(&by_type, "{}");
+    let commands = "run, once, once --dry-run, check, alerts, status, config, init, enqueue t, list, show 1, \
+        retry 1, skip 1, purge --older-than 1d, replay --to q, audit --consumer c";
+    for arguments in commands.split(", ") {
+        let output = run_in(&folder, &world, arguments, "");
+        let has_remedy = format!("{}{}", output.stdout, output.stderr).contains("add --config outboxd.toml");
+        assert!(output.code == Some(78) && has_remedy, "{arguments}: {output:?}");
     }
-    assert_eq!(warnings("alerts", &world.env()), 0, "cron mails every line");
-    let line = format!("cd {} && outboxd alerts", outboxd::shell::word(&folder.path("")));
-    let on_terminal = start_shell("script", &["-qec", &line, "/dev/null"], &world.env()).wait(DEADLINE);
-    assert!(on_terminal.stdout.contains(WARNING), "{on_terminal:?}");
-    assert_eq!(warnings("list", &[]), 1, "the file may hold the missing URL");
-    assert_eq!(warnings("config --config outboxd.toml", &world.env()), 0);
-    assert_eq!(warnings("config", &[("OUTBOXD_CONFIG", &file)]), 0);
+    assert_eq!(world.count("WAITING"), 1);
 
-    let (queue, nobody) = (world.queue(), unique("nobody"));
-    world.insert(&queue, "{}");
-    assert_eq!(warnings("once", &world.env()), 0, "cron mails every line");
-    assert_eq!(world.arrivals(&queue).len(), 1);
-    world.insert_many(&nobody, 3);
-    assert_eq!(warnings("once", &world.env()), 1);
-    world.end_backoff();
-    start_in(&folder, "run", &world.env())
-        .wait_for_line(&format!("refused, perhaps because {WARNING}"), DEADLINE);
+    for (arguments, config, queue) in [
+        ("once --config outboxd.toml", "", &routed),
+        ("once", "outboxd.toml", &routed),
+        ("once", "/dev/null", &by_type),
+    ] {
+        let output = run_in(&folder, &world, arguments, config);
+        assert_eq!((output.code, world.arrivals(queue).len()), (Some(0), 1), "{output:?}");
+        world.insert(&by_type, "{}");
+    }
 }

@@ -188,7 +188,10 @@ fn an_explicit_config_or_url_disables_the_packaged_settings() {
     let (database, broker) = (no_database(), no_broker());
     let etc = install(&database, &broker);
     let is_used = |flags: &[&str], environment: &[(&str, &str)]| {
-        ends(&etc, 0, &[&["init", "--print"], flags].concat(), environment).stdout.contains("packaged")
+        let output = on_machine(&etc, &[&[OUTBOXD, "init", "--print"], flags].concat(), environment);
+        // A command that has a server and names no file stops, because the package's file may be meant.
+        assert!(output.code == Some(0) || output.stderr.contains("is not read"), "{output:?}");
+        output.stdout.contains("packaged")
     };
     assert!(is_used(&[], &[("OUTBOXD_WORKERS", "1")]));
     assert!(!is_used(&["--config", "/dev/null"], &[]) && !is_used(&["--database-url", &database], &[]));
@@ -207,21 +210,21 @@ fn an_explicit_config_or_url_disables_the_packaged_settings() {
 }
 
 #[test]
-fn a_command_that_is_given_its_urls_warns_that_the_file_in_etc_is_not_read() {
+fn a_command_that_is_given_its_urls_stops_if_the_file_in_etc_has_settings() {
     let (world, etc) = (World::new(), Folder::new());
-    let warns = |command: &[&str], variables: &[(&str, &str)]| {
-        let output = ends(&etc, 0, command, &[&world.env()[..], variables].concat());
-        (output.stdout + &output.stderr).contains("/etc/outboxd/outboxd.toml is not read")
-    };
-    assert!(!warns(&["check"], &[]));
+    etc.write(FILE, include_str!("../../../../packaging/outboxd.toml"));
+    ends(&etc, 0, &["once"], &world.env());
     etc.write(FILE, "retention = '30d'");
-    for command in [&["check"][..], &["config"], &["status"], &["once", "--dry-run"]] {
-        assert!(warns(command, &[]), "{command:?}");
+    for command in ["check", "once", "alerts"] {
+        let output = ends(&etc, 78, &[command], &world.env());
+        assert!((output.stdout + &output.stderr).contains("OUTBOXD_CONFIG=/etc/outboxd/outboxd.toml"));
     }
-    assert!(!warns(&["once"], &[]) && !warns(&["alerts"], &[]), "cron mails every line");
     for file in ["/etc/outboxd/outboxd.toml", "/dev/null"] {
-        assert!(!warns(&["check"], &[("OUTBOXD_CONFIG", file)]) && !warns(&["check", "--config", file], &[]));
+        ends(&etc, 0, &["once"], &[&world.env()[..], &[("OUTBOXD_CONFIG", file)]].concat());
+        ends(&etc, 0, &["once", "--config", file], &world.env());
     }
+    etc.set_mode(FILE, 0);
+    ends(&etc, 78, &["once"], &world.env());
 }
 
 #[test]

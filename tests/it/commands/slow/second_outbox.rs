@@ -82,7 +82,7 @@ fn a_command_fails_without_the_variable_from_which_its_url_came() {
             let password = url.password().unwrap_or(PASSWORD).to_owned();
             url.set_password(Some(&password)).unwrap();
         });
-        for config in [CONFIG, ("OUTBOXD_CONFIG", ""), ("OUTBOXD_CONFIG", "/dev/null")] {
+        for config in [CONFIG, ("OUTBOXD_CONFIG", "/dev/null")] {
             machine.assert_pasted(&[config, ("DATABASE_URL", &url)], Pasted::Fails);
         }
     }
@@ -99,7 +99,7 @@ fn a_command_repeats_the_libpq_variables_that_complete_its_url() {
         ("PGUSER", url.username()),
         ("PGDATABASE", &name),
     ];
-    machine.assert_pasted(&libpq, Pasted::Fails);
+    machine.assert_pasted(&[&libpq[..], &[("OUTBOXD_CONFIG", "/dev/null")]].concat(), Pasted::Fails);
     machine.assert_pasted(&[&libpq[..], &[CONFIG]].concat(), Pasted::Works);
 
     let server = changed(url.as_str(), |url| url.set_path(""));
