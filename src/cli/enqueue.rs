@@ -14,6 +14,7 @@ use crate::config::read::Input;
 use crate::config::settings::part;
 use crate::config::{Database, Problems, parse_duration};
 use crate::event::NewEvent;
+use crate::message::parse_exactly;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
 use crate::outbox;
 use crate::route::RouteTable;
@@ -150,8 +151,8 @@ fn event(matches: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Op
     let event_type = text("event_type").unwrap_or_default();
     let payload = PayloadInput::read(text("payload").unwrap_or_default(), target.payload_max)?;
 
-    let routed = target.routing.as_ref().map(|routing| routing.route(&event_type).content_type.as_str());
-    let mut warning = if matches.get_flag("raw") { None } else { payload.check(headers.as_ref(), routed)? };
+    let route = target.routing.as_ref().map(|routing| routing.route(&event_type));
+    let mut warning = if matches.get_flag("raw") { None } else { payload.check(headers.as_ref(), route)? };
     let is_type_json =
         serde_json::from_str::<Value>(&event_type).is_ok_and(|json| json.is_object() || json.is_array());
     if is_type_json {
@@ -190,7 +191,7 @@ fn event(matches: &ArgMatches, target: &EnqueueSettings) -> Result<(NewEvent, Op
 fn headers(matches: &ArgMatches) -> Result<Option<Value>, String> {
     let mut headers = matches
         .get_one::<String>("event_headers")
-        .map(|json| serde_json::from_str::<Value>(json))
+        .map(|json| parse_exactly(json))
         .transpose()
         .map_err(|error| format!("the event could never be sent: --headers is unreadable: {error}"))?;
 

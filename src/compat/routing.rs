@@ -11,6 +11,8 @@ impl From<config::Routing> for RouteTable {
     fn from(config::Routing { routes, fallback, payload_max }: config::Routing) -> Self {
         let to_entry = |destination| {
             let Destination { exchange, routing_key, content_type, unroutable } = destination;
+            // A `Destination` cannot leave its content type unset, so its default counts as unset.
+            let content_type = (content_type != route::CONTENT_TYPE).then_some(content_type);
             RouteEntry { exchange, routing_key, content_type, unroutable, ..RouteEntry::default() }
         };
         let routes = routes
@@ -35,6 +37,7 @@ impl From<RouteTable> for config::Routing {
                 body: _,
                 declare: _,
             } = entry;
+            let content_type = content_type.unwrap_or_else(|| route::CONTENT_TYPE.into());
             route::Route {
                 event_type,
                 destination: Destination { exchange, routing_key, content_type, unroutable },

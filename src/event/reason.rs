@@ -17,13 +17,22 @@ pub(crate) struct Attempt {
     pub(crate) is_shared: bool,
     /// The reason why the broker's answer is missing or came too late, if it is or did.
     pub(crate) missing_confirm: Option<MissingConfirm>,
+    /// This is true if the message was not sent because its deadline passed while it waited in the publisher.
+    pub(crate) has_expired: bool,
 }
 
 impl Attempt {
     pub(crate) const UNSENT: Self = Self::new(Outcome::Unsent, None);
+    pub(crate) const EXPIRED: Self = Self {
+        outcome: Outcome::Unsent,
+        reason: None,
+        is_shared: false,
+        missing_confirm: None,
+        has_expired: true,
+    };
 
     pub(crate) const fn new(outcome: Outcome, reason: Option<Reason>) -> Self {
-        Self { outcome, reason, is_shared: false, missing_confirm: None }
+        Self { outcome, reason, is_shared: false, missing_confirm: None, has_expired: false }
     }
 
     pub(crate) fn confirmed(receipt: Receipt) -> Self {

@@ -2,6 +2,7 @@
 //! decisions.
 
 use std::ops::Deref;
+use std::time::Instant;
 
 use crate::event::last_error::was_retried;
 use crate::event::{Event, Payload};
@@ -18,6 +19,8 @@ pub(crate) struct Row {
     pub(crate) payload: Payload,
     /// The creation time in microseconds since 1970.
     pub(crate) created_at_us: Option<i64>,
+    /// The time at which the row came from the database, if it did. The event's `expires_in` counts from then.
+    pub(crate) read_at: Option<Instant>,
     /// The hash that identifies the row's event, or 0 if the hash is not known.
     pub(crate) identity: Identity,
     /// The reason why the row's values could not be read. Such a row is never sent.
@@ -51,7 +54,7 @@ impl From<Event> for Row {
     fn from(event: Event) -> Self {
         let created_at_us =
             event.created_at.and_then(|seconds| i64::try_from(seconds).ok()?.checked_mul(1_000_000));
-        Self { event, payload: Payload::Missing, created_at_us, identity: 0, unreadable: None }
+        Self { event, payload: Payload::Missing, created_at_us, read_at: None, identity: 0, unreadable: None }
     }
 }
 

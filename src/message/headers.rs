@@ -8,7 +8,7 @@ use serde_json::{Map, Value};
 use crate::event::Attempt;
 use crate::event::{Headers, Outcome};
 
-use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX, properties};
+use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX, parse_exactly, properties};
 
 /// The largest frame that we negotiate, in bytes; RabbitMQ's default.
 pub const FRAME_MAX: u32 = 131_072;
@@ -31,7 +31,7 @@ pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
         Headers::TooLarge(size) => {
             return Err(format!("headers have {size} bytes, more than a message can carry"));
         }
-        Headers::Json(text) => serde_json::from_str(text).map_err(|_| "headers are not readable as JSON")?,
+        Headers::Json(text) => parse_exactly(text).map_err(|_| "headers are not readable as JSON")?,
     };
     match json {
         Value::Object(headers) => check(&headers).map(|()| headers),
@@ -94,7 +94,7 @@ pub(crate) fn headers_size(json: String) -> Result<usize, Outcome> {
 fn content_header_size(message: &Message) -> usize {
     const FIXED: usize = 2 + 2 + 8 + 2; // These are the class, weight, body size and property flags.
     const TIMESTAMP_AND_DELIVERY_MODE: usize = 8 + 1;
-    const EXPIRATION: usize = 1 + 10; // One byte holds the length, and a `u32` has up to 10 digits.
+    const EXPIRATION: usize = 1 + 12; // One byte holds the length, and ten years in milliseconds have 12 digits.
 
     let short_strings = [&message.content_type, &message.message_id, &message.event_type, APP_ID];
     let strings_size: usize = short_strings.iter().map(|text| 1 + text.len()).sum();

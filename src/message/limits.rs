@@ -17,6 +17,9 @@ pub const SHORT_STRING_MAX: usize = 255;
 /// the name and are truncated at 255 bytes.
 pub const EXCHANGE_MAX: usize = 200;
 
+/// The longest expiration in milliseconds, ten years. RabbitMQ closes the channel for a longer one.
+const EXPIRATION_MAX_MS: u64 = 10 * 365 * 24 * 60 * 60 * 1000;
+
 /// Checks the lengths of the columns that are copied unchanged into the message.
 pub(super) fn check_texts(event: &Event) -> Result<(), Attempt> {
     let check_length = |column: &str, text: &str, max: usize| {
@@ -64,8 +67,10 @@ pub(super) fn body(payload: Payload, payload_max: usize) -> Result<Vec<u8>, Atte
     ))
 }
 
-/// Converts the time until expiry into whole milliseconds. Returns `None` if the number exceeds the 32 bits that the
-/// broker reads. The result is never 0, because the broker would then drop the message unless a consumer is waiting.
-pub(super) fn expiration_ms(left: Duration) -> Option<u32> {
-    u32::try_from(left.as_millis().max(1)).ok()
+/// Converts the time until expiry into whole milliseconds. It rounds up, so that no message expires early. Returns
+/// `None` beyond the broker's limit, where a deadline stands for "never", as the year 9999 does. The result is never 0,
+/// because the broker would then drop the message unless a consumer is waiting.
+pub(crate) fn expiration_ms(left: Duration) -> Option<u64> {
+    let ms = u64::try_from(left.as_nanos().div_ceil(1_000_000)).ok()?;
+    (ms <= EXPIRATION_MAX_MS).then_some(ms.max(1))
 }

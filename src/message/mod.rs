@@ -4,6 +4,7 @@
 pub(crate) mod envelope;
 mod headers;
 mod limits;
+mod numbers;
 pub mod properties;
 
 use serde_json::{Map, Value};
@@ -18,7 +19,9 @@ use crate::route::{ExchangeType, RouteEntry, RouteTable};
 
 pub use headers::{FRAME_MAX, HEADERS_TEXT_MAX};
 pub(crate) use headers::{check_frame, headers_size};
+pub(crate) use limits::expiration_ms;
 pub use limits::{EXCHANGE_MAX, SHORT_STRING_MAX};
+pub(crate) use numbers::parse_exactly;
 
 /// The `app_id` of every message.
 pub const APP_ID: &str = "outboxd";
@@ -36,7 +39,7 @@ pub struct Message {
     pub routing_key: String,
     /// If this is true, the broker returns the message when it cannot route it to any queue.
     pub mandatory: bool,
-    /// The route's content type. An empty one is not sent.
+    /// The content type, unless a reserved header sets another. An empty one is not sent.
     pub content_type: String,
     /// The event id.
     pub message_id: String,
@@ -45,7 +48,7 @@ pub struct Message {
     /// The event's creation time, in seconds since 1970.
     pub timestamp: Option<u64>,
     /// The time until the event expires, in milliseconds. The broker drops the message from a queue after this time.
-    pub expiration_ms: Option<u32>,
+    pub expiration_ms: Option<u64>,
     /// The event's headers, with their JSON types. Some reserved headers are sent as [`properties`] instead.
     pub headers: Map<String, Value>,
     /// The payload's exact bytes. If the route has a `body` template, this is the filled-in template.
@@ -66,11 +69,11 @@ impl Message {
             exchange,
             routing_key,
             mandatory: !route.accepts_unroutable(event),
-            content_type: route.content_type.clone(),
+            content_type: route.content_type.as_deref().unwrap_or(route::CONTENT_TYPE).into(),
             message_id: event.event_id.clone(),
             event_type: event.event_type.clone(),
             timestamp: event.created_at,
-            expiration_ms: event.expires_in.and_then(limits::expiration_ms),
+            expiration_ms: event.expires_in.and_then(expiration_ms),
             headers: headers::parse(&event.headers).map_err(Attempt::invalid)?,
             body: limits::body(payload, routing.payload_max)?,
         };
@@ -80,6 +83,8 @@ impl Message {
         }
         if let Some(template) = &route.body {
             message.body = envelope::body(template, event, &message.body, routing.payload_max)?;
+        } else if route.content_type.is_none() && !message.describes_its_body() {
+            message.content_type = properties::content_type_of(&message.body).into();
         }
         if may_be_duplicate(event.last_error.as_deref()) {
             message.headers.insert(POSSIBLE_DUPLICATE.into(), Value::Bool(true));
@@ -139,19 +144,17 @@ impl RouteEntry {
 
     /// Returns the exchange and the routing key with which the event's row overrides this route.
     ///
-    /// ORMs write an empty string for an unset column. No queue has an empty name, so a row overrides nothing if its
-    /// message would go to the default exchange with an empty routing key. In every other case, an empty string is a
-    /// real override.
+    /// ORMs write an empty string for an unset column, so a blank routing key counts only if the row names an exchange
+    /// too. An empty exchange is the default exchange, unless the routing key would be empty: no queue has that name.
     pub(crate) fn overrides<'a>(&self, event: &'a Event) -> Overrides<'a> {
         let own =
             Overrides { exchange: event.exchange.as_deref(), routing_key: event.routing_key.as_deref() };
-        let is_blank = match (own.exchange, own.routing_key) {
-            (Some(""), Some("")) => true,
-            (None, Some("")) => self.exchange.is_empty(),
+        let is_unset = match (own.exchange, own.routing_key) {
+            (None | Some(""), Some(key)) => is_blank(key),
             (Some(""), None) => limits::routing_key(event, &self.routing_key).is_ok_and(|key| key.is_empty()),
             _ => false,
         };
-        if is_blank { Overrides::NONE } else { own }
+        if is_unset { Overrides::NONE } else { own }
     }
 
     /// Returns whether the event counts as published if the broker routes it to no queue.
@@ -165,13 +168,11 @@ impl RouteEntry {
             && self.diverting_blank(event).is_none()
     }
 
-    /// Returns a blank column that sends the event's message elsewhere than this route would. A column is blank if it
-    /// is empty or has only whitespace.
+    /// Returns a blank column that sends the event's message elsewhere than this route would.
     ///
     /// The application probably meant such a column to be unset. The message is sent as the row says all the same,
     /// because the value may be intended: a fanout exchange ignores the routing key.
     pub(crate) fn diverting_blank(&self, event: &Event) -> Option<BlankColumn> {
-        let is_blank = |text: &str| text.trim().is_empty();
         let is_routes_key =
             |key| limits::routing_key(event, &self.routing_key).is_ok_and(|built| built == key);
         let own = self.overrides(event);
@@ -204,6 +205,11 @@ impl RouteEntry {
         let is_own = !exchange.is_empty() && exchange == self.exchange;
         is_own && matches!(self.declare, Some(ExchangeType::Fanout | ExchangeType::Headers))
     }
+}
+
+/// Returns whether a column is empty or has only whitespace.
+fn is_blank(text: &str) -> bool {
+    text.trim().is_empty()
 }
 
 #[cfg(test)]

@@ -7,10 +7,12 @@
 //! A reserved name must match exactly, in lower case. Any other name, such as `priority`, is an ordinary header. A
 //! reserved header whose value is null sets no property.
 
+use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
 use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX};
 use crate::error::finding::Finding;
+use crate::route;
 
 /// The header that sets the property `priority`.
 pub const PRIORITY: &str = "x-outboxd-priority";
@@ -76,6 +78,13 @@ impl Message {
         }
     }
 
+    /// Returns whether a reserved header gives the body's content type or its encoding. An encoded body does not show
+    /// what it holds.
+    pub(super) fn describes_its_body(&self) -> bool {
+        let is_set = |name| self.headers.get(name).is_some_and(Value::is_string);
+        is_set(CONTENT_TYPE) || is_set(CONTENT_ENCODING)
+    }
+
     /// Returns the headers without the reserved ones, which are sent as properties.
     pub(crate) fn plain_headers(&self) -> impl Iterator<Item = (&String, &Value)> {
         self.headers.iter().filter(|(name, _)| !RESERVED.contains(&name.as_str()))
@@ -99,6 +108,17 @@ impl Message {
             ),
             format!("the reserved headers are {}", RESERVED.join(", ")),
         ))
+    }
+}
+
+/// Returns the content type for a body whose type nobody has set.
+pub(super) fn content_type_of(body: &[u8]) -> &'static str {
+    // A short Protobuf message is often valid UTF-8, but its tags and lengths are control characters.
+    let is_binary = |byte: u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
+    match std::str::from_utf8(body) {
+        Ok(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => route::CONTENT_TYPE,
+        Ok(text) if !text.bytes().any(is_binary) => "text/plain",
+        _ => "application/octet-stream",
     }
 }
 

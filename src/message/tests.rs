@@ -71,14 +71,14 @@ fn the_exchange_and_routing_key_of_a_row_override_its_route() {
 }
 
 #[test]
-fn a_rows_empty_exchange_or_routing_key_overrides_the_route_unless_both_would_be_empty() {
+fn a_rows_blank_routing_key_overrides_the_route_only_beside_an_exchange() {
     // Each case has the route, the row, and the message's exchange, routing key and `mandatory`.
     let cases = [
         (("news", "key"), (Some(""), Some("")), ("news", "key", false)),
         (("news", "key"), (Some(""), None), ("", "key", true)),
         (("news", "key"), (Some(""), Some("queue")), ("", "queue", true)),
-        (("news", "key"), (None, Some("")), ("news", "", true)),
-        (("news", "key"), (None, Some(" \t")), ("news", " \t", true)),
+        (("news", "key"), (None, Some("")), ("news", "key", false)),
+        (("news", "key"), (None, Some(" \t")), ("news", "key", false)),
         (("news", "key"), (Some(" "), None), (" ", "key", true)),
         (("news", "key"), (Some("own"), Some("")), ("own", "", true)),
         (("news", ""), (None, Some("")), ("news", "", false)),
@@ -120,7 +120,7 @@ fn a_blank_value_in_a_routes_routing_key_makes_the_message_mandatory() {
         ("{ordering_key}", keyed(Some(""), None), ("", true)),
         ("order.{ordering_key}", keyed(Some(" "), None), ("order. ", true)),
         ("{ordering_key}", keyed(Some(""), Some("")), ("", true)),
-        ("{ordering_key}", keyed(None, Some("")), ("", true)),
+        ("{ordering_key}", keyed(Some("7"), Some("")), ("7", false)),
         ("{ordering_key}", keyed(Some(""), Some("own")), ("own", false)),
         ("{event_type}", keyed(Some(""), None), ("order.created", false)),
         ("{event_type}", Event { event_type: " ".into(), ..event() }, (" ", true)),
@@ -196,6 +196,27 @@ fn headers_keep_their_json_types() {
 }
 
 #[test]
+fn a_payload_without_a_content_type_is_called_json_only_if_it_is() {
+    let (text, binary) = ("text/plain", "application/octet-stream");
+    let cases: [(&[u8], _); 10] = [
+        (b" {\"a\": 1}\n", CONTENT_TYPE),
+        (b"1e400", CONTENT_TYPE),
+        (b"\"\\ud800\"", CONTENT_TYPE),
+        (b"", text),
+        (b"{\"a\": 1", text),
+        (b"{} {}", text),
+        ("<é/>\r\n".as_bytes(), text),
+        (b"\n\x07order-7", binary),
+        (b"\"\xe9\"", binary),
+        (b"\x1f\x8b", binary),
+    ];
+    for (payload, expected) in cases {
+        let message = encode(&event(), Payload::Stored(payload.into()), &routing()).unwrap();
+        assert_eq!((message.content_type.as_str(), &message.body[..]), (expected, payload));
+    }
+}
+
+#[test]
 fn a_message_that_may_be_a_duplicate_carries_the_duplicate_header() {
     for last_error in ["unconfirmed x1: connection lost", "re-sent by hand; was PUBLISHED"] {
         let event = Event { last_error: Some(last_error.into()), ..event() };
@@ -212,12 +233,15 @@ fn the_largest_accepted_headers_still_fit_when_the_duplicate_header_is_added() {
 }
 
 #[test]
-fn the_time_until_expiry_becomes_the_message_expiration_if_it_fits_32_bits() {
+fn the_time_until_expiry_becomes_the_message_expiration_up_to_ten_years() {
+    const TEN_YEARS_MS: u64 = 315_360_000_000;
     let cases = [
         (Duration::from_millis(1500), Some(1500)),
         (Duration::from_micros(10), Some(1)),
-        (Duration::from_millis(u64::from(u32::MAX)), Some(u32::MAX)),
-        (Duration::from_millis(u64::from(u32::MAX) + 1), None),
+        (Duration::from_micros(1001), Some(2)),
+        (Duration::from_millis(TEN_YEARS_MS), Some(TEN_YEARS_MS)),
+        (Duration::from_millis(TEN_YEARS_MS + 1), None),
+        (Duration::MAX, None),
     ];
     for (left, expected) in cases {
         let event = Event { expires_in: Some(left), ..event() };

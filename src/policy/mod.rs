@@ -127,6 +127,7 @@ pub(crate) fn decide(event: &Row, attempt: Attempt, config: &Settings) -> Settle
         }
         Outcome::Invalid(why) => Settlement::Dead { fail_count, reason: text(why) },
         Outcome::Unknown(why) => decide_unconfirmed(before, &why, attempt.is_shared, config),
+        Outcome::Unsent if attempt.has_expired => rules::expired(event, "expired_at"),
         Outcome::Unsent => Settlement::Released,
     }
 }

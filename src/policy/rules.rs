@@ -20,17 +20,11 @@ pub(crate) const SUSPECT_AFTER: u32 = 3;
 /// Returns the settlement for an event that must not be sent, because it has expired or because `max_failures` was
 /// lowered to its `fail_count`. Returns `None` if the event may be sent.
 pub(crate) fn end_unsent(event: &Row, config: &Settings) -> Option<Settlement> {
-    let expired = |limit| {
-        let why = format!("{limit} passed before it was published");
-        Some(Settlement::Expired {
-            reason: last_error::keeping_in_doubt_mark(event.last_error.as_deref(), why),
-        })
-    };
     if event.expires_in == Some(Duration::ZERO) {
-        return expired("expired_at");
+        return Some(expired(event, "expired_at"));
     }
     if event.over_max_age {
-        return expired("max_age");
+        return Some(expired(event, "max_age"));
     }
     if event.failed && event.fail_count >= config.max_failures {
         let reason = format!("refused {} times, max_failures is {}", event.fail_count, config.max_failures);
@@ -39,6 +33,12 @@ pub(crate) fn end_unsent(event: &Row, config: &Settings) -> Option<Settlement> {
         return Some(Settlement::Dead { fail_count: event.fail_count, reason });
     }
     None
+}
+
+/// Returns the settlement for an event whose `limit`, a column or a setting, has passed.
+pub(super) fn expired(event: &Row, limit: &str) -> Settlement {
+    let why = format!("{limit} passed before it was published");
+    Settlement::Expired { reason: last_error::keeping_in_doubt_mark(event.last_error.as_deref(), why) }
 }
 
 /// Returns whether the next event with this ordering key may be sent at once, before this settlement is committed.

@@ -22,8 +22,8 @@ use super::{Job, JobId, JobResult};
 enum FirstJob {
     #[default]
     Unsent,
-    /// The message has been dispatched, and the other ordinary jobs wait for its answer.
-    InFlight,
+    /// This job has been dispatched, and the other ordinary jobs wait for its answer.
+    InFlight(JobId),
     /// The broker has answered some message. This state lasts as long as the connection.
     Answered,
 }
@@ -106,7 +106,7 @@ impl Dispatcher {
     /// Returns the next job for the ordinary workers, if one may be sent now. A job whose destination is known to be
     /// unusable fails instead, and a job that the broker is likely to deny becomes a suspect.
     pub(super) fn next_job(&mut self, exchanges: &ExchangeCache) -> Option<Job> {
-        while self.is_open && !self.is_suspects_only && self.first_job != FirstJob::InFlight {
+        while self.is_open && !self.is_suspects_only && !matches!(self.first_job, FirstJob::InFlight(_)) {
             let job = self.backlog.pop_front()?;
             if let Some(refused) = exchanges.refusal(&job.message) {
                 self.record_outcome(job.id, job.refused(refused));
@@ -114,7 +114,7 @@ impl Dispatcher {
                 self.suspects.push_back(Job { is_suspect: true, ..job });
             } else {
                 if self.first_job == FirstJob::Unsent {
-                    self.first_job = FirstJob::InFlight;
+                    self.first_job = FirstJob::InFlight(job.id);
                 }
                 return Some(job);
             }
@@ -165,12 +165,21 @@ impl Dispatcher {
     pub(super) fn put_back(&mut self, unsent: Vec<Job>) {
         // A new connection sends one job and waits for the broker's answer before it sends more. If that job is put
         // back, no answer will come, so the wait must end.
-        if self.first_job == FirstJob::InFlight && !unsent.is_empty() {
+        if matches!(self.first_job, FirstJob::InFlight(_)) && !unsent.is_empty() {
             self.first_job = FirstJob::Unsent;
         }
         for job in unsent.into_iter().rev() {
             self.backlog.push_front(job);
         }
+    }
+
+    /// Records the outcome of a job that a worker has taken and not published.
+    pub(super) fn record_skipped(&mut self, id: JobId, attempt: Attempt) {
+        // No answer will come for this job, so the next one has to test the new connection.
+        if self.first_job == FirstJob::InFlight(id) {
+            self.first_job = FirstJob::Unsent;
+        }
+        self.record_outcome(id, attempt);
     }
 
     /// Records the outcomes of jobs that the broker has acked, nacked or returned.

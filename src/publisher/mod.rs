@@ -59,12 +59,13 @@ pub(crate) use {self::amiquip::convert::table, ::amiquip::FieldTable};
 
 use std::time::{Duration, Instant};
 
+use crate::clock;
 use crate::config::url::broker::{self, BrokerAddress};
 use crate::confirm::{Ledger, Receipt, Verdict};
 use crate::event::last_error::{self, MissingConfirm};
 use crate::event::{Attempt, Reason};
 use crate::event::{Event, Outcome};
-use crate::message::{Message, POSSIBLE_DUPLICATE};
+use crate::message::{Message, POSSIBLE_DUPLICATE, expiration_ms};
 use crate::policy;
 
 /// How long [`Session::close`] should wait for the broker to acknowledge the close.
@@ -105,15 +106,19 @@ pub struct Job {
     in_doubt: bool,
     /// If true, the broker has already nacked the message once on this connection.
     was_nacked: bool,
+    /// The time at which the message expires. No worker publishes it after that.
+    deadline: Option<Instant>,
     /// The time at which a worker published the message. It is used to measure how long the confirm takes.
     sent_at: Option<Instant>,
 }
 
 impl Job {
     /// Creates an ordinary job, whose message may be in flight together with other messages on the same channel.
+    /// The message's expiration counts from now.
     pub fn new(id: JobId, message: Message) -> Self {
         Self {
             id,
+            deadline: message.expiration_ms.map(|ms| clock::after(Duration::from_millis(ms))),
             message,
             alone: false,
             risky: false,
@@ -142,6 +147,23 @@ impl Job {
         // A job that is `alone` is always the only unconfirmed message on its channel, so if the ledger holds such a
         // job, that job is the first entry.
         ledger.outstanding().next().is_none_or(|first| !first.alone && !self.alone)
+    }
+
+    /// Prepares the job to be published now, by taking the time that it has waited off its message's expiration.
+    /// Returns the job's outcome instead if it must not be published: its deadline has passed, or the relay has stopped
+    /// waiting for the claims below `abandoned_below`.
+    fn prepare(&mut self, abandoned_below: u64) -> Result<(), Attempt> {
+        if self.id.claim < abandoned_below {
+            return Err(Attempt::UNSENT);
+        }
+        let Some(deadline) = self.deadline else { return Ok(()) };
+        let left = deadline.saturating_duration_since(clock::now());
+        if left.is_zero() {
+            // The row has to record that an earlier copy may be in a queue. A later claim then finds it expired.
+            return Err(if self.was_nacked || self.in_doubt { self.cancelled() } else { Attempt::EXPIRED });
+        }
+        self.message.expiration_ms = expiration_ms(left);
+        Ok(())
     }
 
     /// Prepares the job to be published again, by marking its message as a possible duplicate.

@@ -198,7 +198,7 @@ impl Session {
         while self.job_sender.is_none() && self.running_workers > 0 && self.state == State::Open {
             match self.updates.recv_deadline(deadline) {
                 Ok(WorkerUpdate::Exited(_)) => self.running_workers -= 1,
-                Ok(WorkerUpdate::Answered(..) | WorkerUpdate::Skipped(_)) => {}
+                Ok(WorkerUpdate::Answered(..) | WorkerUpdate::Skipped(..)) => {}
                 Err(_) => return, // Dropping the session resets the connection.
             }
         }

@@ -178,7 +178,7 @@ impl Session {
                 let attempts = verdicts.into_iter().filter_map(outcome).collect();
                 self.dispatcher.record_answers(attempts);
             }
-            WorkerUpdate::Skipped(id) => self.dispatcher.record_outcome(id, Attempt::UNSENT),
+            WorkerUpdate::Skipped(id, attempt) => self.dispatcher.record_skipped(id, attempt),
             WorkerUpdate::Exited(exit) => self.on_worker_exit(*exit),
         }
         self.dispatch();

@@ -46,8 +46,8 @@ pub(super) enum WorkerUpdate {
     /// The broker answered some jobs. The fields are the worker's number, each job with its verdict, and each job's
     /// time from publish to confirm.
     Answered(u64, Vec<(Job, Verdict)>, Vec<Duration>),
-    /// The worker did not publish this job, because the relay had stopped waiting for it.
-    Skipped(JobId),
+    /// The worker did not publish this job, because it had expired or the relay had stopped waiting for it.
+    Skipped(JobId, Attempt),
     Exited(Box<WorkerExit>),
 }
 
@@ -300,10 +300,9 @@ impl ChannelWorker {
                 has_room && job.may_join(&self.ledger)
             };
             let Some(mut job) = self.next_job.take_if(fits) else { return Ok(()) };
-            if job.id.claim < self.shared.abandoned_below.load(Ordering::Relaxed) {
-                // The job's claim was abandoned, so the job already has its outcome. The session must learn that no
-                // late confirm can come.
-                let _ = self.shared.updates.send(WorkerUpdate::Skipped(job.id));
+            if let Err(attempt) = job.prepare(self.shared.abandoned_below.load(Ordering::Relaxed)) {
+                // Even if the job already has its outcome, the session must learn that no late confirm can come.
+                let _ = self.shared.updates.send(WorkerUpdate::Skipped(job.id, attempt));
                 continue;
             }
 

@@ -215,7 +215,7 @@ impl<T: Store> OpenClaim<T> {
         destinations.sort(self.ready.make_contiguous());
         while let Some(mut row) = self.ready.pop_front() {
             let expires_in = row.expires_in;
-            let waited = clock::since(self.rows.locked_at);
+            let waited = clock::since(row.read_at.unwrap_or(self.rows.locked_at));
             row.event.expires_in = expires_in.map(|left| left.saturating_sub(waited));
             if let Some(settlement) = policy::end_unsent(&row, config) {
                 let reason = Reason::of(&settlement);

@@ -13,7 +13,7 @@ pub(crate) use table::{ExchangeType, RouteEntry, RouteTable};
 
 use std::fmt;
 
-/// The default content type.
+/// The content type of a JSON payload, unless the event or its route sets another.
 pub const CONTENT_TYPE: &str = "application/json";
 
 /// One `[[route]]` of the configuration.
@@ -36,7 +36,7 @@ pub struct Destination {
     /// The template of the routing key. Its placeholders are filled in for each event.
     pub routing_key: Template,
     /// The message's content type. If it is empty, the message is sent without a content type. Default:
-    /// `application/json`.
+    /// `application/json`, which here applies only to a payload that is JSON.
     pub content_type: String,
     /// The handling of a message that the broker routes to no queue. Default: [`Unroutable::Fail`].
     pub unroutable: Unroutable,

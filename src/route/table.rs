@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde_json::{Map, Value};
 
-use crate::route::{CONTENT_TYPE, Pattern, Template, Unroutable};
+use crate::route::{Pattern, Template, Unroutable};
 
 #[derive(Debug, Clone)]
 pub(crate) struct RouteTable {
@@ -22,7 +22,8 @@ pub(crate) struct RouteEntry {
     pub(crate) event_type: Pattern,
     pub(crate) exchange: String,
     pub(crate) routing_key: Template,
-    pub(crate) content_type: String,
+    /// With `None`, the content type depends on whether the payload is JSON, other text or binary.
+    pub(crate) content_type: Option<String>,
     pub(crate) unroutable: Unroutable,
     /// `headers` and `body` may contain placeholders, which `message/envelope.rs` checks and fills in.
     pub(crate) headers: Map<String, Value>,
@@ -117,7 +118,7 @@ impl Default for RouteEntry {
             event_type: Pattern("*".into()),
             exchange: String::new(),
             routing_key: Template::default(),
-            content_type: CONTENT_TYPE.into(),
+            content_type: None,
             unroutable: Unroutable::Fail,
             headers: Map::new(),
             body: None,

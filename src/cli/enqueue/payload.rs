@@ -1,4 +1,4 @@
-//! Reads the payload for `enqueue`, and checks that it is valid JSON if its content type is JSON.
+//! Reads the payload for `enqueue`, and checks that it is valid JSON if it is probably meant to be.
 
 use std::fs;
 use std::io::{IsTerminal, Read, stdin, stdout};
@@ -9,6 +9,7 @@ use serde_json::Value;
 
 use crate::NewEvent;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, is_json};
+use crate::route::RouteEntry;
 
 pub(super) enum PayloadInput {
     Argument(String),
@@ -43,21 +44,26 @@ impl PayloadInput {
         Ok(String::from_utf8(bytes).map_or_else(|error| Self::Binary(error.into_bytes()), Self::Piped))
     }
 
-    /// Checks that the payload is valid JSON if its content type is JSON. `routed` is the content type of the event's
-    /// route. Invalid JSON is an error if the payload is binary, was typed at a shell prompt, or has an explicit
-    /// content type. Otherwise only a warning is returned, because a script may rely on the event being written.
+    /// Checks that the payload is valid JSON, if its content type is JSON or if it is text without a content type.
+    /// Invalid JSON is an error if the payload is binary, was typed at a shell prompt, or has an explicit content type.
+    /// Otherwise only a warning is returned, because a script may rely on the event being written.
     pub(super) fn check(
         &self,
         headers: Option<&Value>,
-        routed: Option<&str>,
+        route: Option<&RouteEntry>,
     ) -> Result<Option<String>, String> {
         let header = |name: &str| headers?.get(name)?.as_str();
-        let Some(content_type) = header(CONTENT_TYPE).or(routed) else { return Ok(None) };
-        if !is_json(content_type) || header(CONTENT_ENCODING).is_some() {
+        let content_type = match (header(CONTENT_TYPE), route) {
+            (Some(own), _) => Some(own),
+            (None, Some(route)) => route.content_type.as_deref(),
+            (None, None) => return Ok(None),
+        };
+        if content_type.is_some_and(|name| !is_json(name)) || header(CONTENT_ENCODING).is_some() {
             return Ok(None);
         }
 
         let (Self::Argument(text) | Self::Piped(text)) = self else {
+            let Some(content_type) = content_type else { return Ok(None) };
             return Err(format!(
                 "the payload from standard input is binary, but its content type is {content_type}: \
                  describe the payload with --content-encoding or --content-type, \
@@ -72,9 +78,10 @@ impl PayloadInput {
         } else {
             "correct the payload"
         };
+        let but = content_type.map(|name| format!(", but its content type is {name}")).unwrap_or_default();
         let reason = format!(
-            "the payload is not JSON ({error}), but its content type is {content_type}: {fix}, or set the \
-             correct content type with --content-type, or skip this check with --raw"
+            "the payload is not JSON ({error}){but}: {fix}, or set the correct content type with \
+             --content-type, or skip this check with --raw"
         );
         if header(CONTENT_TYPE).is_some() || (is_argument && is_typed_at_a_prompt()) {
             Err(reason)

@@ -14,7 +14,7 @@ use crate::cli::preview::{Printable, text_or_base64};
 use crate::cli::print;
 use crate::error::Error;
 use crate::event::Headers;
-use crate::message::Message;
+use crate::message::{Message, parse_exactly};
 use crate::outbox::{self, Outbox, Reference, Shown, Standing, Status};
 use crate::route::RouteTable;
 use crate::shell;
@@ -160,7 +160,7 @@ fn document(details: Details, payload: bool) -> Value {
     let headers = match &shown.headers {
         Headers::None => Value::Null,
         // Headers that cannot be parsed as JSON are shown as a string.
-        Headers::Json(text) => serde_json::from_str(text).unwrap_or_else(|_| json!(text)),
+        Headers::Json(text) => parse_exactly(text).unwrap_or_else(|_| json!(text)),
         Headers::TooLarge(length) => json!(format!("{length} bytes")),
     };
     let extra = json!({

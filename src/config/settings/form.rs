@@ -187,10 +187,15 @@ pub(crate) const PATTERN: Form<Pattern> =
         parse_bare(text, |text| Pattern::parse(text).ok())
     });
 
-pub(crate) const MEDIA_TYPE: Form<String> = Form::new(
+pub(crate) const MEDIA_TYPE: Form<Option<String>> = Form::new(
     "TYPE",
-    r#"a media type of at most 255 bytes, such as application/json, or "" for none"#,
-    |text, _| parse_bare(text, |text| (text.len() <= SHORT_STRING_MAX).then(|| text.into())),
+    r#"auto, a media type of at most 255 bytes such as application/json, or "" for none"#,
+    |text, _| {
+        if text.eq_ignore_ascii_case("auto") {
+            return Ok(None);
+        }
+        parse_bare(text, |text| (text.len() <= SHORT_STRING_MAX).then(|| text.into())).map(Some)
+    },
 );
 
 pub(crate) const UNROUTABLE: Form<Unroutable> = Form::new("WHAT", "fail or accept", |text, _| {

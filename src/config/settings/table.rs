@@ -24,7 +24,6 @@ use super::lists::{ALERTS, QUEUES};
 use super::setting::{Defaults, Group, Lookup, RouteKey, Setting, settings};
 use crate::config::url::is_file_content;
 use crate::config::{Database, LogFormat, OnDead, Secret, TableName};
-use crate::route::CONTENT_TYPE;
 use crate::route::{RouteEntry, RouteTable};
 
 settings! {
@@ -168,7 +167,7 @@ pub const ROUTE_KEYS: &[RouteKey] = &[
     RouteKey { name: "event_type", default: None, form: PATTERN.expected },
     RouteKey { name: "exchange", default: None, form: EXCHANGE.expected },
     RouteKey { name: "routing_key", default: Some("{event_type}"), form: ROUTING_KEY.expected },
-    RouteKey { name: "content_type", default: Some(CONTENT_TYPE), form: MEDIA_TYPE.expected },
+    RouteKey { name: "content_type", default: Some("auto"), form: MEDIA_TYPE.expected },
     RouteKey { name: "unroutable", default: Some("fail"), form: UNROUTABLE.expected },
     RouteKey { name: "headers", default: Some("{}"), form: HEADERS.expected },
     RouteKey { name: "body", default: Some("none"), form: BODY.expected },

@@ -7,6 +7,7 @@ use std::time::{Duration, SystemTime};
 use postgres::row::RowIndex;
 use postgres::types::{FromSql, Type};
 
+use crate::clock;
 use crate::event::Row;
 use crate::event::{Event, Headers, Payload};
 use crate::outbox::sql::columns;
@@ -60,7 +61,8 @@ fn read(row: &postgres::Row, at: &Columns) -> QueryResult<Row> {
         last_backoff: Duration::try_from_secs_f64(row.try_get(at.last_backoff)?).unwrap_or_default(),
     };
     let created_at_us = since_epoch.and_then(|elapsed| elapsed.as_micros().try_into().ok());
-    Ok(Row { event, payload, created_at_us, identity: row.try_get(at.identity)?, unreadable: None })
+    let identity = row.try_get(at.identity)?;
+    Ok(Row { event, payload, created_at_us, read_at: Some(clock::now()), identity, unreadable: None })
 }
 
 /// Reads a text column that was selected as bytes, and replaces invalid UTF-8. The server may have cut the text in the

@@ -275,6 +275,7 @@ impl ClaimQueries for ModelQueries<'_, '_> {
             rows.map(|(row, now)| Fetched {
                 payload: Payload::Stored(vec![b' '; row.bytes]),
                 identity: row.id,
+                read_at: Some(crate::clock::now()),
                 ..row.event(config, now).into()
             })
             .collect()

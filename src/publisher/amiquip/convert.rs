@@ -69,8 +69,8 @@ pub(crate) fn table<'a>(object: impl IntoIterator<Item = (&'a String, &'a Value)
     object.into_iter().map(|(name, value)| (name.clone(), field(value))).collect()
 }
 
-/// Converts a JSON value to the AMQP value of the same type. An integer that does not fit a signed 64-bit value
-/// becomes a double, because RabbitMQ has no larger integer type.
+/// Converts a JSON value to the AMQP value of the same type. A number that fits neither type is a string by now
+/// (`message/numbers.rs`).
 fn field(value: &Value) -> AmqpValue {
     match value {
         Value::Null => AmqpValue::Void,

@@ -200,12 +200,22 @@ impl ModelledConnection {
             self.job_queue.push_back(job);
         }
         while let Some(job) = self.dispatcher.next_probe() {
+            let Some(job) = self.unless_skipped(broker, job) else { continue };
             let mut worker = ModelledWorker::new(None, now);
-            self.has_published = true;
-            broker.sent.push((self.relay, job.message.message_id.clone()));
             worker.publish(job, now);
             self.probes.push(worker);
         }
+    }
+
+    /// Models a worker's last look at a job. Returns the job if the worker publishes it.
+    fn unless_skipped(&mut self, broker: &mut ModelledBroker, mut job: Job) -> Option<Job> {
+        if let Err(attempt) = job.prepare(self.abandoned_below) {
+            self.dispatcher.record_skipped(job.id, attempt);
+            return None;
+        }
+        self.has_published = true;
+        broker.sent.push((self.relay, job.message.message_id.clone()));
+        Some(job)
     }
 
     /// Returns whether a message's exchange exists. The broker is asked only if the answer is not cached.
@@ -274,39 +284,30 @@ impl ModelledConnection {
     }
 
     fn publish(&mut self, broker: &mut ModelledBroker, number: usize, now: u64) {
-        let abandoned_below = self.abandoned_below;
-        if let Some(worker) = self.workers.get_mut(number) {
-            if worker.ledger.len() < self.window {
-                match self.job_queue.pop_front() {
-                    Some(job) if job.id.claim >= abandoned_below => {
-                        self.has_published = true;
-                        broker.sent.push((self.relay, job.message.message_id.clone()));
-                        worker.publish(job, now);
-                    }
-                    Some(job) => self.dispatcher.record_outcome(job.id, Attempt::UNSENT),
-                    None => {}
-                }
-            }
-            return;
+        let Some(job) = self.take_job(broker, number, now) else { return };
+        match self.unless_skipped(broker, job) {
+            Some(job) => self.worker(number.min(self.workers.len())).unwrap().publish(job, now),
+            None => self.dispatch(broker, now),
         }
-        let Some((worker, queue)) = &mut self.resend else { return };
+    }
+
+    /// Returns the next job for worker `number`, if it has room. Ends a resend that has no job left.
+    fn take_job(&mut self, broker: &mut ModelledBroker, number: usize, now: u64) -> Option<Job> {
+        if let Some(worker) = self.workers.get(number) {
+            return if worker.ledger.len() < self.window { self.job_queue.pop_front() } else { None };
+        }
+        let (worker, queue) = self.resend.as_mut()?;
         let window = worker.suspect_window.unwrap();
-        let has_room = worker.ledger.len() < window.limit(self.window);
-        if queue.front().map_or(worker.ledger.is_empty(), |job| has_room && job.may_join(&worker.ledger)) {
-            match queue.pop_front() {
-                Some(job) if job.id.claim >= abandoned_below => {
-                    self.has_published = true;
-                    broker.sent.push((self.relay, job.message.message_id.clone()));
-                    worker.publish(job, now);
-                }
-                Some(job) => self.dispatcher.record_outcome(job.id, Attempt::UNSENT),
-                None => {
-                    self.resend = None;
-                    self.dispatcher.end_isolated_resend(Vec::new(), window);
-                    self.dispatch(broker, now);
-                }
-            }
+        if let Some(job) = queue.front() {
+            let fits = worker.ledger.len() < window.limit(self.window) && job.may_join(&worker.ledger);
+            return if fits { queue.pop_front() } else { None };
         }
+        if worker.ledger.is_empty() {
+            self.resend = None;
+            self.dispatcher.end_isolated_resend(Vec::new(), window);
+            self.dispatch(broker, now);
+        }
+        None
     }
 
     /// Returns a worker by its number. The ordinary workers come first, then the one for suspects, and

@@ -72,6 +72,34 @@ fn after_abandoning_nothing_more_of_the_claim_is_published_and_an_ack_is_reporte
 }
 
 #[test]
+fn a_job_that_expires_while_it_waits_is_not_published() {
+    let mut link = Link::open(|config| config.window = 1);
+    let expiring = Job { deadline: Some(Instant::now() + SHORT), ..job(2) };
+    link.session.publish(vec![job(1), expiring, job(3)]);
+    let first = link.expect_message(1);
+    link.run_for(SHORT);
+    link.peer().ack(first);
+    let third = link.expect_message(3);
+    link.peer().ack(third);
+    link.expect_results(&["1 Confirmed", "2 Unsent", "3 Confirmed"]);
+}
+
+#[test]
+fn if_the_first_job_of_a_connection_has_expired_the_next_one_is_published() {
+    let mut link = Link::fresh(|_| ());
+    link.session.publish(vec![Job { deadline: Some(Instant::now()), ..job(1) }, job(2)]);
+    link.expect_results(&["1 Unsent"]);
+    link.confirm(2);
+}
+
+#[test]
+fn a_job_that_expires_before_its_resend_may_still_be_in_a_queue() {
+    let mut link = Link::open(|_| ());
+    link.session.publish(vec![Job { deadline: Some(Instant::now()), ..job(1).into_resend() }]);
+    link.expect_results(&["1 ChannelClosed"]);
+}
+
+#[test]
 fn after_an_exchange_was_deleted_its_waiting_jobs_fail_without_closing_another_channel() {
     let mut link = Link::open(|config| config.window = 2);
     link.session.publish(jobs(3));

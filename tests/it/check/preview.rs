@@ -174,7 +174,11 @@ fn a_json_dry_run_prints_one_document_for_many_events_no_events_or_an_error() {
 #[test]
 fn a_dry_run_warns_of_non_json_payloads_with_a_json_content_type() {
     let mut world = World::new();
-    world.configure("[[route]]\nevent_type = \"plain\"\nexchange = \"\"\ncontent_type = \"text/plain\"");
+    world.configure(
+        "[[route]]\nevent_type = \"plain\"\nexchange = \"\"\ncontent_type = \"text/plain\"\n\
+        [[route]]\nevent_type = \"json\"\nexchange = \"\"\ncontent_type = \"application/json\"",
+    );
+    world.insert("untyped", "order-7");
     world.insert("json", "{}");
     world.insert("plain", "order-7");
     let packed = r#"now() - interval '1 hour', '{"x-outboxd-content-encoding": "base64"}'"#;

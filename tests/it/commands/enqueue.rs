@@ -102,9 +102,9 @@ fn enqueue_rejects_an_event_that_could_never_be_sent() {
 }
 
 #[test]
-fn enqueue_rejects_a_payload_that_is_not_utf8() {
+fn enqueue_rejects_a_binary_payload_with_a_json_content_type() {
     let mut world = World::new();
-    let script = "printf '\\377' | exec \"$0\" enqueue x -";
+    let script = "printf '\\377' | exec \"$0\" enqueue x - --content-type application/json";
     let environment = database_env(&world.database.url);
     let refused = Proc::run("sh", &["-c", script, OUTBOXD], &environment, DEADLINE);
     assert_eq!(refused.code, Some(64), "{refused:?}");

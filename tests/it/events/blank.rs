@@ -66,12 +66,13 @@ fn an_unroutable_row_that_names_the_default_exchange_fails_even_if_its_route_acc
 }
 
 #[test]
-fn a_row_with_a_blank_routing_key_is_delivered_by_a_fanout_exchange() {
-    let (mut world, _, queue) = subscribed();
-    world.insert_with("order.paid", "{}", "created_at, routing_key", "'2020-01-01', ''");
-
+fn a_blank_routing_key_without_an_exchange_counts_as_unset() {
+    let (mut world, queue) = subscribed_to_a_key("");
+    for routing_key in ["''", "'  '"] {
+        world.insert_with("order.paid", "{}", "ordering_key, routing_key", &format!("'7', {routing_key}"));
+    }
     world.once(&[], 0);
-    assert_eq!(Vec::from_iter(world.broker.drain_ready(&queue).iter().map(|it| &*it.routing_key)), [""]);
+    assert_eq!(world.arrivals(&queue).len(), 2);
 }
 
 #[test]
@@ -90,7 +91,12 @@ fn a_blank_routing_key_is_accepted_without_a_subscriber_if_the_route_shows_that_
         world.configure(&format!(
             "[[route]]\nevent_type = '*'\nexchange = '{exchange}'\nunroutable = 'accept'\n{line}"
         ));
-        let id = world.insert_with("news", "{}", "created_at, routing_key", "'2020-01-01', ''");
+        let id = world.insert_with(
+            "news",
+            "{}",
+            "created_at, exchange, routing_key",
+            &format!("'2020-01-01', '{exchange}', ''"),
+        );
         world.once(&["--max-failures", "1"], if status == "DEAD" { 75 } else { 0 });
         let row = world.row(id);
         assert_eq!(row.status, status, "{line}");
@@ -115,7 +121,7 @@ fn subscribed_to_a_key(further_configuration: &str) -> (World, String) {
 /// begins with that column's name.
 const ROWS: &str = "values
     ('subscribed', '7', null, null), ('unsubscribed', '8', null, null), ('exchange', '9', '', null),
-    ('routing_key', '11', null, ''), ('routing_key of spaces', '10', null, '  '), ('ordering_key', '', null, null)";
+    ('routing_key', '11', 'amq.direct', ''), ('routing_key of spaces', '10', 'amq.direct', '  '), ('ordering_key', '', null, null)";
 
 /// Relays `ROWS`, and expects that only those with a blank column fail, each with an error that names the column.
 #[track_caller]

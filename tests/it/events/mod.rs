@@ -13,4 +13,5 @@ mod reused_ids;
 mod routing;
 mod unreadable;
 mod unsendable;
+mod values;
 mod visibility;

@@ -133,6 +133,7 @@ fn a_row_can_override_the_exchange_and_the_routing_key_separately() {
         (String::from("null"), String::from("null"), (routed.as_str(), "by.route")),
         (format!("'{own}'"), "null".into(), (own.as_str(), "by.route")),
         ("null".into(), "'by.row'".into(), (routed.as_str(), "by.row")),
+        ("null".into(), "''".into(), (routed.as_str(), "by.route")),
         (format!("'{own}'"), "''".into(), (own.as_str(), "")),
         ("''".into(), format!("'{queue}'"), ("", queue.as_str())),
     ] {
@@ -232,9 +233,8 @@ fn a_cc_header_sends_the_message_to_further_queues() {
 fn the_time_left_until_expired_at_becomes_the_message_expiration() {
     let mut world = World::new();
     let queue = world.queue();
-    for expired_at in
-        ["clock_timestamp() + interval '1 hour'", "'infinity'", "clock_timestamp() + interval '60 days'"]
-    {
+    let in_days = |days| format!("clock_timestamp() + interval '{} hours'", 24 * days);
+    for expired_at in [in_days(1), in_days(60), in_days(3650), in_days(3651), "'infinity'".into()] {
         let values = format!("'2020-01-01', {expired_at}");
         world.insert_with(&queue, "{}", "created_at, expired_at", &values);
     }
@@ -242,11 +242,9 @@ fn the_time_left_until_expired_at_becomes_the_message_expiration() {
     let messages = world.broker.drain_ready(&queue);
     let lives: Vec<Option<u64>> =
         messages.iter().map(|message| message.expiration.as_deref().map(|ms| ms.parse().unwrap())).collect();
-    // The other two messages have no expiration, because a message cannot state more than 49 days.
-    let [Some(hour), None, None] = lives[..] else {
-        panic!("{lives:?}");
-    };
-    assert!((3_000_000..=3_600_000).contains(&hour), "{hour} ms");
+    let days = Vec::from_iter(lives.iter().map(|life| life.map(|ms| ms.div_ceil(86_400_000))));
+    // The broker accepts ten years at most.
+    assert_eq!(days, [Some(1), Some(60), Some(3650), None, None], "{lives:?}");
 }
 
 #[test]

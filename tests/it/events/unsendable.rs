@@ -143,7 +143,6 @@ fn an_event_with_headers_that_no_message_can_carry_becomes_dead_at_once() {
         dead("CC that is text", "headers", r#"'{"CC": "key"}'"#, "header CC is not an array"),
         dead("BCC of numbers", "headers", r#"'{"BCC": [1]}'"#, "header BCC is not an array"),
         dead("CC too long", "headers", object("'CC'".into(), "array[repeat('k', 256)]"), "header CC"),
-        dead("beyond a double", "headers", r#"'{"n": 1e400}'"#, "headers are not readable"),
         dead(
             "deep",
             "headers",

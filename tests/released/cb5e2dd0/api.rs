@@ -273,7 +273,7 @@ fn message() {
         message_id: any::<String>(),
         event_type: any::<String>(),
         timestamp: any::<Option<u64>>(),
-        expiration_ms: any::<Option<u32>>(),
+        expiration_ms: any::<Option<u64>>(),
         headers: any::<Map<String, Value>>(),
         body: any::<Vec<u8>>(),
     };

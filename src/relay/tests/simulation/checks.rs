@@ -10,8 +10,8 @@ use super::world::{SECOND, World};
 /// A relay notices a lost claim within this time: one second between keep-alives, and a margin.
 const NOTICED_WITHIN: u64 = 2 * SECOND;
 
-/// Checks that an event is PUBLISHED only after a queue has taken it, that nacks alone never make an event DEAD, and
-/// that a lost claim sends nothing more.
+/// Checks that an event is PUBLISHED only after a queue has taken it, that nacks alone never make an event DEAD, that
+/// a lost claim sends nothing more, and that no event is sent after its deadline.
 pub(super) fn after_each_step(world: &mut World) {
     for (id, event_type) in std::mem::take(&mut world.servers.rows.borrow_mut().dead) {
         assert_ne!(event_type, broker::FULL, "{id} became DEAD although the broker only nacked it");
@@ -26,6 +26,7 @@ pub(super) fn after_each_step(world: &mut World) {
         let lost_at = lost_at.filter(|at| world.relays[relay].frozen_until < *at);
         let late = lost_at.map_or(0, |at| world.now - at);
         assert!(late < noticed_within, "{event_id} is sent {late} us after its claim was lost");
+        check_deadline(world, &event_id);
         world.repeats += u64::from(!world.sent.insert(event_id));
     }
     let published = std::mem::take(&mut world.servers.rows.borrow_mut().published);
@@ -37,6 +38,17 @@ pub(super) fn after_each_step(world: &mut World) {
         let event_id = rows.get(id).unwrap().event_id();
         assert!(hub.broker.has_received.contains(&event_id), "{id} is PUBLISHED, and no queue has it");
     }
+}
+
+/// Checks that an event which is sent now has not expired, as far as a relay's clock can tell. That clock may be a
+/// tenth slow, and the time that is left is rounded up.
+fn check_deadline(world: &World, event_id: &str) {
+    let rows = world.servers.rows.borrow();
+    let row = rows.get(event_id.parse().unwrap()).unwrap();
+    let Some(expired_at) = row.expired_at else { return };
+    let allowed = expired_at.saturating_sub(row.created_at) / 9 + 3 * SECOND / 1000;
+    let overdue = world.now.saturating_sub(expired_at);
+    assert!(overdue <= allowed, "{event_id} is sent {overdue} us after its deadline");
 }
 
 pub(super) fn at_the_end(world: &World) -> u64 {
