@@ -20,6 +20,22 @@ select
         where indrelid = attrelid and indisunique and indpred is null and attnum = any (indkey)
             and indkey::int2[] <@ (attnum || partattrs::int2[])
     ) as is_unique,
+    -- Names the other columns of the narrowest unique index that has this column. Columns in INCLUDE do not count.
+    array(
+        select quote_ident(other.attname)
+        from pg_attribute as other
+        where other.attrelid = pg_class.oid and other.attnum <> pg_attribute.attnum and other.attnum in (
+            select unnest(key_columns)
+            from (
+                select key_columns
+                from pg_index
+                cross join lateral (select (indkey::int2[])[0:indnkeyatts - 1] as key_columns) as keys
+                where indrelid = pg_class.oid and indisunique and indpred is null and pg_attribute.attnum = any (key_columns)
+                order by indnkeyatts, indexrelid
+                limit 1
+            ) as narrowest
+        )
+    ) as unique_with,
     base.typcategory = 'N' and (attidentity <> '' or preset like 'nextval(%') as is_serial,
     preset !~* '^(null|false)(::.*)?$' as starts_set,
     preset = 'clock_timestamp()' as has_clock_default,
@@ -102,7 +118,8 @@ select oid::text as number from pg_largeobject_metadata where oid = any ($number
 -- name: counts
 -- Counts the most frequent values of the columns that may mark a row as done. Each result row also has the total number
 -- of pending rows. The values of the oldest row come first, judged by {column}, which grows with time.
--- `examples` has one value of each column that was null throughout the sample, and is the same in each result row.
+-- `examples` has one value of each column that was null throughout the sample, and then the greatest length of each text
+-- column. It is the same in each result row.
 -- The statement reads the whole table. Locks: none.
 select texts, count, pending, examples
 from (

@@ -21,15 +21,6 @@ const HINTS: [(SourceKey, &str); 4] = [
 /// The arguments of the command that shows the messages that the relay would send, without sending them.
 const DRY_RUN: &str = "once --dry-run --payload";
 
-/// A source without an ordering key gets this setting, because most pollers publish on one channel, and so keep their
-/// order.
-const ONE_WORKER: &str = include_str!("adopt/one_worker.toml");
-
-/// Every source gets these remarks, because the table does not show which order its consumers rely on.
-const ORDER: &str = "\
-# Events of different ordering keys overtake each other, even on healthy servers.
-# Rows with equal times in order_by may swap, such as those of one transaction: add a sequence number if there is one.";
-
 /// The commented-out `retention` setting that the proposal offers. Its text says where the line belongs, because TOML
 /// assigns every key that follows a table header to that table.
 const RETENTION: &str = include_str!("adopt/retention.toml");
@@ -41,7 +32,7 @@ const ROUTE: &str = include_str!("adopt/route.toml");
 pub(super) fn adopt(database: &Database, table: &TableName) -> Exit {
     match propose(database, table) {
         Ok(proposal) => {
-            print_configuration(table, &proposal);
+            print_configuration(table, &proposal, database.time_zone.as_deref());
             explain(table, &proposal);
             Exit::Done
         }
@@ -49,14 +40,10 @@ pub(super) fn adopt(database: &Database, table: &TableName) -> Exit {
     }
 }
 
-fn print_configuration(table: &TableName, proposal: &Proposal) {
-    if proposal.outbox.to_string() != shell::DEFAULT_TABLE {
-        print::line(entry("table", &proposal.outbox.to_string()));
-    }
+fn print_configuration(table: &TableName, proposal: &Proposal, time_zone: Option<&str>) {
+    print_table(table, proposal);
+    print_time_zone(time_zone, &proposal.guess.zoneless);
     print::line("interval = \"1s\"\nmin_age = \"0s\"");
-    if proposal.guess.get(SourceKey::OrderingKey).is_none() {
-        print::text(ONE_WORKER);
-    }
     if proposal.guess.may_keep_history() {
         print::text(RETENTION);
     }
@@ -69,9 +56,53 @@ fn print_configuration(table: &TableName, proposal: &Proposal) {
         }
         print_line(line);
     }
-    print::line(ORDER);
     print::line("");
     print::text(ROUTE);
+}
+
+/// Prints the outbox's name, which is left open if that outbox exists. Sharing it would let each relay apply its routes
+/// to the other's events, and naming a new one would strand the events of a repeated `adopt`.
+fn print_table(source: &TableName, proposal: &Proposal) {
+    let outbox = &proposal.outbox;
+    if !proposal.outbox_exists {
+        if outbox.to_string() != shell::DEFAULT_TABLE {
+            print::line(entry("table", &outbox.to_string()));
+        }
+        return;
+    }
+
+    let own = TableName { schema: outbox.schema.clone(), name: format!("{}_events", source.name) };
+    let remarks = [
+        format!(
+            "the outbox {outbox} exists already, and each relay on an outbox applies its routes to all of \
+             that outbox's events"
+        ),
+        format!(
+            "choose {outbox} if this file replaces the file of its relay; that relay's other sources and \
+             routes then belong in this file too"
+        ),
+        format!("choose a new name if another relay keeps using {outbox} with a file of its own"),
+    ];
+    print_remarks(&described("table", true, &remarks));
+    print_open("table", &[outbox.to_string(), own.to_string()], "");
+}
+
+/// Prints `time_zone` if the source reads a time without a zone. The zone is left open unless the user has named one.
+fn print_time_zone(time_zone: Option<&str>, zoneless: &[String]) {
+    if zoneless.is_empty() {
+        return;
+    }
+    if let Some(zone) = time_zone {
+        print::line(entry("time_zone", zone));
+        return;
+    }
+
+    let why = format!(
+        "the table does not show in which time zone your application writes {}",
+        zoneless.join(" and ")
+    );
+    print_remarks(&described("time_zone", true, &[why]));
+    print_open("time_zone", &["UTC".into()], "");
 }
 
 fn print_message_questions(possible_headers: &[String]) {
@@ -90,25 +121,39 @@ fn print_message_questions(possible_headers: &[String]) {
 }
 
 fn print_line(line: &Line) {
-    for remark in remarks(line) {
-        print::line(format_args!("# {}", one_line(&remark)));
-    }
+    print_remarks(&remarks(line));
+    let or_delete = if line.key.is_required() { "" } else { ", or delete it" };
     match &line.sql {
         Some(sql) => print::line(entry(line.key.name(), sql)),
-        None if line.candidates.is_empty() => {
-            print::line(format_args!("# {} = \"\"    # fill this in", line.key))
-        }
-        None => {
-            for sql in &line.candidates {
-                print::line(format_args!("# {}", entry(line.key.name(), sql)));
-            }
-        }
+        None => print_open(line.key.name(), &line.candidates, or_delete),
     }
 }
 
-fn remarks(line: &Line) -> impl Iterator<Item = String> {
-    let state = if line.sql.is_some() { "" } else { " is left for you to fill in" };
-    line.remarks.iter().map(move |remark| format!("{}{state}: {remark}", line.key))
+/// Prints the candidates as comments, and then the key with an empty value, which the relay refuses.
+fn print_open(key: &str, candidates: &[String], or_else: &str) {
+    for candidate in candidates {
+        print::line(format_args!("# {}", entry(key, candidate)));
+    }
+    print::line(format_args!("{key} = \"\"    # fill in this line{or_else}"));
+}
+
+fn print_remarks(remarks: &[String]) {
+    for remark in remarks {
+        print::line(format_args!("# {}", one_line(remark)));
+    }
+}
+
+fn remarks(line: &Line) -> Vec<String> {
+    described(line.key.name(), line.sql.is_none(), &line.remarks)
+}
+
+/// Begins each remark with its key. The first remark of an open key also says that the user has to choose.
+fn described(key: &str, is_open: bool, remarks: &[String]) -> Vec<String> {
+    let describe = |(index, remark)| {
+        let state = if is_open && index == 0 { " is left for you to fill in" } else { "" };
+        format!("{key}{state}: {remark}")
+    };
+    remarks.iter().enumerate().map(describe).collect()
 }
 
 /// Returns `key = "text"` as one line of TOML, escaped as needed. SQL with double quotes is written as a literal string
@@ -121,7 +166,7 @@ fn entry(key: &str, text: &str) -> String {
 }
 
 fn explain(table: &TableName, proposal: &Proposal) {
-    let Proposal { guess, counts, is_outbox, outbox, outbox_exists } = proposal;
+    let Proposal { guess, counts, is_outbox, .. } = proposal;
     match counts {
         Ok(counts) => {
             let bound =
@@ -148,14 +193,6 @@ fn explain(table: &TableName, proposal: &Proposal) {
     if !guess.unused.is_empty() {
         note(format_args!("columns that are not used: {}", guess.unused.join(", ")));
     }
-    if guess.get(SourceKey::OrderingKey).is_none() || guess.get(SourceKey::OrderBy).is_none() {
-        note("events may arrive in any order, unless you set both ordering_key and order_by");
-    } else if guess.may_tie {
-        note(
-            "rows with the same time may arrive in any order: add a sequence number to order_by, \
-             if there is one",
-        );
-    }
 
     if *is_outbox {
         note(format_args!(
@@ -166,26 +203,20 @@ fn explain(table: &TableName, proposal: &Proposal) {
     for (key, hint) in HINTS.iter().filter(|(key, _)| guess.get(*key).is_none()) {
         note(format_args!("fill in {key}: {hint}"));
     }
-    if *outbox_exists {
-        note(format_args!(
-            "the outbox {outbox} exists already: if another relay uses it, add this [[source]] and its \
-             routes to that relay's configuration, or begin this file with table = \"NAME\" for an outbox \
-             of its own; otherwise each relay would apply its routes to the other's events"
-        ));
-    }
-    print_steps(outbox);
+    print_steps();
 }
 
 /// Prints the rest of "The cut-over" in `docs/migrating.md`, in the same order.
-fn print_steps(outbox: &TableName) {
+fn print_steps() {
     let command = |arguments: &str| note(format_args!("  outboxd {arguments} --config outboxd.toml"));
     note(
-        "save this as outboxd.toml, and fill in the last [[route]] unless your queues are named after event types",
+        "save this as outboxd.toml, and choose each value that is \"\": outboxd refuses the file until then",
     );
-    note(format_args!(
-        "keep a migration tool such as Alembic, Prisma or Drizzle from dropping {outbox} (docs/stacks.md), \
-         and then run:"
-    ));
+    note("fill in the last [[route]], unless your queues are named after event types");
+    note(
+        "tell a migration tool such as Alembic, Prisma or Drizzle to leave the outbox alone (docs/stacks.md), \
+         and then run:",
+    );
     command("init");
     command("check");
     command(DRY_RUN);

@@ -23,10 +23,16 @@ pub(super) const FUTURE: &str = "future";
 
 /// A time before this date is a *zero time*, which programs write in place of null to mean "never". Go and .NET write
 /// the year 1, Npgsql writes `-infinity`, and others write the epoch.
-pub(super) const FIRST_REAL_TIME: &str = "'1971-01-01'";
+const FIRST_REAL_TIME: &str = "'1971-01-01'";
 
 /// The sample reads at most this many characters or bytes of each value.
 const VALUE_MAX: usize = 128;
+
+/// The server cannot read only the beginning of a JSON value, so one that takes more bytes than this is costly to read.
+const LARGE_JSON_BYTES: usize = 8192;
+
+/// The sample reads this many large JSON values of a column, among the pending rows and again among the other rows.
+const LARGE_JSON_MAX: usize = 100;
 
 /// A value is printed only if it has at most this many bytes. The limit is below `VALUE_MAX`, so a value that the
 /// sample has cut is never printed.
@@ -40,6 +46,8 @@ pub(super) struct SourceColumn {
     pub(super) kind: String,
     pub(super) is_not_null: bool,
     pub(super) is_unique: bool,
+    /// The quoted names of the other columns in the narrowest unique index that has this column.
+    pub(super) unique_with: Vec<String>,
     pub(super) is_serial: bool,
     /// This is true if the column's default is anything but null or false.
     pub(super) starts_set: bool,
@@ -58,7 +66,7 @@ pub(super) struct SourceColumn {
 }
 
 /// The values that were read from a column, in the form that [`SourceColumn::reading`] selects. The sampled rows are in
-/// the same order for every column.
+/// the same order for every column, except that a JSON column lacks the large values that were not read.
 #[derive(Default)]
 pub(super) struct Seen {
     /// These values are from the rows that are not marked as sent. If the table has no column such as `published_at`
@@ -68,6 +76,8 @@ pub(super) struct Seen {
     /// The distinct values that were found while counting all rows, beginning with the oldest row's. They are needed
     /// because the sample of a large table has only old rows.
     pub(super) counted: Vec<Option<String>>,
+    /// The length of a text column's longest value in the whole table, in bytes.
+    pub(super) longest: usize,
     /// The values that are numbers of existing large objects.
     pub(super) large_objects: BTreeSet<String>,
 }
@@ -108,7 +118,23 @@ impl SourceColumn {
         words.split(' ').any(|word| letters.contains(word))
     }
 
-    /// Returns the SQL that reads the column for the sample. It gives a short text, so that the sample stays small.
+    /// Works like [`Self::reading`], but also reads the first large JSON values. The SQL has a window function, and so
+    /// cannot stand in an aggregate.
+    pub(super) fn sample_reading(&self) -> String {
+        if !self.is(JSON) {
+            return self.reading();
+        }
+        let name = &self.name;
+        format!(
+            "case when count(*) filter (where pg_column_size({name}) > {LARGE_JSON_BYTES}) \
+             over (rows unbounded preceding) <= {LARGE_JSON_MAX} then left({name}::text, {VALUE_MAX}) \
+             else {} end",
+            self.reading()
+        )
+    }
+
+    /// Returns the SQL that reads the column as a short text. A large JSON value is not read, and gives an empty text,
+    /// which no JSON value is.
     pub(super) fn reading(&self) -> String {
         let name = &self.name;
         if self.is(TIMES) {
@@ -120,10 +146,9 @@ impl SourceColumn {
         } else if self.is("bytea") {
             format!("encode(substring({name} for {VALUE_MAX}), 'hex')")
         } else if self.is(JSON) {
-            // The server cannot read only the beginning of a JSON value, so a large value is not read, and is assumed
-            // to be an object.
             format!(
-                "case when pg_column_size({name}) > 8192 then '{{}}' else left({name}::text, {VALUE_MAX}) end"
+                "case when pg_column_size({name}) > {LARGE_JSON_BYTES} then '' \
+                 else left({name}::text, {VALUE_MAX}) end"
             )
         } else {
             format!("left({name}::text, {VALUE_MAX})")
@@ -171,20 +196,9 @@ impl SourceColumn {
         format!("{}{}", self.name, self.zone())
     }
 
-    /// Returns whether this time column's values are the same moments in every session.
-    pub(super) fn has_zone(&self) -> bool {
-        self.is("timestamptz") || !self.zone().is_empty()
-    }
-
-    pub(super) fn zone_warning(&self) -> Option<String> {
-        if self.has_zone() {
-            return None;
-        }
-        let name = &self.name;
-        Some(format!(
-            "{name} is a timestamp without time zone: set time_zone, unless its values are \
-             in the database's time zone"
-        ))
+    /// Returns whether the moments that this column's values mean depend on the session's time zone.
+    pub(super) fn lacks_zone(&self) -> bool {
+        self.is("timestamp") && self.zone().is_empty()
     }
 
     /// Returns an SQL condition that is true unless this column has a future time.

@@ -1,4 +1,4 @@
-//! Proposes `event_type`, `payload` and `headers`. This file does no I/O.
+//! Proposes `event_type` and `payload`. This file does no I/O.
 //!
 //! The sampled values decide whether a key is filled in or left to the user. Those values may be confidential, so the
 //! proposal never quotes them.
@@ -6,6 +6,7 @@
 use super::column::{JSON, SourceColumn, WORDS};
 use super::line::{Line, SourceKey};
 use super::roles::{EVENT_TYPE, PAYLOAD, PAYLOAD_KINDS, Roles};
+use crate::message::SHORT_STRING_MAX;
 
 /// A Base64 text begins with one of these prefixes if it holds a JSON object, a serialized Java object, or gzip.
 const BASE64_STARTS: [&str; 3] = ["eyJ", "rO0AB", "H4sI"];
@@ -30,6 +31,14 @@ pub(super) fn event_type(roles: &Roles<'_>) -> Line {
             format!("{} is null in all rows that were read", column.name),
             others,
         ),
+        Some(column) if column.seen.longest > SHORT_STRING_MAX => {
+            let why = format!(
+                "{} has over {SHORT_STRING_MAX} bytes in some rows, which a message's type cannot have; \
+                 write an expression that shortens it",
+                column.name
+            );
+            Line::open(SourceKey::EventType, why, [])
+        }
         Some(column) if is_ever_null(column) || column.expected_values().contains(&Some("")) => {
             let why =
                 format!("{} is null or empty in some rows, and the relay cannot send such rows", column.name);
@@ -104,56 +113,6 @@ pub(super) fn payload(roles: &Roles<'_>) -> Line {
     }
 }
 
-/// Proposes `headers` from the table's headers column and from its columns for the trace context.
-pub(super) fn headers(roles: &Roles<'_>) -> Option<Line> {
-    let own = roles.headers.map(headers_column);
-    let Some(traceparent) = roles.traceparent else { return own };
-
-    let mut pairs = Vec::new();
-    for (header, column) in [("traceparent", roles.traceparent), ("tracestate", roles.tracestate)] {
-        if let Some(column) = column {
-            pairs.push(format!("'{header}', nullif({}, '')", column.name));
-        }
-    }
-    let trace = format!("jsonb_strip_nulls(jsonb_build_object({}))", pairs.join(", "));
-    let line = match own {
-        Some(own) => own.map(|sql| merged(&trace, sql)),
-        None => Line::with_sql(SourceKey::Headers, trace),
-    };
-
-    if traceparent.is_always_null() && roles.headers.is_some() {
-        return roles.headers.map(headers_column);
-    }
-    if traceparent.all_values().into_iter().flatten().all(is_traceparent) {
-        return Some(line);
-    }
-    let why = format!("{} is empty in some rows, or is not a valid W3C trace context", traceparent.name);
-    Some(Line::open(SourceKey::Headers, why, line.sql).offering(line.candidates).remarking(line.remarks))
-}
-
-/// Returns the SQL that adds a row's own headers to a JSON object. If both have a header, the row's value is kept.
-/// Applications write null or an empty list for "no headers", so both count as an empty object.
-pub(super) fn merged(object: &str, of_row: &str) -> String {
-    format!("{object} || coalesce(nullif(nullif(({of_row})::jsonb, 'null'), '[]'), '{{}}')")
-}
-
-fn headers_column(column: &SourceColumn) -> Line {
-    let values: Vec<_> = column.all_values().into_iter().flatten().collect();
-    let are_objects = if column.is(JSON) {
-        values.iter().all(|value| is_object(value) || ["null", "[]"].contains(value))
-    } else {
-        !values.is_empty() && values.iter().all(|value| is_object(value))
-    };
-    if are_objects {
-        return Line::with_sql(SourceKey::Headers, column.name.clone());
-    }
-    Line::open(
-        SourceKey::Headers,
-        format!("{} may hold values that are not JSON objects, which headers must be", column.name),
-        [column.name.clone()],
-    )
-}
-
 /// Returns an SQL expression `column ->> 'key'` for each of the `keys` that occurs near the beginning of every sampled
 /// JSON value.
 fn members(column: &SourceColumn, keys: &str) -> Vec<String> {
@@ -172,12 +131,8 @@ fn is_ever_null(column: &SourceColumn) -> bool {
 }
 
 /// Returns whether the text begins like a JSON object. The brace alone is not enough: Java prints a map as `{a=b}`.
-fn is_object(text: &str) -> bool {
+pub(super) fn is_object(text: &str) -> bool {
     text.trim_start().strip_prefix('{').is_some_and(|rest| rest.trim_start().starts_with(['"', '}']))
-}
-
-fn is_traceparent(text: &str) -> bool {
-    text.split('-').map(str::len).eq([2, 32, 16, 2])
 }
 
 /// Returns whether the hex-encoded bytes are not UTF-8 text. The sample holds only the beginning of a value, so an

@@ -1,19 +1,38 @@
-//! Makes `pending` wait for a row's due time, such as `send_at`. This file does no I/O.
+//! Makes `pending` wait for a row's due time, such as `send_at`, and proposes `created_at`, which depends on that time.
+//! This file does no I/O.
 //!
 //! The source's key `available_at` is not proposed. With it, a row would be moved before it is due, and the application
 //! could no longer cancel or postpone the event by changing its row.
 
 use super::column::{FUTURE, SourceColumn, joined};
+use super::epoch;
 use super::line::{Line, SourceKey};
 use super::progress::{EVERY_ROW, Filter, and, filter};
-use super::roles::Roles;
+use super::roles::{AVAILABLE, CREATED, Roles};
 
 /// A time with one of these words anywhere in its name may be a due time.
 const POSSIBLY_DUE: &str = "next due after until retry schedul delay defer execut fire wake";
 
-/// Leaves `pending` open if a column may be a due time, and offers first the candidates that wait for it. The rows
-/// cannot rule that out, because the table may hold no timer at the moment.
-pub(super) fn offering_to_wait(pending: Line, roles: &Roles<'_>) -> Line {
+/// Returns `pending` with the tests for the rows' due times, and the line for `created_at`.
+pub(super) fn pending_and_created_at(pending: Line, roles: &Roles<'_>) -> (Line, Option<Line>) {
+    let times = possible_due_times(&pending, roles);
+    let number = epoch::named(roles, AVAILABLE);
+    let doubtful: Vec<_> =
+        times.iter().map(|time| time.value()).chain(number.and_then(epoch::as_time)).collect();
+
+    let mut pending = offering_to_wait(pending, &times);
+    if let Some(number) = number {
+        pending = offering_to_wait_for_number(pending, number);
+    }
+    if let Some(due) = roles.available {
+        pending = waiting_for(pending, due);
+    }
+    (pending, created_at(roles, &doubtful))
+}
+
+/// Returns the columns that may be due times. The rows cannot rule that out, because the table may hold no timer at the
+/// moment.
+fn possible_due_times<'a>(pending: &Line, roles: &Roles<'a>) -> Vec<&'a SourceColumn> {
     // A table that keeps no sent rows has little other use for a time, whatever its name.
     let keeps_no_rows = pending.candidates.iter().any(|sql| sql == EVERY_ROW);
     let may_be_due = |time: &&SourceColumn| {
@@ -21,39 +40,54 @@ pub(super) fn offering_to_wait(pending: Line, roles: &Roles<'_>) -> Line {
         let is_ignored_by_poller = time.done_values().contains(&Some(FUTURE));
         matches!(filter(time), Some(Filter::Time)) && has_fitting_name && !is_ignored_by_poller
     };
-    let times: Vec<_> = roles.rest.iter().copied().filter(may_be_due).collect();
+    roles.rest.iter().copied().filter(may_be_due).collect()
+}
+
+/// Leaves `pending` open if there are such `times`, and offers first the candidates that wait for them.
+fn offering_to_wait(pending: Line, times: &[&SourceColumn]) -> Line {
     if times.is_empty() {
         return pending;
     }
 
-    let names = joined(&times, |time| time.name.clone(), " or ");
-    let why =
-        format!("the poller may wait until the time in {names}; without that test, a row is sent at once");
+    let why = may_wait_for(&joined(times, |time| time.name.clone(), " or "));
     let with_tests = |sql: &String| {
         let mut extended = sql.clone();
-        for time in &times {
+        for time in times {
             if !sql.contains(&time.is_unset()) {
                 extended = and(&extended, &time.is_null_or_past());
             }
         }
         extended
     };
-    let at_once: Vec<_> = pending.sql.into_iter().chain(pending.candidates).collect();
-    Line::open(pending.key, why, at_once.iter().map(with_tests))
-        .remarking(times.iter().filter_map(|time| time.zone_warning()))
-        .remarking(pending.remarks)
-        .offering(at_once)
+    let at_once: Vec<_> = pending.choices().cloned().collect();
+    Line::open(pending.key, why, at_once.iter().map(with_tests)).remarking(pending.remarks).offering(at_once)
+}
+
+/// Leaves `pending` open for a `number` with a name such as `send_at`. A candidate waits for it only if its unit is
+/// known.
+fn offering_to_wait_for_number(pending: Line, number: &SourceColumn) -> Line {
+    let name = &number.name;
+    let at_once: Vec<_> = pending.choices().cloned().collect();
+    let mut waiting = Vec::new();
+    if let Some(time) = epoch::as_time(number) {
+        waiting.extend(at_once.iter().map(|sql| and(sql, &format!("({name} is null or {time} <= now())"))));
+    }
+    Line::open(pending.key, may_wait_for(name), waiting).remarking(pending.remarks).offering(at_once)
+}
+
+fn may_wait_for(names: &str) -> String {
+    format!("the poller may wait until the time in {names}; without that test, a row is sent at once")
 }
 
 /// Adds the test of the `due` time to the SQL of `pending`, and to each of its candidates.
-pub(super) fn waiting_for(pending: Line, due: &SourceColumn) -> Line {
+fn waiting_for(pending: Line, due: &SourceColumn) -> Line {
     let name = &due.name;
     let has_come = format!("{} <= now()", due.value());
     let null_too = due.is_null_or_past();
     let test = if due.is_not_null { &has_come } else { &null_too };
     let remark =
         format!("a row waits until the time in {name}; if the poller does not wait, leave out: {test}");
-    let pending = pending.remarking([remark]).remarking(due.zone_warning());
+    let pending = pending.remarking([remark]);
 
     // The poller evidently sends rows without a due time if it has marked such a row.
     if due.is_not_null || due.done_values().contains(&None) {
@@ -74,13 +108,32 @@ pub(super) fn waiting_for(pending: Line, due: &SourceColumn) -> Line {
     }
 }
 
-/// Proposes `created_at` for a table with a `due` time. A reminder would otherwise be as old as its row when it becomes
-/// an event, so it would count as late, and `max_age` would expire it at once.
-pub(super) fn created_or_due(created: &SourceColumn, due: &SourceColumn) -> Line {
-    let remark = format!(
-        "the age of a scheduled event counts from {}, so that it is not late when it is due",
-        due.name
-    );
-    Line::with_sql(SourceKey::CreatedAt, format!("greatest({}, {})", created.value(), due.value()))
-        .remarking([remark])
+/// Proposes `created_at`. `doubtful` has the SQL for the times that `pending` may or may not wait for.
+///
+/// A row with a due time counts as created at that time. A reminder would otherwise be as old as its row when it
+/// becomes an event, so it would count as late, and `max_age` would expire it at once.
+fn created_at(roles: &Roles<'_>, doubtful: &[String]) -> Option<Line> {
+    let created = match roles.created {
+        Some(column) => column.value(),
+        None => epoch::as_time(epoch::named(roles, CREATED)?)?,
+    };
+    let line = match roles.available {
+        Some(due) => {
+            let remark = format!(
+                "the age of a scheduled event counts from {}, so that it is not late when it is due",
+                due.name
+            );
+            Line::with_sql(SourceKey::CreatedAt, format!("greatest({created}, {})", due.value()))
+                .remarking([remark])
+        }
+        None => Line::with_sql(SourceKey::CreatedAt, created),
+    };
+    if doubtful.is_empty() {
+        return Some(line);
+    }
+
+    let why =
+        "choose greatest() if `pending` waits for a due time, or max_age expires a reminder when it is due";
+    let if_waiting = line.choices().map(|sql| format!("greatest({sql}, {})", doubtful.join(", ")));
+    Some(Line::open(line.key, why.into(), if_waiting).offering(line.sql).remarking(line.remarks))
 }

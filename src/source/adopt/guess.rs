@@ -3,10 +3,11 @@
 //! A column's name suggests which key of the `[[source]]` should use the column. If the column's values do not fit that
 //! use, the key is left open for the user to choose.
 
-use super::column::{Coverage, FIRST_REAL_TIME, MARKS, SourceColumn, WORDS, joined};
+use super::column::{Coverage, MARKS, SourceColumn, WORDS, joined};
 use super::line::{Line, SourceKey};
-use super::roles::{EVENT_ID, EVENT_ID_KINDS, Roles};
-use super::{content, due, order, progress};
+use super::roles::{EVENT_ID, EVENT_ID_KINDS, EXPIRED, Roles};
+use super::{content, due, epoch, headers, lock, order, progress};
+use crate::message::SHORT_STRING_MAX;
 
 /// A column with one of these names says where a row is sent, but the name does not show whether the value is an
 /// exchange or a routing key.
@@ -15,18 +16,14 @@ const DESTINATION: &str = "topic topicname destination destinationname queue que
 /// A column with one of these names may hold the message id, like those in [`EVENT_ID`], but is only offered for it.
 const POSSIBLE_EVENT_ID: &str = "ulid idempotencykey deduplicationid";
 
-/// In outbox frameworks such as CAP, a column with one of these names says when a sent row may be deleted.
-const EXPIRES: &str = "expires expire";
-
 pub(crate) struct Guess {
     pub(crate) lines: Vec<Line>,
     /// The columns that the proposed SQL does not use.
     pub(crate) unused: Vec<String>,
     /// The unused columns that describe the event rather than its delivery. The poller may be sending them as headers.
     pub(crate) possible_headers: Vec<String>,
-    /// This is true if `order_by` is only a timestamp. Rows of one transaction may then tie, which leaves their order
-    /// undefined.
-    pub(crate) may_tie: bool,
+    /// The times without a zone that decide, or may decide, when an event is due, how old it is, or when it expires.
+    pub(crate) zoneless: Vec<String>,
     /// This is true if the table has no rows, so that the proposal rests on names and types alone.
     pub(crate) is_empty: bool,
     /// This is true if `pending` waits for a due time, so that not all unsent rows would be sent now.
@@ -63,17 +60,20 @@ impl Guess {
 }
 
 pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -> Guess {
-    let unless_null = |line: Option<Line>| line.map(|line| open_if_always_null(line, roles));
-    let mut ordering_key = open_if_always_null(ordering_key(roles), roles);
-    let mut headers = unless_null(content::headers(roles));
+    let [pending, done] = progress::pending_and_done(roles, coverage);
+    let done = lock::raising_version(done, roles);
+    let (pending, created_at) = due::pending_and_created_at(pending, roles);
+    let order_by = order::order_by(roles);
+    let mut ordering_key = order::ordering_key(roles, &order_by);
+    let mut headers = headers::headers(roles).map(|line| open_if_always_null(line, roles));
     if has_tenants {
         // All tenants share one outbox. So the schema is added to the ordering key, to keep one tenant from blocking
         // another, and to the headers, to let consumers tell the tenants apart.
         ordering_key = ordering_key.map(|sql| format!("{{schema}} || '/' || {sql}"));
-        headers = Some(with_tenant(headers));
+        headers = Some(headers::with_tenant(headers));
     }
     let optional = [
-        order::order_by(roles),
+        Some(order_by),
         event_id(roles),
         Some(ordering_key),
         headers,
@@ -85,20 +85,16 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
             Some(column) => Some(routing_key(column, roles)),
             None => destination(SourceKey::RoutingKey, roles),
         },
-        created_at(roles),
-        roles.expired.map(|column| expired_at(column, roles)),
+        created_at,
+        expired_at(roles),
     ];
-
-    let [mut pending, done] = progress::pending_and_done(roles, coverage);
-    pending = due::offering_to_wait(pending, roles);
-    if let Some(due) = roles.available {
-        pending = due::waiting_for(pending, due);
-    }
     let mut lines = vec![pending, done, content::event_type(roles), content::payload(roles)];
-    lines.extend(optional.into_iter().filter_map(unless_null));
+    lines.extend(optional.into_iter().flatten().map(|line| open_if_always_null(line, roles)));
 
+    // The candidates of a required key do not count, because they list every column of a fitting type.
     let is_used = |column: &SourceColumn| {
-        lines.iter().filter_map(|line| line.sql.as_ref()).any(|sql| reads(sql, column))
+        let certain = lines.iter().filter(|line| line.sql.is_some() || !line.key.is_required());
+        certain.flat_map(Line::choices).any(|sql| reads(sql, column))
     };
     let unused =
         roles.columns.iter().filter(|column| !is_used(column)).map(|column| column.name.clone()).collect();
@@ -110,14 +106,16 @@ pub(super) fn guess(roles: &Roles<'_>, coverage: &Coverage, has_tenants: bool) -
         .map(|column| column.name.clone())
         .collect();
 
-    let order_by =
-        lines.iter().find(|line| line.key == SourceKey::OrderBy).and_then(|line| line.sql.as_ref());
-    let may_tie = order_by == roles.created.map(|column| &column.name);
+    let zoneless = (roles.columns.iter())
+        .filter(|column| column.lacks_zone() && lines.iter().any(|line| takes_as_moment(line, column)))
+        .map(|column| column.name.clone())
+        .collect();
+
     let has_no_values = roles.columns.iter().all(|column| column.all_values().is_empty());
     Guess {
         unused,
         possible_headers,
-        may_tie,
+        zoneless,
         is_empty: has_no_values && !matches!(coverage, Coverage::Unread(_)),
         has_due_time: roles.available.is_some(),
         has_no_mark: !progress::is_mark_in_use(roles),
@@ -134,8 +132,18 @@ fn open_if_always_null(line: Line, roles: &Roles<'_>) -> Line {
         return line;
     }
     let names = joined(&read, |column| column.name.clone(), " and ");
-    let why = format!("{names} is null in all rows that were read");
-    Line::open(line.key, why, [sql.clone()])
+    line.doubting(format!("{names} is null in all rows that were read"))
+}
+
+/// Returns whether the line, or one of its candidates, depends on the moment that the `time` stands for. Sorting by a
+/// time and testing it for null do not.
+fn takes_as_moment(line: &Line, time: &SourceColumn) -> bool {
+    let has_come = format!("{} <= now()", time.name);
+    line.choices().any(|sql| match line.key {
+        SourceKey::Pending => reads(sql, time) && sql.contains(&has_come),
+        SourceKey::CreatedAt | SourceKey::ExpiredAt => reads(sql, time),
+        _ => false,
+    })
 }
 
 /// Returns whether the SQL has the column's name as a whole word.
@@ -165,61 +173,30 @@ fn event_id(roles: &Roles<'_>) -> Option<Line> {
         )
     });
     Some(match roles.event_id {
+        Some(long) if long.seen.longest > SHORT_STRING_MAX => {
+            let why = format!(
+                "{} has over {SHORT_STRING_MAX} bytes in some rows, which a message's id cannot have",
+                long.name
+            );
+            Line::open(SourceKey::EventId, why, [format!("md5({})", long.name)])
+        }
         Some(unique) => Line::with_sql(SourceKey::EventId, unique.name.clone()).remarking(remark),
         None => Line::open(SourceKey::EventId, remark?, others.iter().map(|column| column.name.clone())),
     })
 }
 
-/// Proposes `created_at`. A time without a zone is left out: read in the wrong zone, it would delay every event by
-/// hours.
-fn created_at(roles: &Roles<'_>) -> Option<Line> {
-    let created = roles.created.filter(|column| column.has_zone())?;
-    Some(match roles.available {
-        Some(due) => due::created_or_due(created, due),
-        None => Line::with_sql(SourceKey::CreatedAt, created.value()),
-    })
-}
-
-fn ordering_key(roles: &Roles<'_>) -> Line {
-    let Some(column) = roles.ordering_key else {
-        let why = "if consumers rely on the order, name a key such as a customer's id; a constant orders \
-                   all events, but is slower, and one failed event holds back the rest";
-        return Line::open(SourceKey::OrderingKey, why.into(), ["'all'".into()]);
-    };
-    let name = &column.name;
-    if column.expected_values().contains(&Some("")) {
-        let why = format!(
-            "{name} is empty in some rows; those rows would share one ordering key, and be sent one at a time"
-        );
-        return Line::open(SourceKey::OrderingKey, why, [format!("nullif({name}, '')")]);
-    }
-    Line::with_sql(SourceKey::OrderingKey, name.clone())
-}
-
-/// Proposes `routing_key`, and turns empty keys into null if the table has no exchange column. The relay ignores an
-/// empty routing key only on the default exchange. On any other, the empty key would replace the route's key, and the
-/// event would fail as unroutable.
+/// Proposes `routing_key`. The relay takes an empty key for no key if the row names no exchange, but the poller may
+/// have sent the empty key, so the user has to look at the route.
 fn routing_key(column: &SourceColumn, roles: &Roles<'_>) -> Line {
     let name = &column.name;
+    let line = Line::with_sql(SourceKey::RoutingKey, name.clone());
     if roles.exchange.is_some() || !column.all_values().contains(&Some("")) {
-        return Line::with_sql(SourceKey::RoutingKey, name.clone());
+        return line;
     }
-    let remark = format!(
-        "if a row's {name} is empty, the routing key comes from the route; to send an empty routing key \
-         instead, as your poller may do, remove the call to nullif()"
-    );
-    Line::with_sql(SourceKey::RoutingKey, format!("nullif({name}::text, '')")).remarking([remark])
-}
-
-fn with_tenant(headers: Option<Line>) -> Line {
-    let tenant = "jsonb_build_object('tenant', {schema})";
-    match headers {
-        Some(line) if line.sql.is_some() => line.map(|sql| content::merged(tenant, sql)),
-        Some(open) => Line::with_sql(SourceKey::Headers, tenant.into()).remarking(
-            open.remarks.iter().map(|why| format!("only the tenant header is sent, because {why}")),
-        ),
-        None => Line::with_sql(SourceKey::Headers, tenant.into()),
-    }
+    line.remarking([format!(
+        "a row whose {name} is empty gets the route's routing key; if your poller sends the empty key, \
+         give the route routing_key = \"\""
+    )])
 }
 
 fn destination(key: SourceKey, roles: &Roles<'_>) -> Option<Line> {
@@ -231,36 +208,14 @@ fn destination(key: SourceKey, roles: &Roles<'_>) -> Option<Line> {
     ))
 }
 
-/// Proposes `expired_at`. A wrong deadline would drop events, so the choice is left to the user if the column may be
-/// something other than a deadline.
-fn expired_at(column: &SourceColumn, roles: &Roles<'_>) -> Line {
-    let name = &column.name;
-    // A program that cannot write a null writes a zero time for "never".
-    let may_be_zero = column.has_zero_time() || column.is_not_null && column.all_values().is_empty();
-    let sql = if may_be_zero {
-        format!("case when {name} >= {FIRST_REAL_TIME} then {} end", column.value())
-    } else {
-        column.value()
-    };
-
-    let pending = column.pending_values();
-    let done = column.done_values();
-    let is_set_when_done = !pending.is_empty()
-        && pending.iter().all(Option::is_none)
-        && !done.is_empty()
-        && !done.contains(&None);
-    let line = if is_set_when_done || column.is_named(EXPIRES) && roles.marks().is_empty() {
-        Line::open(
-            SourceKey::ExpiredAt,
-            format!("{name} may be a deadline for sending, or may only say when a sent row can be deleted"),
-            [sql],
-        )
-    } else {
-        let remark = format!(
-            "once the time in {name} has passed, the row is no longer sent; remove expired_at if that \
-             time is not a deadline for sending"
-        );
-        Line::with_sql(SourceKey::ExpiredAt, sql).remarking([remark])
-    };
-    line.remarking(column.zone_warning())
+/// Proposes `expired_at`, which is always open, because a wrong deadline drops events. No name rules out that the time
+/// belongs to the event's subject, such as a subscription, or says when a sent row may be deleted.
+fn expired_at(roles: &Roles<'_>) -> Option<Line> {
+    let column = roles.expired.or_else(|| epoch::named(roles, EXPIRED))?;
+    let sql = if column.is("number") { epoch::as_time(column) } else { Some(column.value()) };
+    let why = format!(
+        "choose {} only if it is a deadline for sending, because a row is no longer sent after that time",
+        column.name
+    );
+    Some(Line::open(SourceKey::ExpiredAt, why, sql))
 }

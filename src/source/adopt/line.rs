@@ -3,6 +3,8 @@
 
 use std::fmt;
 
+use crate::config::Source;
+
 /// The number of candidates is limited, because a long list would hide the rest of the printed file.
 const CANDIDATES_MAX: usize = 12;
 
@@ -24,6 +26,12 @@ pub(crate) enum SourceKey {
 }
 
 impl SourceKey {
+    /// Returns whether the relay needs this key. Any other key has a default, which the user can choose by deleting its
+    /// line.
+    pub(crate) fn is_required(self) -> bool {
+        Source::REQUIRED.contains(&self.name())
+    }
+
     /// Returns the key as it is written in the configuration file.
     pub(crate) fn name(self) -> &'static str {
         match self {
@@ -66,6 +74,16 @@ impl Line {
 
     pub(super) fn open(key: SourceKey, why: String, candidates: impl IntoIterator<Item = String>) -> Self {
         Self { key, sql: None, remarks: vec![why], candidates: Vec::new() }.offering(candidates)
+    }
+
+    /// Leaves the line to the user for this reason. The line's SQL becomes its first candidate.
+    pub(super) fn doubting(self, why: String) -> Self {
+        Self::open(self.key, why, self.choices().cloned()).remarking(self.remarks)
+    }
+
+    /// Returns the SQL of a filled line, or the candidates of an open one.
+    pub(super) fn choices(&self) -> impl Iterator<Item = &String> {
+        self.sql.iter().chain(&self.candidates)
     }
 
     pub(super) fn offering(mut self, candidates: impl IntoIterator<Item = String>) -> Self {

@@ -2,14 +2,17 @@
 //! database.
 //!
 //! The *poller* is the application's own code that has sent the table's rows so far. Each key of the proposal is a
-//! *line*. A line is either *filled* with SQL, or *open*: printed as a comment with candidates, from which the user
-//! chooses.
+//! *line*. A line is either *filled* with SQL, or *open*. An open line is printed with an empty value, which the relay
+//! refuses, and with candidates, from which the user chooses. So a doubt about a key never becomes that key's default.
 
 mod column;
 mod content;
 mod due;
+mod epoch;
 mod guess;
+mod headers;
 mod line;
+mod lock;
 mod order;
 mod progress;
 mod roles;
@@ -103,8 +106,8 @@ fn log_readers(database: &Database, tables: &[TableName]) -> Vec<String> {
 
 fn column(row: &Row) -> QueryResult<SourceColumn> {
     Ok(from_row!(row => SourceColumn {
-        name, kind, is_not_null, is_unique, is_serial, starts_set, has_clock_default, default_value,
-        declared_values, cached_sequence, has_blocks; seen: Seen::default()
+        name, kind, is_not_null, is_unique, unique_with, is_serial, starts_set, has_clock_default,
+        default_value, declared_values, cached_sequence, has_blocks; seen: Seen::default()
     }))
 }
 

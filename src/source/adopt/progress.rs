@@ -29,6 +29,9 @@ const RECEIVER: &str = "target bus consumer consumergroup subscriber listener li
 /// The condition `pending` for a table that keeps no sent rows.
 pub(super) const EVERY_ROW: &str = "true";
 
+/// The value of `done` for such a table.
+pub(super) const DELETE: &str = "delete";
+
 /// A reason to suspect that the poller selects its rows by more than an unset mark such as `published_at`.
 struct Caveat {
     why: String,
@@ -59,7 +62,7 @@ pub(super) fn pending_and_done(roles: &Roles<'_>, coverage: &Coverage) -> [Line;
         Line::with_sql(SourceKey::Done, set)
     } else {
         let why = "no row is marked as sent, so the poller may be deleting rows instead of marking them";
-        Line::open(SourceKey::Done, why.into(), [set, delete()])
+        Line::open(SourceKey::Done, why.into(), [set, DELETE.into()])
     };
 
     let remarks = remarks_on_prefilled(marks);
@@ -100,7 +103,7 @@ fn remark_on_filters(roles: &Roles<'_>) -> Option<String> {
 /// candidate, the table has marks, and so keeps its rows.
 pub(super) fn may_keep_rows(done: &Line) -> bool {
     let has_no_candidate = done.sql.is_none() && done.candidates.is_empty();
-    has_no_candidate || done.sql.iter().chain(&done.candidates).any(|sql| *sql != delete())
+    has_no_candidate || done.choices().any(|sql| sql != DELETE)
 }
 
 fn all_unset(marks: &[&SourceColumn]) -> String {
@@ -111,10 +114,6 @@ fn all_unset(marks: &[&SourceColumn]) -> String {
 /// in that column, those count as not set too.
 fn unset(mark: &SourceColumn) -> String {
     if mark.has_zero_time() { mark.is_unset_or_zero() } else { mark.is_unset() }
-}
-
-fn delete() -> String {
-    "delete".into()
 }
 
 /// Returns false for null, and for the other values that programs write to mean "none".
@@ -420,7 +419,7 @@ fn without_marks(roles: &Roles<'_>) -> [Line; 2] {
         // The sample mixes sent and pending rows here, so its values say nothing about the poller's other conditions.
         pending.remarking(remark_on_filters(roles)).offering(unmarked_rows(marks, &given_up, &states))
     };
-    [pending, done.offering([delete()])]
+    [pending, done.offering([DELETE.into()])]
 }
 
 /// Returns the caveat about a table in which no row shows the status of a pending row, nor whether such a row has its

@@ -22,9 +22,10 @@ pub(super) const SEQUENCE: &str =
 const VERSION: &str = "version revision";
 pub(super) const CREATED: &str =
     "created creation create inserted enqueued added occurred occured timestamp time";
-const AVAILABLE: &str = "available scheduled scheduledfor notbefore publishat publishafter sendat sendafter \
+pub(super) const AVAILABLE: &str = "available scheduled scheduledfor notbefore publishat publishafter sendat sendafter \
     deliverat deliverafter processafter runat runafter visible";
-const EXPIRED: &str = "expired expiration expiry expire expires deadline validuntil validto notafter";
+pub(super) const EXPIRED: &str =
+    "expired expiration expiry expire expires deadline validuntil validto notafter";
 pub(super) const DONE: &str = "published processed sent dispatched delivered relayed forwarded emitted \
     handled consumed completed completion done";
 /// A column with one of these names marks a row that was not sent, and that the poller probably no longer tries to
@@ -87,7 +88,7 @@ impl<'a> Roles<'a> {
             event_type: named(EVENT_TYPE, WORDS, &|column| Some(column) != payload),
             event_id: named(EVENT_ID, EVENT_ID_KINDS, &|column| column.is_unique),
             ordering_key: named(ORDERING_KEY, "uuid text number", any),
-            headers: named("headers headerbag", "json jsonb text", any),
+            headers: named("headers headerbag", "json jsonb text bytea hstore", any),
             traceparent: named("traceparent", "text", any),
             tracestate: named("tracestate", "text", any),
             exchange: named("exchange exchangename", WORDS, any),

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use postgres::Row;
 
-use super::column::{Coverage, SourceColumn, TIMES, is_code, joined};
+use super::column::{Coverage, JSON, SourceColumn, TIMES, is_code, joined};
 use super::roles::Roles;
 use crate::config::TableName;
 use crate::error::Result;
@@ -57,7 +57,7 @@ pub(super) fn sample(
 
 /// Counts the rows by their state, and stores the distinct values of each state column in that column. Also looks for a
 /// value of each other column that the sample shows as null, because a migration may have added it after the oldest
-/// rows.
+/// rows, and measures the longest value of each text column.
 pub(super) fn count(
     session: DatabaseSession,
     tables: &[TableName],
@@ -76,7 +76,12 @@ pub(super) fn count(
         roles.serial.or(roles.created).or(roles.number).map_or("ctid", |column| &column.name).to_owned();
     let blank: Vec<_> =
         columns.iter().filter(|column| column.is_always_null() && !roles.states.contains(column)).collect();
-    let examples = joined(&blank, |column| format!("min(min({})) over ()", column.reading()), ", ");
+    let measured: Vec<_> = columns.iter().filter(|column| column.is("text")).collect();
+    let values = blank.iter().map(|column| format!("min(min({})) over ()", column.reading()));
+    let lengths = measured
+        .iter()
+        .map(|column| format!("(max(max(octet_length({}::text))) over ())::text", column.name));
+    let examples = values.chain(lengths).collect::<Vec<_>>().join(", ");
     let blank_names: Vec<_> = blank.iter().map(|column| column.name.clone()).collect();
 
     let mut counts = Counts { tables: tables.len(), states: labels.join(", "), ..Counts::default() };
@@ -107,6 +112,11 @@ pub(super) fn count(
             let blank_columns = columns.iter_mut().filter(|column| blank_names.contains(&column.name));
             for (column, example) in blank_columns.zip(examples) {
                 column.seen.counted.push(example.clone());
+            }
+            let lengths = examples.iter().skip(blank_names.len());
+            for (column, length) in columns.iter_mut().filter(|column| column.is("text")).zip(lengths) {
+                let length = length.as_deref().and_then(|length| length.parse().ok()).unwrap_or(0);
+                column.seen.longest = column.seen.longest.max(length);
             }
         }
         for (texts, count, ..) in groups {
@@ -141,7 +151,7 @@ impl Reader {
     }
 
     fn sample(&mut self, tables: &[TableName], columns: &mut [SourceColumn]) -> Result<Coverage> {
-        let readings = joined(&columns.iter().collect::<Vec<_>>(), SourceColumn::reading, ", ");
+        let readings = joined(&columns.iter().collect::<Vec<_>>(), SourceColumn::sample_reading, ", ");
         let mut pending_left = PENDING_MAX;
         let mut done_left = DONE_MAX;
         for table in tables {
@@ -156,6 +166,10 @@ impl Reader {
                 let left = if is_pending { &mut pending_left } else { &mut done_left };
                 *left -= 1;
                 for (column, text) in columns.iter_mut().zip(texts) {
+                    let is_unread = column.is(JSON) && text.as_deref() == Some("");
+                    if is_unread {
+                        continue;
+                    }
                     let seen = if is_pending { &mut column.seen.pending } else { &mut column.seen.done };
                     seen.push(text);
                 }

@@ -6,8 +6,9 @@ use super::line::Line;
 use super::roles::Roles;
 
 /// Parses the description of a table, in which commas separate the columns.
-/// A column is written as its name, its kind, and any of `required`, `unique`, `serial`, `cached`, `blocks`, `set` and
-/// `default:VALUE`. After ` = ` come its values in pending rows, the oldest first, and after a `/` those in done rows.
+/// A column is written as its name, its kind, and any of `required`, `unique`, `serial`, `cached`, `blocks`, `set`,
+/// `default:VALUE` and `with:COLUMN`, which names another column of its unique index. After ` = ` come its values in
+/// pending rows, the oldest first, and after a `/` those in done rows.
 fn columns(table: &str) -> Vec<SourceColumn> {
     let values = |text: &str| {
         Vec::from_iter(text.split_whitespace().map(|it| (it != "null").then(|| it.replace("''", ""))))
@@ -21,6 +22,7 @@ fn columns(table: &str) -> Vec<SourceColumn> {
             kind: words[1].into(),
             is_not_null: words.contains(&"required"),
             is_unique: words.contains(&"unique"),
+            unique_with: words.iter().filter_map(|it| it.strip_prefix("with:")).map(Into::into).collect(),
             is_serial: words.contains(&"serial"),
             starts_set: words.contains(&"set"),
             has_clock_default: false,
@@ -133,7 +135,7 @@ fn adopt_picks_the_column_for_each_source_setting_by_name_and_type() {
         ("created_at timestamp, n number serial", "order_by", "n"),
         ("id number, occurred_on timestamp", "order_by", "occurred_on, id"),
         ("id uuid, updated_at timestamp", "order_by", ""),
-        ("created_at timestamp", "created_at", ""),
+        ("created_at timestamp", "created_at", "created_at"),
         ("created_utc timestamp", "created_at", "created_utc at time zone 'UTC'"),
         ("published_at timestamp, publish_at timestamp", "available_at", ""),
         ("created_at timestamptz, send_at timestamptz", "created_at", "greatest(created_at, send_at)"),
@@ -291,17 +293,24 @@ fn adopt_orders_by_a_version_column_first_if_that_column_numbers_each_keys_event
     for (columns, expected) in [
         ("aggregate_id text, aggregate_version number", "aggregate_version, created_at"),
         ("aggregate_id text = a a, aggregate_version number = 1 1", "aggregate_version, created_at"),
-        ("aggregate_id text = a a b, version number = 1 2 1", "created_at, version"),
+        ("aggregate_id text = a a b, version number = 1 2 1", "# created_at"),
+        ("aggregate_id text, version number with:aggregate_id", "version, created_at"),
+        ("aggregate_id text, version number with:aggregate_type with:aggregate_id", "version, created_at"),
+        ("aggregate_id text, event_version number with:aggregate_id with:event_type", "# created_at"),
+        ("aggregate_id text, version number with:tenant_id", "# created_at"),
         ("aggregate_id text = a a b, event_version number = 1 1 1", "created_at"),
-        ("aggregate_id text = a a a, event_version number = 1 1 2", "created_at, event_version"),
-        ("aggregate_id text = a b, version number = 1 1", "created_at, version"),
-        ("aggregate_id text = a a, aggregate_version number = 1 null", "created_at, aggregate_version"),
-        ("aggregate_version number = 1 2", "created_at, aggregate_version"),
-        ("id number, version number = 1 2", "created_at, id, version"),
+        ("aggregate_id text = a a a, event_version number = 1 1 2", "# created_at"),
+        ("aggregate_id text = a b, version number = 1 1", "# created_at"),
+        ("aggregate_id text = a a, aggregate_version number = 1 null", "# created_at"),
+        ("aggregate_version number = 1 2", "# created_at"),
+        ("id number, version number = 1 2", "# created_at, id"),
         ("sequence number = 1 2", "sequence, created_at"),
-        ("sequence number = 0 1 0", "created_at, sequence"),
+        ("sequence number = 0 1 0", "# created_at"),
         ("id number serial, aggregate_id text, aggregate_version number", "id"),
-        ("id number serial cached, aggregate_id text, aggregate_version number", "aggregate_version, id"),
+        (
+            "id number serial cached, aggregate_id text, aggregate_version number",
+            "aggregate_version, created_at, id",
+        ),
     ] {
         assert_eq!(offer(&format!("created_at timestamptz, {columns}"), "order_by"), expected, "{columns}");
     }
@@ -324,7 +333,6 @@ fn adopt_leaves_a_setting_unset_if_the_matching_column_holds_unexpected_values()
         ("type text, data json = {\"body\":2}", "payload", "data"),
         ("type text = a null", "event_type", "# type"),
         ("note text = a, event_key text = a", "event_type", "# event_key"),
-        ("partition_key text = '' a", "ordering_key", "# nullif(partition_key, '')"),
         ("headers text = {\"a\":1} null", "headers", "headers"),
         ("headers text = {a=1}", "headers", "# headers"),
         ("headers jsonb = [1]", "headers", "# headers"),
@@ -334,7 +342,7 @@ fn adopt_leaves_a_setting_unset_if_the_matching_column_holds_unexpected_values()
             "# jsonb_strip_nulls(jsonb_build_object('traceparent', nullif(traceparent, '')))",
         ),
         ("routing_key text = a null", "routing_key", "routing_key"),
-        ("aggregate_id text = null / null", "ordering_key", "# aggregate_id"),
+        ("headers bytea = 7b7d", "headers", "# convert_from(headers, 'UTF8')"),
         (
             "status text default:NEW = NEW NEW FAILED, sent_at timestamptz = past past null",
             "pending",
@@ -345,13 +353,13 @@ fn adopt_leaves_a_setting_unset_if_the_matching_column_holds_unexpected_values()
             "done",
             "# sent_at = now()",
         ),
-        ("routing_key text = '' a", "routing_key", "nullif(routing_key::text, '')"),
+        ("routing_key text = '' a", "routing_key", "routing_key"),
         ("exchange text = '' a, routing_key text = ''", "routing_key", "routing_key"),
         ("type text, topic text", "routing_key", "# topic"),
-        ("sent bool, expires_at timestamptz = future null / past", "expired_at", "expires_at"),
+        ("sent bool, expires_at timestamptz = future null / past", "expired_at", "# expires_at"),
         ("sent bool, expires_at timestamptz = null / future", "expired_at", "# expires_at"),
         ("status text, expires_at timestamptz", "expired_at", "# expires_at"),
-        ("status text, expired_at timestamptz", "expired_at", "expired_at"),
+        ("status text, expired_at timestamptz", "expired_at", "# expired_at"),
     ] {
         assert_eq!(offer(table, key), expected, "{key} of {table}");
     }
@@ -471,7 +479,10 @@ fn adopt_only_offers_an_order_by_a_format_version_or_by_ids_that_may_come_in_blo
     for (table, expected) in [
         ("id number, aggregate_id text = a a, event_version number = 2 1", &["id", "event_version, id"][..]),
         ("created_at timestamp, id number serial blocks", &["created_at, id", "id"]),
+        ("created_at timestamp, id number serial cached", &["created_at, id", "id"]),
         ("id number", &["id"]),
+        ("id uuid", &[]),
+        ("id uuid, creation_time number", &["creation_time"]),
     ] {
         assert_eq!(candidates(table, "order_by"), expected, "{table}");
     }
@@ -490,4 +501,114 @@ fn adopt_offers_to_wait_for_a_possible_due_time_although_no_row_waits() {
     ] {
         assert_eq!(offer(&format!("sent bool required = / true, {time}"), "pending"), expected);
     }
+}
+
+#[test]
+fn the_ordering_key_is_always_left_to_the_user() {
+    for (table, expected) in [
+        ("id number serial", &["'all'"][..]),
+        ("id number serial, aggregate_id text", &["'all'", "aggregate_id"]),
+        ("id number serial, partition_key text = '' a", &["'all'", "nullif(partition_key, '')"]),
+        ("sequence number = 1 2", &["'all'"]),
+        // One key for all would send every aggregate's first version before any second one.
+        ("aggregate_id text, aggregate_version number", &["aggregate_id"]),
+    ] {
+        assert_eq!(line(table, "ordering_key"), "", "{table}");
+        assert_eq!(candidates(table, "ordering_key"), expected, "{table}");
+    }
+}
+
+#[test]
+fn done_raises_a_version_only_if_the_name_or_the_rows_show_an_optimistic_lock() {
+    let plain = "sent = true";
+    let raising = "sent = true, version = version + 1";
+    for (column, expected) in [
+        ("lock_version number = 0 / 0", &["sent = true, lock_version = lock_version + 1"][..]),
+        ("version number = 0 0 / 1 3", &[raising]),
+        ("version number = 1 / 2", &[raising]),
+        ("version number = 0 2 / 1", &[plain, raising]),
+        ("version number = / 1", &[plain, raising]),
+        ("version number default:0 = / 1", &[plain, raising]),
+        ("version number = / 0", &[plain]),
+        ("version number default:1 = / 1", &[plain]),
+        ("version number = 1 / 1 2", &[plain]),
+        ("version number with:aggregate_id = 1 / 2", &[plain]),
+        ("event_version number = 1 / 2", &[plain]),
+    ] {
+        let done = find(&format!("sent bool = false / true, {column}"), "done", &Coverage::AllPendingRows);
+        let done = done.unwrap();
+        assert_eq!(Vec::from_iter(done.choices()), expected, "{column}");
+        assert_eq!(done.sql.is_some(), expected.len() == 1, "{column}");
+    }
+    assert_eq!(
+        candidates("status text = SENT NEW, version number = 1 0", "done"),
+        ["status = 'SENT'", "delete", "status = 'SENT', version = version + 1"]
+    );
+    assert_eq!(candidates("lock_version number", "done"), ["delete"]);
+}
+
+#[test]
+fn a_time_that_is_kept_as_a_number_is_read_in_the_unit_that_its_values_show() {
+    for (column, key, expected) in [
+        ("created_at number = 1799100694", "created_at", "to_timestamp(created_at)"),
+        ("creation_time number = 1799100694000", "created_at", "to_timestamp(creation_time / 1000.0)"),
+        ("created number = 1799100694000000", "created_at", "to_timestamp(created / 1000000.0)"),
+        ("expires_at number = 0 1799100694", "expired_at", "# to_timestamp(expires_at)"),
+        (
+            "send_at number = 1799100694000",
+            "pending",
+            "# not sent and (send_at is null or to_timestamp(send_at / 1000.0) <= now())",
+        ),
+        ("send_at number = 7", "pending", "# not sent"),
+    ] {
+        assert_eq!(offer(&format!("sent bool required = false / true, {column}"), key), expected);
+    }
+    for unclear in ["created_at number", "created_at number = 1799100694 1799100694000"] {
+        assert!(find(unclear, "created_at", &Coverage::AllPendingRows).is_none(), "{unclear}");
+    }
+}
+
+#[test]
+fn created_at_is_left_open_beside_a_time_that_may_be_a_due_time() {
+    let table = "sent bool, created_at timestamptz";
+    assert_eq!(line(&format!("{table}, updated_at timestamptz"), "created_at"), "created_at");
+    assert_eq!(
+        candidates(&format!("{table}, due_at timestamptz"), "created_at"),
+        ["greatest(created_at, due_at)", "created_at"]
+    );
+}
+
+#[test]
+fn only_a_time_that_is_taken_as_a_moment_needs_a_zone() {
+    for (column, needs_zone) in [
+        ("created_at timestamp", true),
+        ("send_at timestamp", true),
+        ("due_at timestamp", true),
+        ("expires_at timestamp", true),
+        ("created_at timestamptz", false),
+        ("created_utc timestamp", false),
+        ("updated_at timestamp", false),
+    ] {
+        let columns = columns(&format!("sent_at timestamp = null / past, {column}"));
+        let zoneless = guess(&Roles::of(&columns), &Coverage::AllPendingRows, false).zoneless;
+        let expected = Vec::from_iter(needs_zone.then(|| columns[1].name.clone()));
+        assert_eq!(zoneless, expected, "{column}");
+    }
+}
+
+#[test]
+fn no_column_for_a_header_or_a_property_is_dropped() {
+    assert!(line("headers jsonb = {}, traceparent text = null", "headers").contains("traceparent"));
+
+    let offered = candidates("headers jsonb, reply_to text, priority number", "headers");
+    let mentions = |word| Vec::from_iter(offered.iter().map(|sql| sql.contains(word)));
+    assert_eq!(mentions("headers"), [true, true, true]);
+    assert_eq!(mentions("x-outboxd-reply-to"), [true, true, false]);
+    assert_eq!(mentions("x-outboxd-priority"), [false, true, false]);
+
+    let columns = columns("headers text = {a=1}");
+    let for_tenants = guess(&Roles::of(&columns), &Coverage::AllPendingRows, true).lines;
+    let headers = for_tenants.iter().find(|line| line.key.name() == "headers").unwrap();
+    assert!(headers.sql.is_none() && headers.candidates[0].contains("(headers)"));
+    assert!(headers.candidates.iter().all(|sql| sql.contains("{schema}")));
 }

@@ -5,7 +5,7 @@ use std::{fs, thread};
 
 use outboxd::shell::word;
 
-use super::{StopOnDrop, adopt, application, says};
+use super::{StopOnDrop, adopt, application, choosing, says};
 use crate::harness::{manual, wait_until};
 use crate::world::{DEADLINE, World, init, run_in_shell};
 
@@ -15,6 +15,9 @@ const TABLE: &str = "create table outbox_messages (
     id serial primary key, event_id uuid unique default gen_random_uuid(), aggregate_id text default '7',
     type text default 'QUEUE', payload text, processed_at timestamptz
 )";
+
+/// The manual's shop makes this choice in step 2.
+const BY_AGGREGATE: &[&str] = &["ordering_key = \"aggregate_id\""];
 
 /// The old poller wraps each payload in this way.
 const ENVELOPE: &str = "'[' || payload || ']'";
@@ -83,6 +86,7 @@ fn after_a_wrong_first_message_every_row_arrives_rightly_and_only_that_one_also_
         wait_for_pending_rows(&mut world);
         let mut handled = messages_of(&mut world, &poll);
         type_in(&world, write_file, 0);
+        fs::write(&file, choosing(&fs::read_to_string(&file).unwrap(), BY_AGGREGATE)).unwrap();
         type_in(&world, create, 0);
         handled.extend(messages_of(&mut world, &poll));
 
@@ -145,7 +149,7 @@ fn adopt_writes_the_printed_file_for_the_shops_table_and_a_saved_row_can_be_inse
 /// Returns an application with one pending row and an outbox, and the file that `adopt` has written for it.
 fn with_one_row() -> (World, String, String) {
     let (world, queue) = application(&format!("{TABLE}; insert into outbox_messages (payload) values ('1')"));
-    let file = adopt(&world, "outbox_messages").stdout;
+    let file = choosing(&adopt(&world, "outbox_messages").stdout, BY_AGGREGATE);
     init(&world.database.url);
     (world, queue, file)
 }
@@ -174,7 +178,7 @@ fn the_events_of_a_dropped_outbox_come_back_from_their_source() {
     world.broker.delete_queue(&queue);
     world.once(&[], 75);
     let id = world.row(1).event_id;
-    world.sql("drop table event_outbox");
+    world.sql("drop table event_outbox cascade");
 
     world.broker.declare_queue(&queue, &[]);
     init(&world.database.url);

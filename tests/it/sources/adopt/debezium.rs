@@ -6,7 +6,7 @@ use std::thread;
 
 use postgres::{Client, SimpleQueryMessage};
 
-use super::{StopOnDrop, adopt, application, says};
+use super::{StopOnDrop, adopt, application, choosing, in_order, says};
 use crate::harness::{AmqpValue, Postgres, PostgresOptions, Servers, manual, wait_until};
 use crate::world::{DEADLINE, World, init};
 
@@ -121,7 +121,7 @@ fn the_manuals_cut_over_misses_no_row_of_a_writer_and_repeats_only_those_of_the_
 
         let file = adopt(&world, "outbox").stdout;
         says(&file, &["\npending = \"not sent\"\n", "\ndone = \"sent = true\"\n"]);
-        world.configure(&file);
+        world.configure(&in_order(&file));
         assert_eq!(world.outboxd(&["init", "--config", world.config_path()]).code, Some(0));
 
         let has_caught_up = has_caught_up.replace("POSITION", &position);
@@ -169,7 +169,7 @@ fn the_manuals_cut_over_keeps_the_order_of_overlapping_writers_and_the_header_wi
         insert into outbox (payload) values ('sent by Debezium')",
     );
     world.sql(manual::block(section, "sql"));
-    let file = adopt(&world, "outbox").stdout;
+    let file = choosing(&adopt(&world, "outbox").stdout, &["ordering_key = \"aggregateid"]);
     for key in ["pending", "done", "order_by"] {
         says(&file, &[&format!("\n{}\n", setting(key))]);
     }

@@ -1,5 +1,6 @@
 //! `outboxd adopt`, and the recipes of `docs/migrating.md`.
 
+mod choices;
 mod cut_over;
 mod debezium;
 mod rows;
@@ -33,6 +34,32 @@ fn adopt(world: &World, table: &str) -> Output {
     outboxd_on(&url, &["adopt", table])
 }
 
+/// Returns `file` without its line for an open key.
+fn deleting(file: &str, key: &str) -> String {
+    let open = format!("{key} = \"\" ");
+    assert!(file.lines().any(|line| line.starts_with(&open)), "{key} is not open in {file}");
+    file.split_inclusive('\n').filter(|line| !line.starts_with(&open)).collect()
+}
+
+/// Returns `file` with open keys filled in. Each of `starts` chooses the first candidate whose line begins that way.
+fn choosing(file: &str, starts: &[&str]) -> String {
+    starts.iter().fold(file.into(), |file, start| {
+        assert!(file.contains(&format!("\n# {start}")), "{start} is not offered in {file}");
+        let (key, _) = start.split_once(" = ").unwrap();
+        deleting(&file, key).replacen(&format!("\n# {start}"), &format!("\n{start}"), 1)
+    })
+}
+
+/// Returns `file` with the choice that all events keep their order.
+fn in_order(file: &str) -> String {
+    choosing(file, &["ordering_key = \"'all'\""])
+}
+
+/// Returns `file` with the choice of no order, for a table in which no column shows one.
+fn unordered(file: &str) -> String {
+    deleting(&deleting(file, "ordering_key"), "order_by")
+}
+
 /// Runs `init`, `check` and `once` with `configuration`, and returns the payloads that arrive.
 fn relayed(world: &World, queue: &str, configuration: &str) -> Vec<String> {
     world.configure(configuration);
@@ -60,7 +87,7 @@ fn the_configuration_from_adopt_sends_only_the_pending_rows() {
     for words in [": 1 row would be sent", "not used: \"Error\"\n", "outboxd init --config"] {
         assert!(output.stderr.contains(words), "{output:?}");
     }
-    assert_eq!(relayed(&world, &queue, &output.stdout), ["2"]);
+    assert_eq!(relayed(&world, &queue, &in_order(&output.stdout)), ["2"]);
 }
 
 /// With `accept` in the route for all types, a lost binding would turn every event PUBLISHED, and raise no alert.
@@ -94,19 +121,6 @@ fn the_routes_from_adopt_drop_only_the_type_that_nobody_wants() {
 }
 
 #[test]
-fn adopt_warns_of_another_relay_only_if_the_outbox_exists() {
-    for (table, outbox) in [("orders", "event_outbox"), ("event_outbox", "outboxd_events")] {
-        let (world, _) = application(&format!("create table {table} (type text, payload text, sent bool)"));
-        assert!(!adopt(&world, table).stderr.contains("exists already"));
-        assert_eq!(world.outboxd(&["init", "--table", outbox]).code, Some(0));
-        says(
-            &adopt(&world, table).stderr,
-            &[&format!("the outbox {outbox} exists already"), "another relay"],
-        );
-    }
-}
-
-#[test]
 fn an_event_keeps_the_applications_id_if_the_offered_id_column_is_chosen() {
     let (mut world, queue) = application(
         "create table outbox (event_id varchar(26), type text, payload text, sent bool);
@@ -114,7 +128,7 @@ fn an_event_keeps_the_applications_id_if_the_offered_id_column_is_chosen() {
     );
     let file = adopt(&world, "outbox").stdout;
     says(&file, &["no two events may ever have the same value", "\n# event_id = \"event_id\""]);
-    assert_eq!(relayed(&world, &queue, &file.replace("# event_id = ", "event_id = ")), ["x"]);
+    assert_eq!(relayed(&world, &queue, &choosing(&unordered(&file), &["event_id = "])), ["x"]);
     let event = world.client.query_one("select event_id from event_outbox", &[]).unwrap();
     assert_eq!(event.get::<_, &str>(0), "own id");
 }
@@ -123,14 +137,16 @@ fn an_event_keeps_the_applications_id_if_the_offered_id_column_is_chosen() {
 fn adopt_puts_the_tenant_name_into_the_ordering_key_and_the_headers() {
     let (mut world, queue) = application(
         r#"create schema tenant_0; create schema tenant_a; create schema tenant_b;
-        create table tenant_a.outbox (type text, payload text, aggregate_id int, headers json, sent bool);
-        create table tenant_b.outbox (like tenant_a.outbox);
+        create table tenant_a.outbox (type text, payload text, aggregate_id int, headers json, sent bool,
+            id serial);
+        create table tenant_b.outbox (like tenant_a.outbox including defaults);
         insert into tenant_a.outbox values ('QUEUE', 'x', 7, null);
         insert into tenant_b.outbox values ('QUEUE', 'x', 7, '{"h": 1}')"#,
     );
     let output = adopt(&world, "tenant_*.outbox");
     assert!(output.stderr.contains("2 rows would be sent from 2 tables"), "{output:?}");
-    assert_eq!(relayed(&world, &queue, &output.stdout), ["x", "x"]);
+    let file = choosing(&output.stdout, &["ordering_key = \"{schema} || '/' || aggregate_id"]);
+    assert_eq!(relayed(&world, &queue, &file), ["x", "x"]);
     let rows =
         world.client.query("select concat(ordering_key, headers) from event_outbox order by 1", &[]).unwrap();
     let expected = [r#"tenant_a/7{"tenant": "tenant_a"}"#, r#"tenant_b/7{"h": 1, "tenant": "tenant_b"}"#];
@@ -190,38 +206,10 @@ fn adopt_offers_a_retention_setting_if_the_source_keeps_its_sent_rows() {
         create table outbox as select 'QUEUE' as type, 'x' as payload, false as sent",
     );
     assert!(!adopt(&world, "emptied").stdout.contains("retention"));
-    let file = adopt(&world, "outbox").stdout;
+    let file = unordered(&adopt(&world, "outbox").stdout);
     says(&file, &["audit and replay then do not work"]);
     assert_eq!(relayed(&world, &queue, &file.replace("# retention = ", "retention = ")), ["x"]);
     assert!(world.client.query("table event_outbox", &[]).unwrap().is_empty());
-}
-
-#[test]
-fn a_file_without_an_ordering_key_has_one_worker_and_offers_a_key() {
-    let (mut world, queue) = application(
-        "create table outbox (id serial, type text default 'QUEUE', payload text, sent bool);
-        insert into outbox (payload) select generate_series(1, 50);
-        create table keyed as select 7 as aggregate_id;
-        create table unused as select null::int as aggregate_id",
-    );
-    assert!(!adopt(&world, "keyed").stdout.contains("workers"));
-    let file = adopt(&world, "outbox").stdout;
-    for file in [&file, &adopt(&world, "unused").stdout] {
-        says(file, &["\nworkers = 1\n", "\n# ordering_key = "]);
-    }
-    let with_key = file.replace("workers = 1", "").replace("# ordering_key = ", "ordering_key = ");
-    for file in [file, with_key] {
-        assert_eq!(relayed(&world, &queue, &file), Vec::from_iter((1..=50).map(|it| it.to_string())));
-        world.sql("update outbox set sent = false");
-    }
-}
-
-#[test]
-fn the_file_names_both_limits_of_the_order_with_or_without_a_key() {
-    for key in ["", ", aggregate_id text"] {
-        let (world, _) = application(&format!("create table app (created_at timestamptz, sent bool{key})"));
-        says(&adopt(&world, "app").stdout, &["keys overtake each other", "equal times in order_by may swap"]);
-    }
 }
 
 /// These tests take several seconds each.
@@ -245,11 +233,12 @@ mod slow {
         world.configure(&output.stdout);
         assert!(world.once(&[], 78).stderr.contains("pending of source 1"));
 
+        let file = deleting(&deleting(&unordered(&output.stdout), "pending"), "done");
         let (_, recipes) = include_str!("../../../../docs/migrating.md").split_once("| `done` |\n").unwrap();
         for recipe in recipes.lines().skip(1).take_while(|it| !it.is_empty()) {
             let cells = Vec::from_iter(recipe.split('`'));
             world.sql("truncate outbox; insert into outbox values ('new', 'NEW', 0)");
-            let filled = format!("{}pending = {:?}\ndone = {:?}", output.stdout, cells[1], cells[3]);
+            let filled = format!("{file}pending = {:?}\ndone = {:?}", cells[1], cells[3]);
             assert_eq!(relayed(&world, &queue, &filled), ["new"], "{recipe}");
         }
     }
@@ -262,22 +251,25 @@ mod slow {
     );
         assert!(world.outboxd(&["init"]).stderr.contains("outboxd adopt event_outbox"));
         assert!(world.outboxd(&["check"]).stdout.contains("outboxd adopt event_outbox"));
-        assert_eq!(relayed(&world, &queue, &adopt(&world, "event_outbox").stdout), ["x"]);
+        assert_eq!(relayed(&world, &queue, &in_order(&adopt(&world, "event_outbox").stdout)), ["x"]);
     }
 
     #[test]
     fn a_reminder_stays_in_its_table_until_it_is_due_so_that_the_application_can_cancel_or_postpone_it() {
         for (kind, is_zoneless) in [("timestamptz", false), ("timestamp", true)] {
             let (mut world, queue) = application(&format!(
-                "create table outbox (id serial primary key, type text default 'QUEUE', payload text, send_at {kind},
+                "set time zone 'UTC';
+                create table outbox (id serial primary key, type text default 'QUEUE', payload text, send_at {kind},
                     sent_at timestamptz, created_at timestamptz default now() - interval '7 days');
                 insert into outbox (payload, send_at, sent_at) values ('old', null, now());
                 insert into outbox (payload, send_at) select payload, now() + interval '1 day'
                     from unnest(array['kept', 'cancelled', 'postponed']) as payload;
                 insert into outbox (payload, created_at) values ('at once', now())"
             ));
-            let file = format!("max_age = '1h'\n{}", adopt(&world, "outbox").stdout);
-            assert_eq!(file.contains("set time_zone"), is_zoneless, "{file}");
+            let mut file = format!("max_age = '1h'\n{}", in_order(&adopt(&world, "outbox").stdout));
+            if is_zoneless {
+                file = choosing(&file, &["time_zone = "]);
+            }
             assert_eq!(relayed(&world, &queue, &file), ["at once"]);
 
             let check = |world: &World| world.outboxd(&["check", "--config", world.config_path()]).stdout;
@@ -287,7 +279,6 @@ mod slow {
             world.sql(&format!("create index{}", index.unwrap()));
             let checked = check(&world);
             assert!(!checked.contains("create index"), "{checked}");
-            assert_eq!(checked.contains("without a time zone (in"), is_zoneless, "{checked}");
 
             world.sql(
                 "delete from outbox where payload = 'cancelled';

@@ -1,16 +1,8 @@
 //! What `adopt` learns from the rows, and the candidates that it prints.
 
-use super::{adopt, application, relayed, says};
+use super::{adopt, application, choosing, in_order, relayed, says, unordered};
 
 const TRACEPARENT: &str = "00-0123456789abcdef0123456789abcdef-0123456789abcdef-01";
-
-/// Returns `file` with the first commented-out line that begins with each of `starts` uncommented.
-fn choosing(file: &str, starts: &[&str]) -> String {
-    starts.iter().fold(file.into(), |file, start| {
-        assert!(file.contains(&format!("\n# {start}")), "{start} is not offered in {file}");
-        file.replacen(&format!("\n# {start}"), &format!("\n{start}"), 1)
-    })
-}
 
 #[test]
 fn adopt_suggests_a_pending_condition_that_excludes_abandoned_rows() {
@@ -29,7 +21,7 @@ fn adopt_suggests_a_pending_condition_that_excludes_abandoned_rows() {
         ],
     );
     assert!(!format!("{output:?}").contains("secret"), "{output:?}");
-    assert_eq!(relayed(&world, &queue, &choosing(&output.stdout, &["pending = "])), ["new"]);
+    assert_eq!(relayed(&world, &queue, &choosing(&unordered(&output.stdout), &["pending = "])), ["new"]);
 }
 
 #[test]
@@ -41,9 +33,8 @@ fn adopt_treats_a_zero_timestamp_as_not_sent_and_as_no_deadline() {
             ('npgsql', '-infinity', '-infinity'), ('late', null, now() - interval '1 day'),
             ('in time', null, now() + interval '1 day')",
     );
-    let mut sent = relayed(&world, &queue, &choosing(&adopt(&world, "outbox").stdout, &["pending = "]));
-    sent.sort();
-    assert_eq!(sent, ["go", "in time", "npgsql"]);
+    let file = choosing(&in_order(&adopt(&world, "outbox").stdout), &["pending = ", "expired_at = "]);
+    assert_eq!(relayed(&world, &queue, &file), ["go", "npgsql", "in time"]);
 }
 
 #[test]
@@ -58,7 +49,7 @@ te" text, type text default 'QUEUE');
     for text in [&output.stdout, &output.stderr] {
         assert!(!text.contains("secret") && !text.contains(['\r', '\u{1b}', '\u{7f}', '\u{202e}']), "{text}");
     }
-    let file = choosing(&output.stdout, &["pending = ", "done = \"delete"]);
+    let file = choosing(&unordered(&output.stdout), &["pending = ", "done = \"delete"]);
     assert_eq!(relayed(&world, &queue, &file), ["odd"]);
 }
 
@@ -99,7 +90,7 @@ fn adopt_takes_the_pending_status_from_the_catalog_and_never_from_the_oldest_row
         ("indexed", todo),
         ("numbered", &[r#"'"State" = 0'"#, r#"'"State" = 1'"#]),
         // The oldest row is neither the first on disk nor has the most frequent status.
-        ("backlog", &["\"\"    # fill this in"]),
+        ("backlog", &[]),
     ] {
         let file = adopt(&world, table).stdout;
         let offered = Vec::from_iter(file.lines().filter_map(|it| it.strip_prefix("# pending = ")));
@@ -158,7 +149,7 @@ fn adopt_adds_a_traceparent_column_to_the_headers() {
             payload text default 'x', type text default 'QUEUE');
         insert into outbox values ('{TRACEPARENT}', '{{"h": 1}}'), (null, null)"#
     ));
-    assert_eq!(relayed(&world, &queue, &adopt(&world, "outbox").stdout), ["x", "x"]);
+    assert_eq!(relayed(&world, &queue, &in_order(&adopt(&world, "outbox").stdout)), ["x", "x"]);
     let rows = world.client.query("select headers::text from event_outbox order by id", &[]).unwrap();
     let headers = Vec::from_iter(rows.iter().map(|it| it.get::<_, &str>(0)));
     assert_eq!(headers, [&format!(r#"{{"h": 1, "traceparent": "{TRACEPARENT}"}}"#), "{}"]);
@@ -207,8 +198,67 @@ fn adopt_finds_the_values_of_columns_that_were_added_after_the_sampled_rows() {
             insert into outbox (aggregate_id, message_id, traceparent) values ('7', gen_random_uuid(), '{TRACEPARENT}')"
         ));
         let file = adopt(&world, "outbox").stdout;
-        says(&file, &["\nordering_key = \"aggregate_id\"", "\n# event_id = \"message_id\"", "\nheaders = "]);
+        says(&file, &["\n# event_id = \"message_id\"", "\nheaders = \"jsonb"]);
+        assert!(!file.contains("aggregate_id is null"), "{file}");
         says(&file, &["exchange is null in all rows that were read"]);
+    }
+}
+
+#[test]
+fn a_unique_constraint_with_the_key_puts_the_version_before_the_time() {
+    let columns = "aggregate_id int, version int, payload text, created_at timestamptz,
+        type text default 'QUEUE', sent bool";
+    let (world, queue) = application(&format!(
+        "create table outbox ({columns}, unique (aggregate_id, version));
+        insert into outbox values (7, 2, 'paid', now() - interval '1 second'), (7, 1, 'created', now());
+        create table loose ({columns}); create table by_type ({columns}, unique (aggregate_id, type, version));
+        create table covered ({columns}, unique (aggregate_id) include (version));
+        create table partial ({columns}); create unique index on partial (aggregate_id, version) where sent"
+    ));
+    for table in ["loose", "by_type", "covered", "partial"] {
+        says(&adopt(&world, table).stdout, &["\norder_by = \"\" ", "\n# order_by = \"version, created_at\""]);
+    }
+    let file = choosing(&adopt(&world, "outbox").stdout, &["ordering_key = "]);
+    assert_eq!(relayed(&world, &queue, &file), ["created", "paid"]);
+}
+
+#[test]
+fn a_stale_save_fails_on_a_sent_row_that_has_an_optimistic_lock() {
+    let (mut world, queue) = application(
+        "create table outbox (payload text, version int, sent bool, type text default 'QUEUE', id serial);
+        insert into outbox values ('old', 1, true), ('new', 0, false)",
+    );
+    assert_eq!(relayed(&world, &queue, &in_order(&adopt(&world, "outbox").stdout)), ["new"]);
+    let save = "update outbox set sent = false, version = 1 where payload = 'new' and version = 0";
+    assert_eq!(world.client.execute(save, &[]).unwrap(), 0);
+}
+
+#[test]
+fn adopt_tells_a_large_json_string_from_a_large_object() {
+    let (world, _) = application(
+        "create table objects as
+            select jsonb_build_object('scan', string_agg(md5(n::text), '')) as payload, '{}'::jsonb as headers
+            from generate_series(1, 1000) as n;
+        create table strings as select to_jsonb(payload::text) as payload from objects;
+        insert into objects select payload, payload from objects, generate_series(1, 120)",
+    );
+    says(&adopt(&world, "strings").stdout, &["\n# payload = \"payload #>> '{}'\""]);
+    says(&adopt(&world, "objects").stdout, &["\npayload = \"payload\"", "\nheaders = \"headers\""]);
+}
+
+#[test]
+fn adopt_fills_in_no_column_whose_values_are_too_long_for_the_relay() {
+    for (extra, is_too_long) in [(0, false), (1, true)] {
+        let (world, _) = application(&format!(
+            "create table outbox (type text, aggregate_id text, event_id text unique, sent bool default true);
+            insert into outbox select 'a', 'b', n from generate_series(1, 1100) as n;
+            insert into outbox values (repeat('a', 255 + {extra}), repeat('b', 1024 + {extra}), repeat('c', 255 + {extra}))"
+        ));
+        let file = adopt(&world, "outbox").stdout;
+        for line in ["\nevent_type = \"\" ", "\nevent_id = \"\" ", "\n# ordering_key = \"md5(aggregate_id)\""]
+        {
+            assert_eq!(file.contains(line), is_too_long, "{line} in {file}");
+        }
     }
 }
 
@@ -239,7 +289,7 @@ mod slow {
             ));
             world.broker.bind(&queue, "amq.topic", &queue);
             let route = "[[route]]\nevent_type = '*'\nexchange = 'amq.topic'\nunroutable = 'accept'";
-            let configuration = format!("{}\n{route}", adopt(&world, "outbox").stdout);
+            let configuration = format!("{}\n{route}", unordered(&adopt(&world, "outbox").stdout));
             assert_eq!(relayed(&world, &queue, &configuration), ["blank"], "{columns}");
         }
     }
