@@ -85,6 +85,16 @@ groups:
           summary: "A queue confirms nothing: exchange '{{ $labels.exchange }}', routing key '{{ $labels.routing_key }}'"
           description: "Its events wait. The relay's log says whether other events wait too. See: rabbitmq-queues quorum_status QUEUE"
 
+      # A rollout causes these for a short time. A relay reports another one until its first poll after 45 s without it.
+      - alert: OutboxdRelaysDiffer
+        expr: outboxd_other_relays == 1
+        for: 10m
+        labels:
+          severity: page
+        annotations:
+          summary: "The relays of one table differ: {{ $labels.problem }}"
+          description: "A relay stands by and would take over, or the relays have different brokers or routes. See the relay's log, and: outboxd check"
+
       # The second part is for a new relay, because increase() misses what was counted before the first scrape.
       # The third is for `outboxd once`, and also watches the table's count: a run's file may be replaced before a scrape, and
       # no counter has the events that stage 1 makes DEAD. That count can be ten minutes late, and all replicas report it,

@@ -16,7 +16,7 @@ use crate::outbox::{
     self, AlertFacts, BacklogSample, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, RefusalGroup,
     Refusals, ServerInfo, SnapshotHolder, Status, StatusCount, Unfinished, with_new_causes,
 };
-use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, Session};
+use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, ConnectedNode, Session};
 use crate::shell;
 use crate::source::{Counting, Survey, grouped};
 use crate::text;
@@ -46,6 +46,7 @@ struct BrokerView {
     info: BrokerInfo,
     /// The broker node that answered. It is set only if the URL names several nodes.
     node: Option<String>,
+    connected_to: ConnectedNode,
     /// The result of probing for alarms. It is an error if the broker blocks publishers.
     alarms: Result<Alarms>,
 }
@@ -64,7 +65,7 @@ struct DatabaseView {
     sources: Result<Vec<Survey>>,
     /// The warning that events have been due for a few polls. It is not printed if an alert says more.
     unattended: Option<Finding>,
-    /// The alerts about the events, and about the late rows of sources.
+    /// The alerts about the events, the late rows of sources, and the relays.
     alerts: Result<Vec<Finding>>,
 }
 
@@ -88,12 +89,17 @@ pub(crate) fn status(config: Settings, format: Format, history: History) -> Exit
 
 fn read_overview(config: &Settings, history: History) -> Overview {
     let broker = Session::with(config).map(|mut session| {
-        let seen = BrokerView { info: session.broker(), node: session.node(), alarms: session.probe() };
+        let connected_to = session.connected_to.clone();
+        let seen = BrokerView {
+            info: session.broker(),
+            node: session.node(),
+            connected_to,
+            alarms: session.probe(),
+        };
         session.close(CLOSE_MAX);
         seen
     });
-    let is_broker_usable = broker.as_ref().is_ok_and(|broker| broker.alarms.is_ok());
-    let database = read_database(config, is_broker_usable, history);
+    let database = read_database(config, broker.as_ref().ok(), history);
     Overview {
         table: config.database.table.clone(),
         database_address: outbox::describe(&config.database),
@@ -103,7 +109,7 @@ fn read_overview(config: &Settings, history: History) -> Overview {
     }
 }
 
-fn read_database(config: &Settings, is_broker_usable: bool, history: History) -> Result<DatabaseView> {
+fn read_database(config: &Settings, broker: Option<&BrokerView>, history: History) -> Result<DatabaseView> {
     let mut outbox = Outbox::with(config);
     let server = outbox.server()?;
     let mut findings = outbox.findings();
@@ -124,7 +130,7 @@ fn read_database(config: &Settings, is_broker_usable: bool, history: History) ->
         }
     }
 
-    let could_send = is_broker_usable && !server.read_only;
+    let could_send = broker.is_some_and(|broker| broker.alarms.is_ok()) && !server.read_only;
     let unattended = if could_send { events::unattended(&sample.backlog, config) } else { None };
     let snapshots = outbox.snapshot_holders(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
 
@@ -134,14 +140,19 @@ fn read_database(config: &Settings, is_broker_usable: bool, history: History) ->
         History::Counted => AlertFacts::read_with_history,
         History::Skipped => AlertFacts::read,
     };
-    let alerts = read_facts(&mut outbox).map(|facts| {
+    let alerts = read_facts(&mut outbox).and_then(|facts| {
         let late = |survey| alerts::of_late_rows(survey, late_after, &config.database.table);
         let mut all = alerts::of_events(&facts.corrected_by(&sample), late_after, config);
         all.extend(sources.iter().flatten().filter_map(late));
         if !could_send {
             alerts::blame_the_outage(&mut all, &config.database.table);
         }
-        all
+        all.extend(diagnosis::relay_alerts(
+            &mut outbox,
+            broker.map(|broker| &broker.connected_to),
+            late_after,
+        )?);
+        Ok(all)
     });
 
     let backoff_note = events::backoff_note(&mut outbox, &sample.backlog);
@@ -285,7 +296,7 @@ impl Overview {
     }
 
     fn broker_line(&self) -> Line {
-        let BrokerView { info, node, alarms } = match &self.broker {
+        let BrokerView { info, node, alarms, .. } = match &self.broker {
             Ok(seen) => seen,
             Err(error) => return unusable("broker", error),
         };
@@ -341,7 +352,7 @@ impl Overview {
             Err(error) => failed(error),
         };
         let broker = match &self.broker {
-            Ok(BrokerView { info, node, alarms }) => {
+            Ok(BrokerView { info, node, alarms, .. }) => {
                 let (state, alarms) = match alarms {
                     Ok(Alarms::None) => ("reachable", "none".into()),
                     Ok(Alarms::NotKnown) => ("reachable", "not known".into()),

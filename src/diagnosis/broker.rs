@@ -116,7 +116,7 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
     findings
 }
 
-/// Returns the findings that say whether a running relay on this table has a different broker or different routes.
+/// Returns the findings that say whether a relay on this table stands by, or has another broker or other routes.
 fn relays(subject: &Subject, connected_to: &ConnectedNode) -> Vec<Finding> {
     let routes = subject.has_routing.then(|| split::routes_fact(&subject.settings.routing));
     let facts = split::facts(connected_to, "check", routes.as_deref());
@@ -133,8 +133,13 @@ fn relays(subject: &Subject, connected_to: &ConnectedNode) -> Vec<Finding> {
     };
     let none = "found no relay on this table that uses another broker; relays behind a connection pooler \
         cannot be detected";
-    let of_brokers = split::find(connected_to, &peers).unwrap_or_else(|| Finding::ok("relays", none));
-    [of_brokers].into_iter().chain(split::other_routes(&peers)).collect()
+    let of_brokers = match (split::obstacle(connected_to, &peers), split::stand_by(&peers)) {
+        (Some(obstacle), _) => Finding::of("relays", &obstacle.error()),
+        (None, Some(stand_by)) => Finding { item: "relays", ..stand_by },
+        (None, None) => Finding::ok("relays", none),
+    };
+    let of_routes = split::other_routes(&peers).map(|finding| Finding { item: "routes", ..finding });
+    [of_brokers].into_iter().chain(of_routes).collect()
 }
 
 /// Returns the finding that the broker's alarms are unknown, because the user may not publish the probe to the default

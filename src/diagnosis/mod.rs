@@ -27,7 +27,7 @@ use crate::route;
 
 pub use routing::{Routed, Seen};
 pub use server_state::ServerState;
-pub(crate) use verdict::{Alert, Verdict};
+pub(crate) use verdict::{Alert, Verdict, relay_alerts};
 
 /// The settings to check. Each `has_` field is true if that part of the settings is valid, so that the valid parts can
 /// be checked even if another part is not.

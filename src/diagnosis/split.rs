@@ -1,21 +1,36 @@
-//! Detects another relay that works on the same table, but has a different broker or different routes. An event's
-//! destination then depends on which relay claims it. This file does no I/O.
+//! Judges the other relays of a table. If they have a different broker or different routes, an event's destination
+//! depends on which relay claims it. This file does no I/O.
 //!
 //! One cluster may have several addresses, so the relays compare cluster names and virtual hosts. But a cluster that
 //! was never given a name reports a node's name, such as `rabbit@host`. Two different names of that form may belong to
 //! two brokers, or to two nodes of one cluster.
 //!
-//! Two brokers with the same cluster name and virtual host cannot be told apart. A finding never stops a relay from
-//! publishing.
+//! Two brokers with the same cluster name and virtual host cannot be told apart.
 
 use std::net::IpAddr;
+use std::time::Duration;
 
 use serde_json::{Value, json};
 
 use crate::error::finding::Finding;
-use crate::outbox::{Peer, RelayFacts};
+use crate::error::{Error, Kind};
+use crate::outbox::{Likeness, Peer, Peers, RelayFacts, StandBy};
 use crate::publisher::ConnectedNode;
 use crate::route::{RouteEntry, RouteTable};
+use crate::text;
+
+// These are the items of the alerts, and the labels of the metric `outboxd_other_relays`.
+pub(crate) const OTHER_BROKER: &str = "other_broker";
+pub(crate) const OTHER_ROUTES: &str = "other_routes";
+pub(crate) const STAND_BY: &str = "stand_by";
+
+const ONE_BROKER: &str = "correct DATABASE_URL or AMQP_URL; to move to a new broker, first stop all relays of the \
+    old one; to publish to two brokers, see docs/scaling.md";
+const NAME_IT: &str = "if these are nodes of one cluster, give the cluster a name with: rabbitmqctl \
+    set_cluster_name NAME; then restart the relays; otherwise stop the relay that has the wrong DATABASE_URL or \
+    AMQP_URL";
+const ONE_CONFIGURATION: &str = "if you have just changed the routes, restart the other relays; otherwise put all \
+    sources and routes into one configuration, or give each relay its own outbox with the setting table";
 
 /// Returns whether the cluster was given a name, as opposed to reporting a default such as `rabbit@host`.
 pub(crate) fn is_named(connected_to: &ConnectedNode) -> bool {
@@ -56,55 +71,154 @@ pub(crate) fn facts(connected_to: &ConnectedNode, relay: &str, routes: Option<&s
     facts.into_list()
 }
 
-/// Returns the most serious finding about the other relays: an error if one certainly uses a different broker, and a
-/// warning if one may.
-pub(crate) fn find(connected_to: &ConnectedNode, peers: &[Peer]) -> Option<Finding> {
-    peers.iter().filter_map(|peer| other_broker(connected_to, peer)).max_by_key(Finding::is_error)
+/// A working relay that publishes to another broker, or may do so.
+#[derive(Debug, Clone)]
+pub(crate) struct OtherBroker {
+    pub(crate) is_certain: bool,
+    /// The clause that names the other relay, and says how the brokers differ.
+    pub(crate) text: String,
+    /// The longest poll interval among all such relays, or `None` if none of them announces one.
+    pub(crate) interval: Option<Duration>,
 }
 
-/// Returns a finding if `peer` uses a different broker, or may use one.
-fn other_broker(connected_to: &ConnectedNode, peer: &Peer) -> Option<Finding> {
-    if peer.same_relay {
+impl OtherBroker {
+    /// Returns the error of a newcomer.
+    pub(crate) fn error(&self) -> Error {
+        let text = format!("{}, so a new relay with these settings sends no event", self.text);
+        Error::new(Kind::Configuration, text).with_remedy(self.remedy())
+    }
+
+    /// Returns the warning of a newcomer that waits.
+    pub(crate) fn standing_by(&self) -> Finding {
+        let text = format!("this relay stands by until the other one is gone: {}", self.text);
+        Finding::warning(STAND_BY, text, self.remedy())
+    }
+
+    /// Returns the reason why a relay that works too splits the events.
+    pub(crate) fn splitting(&self) -> String {
+        format!("{}: {}", self.text, self.remedy())
+    }
+
+    fn remedy(&self) -> &'static str {
+        if self.is_certain { ONE_BROKER } else { NAME_IT }
+    }
+}
+
+/// The ways in which the brokers of two relays can differ, from the least serious one.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Difference {
+    PossiblyCluster,
+    Cluster,
+    Vhost,
+}
+
+fn difference(connected_to: &ConnectedNode, other: Likeness) -> Option<Difference> {
+    if other.same_relay() {
         return None;
     }
-    let (is_certain, what, ours) = if !peer.same_vhost {
-        (true, "virtual host", &connected_to.vhost)
-    } else {
-        let are_named = is_named(connected_to) && peer.same_naming;
-        if peer.same_cluster || (peer.same_hosts && !are_named) {
-            return None;
-        }
-        (are_named, "cluster", &connected_to.cluster)
-    };
+    if !other.same_vhost() {
+        return Some(Difference::Vhost);
+    }
+    if other.same_cluster() {
+        return None;
+    }
+    if is_named(connected_to) && other.same_naming() {
+        return Some(Difference::Cluster);
+    }
+    // A relay must not stand by for stage 1, which has no routes, because nobody would send the events that stage 1
+    // leaves. In this doubt, stage 1 yields instead.
+    (!other.same_hosts() && other.has_routes()).then_some(Difference::PossiblyCluster)
+}
 
-    let session = &peer.session;
-    let (publishes, gets) = if is_certain { ("publishes", "gets") } else { ("may publish", "would get") };
+/// Returns every likeness with which a working relay keeps a newcomer from working.
+pub(crate) fn obstacles(connected_to: &ConnectedNode) -> Vec<Likeness> {
+    Likeness::all().filter(|other| difference(connected_to, *other).is_some()).collect()
+}
+
+/// Returns the working relay that keeps a newcomer from working. One that certainly has another broker comes first.
+pub(crate) fn obstacle(connected_to: &ConnectedNode, peers: &Peers) -> Option<OtherBroker> {
+    let differing =
+        || peers.working.iter().filter_map(|peer| Some((difference(connected_to, peer.likeness)?, peer)));
+    let (difference, peer) = differing().max_by_key(|(difference, _)| *difference)?;
+    let ConnectedNode { vhost, cluster, .. } = connected_to;
+    let does = match difference {
+        Difference::Vhost => format!("publishes to a virtual host other than {vhost:?}"),
+        Difference::Cluster => format!("publishes to a cluster other than {cluster:?}"),
+        Difference::PossiblyCluster => format!("may publish to a cluster other than {cluster:?}"),
+    };
+    Some(OtherBroker {
+        is_certain: difference != Difference::PossiblyCluster,
+        text: format!("another relay on this table (database {}) {does}", peer.session),
+        interval: differing().filter_map(|(_, peer)| peer.interval).max(),
+    })
+}
+
+/// Returns a warning if a relay stands by.
+pub(crate) fn stand_by(peers: &Peers) -> Option<Finding> {
+    longest_stand_by(peers).map(|stand_by| about_stand_by(stand_by, "stands by"))
+}
+
+fn longest_stand_by(peers: &Peers) -> Option<&StandBy> {
+    peers.standing_by.iter().max_by_key(|stand_by| stand_by.waited)
+}
+
+fn about_stand_by(stand_by: &StandBy, does: &str) -> Finding {
     let text = format!(
-        "another relay on this table (database {session}) {publishes} to a {what} other than {ours:?}, so \
-         each {what} {gets} only a part of the events"
+        "a relay on this table (database {}) {does}, because it may have another broker than the working relay; it \
+         takes over if that relay stops",
+        stand_by.session
     );
-    let remedy = if is_certain { ONE_BROKER } else { NAME_IT };
-    Some(Finding::warning("relays", text, remedy).fatal_if(is_certain))
+    Finding::warning(STAND_BY, text, NAME_IT)
 }
 
 /// Returns a warning if another relay has different routes. It is no error, because each rollout of a route causes it
-/// for a short time. A relay that does not show its routes, such as an older one, is not judged.
-pub(crate) fn other_routes(peers: &[Peer]) -> Option<Finding> {
-    let session = &peers.iter().find(|peer| peer.same_routes == Some(false))?.session;
+/// for a short time. A relay that does not show its routes is not judged.
+pub(crate) fn other_routes(peers: &Peers) -> Option<Finding> {
+    let session = &peers.working.iter().find(|peer| peer.same_routes == Some(false))?.session;
     let text = format!(
         "a running relay on this table (database {session}) has different routes than this configuration, and each \
          relay applies its own routes to any event of the table"
     );
-    let remedy = "if you have just changed the routes, restart the other relays; otherwise put all \
-        sources and routes into one configuration, or give each relay its own outbox with the setting \
-        table";
-    Some(Finding::warning("routes", text, remedy))
+    Some(Finding::warning(OTHER_ROUTES, text, ONE_CONFIGURATION))
 }
 
-const ONE_BROKER: &str =
-    "connect all relays of a table to the same broker; to publish to two brokers, see docs/scaling.md";
-const NAME_IT: &str = "connect all relays of a table to the same broker; if these are nodes of one \
-    cluster, give the cluster a name with: rabbitmqctl set_cluster_name NAME; then restart the relays";
+/// Returns the urgent problems of a table's relays. `connected_to` is `None` if the broker cannot be reached. A
+/// stand-by and different routes are part of a rollout, so they count only after `late_after`.
+pub(crate) fn alerts(
+    connected_to: Option<&ConnectedNode>,
+    peers: &Peers,
+    late_after: Duration,
+) -> Vec<Finding> {
+    let mut alerts = Vec::new();
+    if let Some(obstacle) = connected_to.and_then(|node| obstacle(node, peers)) {
+        alerts.push(Finding::of(OTHER_BROKER, &obstacle.error()));
+    }
+    if let Some(stand_by) = longest_stand_by(peers).filter(|stand_by| stand_by.waited > late_after) {
+        let does = format!("has stood by for {}", text::age(stand_by.waited));
+        alerts.push(about_stand_by(stand_by, &does));
+    }
+    alerts.extend(lasting_routes(&peers.working, late_after));
+    alerts
+}
+
+fn lasting_routes(working: &[Peer], late_after: Duration) -> Option<Finding> {
+    // An older relay does not say how long it has worked, so the other relay's time decides.
+    let lasting = || {
+        working
+            .iter()
+            .filter(|peer| peer.routes.is_some() && peer.worked.is_none_or(|worked| worked > late_after))
+    };
+    let one = lasting().find(|peer| peer.worked.is_some())?;
+    let other = lasting().find(|peer| peer.routes != one.routes)?;
+    let text = format!(
+        "two relays on this table (database {}, and {}) have had different routes for over {}, and each relay \
+         applies its own routes to any event of the table",
+        one.session,
+        other.session,
+        text::age(late_after)
+    );
+    Some(Finding::warning(OTHER_ROUTES, text, ONE_CONFIGURATION))
+}
 
 #[cfg(test)]
 mod tests {
@@ -138,15 +252,49 @@ mod tests {
         ] {
             let [ours, theirs] =
                 [ours, theirs].map(|(url, cluster)| ConnectedNode::of(&format!("amqp://{url}"), cluster));
-            let found = |relay| {
-                let same: Vec<bool> = facts(&ours, "we", Some("routes"))
-                    .into_iter()
-                    .zip(facts(&theirs, relay, None))
-                    .map(|(a, b)| a == b)
-                    .collect();
-                find(&ours, &[Peer::new(String::new(), &same).unwrap()]).map(|it| it.is_error())
-            };
+            let found = |relay| verdict(&ours, &facts(&theirs, relay, Some("routes")));
             assert_eq!((found("they"), found("we")), (expected, None), "{ours:?} {theirs:?}");
+            let of_stage_1 = verdict(&ours, &facts(&theirs, "they", None));
+            assert_eq!(of_stage_1, expected.filter(|is_certain| *is_certain), "{ours:?} {theirs:?}");
+        }
+    }
+
+    /// Returns whether the relay with the facts `theirs` certainly has another broker, or `None` if it is no obstacle.
+    fn verdict(ours: &ConnectedNode, theirs: &[String]) -> Option<bool> {
+        let same = facts(ours, "we", Some("routes")).into_iter().zip(theirs).map(|(a, b)| a == *b);
+        let likeness = Likeness(same.enumerate().map(|(bit, same)| i32::from(same) << bit).sum());
+        let peers = Peers { working: vec![Peer { likeness, ..peer(None, None) }], ..Peers::default() };
+        let found = obstacle(ours, &peers);
+        assert_eq!(obstacles(ours).contains(&likeness), found.is_some());
+        found.map(|obstacle| obstacle.is_certain)
+    }
+
+    fn peer(routes: Option<i64>, worked_s: Option<u64>) -> Peer {
+        let worked = worked_s.map(Duration::from_secs);
+        Peer {
+            session: String::new(),
+            likeness: Likeness(0),
+            same_routes: None,
+            routes,
+            interval: None,
+            worked,
+        }
+    }
+
+    #[test]
+    fn different_routes_raise_an_alert_once_both_relays_have_worked_for_the_time() {
+        for (relays, expected) in [
+            (&[(Some(1), Some(61)), (Some(2), Some(61))][..], true),
+            (&[(Some(1), Some(61)), (Some(2), Some(60))], false),
+            (&[(Some(1), Some(61)), (Some(1), Some(61))], false),
+            (&[(Some(1), Some(61)), (None, Some(61))], false),
+            (&[(Some(1), None), (Some(2), Some(61))], true),
+            (&[(Some(1), None), (Some(2), Some(60))], false),
+            (&[(Some(1), None), (Some(2), None)], false),
+            (&[(Some(2), Some(5)), (Some(1), Some(61)), (Some(2), Some(61))], true),
+        ] {
+            let working = Vec::from_iter(relays.iter().map(|&(routes, worked_s)| peer(routes, worked_s)));
+            assert_eq!(lasting_routes(&working, Duration::from_secs(60)).is_some(), expected, "{relays:?}");
         }
     }
 }

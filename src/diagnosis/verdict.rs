@@ -1,14 +1,14 @@
-//! Checks both servers, the table, the sources and the named queues once, for `outboxd alerts`. `alerts.rs` and
-//! `queues.rs` judge what it finds.
+//! Checks both servers, the table, its relays, the sources and the named queues once, for `outboxd alerts`.
+//! `alerts.rs`, `split.rs` and `queues.rs` judge what it finds.
 
 use std::time::Duration;
 
-use super::{ServerState, alerts, queues, sources};
+use super::{ServerState, alerts, queues, sources, split};
 use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server};
 use crate::outbox::{AlertFacts, Outbox};
-use crate::publisher::{CLOSE_MAX, Session, State};
+use crate::publisher::{CLOSE_MAX, ConnectedNode, Session, State};
 use crate::source::{Counting, grouped};
 
 /// The broker gets this many probes before it counts as not answering, because one slow confirm shows no failure.
@@ -34,8 +34,13 @@ impl Verdict {
         let late_after = alerts::late_after(wait_max, settings.interval);
         let mut findings = Vec::new();
         let mut queue_alerts = Vec::new();
-        let database = check_database(settings, late_after, &mut findings);
+        let mut outbox = Outbox::with(settings);
+        let mut database = check_database(&mut outbox, settings, late_after, &mut findings);
         let broker = check_broker(settings, &mut findings, &mut queue_alerts);
+        if database.is_ok() {
+            database = relay_alerts(&mut outbox, broker.as_ref().ok(), late_after)
+                .map(|alerts| findings.extend(alerts));
+        }
 
         let mut failures = Vec::new();
         for (server, error) in [("broker", broker.err()), ("database", database.err())] {
@@ -55,8 +60,24 @@ impl Verdict {
     }
 }
 
-fn check_database(settings: &Settings, late_after: Duration, findings: &mut Vec<Finding>) -> Result<()> {
-    let mut outbox = Outbox::with(settings);
+/// Returns the alerts about the relays of the table. `connected_to` is `None` if the broker cannot be used.
+pub(crate) fn relay_alerts(
+    outbox: &mut Outbox,
+    connected_to: Option<&ConnectedNode>,
+    late_after: Duration,
+) -> Result<Vec<Finding>> {
+    let facts = connected_to.map(|node| split::facts(node, "alerts", None));
+    let peers = outbox.peers(facts.unwrap_or_default())?;
+    let with_command = |alert: Finding| alerts::pointing_to_check(alert.item, alert, outbox.table());
+    Ok(split::alerts(connected_to, &peers, late_after).into_iter().map(with_command).collect())
+}
+
+fn check_database(
+    outbox: &mut Outbox,
+    settings: &Settings,
+    late_after: Duration,
+    findings: &mut Vec<Finding>,
+) -> Result<()> {
     let table = &settings.database.table;
     if outbox.server()?.read_only {
         let text = "the database is a standby, so no event can be marked as published";
@@ -66,25 +87,26 @@ fn check_database(settings: &Settings, late_after: Duration, findings: &mut Vec<
         findings.push(alerts::pointing_to_check("read_only", alerts::read_only(&scope), table));
     }
 
-    let facts = AlertFacts::read_with_cheap_history(&mut outbox)?;
+    let facts = AlertFacts::read_with_cheap_history(outbox)?;
     // If row security hides all rows, the table only looks empty.
     if let Some(error) = facts.hidden.as_ref().and_then(Finding::to_error) {
         return Err(error);
     }
     findings.extend(alerts::of_hidden_rows(&facts, table));
     findings.extend(alerts::of_events(&facts, late_after, settings));
-    for survey in sources::survey(&mut outbox, Counting::Late(late_after))? {
+    for survey in sources::survey(outbox, Counting::Late(late_after))? {
         findings.extend(alerts::of_source(&grouped(&survey.findings), table));
         findings.extend(alerts::of_late_rows(&survey, late_after, table));
     }
     Ok(())
 }
 
+/// Returns the node that has answered.
 fn check_broker(
     settings: &Settings,
     findings: &mut Vec<Finding>,
     queue_alerts: &mut Vec<Alert>,
-) -> Result<()> {
+) -> Result<ConnectedNode> {
     let mut session = Session::with(settings)?;
     *queue_alerts = queues::alerts(&mut session, settings);
 
@@ -95,13 +117,14 @@ fn check_broker(
         }
     }
     let state = ServerState::from(session.state());
+    let connected_to = session.connected_to.clone();
     session.close(CLOSE_MAX);
 
     if let ServerState::Blocked(_) = state {
         if let Some(finding) = state.finding(Server::Broker, &settings.database.table) {
             findings.insert(0, Finding { item: "broker", ..finding });
         }
-        return Ok(());
+        return Ok(connected_to);
     }
-    answer.map(drop)
+    answer.map(|_| connected_to)
 }

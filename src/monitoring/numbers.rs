@@ -10,7 +10,7 @@ use super::failures::{Failures, LastOutcome};
 use super::figures::Figures;
 use super::histogram::{self, Histogram};
 use super::history::{History, Sample};
-use crate::diagnosis::ServerState;
+use crate::diagnosis::{ServerState, split};
 use crate::error::finding::Finding;
 use crate::error::{Error, Server};
 use crate::event::{Event, Tally};
@@ -165,7 +165,7 @@ impl Numbers {
             Happening::OtherBroker { is_certain, reason } => {
                 let text =
                     format!("events {} split between two brokers", if is_certain { "are" } else { "may be" });
-                let finding = Finding::warning("relays", text, reason).fatal_if(is_certain);
+                let finding = Finding::warning(split::OTHER_BROKER, text, reason).fatal_if(is_certain);
                 self.findings.insert("relays", vec![finding]);
             }
             Happening::OtherBrokerGone => {

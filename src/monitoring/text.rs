@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 use super::figures::Figures;
 use super::histogram::Histogram;
 use super::numbers::{ByReason, Numbers};
-use crate::diagnosis::ServerState;
+use crate::diagnosis::{ServerState, split};
 use crate::error::finding::Finding;
 use crate::event::Reason;
 use crate::event::Tally;
@@ -77,6 +77,9 @@ pub(super) fn of_run(numbers: &Numbers, process: &[(&str, Option<f64>)]) -> Stri
     let reconnects = [("database", numbers.database.reconnects), ("broker", numbers.broker.reconnects)];
     out.labelled("outboxd_reconnects_total", "server", reconnects);
     out.single("outboxd_wakeups_total", numbers.wakeups as f64);
+    let is_found = |item| numbers.findings.values().flatten().any(|finding| finding.item == item);
+    let problems = [split::OTHER_BROKER, split::OTHER_ROUTES, split::STAND_BY];
+    out.labelled("outboxd_other_relays", "problem", problems.map(|item| (item, is_found(item).into())));
 
     out.figures(numbers.figures.as_ref());
     out.sources(numbers.figures.as_ref(), numbers.findings.get(subject::SOURCES));

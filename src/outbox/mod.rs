@@ -74,7 +74,7 @@ pub(crate) use claim::batch::{
 };
 pub(crate) use claim::destination::DestinationText;
 pub(crate) use claim::lease::Lease;
-pub(crate) use inspect::{Durability, Peer, RelayFacts};
+pub(crate) use inspect::{Announcement, Conditions, Durability, Likeness, Peer, Peers, RelayFacts, StandBy};
 pub(crate) use operate::alert_facts::{AlertFacts, Strays};
 pub(crate) use operate::backlog::{
     BacklogSample, Wait, are_many_scheduled, backoff_end, has_finished_before, sample_backlog,

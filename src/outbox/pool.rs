@@ -9,13 +9,13 @@ use crossbeam_channel::{Receiver, TryRecvError, unbounded};
 
 use crate::config::Database;
 use crate::config::Settings;
-use crate::error::Result;
+use crate::error::{Error, Result};
 
 use super::claim::idle::IdlePolls;
 use super::claim::queries::Begun;
 use super::connect::failure::{failure, met_moved_row};
 use super::connect::session::{DatabaseSession, SessionOpener};
-use super::inspect::Peer;
+use super::inspect::{Announcement, Peers};
 use super::sql::Statements;
 use super::table::definition::TableDefinition;
 use super::{Outbox, table};
@@ -39,8 +39,9 @@ const REPEATS_MAX: usize = 64;
 pub(crate) struct Pool {
     /// The sessions that are not in use. The last one is taken first.
     pub(crate) idle: Vec<PooledSession>,
-    /// The last idle session, once it is older than [`SESSION_LIFE`]. It stays open until the next login has ended,
-    /// because a server without free connections would give its place to another client.
+    /// The last idle session, once it is older than [`SESSION_LIFE`]. It stays open until the next session has
+    /// announced the relay. A server without free connections would give its place to another client, and a new relay
+    /// would find the table unattended.
     expired: Option<PooledSession>,
     opening: SessionOpener,
     /// Receives the sessions that background threads are pre-opening.
@@ -49,12 +50,12 @@ pub(crate) struct Pool {
     preopen_failed: Option<Instant>,
     /// Each session holds a weak reference to this value, so the weak count is the number of sessions, idle or in use.
     members: Arc<()>,
-    /// The relay's id and the description of its broker, which each new session makes visible to other relays. Relays
-    /// on one table compare these facts to notice that they publish to different brokers.
-    pub(super) facts: Vec<String>,
+    /// The values that each new session makes visible to other relays. This is `None` unless the pool belongs to a
+    /// working relay.
+    pub(super) announcement: Option<Announcement>,
     /// The other relays on the same table, as found by the newest session. The list stays here until the relay takes
     /// it.
-    pub(super) peers: Option<Vec<Peer>>,
+    pub(super) peers: Option<Peers>,
 }
 
 /// A database session, together with the SQL statements that were adapted to the table's columns when the session was
@@ -67,9 +68,9 @@ pub(crate) struct PooledSession {
     opened: Instant,
     /// True if the session is known to reach the server without a pooler.
     pub(super) is_direct: bool,
-    pub(super) has_met_peers: bool,
+    pub(super) has_announced: bool,
     /// The other relays on the same table, as found by this session. The list stays here until the pool takes it.
-    pub(super) peers: Option<Vec<Peer>>,
+    pub(super) peers: Option<Peers>,
     /// Set while this session opens a transaction in advance for the next claim (see `claim/ahead.rs`). The claim takes
     /// the transaction over by receiving from this channel.
     pub(super) ahead: Option<Receiver<Begun>>,
@@ -134,21 +135,26 @@ impl Outbox {
         Ok(TakenSession { pooled, result })
     }
 
-    /// Opens a session, and then closes the expired one. If the server has no free connection, the expired session is
-    /// renewed instead.
+    /// Opens a session that announces the relay, and then closes the expired one. If the server has no free connection,
+    /// the expired session is renewed instead.
     fn open_or_renew(&mut self) -> Result<PooledSession> {
         if Arc::weak_count(&self.pool.members) > SESSIONS_MAX {
             self.pool.expired = None;
         }
         let opened = self.pool.opening.open(&self.database);
-        let session = match (opened, self.pool.expired.take()) {
-            (Err(error), Some(expired)) if error.lacks_free_connection() => {
+        let mut expired = self.pool.expired.take();
+        let is_full = opened.as_ref().is_err_and(Error::lacks_free_connection);
+        let session = match expired.take_if(|_| is_full) {
+            Some(expired) => {
                 // A session that cannot be renewed is closed, which may free a connection.
                 expired.session.renew().or_else(|_| self.pool.opening.open(&self.database))?
             }
-            (opened, _) => opened?,
+            None => opened?,
         };
-        PooledSession::new(session, &self.database, Some(&self.config))
+        let mut pooled = PooledSession::new(session, &self.database, Some(&self.config))?;
+        pooled.announce(&self.database, self.pool.announcement.as_ref())?;
+        drop(expired);
+        Ok(pooled)
     }
 
     fn run_on<T>(
@@ -159,7 +165,7 @@ impl Outbox {
         // The session may have opened a transaction in advance for a claim that did not come. Dropping this receiver
         // makes the session roll that transaction back before `work` runs.
         pooled.ahead = None;
-        pooled.meet_peers(&self.database, &self.pool.facts)?;
+        pooled.announce(&self.database, self.pool.announcement.as_ref())?;
         self.pool.peers = pooled.peers.take().or(self.pool.peers.take());
         pooled.run(work)
     }
@@ -180,11 +186,11 @@ impl Outbox {
             let config = self.config.clone();
             let opened = opened.clone();
             let member = Arc::downgrade(&pool.members);
-            let facts = pool.facts.clone();
+            let announcement = pool.announcement.clone();
             let mut opening = pool.opening.clone();
             let open = move || {
                 let mut pooled = PooledSession::open(&database, Some(&config), &mut opening)?;
-                pooled.meet_peers(&database, &facts)?;
+                pooled.announce(&database, announcement.as_ref())?;
                 Ok(PooledSession { _member: member, ..pooled })
             };
             // If the thread cannot be spawned, no session is pre-opened, and a later claim opens its own.
@@ -213,19 +219,24 @@ impl Pool {
             expired: self.expired.take(),
             opening: self.opening.clone(),
             members: Arc::clone(&self.members),
-            facts: self.facts.clone(),
+            announcement: self.announcement.clone(),
             ..Self::default()
         }
     }
 
-    /// Takes back the sessions of a pool from [`Pool::split_off`]. The count of sessions and the facts are restored
-    /// too, because this pool has lost them if it was lent meanwhile to work that was abandoned.
+    /// Takes back the sessions of a pool from [`Pool::split_off`]. The count of sessions and the announcement are
+    /// restored too, because this pool has lost them if it was lent meanwhile to work that was abandoned.
     pub(super) fn rejoin(&mut self, other: Self) {
-        let Self { idle, members, facts, peers, .. } = other;
+        let Self { idle, members, announcement, peers, .. } = other;
         self.idle.splice(..0, idle);
         self.members = members;
-        self.facts = facts;
+        self.announcement = announcement;
         self.peers = self.peers.take().or(peers);
+    }
+
+    /// Ends the announcement, by closing the sessions that have made it.
+    pub(super) fn withdraw(&mut self) {
+        *self = Self { opening: self.opening.clone(), members: Arc::clone(&self.members), ..Self::default() };
     }
 
     /// Collects the sessions that have been pre-opened, and retires the expired ones.
@@ -326,7 +337,7 @@ impl PooledSession {
             definition: Arc::new(definition),
             opened: Instant::now(),
             is_direct: false,
-            has_met_peers: false,
+            has_announced: false,
             peers: None,
             ahead: None,
             begun: None,

@@ -7,7 +7,7 @@ use crate::clock::Timed;
 use crate::error::Result;
 use crate::policy::Settlement;
 
-use super::inspect::Peer;
+use super::inspect::{Announcement, Conditions, Meeting, Peers};
 use super::lend::Task;
 use super::settle::{self, Settling, late};
 use super::{Batch, Claim, ClaimRequest, Late, LateConfirm, Lease, Outbox, Settled};
@@ -62,14 +62,26 @@ pub(crate) trait Store {
     /// waiting and returns `None`.
     fn write_late(&mut self, due: Vec<LateConfirm>, is_cancelled: &dyn Fn() -> bool) -> Option<Result<Late>>;
 
-    /// Sets the relay's id and the description of its broker and its routes, which each new database session makes
-    /// visible to other relays. Relays on one table compare these facts to notice that they publish
-    /// to different places.
-    fn show_to_peers(&mut self, _facts: Vec<String>) {}
+    /// Announces that this relay works, if no other relay is an obstacle, and waits for the result as `write_late`
+    /// does.
+    fn meet_peers(
+        &mut self,
+        _own: Announcement,
+        _conditions: Conditions,
+        _is_cancelled: &dyn Fn() -> bool,
+    ) -> Option<Result<Meeting>> {
+        None
+    }
+
+    /// Sets the values that each new database session of a working relay makes visible to other relays.
+    fn announce(&mut self, _own: Announcement) {}
+
+    /// Makes this relay invisible to other relays.
+    fn withdraw(&mut self) {}
 
     /// Returns the other relays that work on the same table. Only a newly opened session looks for them, so the result
     /// is `None` if no session has looked since the last call.
-    fn take_peers(&mut self) -> Option<Vec<Peer>>;
+    fn take_peers(&mut self) -> Option<Peers>;
 }
 
 impl Store for Outbox {
@@ -119,11 +131,24 @@ impl Store for Outbox {
         self.lend_pool_and_wait(move |outbox| late::write_confirms(outbox, &due), is_cancelled)
     }
 
-    fn show_to_peers(&mut self, facts: Vec<String>) {
-        self.pool.facts = facts;
+    fn meet_peers(
+        &mut self,
+        own: Announcement,
+        conditions: Conditions,
+        is_cancelled: &dyn Fn() -> bool,
+    ) -> Option<Result<Meeting>> {
+        self.lend_pool_and_wait(move |outbox| outbox.meet(&own, &conditions), is_cancelled)
     }
 
-    fn take_peers(&mut self) -> Option<Vec<Peer>> {
+    fn announce(&mut self, own: Announcement) {
+        self.pool.announcement = Some(own);
+    }
+
+    fn withdraw(&mut self) {
+        self.pool.withdraw();
+    }
+
+    fn take_peers(&mut self) -> Option<Peers> {
         self.pool.peers.take()
     }
 }

@@ -23,13 +23,13 @@ use std::time::{Duration, Instant};
 
 use crate::clock::{self, Timed};
 use crate::config::Settings;
-use crate::diagnosis::split;
 use crate::error::{Error, Result};
 use crate::event::{Tally, last_error};
-use crate::outbox::{Batch, ClaimRequest, ClaimResult, ClaimScope, Lease, Settled, Store};
+use crate::outbox::{Announcement, Batch, ClaimRequest, ClaimResult, ClaimScope, Lease, Settled, Store};
 use crate::publisher::{JobResult, State, blocked, lost};
 
 use super::Stop;
+use super::admission::{Admission, facts};
 use super::broker::{Connection, Connector};
 use super::claim_size::{ClaimSize, FIRST_ROWS};
 use super::concurrency::{CLAIMS_MAX, DrainMode, are_workers_busy, should_wait_for_session};
@@ -127,6 +127,7 @@ pub(super) struct Drain<'a, T: Store, C> {
 // These are the steps of the loop in `drain`, in their order.
 impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
     /// Connects to the broker if necessary, and writes to the table the confirms that earlier drains could not write.
+    /// Fails if another relay of the table has, or may have, another broker, and was there first.
     pub(super) fn begin<B: Connector<Connection = C>>(
         engine: &'a mut Engine<T, B>,
         cursor: &'a mut dyn Cursor,
@@ -136,6 +137,11 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
         engine.maintain_broker();
         // A lost connection may still hold confirms, which must be read before it is replaced.
         engine.receive_late();
+        engine.seek_admission(mode, stop)?;
+        if let Some(obstacle) = engine.admission.obstacle() {
+            return Err(obstacle.error());
+        }
+
         let Engine {
             config,
             table,
@@ -146,16 +152,17 @@ impl<'a, T: Store, C: Connection> Drain<'a, T, C> {
             claim_size,
             last_claim_number,
             report,
+            admission,
             id,
             routes_fact,
         } = engine;
 
         let broker = link.connect_if_needed(config, stop)?;
         report.connected_to(broker.node());
-        // Stage 1 sends only its own application's events, so it need not have the routes of the others.
-        let routes = (mode != DrainMode::OnRequest).then_some(routes_fact.as_str());
-        let facts = broker.node().map(|node| split::facts(node, id, routes));
-        table.show_to_peers(facts.unwrap_or_default());
+        if let (Admission::Working { since }, Some(node)) = (admission, broker.node()) {
+            let facts = facts(node, id, routes_fact, mode);
+            table.announce(Announcement { facts, interval: config.interval, working_since: *since });
+        }
         report.record_broker_state(broker.state());
 
         receive_late_confirms(broker, pending, destinations, LATE_CONFIRMS_MAX);

@@ -11,6 +11,7 @@ use crate::event::{Attempt, Outcome};
 use crate::outbox::{Outbox, Store};
 use crate::publisher::{CLOSE_MAX, JobId, JobResult, State};
 
+use super::admission::Admission;
 use super::broker::{Connection, Connector, RabbitMq};
 use super::claim_size::ClaimSize;
 use super::destinations::{Destinations, Revisit, State as DestinationState};
@@ -42,6 +43,7 @@ pub(super) struct Engine<T: Store = Outbox, B: Connector = RabbitMq> {
     /// that a confirm which arrives after its drain has ended is not attributed to a newer claim.
     pub(super) last_claim_number: u64,
     pub(super) report: Reporter,
+    pub(super) admission: Admission,
     /// A random id of this relay. To check that all relays use the same broker, each looks at the database sessions of
     /// the others. This id lets the relay recognise its own sessions and skip them.
     pub(super) id: String,
@@ -87,6 +89,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
             claim_size: ClaimSize::new(&config),
             last_claim_number: 0,
             report: Reporter::new(&config.database.table),
+            admission: Admission::Newcomer,
             id: ulid::Ulid::generate().to_string(),
             routes_fact: split::routes_fact(&config.routing),
             config,

@@ -37,6 +37,7 @@ mod open_claim;
 
 // These modules serve the main path: they say where and how much to claim, keep the order per key, survive faults, and
 // report to the log and the observers.
+mod admission;
 mod broker;
 mod claim_size;
 mod concurrency;
@@ -53,6 +54,7 @@ mod report;
 mod setup;
 mod snapshot;
 mod sources;
+mod stand_by;
 mod tick;
 mod walk;
 
@@ -68,6 +70,7 @@ use std::time::{Duration, Instant};
 use crate::clock;
 use crate::config::Config;
 use crate::config::Settings;
+use crate::error::{Error, Server};
 use crate::event::Tally;
 use crate::outbox::Outbox;
 use crate::source::Mover;
@@ -118,6 +121,14 @@ const AWAITED_BY_TICK: [DestinationState; 1] = [DestinationState::PossiblySilent
 const AWAITED_BEFORE_EXIT: [DestinationState; 3] =
     [DestinationState::PossiblySilent, DestinationState::Untried, DestinationState::Undecided];
 
+/// Says what a polling relay does if a working relay certainly publishes to another broker.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum OnRefusal {
+    /// The relay reports an outage until the other relay is gone, because its host must go on.
+    Wait,
+    Return,
+}
+
 /// The result of [`Relay::tick`] or [`Relay::drain`].
 // This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone)]
@@ -135,8 +146,10 @@ pub struct Tick {
 
 /// The relay for one table and one broker. It keeps its connections to both from tick to tick.
 ///
-/// Any number of relays may work on one table, in one process or in many, with equal or different configurations. They
-/// share nothing but the table.
+/// Any number of relays may work on one table, in one process or in many. They share nothing but the table, and must
+/// publish to the same broker. A new relay claims nothing while a working one has, or may have, another broker. Its
+/// ticks then fail with [`Kind::Configuration`](crate::error::Kind::Configuration), except that `run` and `spawn` stand
+/// by without an error if the broker may be the same. `docs/scaling.md` has the rules.
 ///
 /// | way to run | returns | applies `retention` and `listen` | checks the table |
 /// |---|---|---|---|
@@ -255,8 +268,25 @@ impl Relay {
         self.run_reporting(stop, |_, _| {})
     }
 
+    /// Works like [`Relay::run`], for a process that does nothing else.
+    ///
+    /// # Errors
+    /// Before this relay began to work, it has met one that certainly publishes to another broker.
+    #[allow(dead_code)]
+    pub(crate) fn run_unless_refused(&mut self, stop: &Stop) -> Result<Tally, Error> {
+        let total = self.poll(stop, OnRefusal::Return, |_, _| {});
+        match self.engine.admission.refusal() {
+            Some(error) => Err(error),
+            None => Ok(total),
+        }
+    }
+
     /// Does the work of [`Relay::run`], and calls `on_tick` after each tick.
-    fn run_reporting(&mut self, stop: &Stop, mut on_tick: impl FnMut(&Self, &Tick)) -> Tally {
+    fn run_reporting(&mut self, stop: &Stop, on_tick: impl FnMut(&Self, &Tick)) -> Tally {
+        self.poll(stop, OnRefusal::Wait, on_tick)
+    }
+
+    fn poll(&mut self, stop: &Stop, on_refusal: OnRefusal, mut on_tick: impl FnMut(&Self, &Tick)) -> Tally {
         // Other relays may wait on the caller's signal, and each clone gets every nudge.
         let stop = &stop.clone();
         let _wake_up = self.wake_up(stop);
@@ -268,7 +298,12 @@ impl Relay {
         self.walk.begin_polling();
 
         while !stop.requested() {
-            let mut tick = match self.first_confirm.before_tick(&mut self.engine, stop) {
+            let checked = self.first_confirm.before_tick(&mut self.engine, stop);
+            let mut tick = match checked.and_then(|()| self.engine.seek_admission(DrainMode::Poll, stop)) {
+                Ok(()) if on_refusal == OnRefusal::Return && self.engine.admission.refusal().is_some() => {
+                    break;
+                }
+                Ok(()) if self.engine.admission.obstacle().is_some() => self.stand_by(stop),
                 Ok(()) => self.sources.tick(&mut self.engine, &mut self.walk, stop),
                 Err(error) => self.engine.tick_with(&mut self.walk, DrainMode::Poll, stop, |_, _| Err(error)),
             };
@@ -281,6 +316,11 @@ impl Relay {
                 has_checked_setup = true;
             }
             self.inspect(&tick, stop);
+            self.stay_visible(&tick, stop);
+            if self.engine.admission.obstacle().is_some() {
+                self.wait_for_next_look(stop);
+                continue;
+            }
 
             let next = self.engine.next_tick(&self.walk, &tick, &mut next_poll);
             let deferred = self.walk.deferred_until().filter(|at| *at < next && tick.trouble.is_none());
@@ -293,9 +333,8 @@ impl Relay {
     /// Checks the table for problems at intervals, because a migration can damage the table without causing an error,
     /// for example by dropping an index. Also looks for the cause of slow searches.
     fn inspect(&mut self, tick: &Tick, stop: &Stop) {
-        let pause = (INSPECT_POLLS * self.engine.config.interval).clamp(INSPECT_MIN, INSPECT_MAX);
         let is_down = tick.trouble.as_ref().is_some_and(|trouble| !trouble.error.may_be_of_table());
-        if is_down || stop.requested() || self.inspected.is_some_and(|at| at.elapsed() < pause) {
+        if is_down || stop.requested() || !self.is_inspection_due() {
             return;
         }
 
@@ -306,6 +345,22 @@ impl Relay {
         let was_search_slow = self.walk.take_was_slow();
         self.snapshot_log.update(&mut self.engine, was_search_slow, stop);
         self.inspected = Some(Instant::now());
+    }
+
+    fn is_inspection_due(&self) -> bool {
+        let pause = (INSPECT_POLLS * self.engine.config.interval).clamp(INSPECT_MIN, INSPECT_MAX);
+        self.inspected.is_none_or(|at| at.elapsed() >= pause)
+    }
+
+    /// Keeps a database session during an outage of the broker, in which no tick gets as far as the database. If the
+    /// database restarted meanwhile, a stand-by would otherwise take this relay to be gone.
+    fn stay_visible(&mut self, tick: &Tick, stop: &Stop) {
+        let lacks_broker =
+            tick.trouble.as_ref().is_some_and(|trouble| trouble.error.server() == Server::Broker);
+        if lacks_broker && self.engine.admission.is_working() && !stop.requested() {
+            // An error is ignored here, because a tick reports it once the broker is back.
+            self.outbox().lend_pool_and_wait(Outbox::stay_visible, || stop.requested());
+        }
     }
 
     /// Purges old events if there is time for that. Then waits until `next`, or until a nudge asks for an earlier poll.

@@ -64,6 +64,10 @@ impl Sources {
 
         // Connect to the broker first, so that no row is moved into the outbox while it could not be published.
         Drain::begin(engine, walk, DrainMode::Poll, stop)?;
+        // A stop may have ended the look for other relays, so this relay may not be allowed to work.
+        if stop.requested() {
+            return Ok(DrainEnd::Stopped);
+        }
         let mut publish = |engine: &mut Engine, mode| {
             let end = drain(engine, walk, mode, stop);
             if end == Ok(DrainEnd::NothingDue) {

@@ -14,5 +14,5 @@ pub(crate) const ROUTES: &str = "routes";
 /// The findings are about queues that confirm nothing.
 pub(crate) const DESTINATIONS: &str = "destinations";
 
-/// The findings are about a relay with different routes.
+/// The findings are about a relay that stands by, or has different routes.
 pub(crate) const OTHER_RELAYS: &str = "other relays";

@@ -63,7 +63,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
         self.report.silent(self.destinations.silences());
         self.report_broker_state();
         if let Some(peers) = self.table.take_peers() {
-            self.report.saw_peers(&peers);
+            self.saw_peers(&peers, mode);
         }
 
         let stopped = end == Ok(DrainEnd::Stopped);

@@ -9,7 +9,7 @@ use crate::message::SHORT_STRING_MAX;
 pub(super) const LIST: &str = "NAMES";
 
 /// The items of the alerts that can be switched off. The others say that a server or a named queue cannot be looked at.
-const IGNORABLE_ALERTS: [&str; 13] = [
+const IGNORABLE_ALERTS: [&str; 16] = [
     "due",
     "refused",
     "dead",
@@ -21,6 +21,9 @@ const IGNORABLE_ALERTS: [&str; 13] = [
     "read_only",
     "source",
     "source_late",
+    "other_broker",
+    "stand_by",
+    "other_routes",
     "no_consumer",
     "queue_length",
 ];

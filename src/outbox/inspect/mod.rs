@@ -20,7 +20,7 @@ use super::sql::Capabilities;
 use super::table::QueryResult;
 
 pub(crate) use durability::Durability;
-pub(crate) use peers::{Peer, RelayFacts};
+pub(crate) use peers::{Announcement, Conditions, Likeness, Meeting, Peer, Peers, RelayFacts, StandBy};
 pub use server::ServerFacts;
 pub use table::{Grants, Kind, Onlooker, Plan, Sees};
 

@@ -1,13 +1,21 @@
-//! Finds the other relays that work on the same table. With one statement, each new session announces a few facts about
-//! its relay through advisory locks, and compares them with the facts that other relays announce.
+//! Lets the relays of one table see each other. With one statement, each new session announces a few facts about its
+//! relay through advisory locks, and compares them with the facts that other relays announce. `diagnosis/split.rs`
+//! judges the differences.
 
-use postgres::Client;
+use std::time::{Duration, Instant};
+
+use postgres::{Client, Row};
 
 use crate::config::Database;
 use crate::error::Result;
-use crate::outbox::PooledSession;
+use crate::outbox::connect::failure::failure;
 use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 use crate::outbox::table::QueryResult;
+use crate::outbox::{Outbox, PooledSession};
+
+pub(super) const WHAT: &str = "looking for other relays";
+
+const _: &str = sql::status::PEERS;
 
 /// The facts that a relay announces to the other relays on its table.
 pub(crate) struct RelayFacts {
@@ -22,8 +30,8 @@ pub(crate) struct RelayFacts {
 }
 
 impl RelayFacts {
-    /// Returns the facts in the order in which they are announced, and in which [`Peer::new`] reads them. Other
-    /// versions of outboxd read this list too, as far as they know it, so its order must not change.
+    /// Returns the facts in the order in which they are announced, and in which [`Likeness`] has them. Other versions
+    /// of outboxd read this list too, as far as they know it, so its order must not change.
     pub(crate) fn into_list(self) -> Vec<String> {
         let Self { relay, vhost, cluster, is_cluster_named, hosts, routes } = self;
         let mut list = vec![relay, vhost, cluster, is_cluster_named.to_string(), hosts];
@@ -32,79 +40,238 @@ impl RelayFacts {
     }
 }
 
-/// A relay's session on the same table. Each flag says whether that relay announces the same fact as this relay.
+/// Says which facts of another relay are equal to this relay's. It has a bit for each fact.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Likeness(pub(crate) i32);
+
+impl Likeness {
+    pub(crate) fn all() -> impl Iterator<Item = Self> {
+        (0..1 << 6).map(Self)
+    }
+
+    /// Returns whether the session is another one of this relay's own.
+    pub(crate) fn same_relay(self) -> bool {
+        self.has(0)
+    }
+
+    pub(crate) fn same_vhost(self) -> bool {
+        self.has(1)
+    }
+
+    pub(crate) fn same_cluster(self) -> bool {
+        self.has(2)
+    }
+
+    /// Returns whether both clusters were given a name, or neither was.
+    pub(crate) fn same_naming(self) -> bool {
+        self.has(3)
+    }
+
+    pub(crate) fn same_hosts(self) -> bool {
+        self.has(4)
+    }
+
+    /// Returns whether the other relay announces routes, whichever they are. Stage 1 announces none.
+    pub(crate) fn has_routes(self) -> bool {
+        self.has(5)
+    }
+
+    fn has(self, bit: u32) -> bool {
+        self.0 & (1 << bit) != 0
+    }
+}
+
+/// A session of a relay that works on the same table.
+#[derive(Debug, Clone)]
 pub(crate) struct Peer {
     /// The description of the database session, such as `session 42 of app from 10.0.0.7`.
     pub(crate) session: String,
-    /// True if the session is another one of this relay's own.
-    pub(crate) same_relay: bool,
-    pub(crate) same_vhost: bool,
-    pub(crate) same_cluster: bool,
-    /// True if both clusters were given a name, or neither was.
-    pub(crate) same_naming: bool,
-    pub(crate) same_hosts: bool,
-    /// This is `None` unless both relays announce their routes. Older relays do not.
+    pub(crate) likeness: Likeness,
+    /// This is `None` unless both relays announce their routes.
     pub(crate) same_routes: Option<bool>,
+    /// A hash of the relay's routes.
+    pub(crate) routes: Option<i64>,
+    /// The relay's poll interval. Older relays announce neither this nor the next value.
+    pub(crate) interval: Option<Duration>,
+    pub(crate) worked: Option<Duration>,
 }
 
-impl Peer {
-    /// Names the flags in `same`, which has the order of [`RelayFacts::into_list`]. Returns `None` if the session lacks
-    /// one of the facts that every relay announces.
-    pub(crate) fn new(session: String, same: &[bool]) -> Option<Self> {
-        let (&[same_relay, same_vhost, same_cluster, same_naming, same_hosts], rest) =
-            same.split_first_chunk::<5>()?;
-        let same_routes = match *rest {
-            [same_routes] => Some(same_routes),
-            _ => None,
-        };
-        Some(Self { session, same_relay, same_vhost, same_cluster, same_naming, same_hosts, same_routes })
+/// A session of a relay that stands by on the same table.
+#[derive(Debug, Clone)]
+pub(crate) struct StandBy {
+    pub(crate) session: String,
+    pub(crate) waited: Duration,
+}
+
+/// The sessions of the other relays on a table.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Peers {
+    pub(crate) working: Vec<Peer>,
+    pub(crate) standing_by: Vec<StandBy>,
+}
+
+/// The values that a working relay announces.
+#[derive(Debug, Clone)]
+pub(crate) struct Announcement {
+    /// The list of [`RelayFacts::into_list`].
+    pub(crate) facts: Vec<String>,
+    pub(crate) interval: Duration,
+    pub(crate) working_since: Instant,
+}
+
+/// The conditions on which a relay may announce that it works.
+#[derive(Debug, Clone)]
+pub(crate) struct Conditions {
+    /// If this is false, the relay does not work even if it meets no obstacle.
+    pub(crate) may_work: bool,
+    /// A working relay with one of these values keeps this relay from working.
+    pub(crate) obstacles: Vec<Likeness>,
+    /// If the relay does not work, it announces that it has stood by for this time.
+    pub(crate) waited: Option<Duration>,
+}
+
+impl Conditions {
+    const NONE: Self = Self { may_work: true, obstacles: Vec::new(), waited: None };
+}
+
+/// The result of looking for other relays.
+#[derive(Default)]
+pub(crate) struct Meeting {
+    pub(crate) peers: Peers,
+    /// True if the relay's [`Conditions`] are met.
+    pub(crate) works: bool,
+    /// True if the session is known to reach the server without a pooler.
+    is_direct: bool,
+}
+
+impl Outbox {
+    /// Announces that this relay works, if the `conditions` are met. No other relay can begin to work between the check
+    /// and the announcement.
+    pub(in crate::outbox) fn meet(&mut self, own: &Announcement, conditions: &Conditions) -> Result<Meeting> {
+        let database = self.database.clone();
+        self.with_session(|pooled| pooled.meet(&database, own, conditions))
+    }
+
+    /// Returns the other relays, compared with `facts`, and announces nothing. A role that may not look finds none.
+    pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Peers> {
+        let table = quoted_table(&self.database.table);
+        self.with_session(|pooled| {
+            let (table, facts) = (table.clone(), facts.clone());
+            pooled.session.call(WHAT, move |client| {
+                let peers = look(client, &table, facts).map_err(|error| failure(WHAT, &error));
+                peers.or_else(|error| if error.is_transient() { Err(error) } else { Ok(Peers::default()) })
+            })
+        })
+    }
+
+    /// Makes sure that this relay has a session, because only a session makes it visible to other relays.
+    pub(crate) fn stay_visible(&mut self) -> Result<()> {
+        // Only a query shows whether the server has closed an idle session.
+        self.in_transaction("checking the database session", |_| Ok(()))
+    }
+
+    /// Begins a claim and rolls it back, without locking a row. This fails if the relay could not claim events.
+    pub(crate) fn rehearse_claim(&mut self) -> Result<()> {
+        let what = "checking that events could be claimed";
+        self.with_session(|pooled| {
+            pooled.session.ensure_commits_finish()?;
+            let rehearsal = format!("{};\nrollback", pooled.statements.of(sql::claim::BEGIN));
+            pooled.session.call(what, move |client| {
+                client.batch_execute(&rehearsal).map_err(|error| failure(what, &error))
+            })
+        })
     }
 }
 
 impl PooledSession {
-    pub(in crate::outbox) fn meet_peers(&mut self, database: &Database, facts: &[String]) -> Result<()> {
-        if facts.is_empty() || self.has_met_peers {
-            return Ok(());
-        }
-        self.has_met_peers = true;
-
-        let table = quoted_table(&database.table);
-        let facts = facts.to_vec();
-        let name = self.session.application_name.clone();
-        let found =
-            self.session.call_with_prepared("looking for other relays", move |client, prepared| {
-                // An error is ignored, because a role that may not run this statement can still relay events.
-                let Ok((peers, is_direct)) = show(client, &table, &facts, Some(&name)) else {
-                    return Ok(None);
-                };
-                if is_direct {
-                    prepared.allow();
-                }
-                Ok(Some((peers, is_direct)))
-            })?;
-        if let Some((peers, is_direct)) = found {
-            self.peers = Some(peers);
-            self.is_direct = is_direct;
+    /// Announces a working relay on this session, unless the session has done that before.
+    pub(in crate::outbox) fn announce(
+        &mut self,
+        database: &Database,
+        own: Option<&Announcement>,
+    ) -> Result<()> {
+        if let (Some(own), false) = (own, self.has_announced) {
+            self.peers = Some(self.meet(database, own, &Conditions::NONE)?.peers);
         }
         Ok(())
     }
+
+    fn meet(&mut self, database: &Database, own: &Announcement, conditions: &Conditions) -> Result<Meeting> {
+        let table = quoted_table(&database.table);
+        let (own, conditions) = (own.clone(), conditions.clone());
+        let name = self.session.application_name.clone();
+        let meeting = self.session.call_with_prepared(WHAT, move |client, prepared| {
+            let meeting = match meet(client, &table, &own, &conditions, Some(&name)) {
+                Ok(meeting) => meeting,
+                Err(error) => {
+                    let error = failure(WHAT, &error);
+                    if error.is_transient() && !conditions.obstacles.is_empty() {
+                        return Err(error);
+                    }
+                    // A role that may not run this statement can still relay events, and a working relay goes on.
+                    Meeting { works: conditions.may_work, ..Meeting::default() }
+                }
+            };
+            if meeting.is_direct {
+                prepared.allow();
+            }
+            Ok(meeting)
+        })?;
+        self.is_direct = meeting.is_direct;
+        self.has_announced = meeting.works;
+        Ok(meeting)
+    }
 }
 
-/// Announces `facts` to other relays. Returns those relays, and whether this session is known to reach the server
-/// without a pooler. If `application_name` is `None`, the session only reads and announces nothing.
-pub(super) fn show(
+/// Returns the other relays, compared with `facts`, and announces nothing.
+pub(super) fn look(client: &mut Client, table: &str, facts: Vec<String>) -> QueryResult<Peers> {
+    let own = Announcement { facts, interval: Duration::ZERO, working_since: Instant::now() };
+    Ok(meet(client, table, &own, &Conditions::NONE, None)?.peers)
+}
+
+fn meet(
     client: &mut Client,
     table: &str,
-    facts: &[String],
+    own: &Announcement,
+    conditions: &Conditions,
     application_name: Option<&str>,
-) -> QueryResult<(Vec<Peer>, bool)> {
-    let mut peers = Vec::new();
-    let mut is_direct = false;
-    for row in client.rows(sql::status::PEERS, values![table, facts, application_name])? {
-        is_direct = row.try_get("is_direct")?;
-        if let Some(same) = row.try_get::<_, Option<Vec<bool>>>("same")? {
-            peers.extend(Peer::new(row.try_get("who")?, &same));
+) -> QueryResult<Meeting> {
+    let seconds = |time: Duration| i32::try_from(time.as_secs()).unwrap_or(i32::MAX);
+    let values = values![
+        table,
+        facts = &own.facts,
+        application_name,
+        may_work = conditions.may_work,
+        obstacles = Vec::from_iter(conditions.obstacles.iter().map(|likeness| likeness.0)),
+        interval_s = seconds(own.interval),
+        worked_s = seconds(own.working_since.elapsed()),
+        waited_s = conditions.waited.map(seconds),
+    ];
+
+    let mut meeting = Meeting::default();
+    for row in client.rows(sql::peers::MEET, values)? {
+        meeting.works = row.try_get("works")?;
+        meeting.is_direct = row.try_get("is_direct")?;
+        let session = row.try_get("who")?;
+        // A session that has gone on to work still has the lock with which it stood by.
+        if row.try_get::<_, Option<bool>>("is_working")? == Some(true) {
+            meeting.peers.working.push(Peer {
+                session,
+                likeness: Likeness(row.try_get("likeness")?),
+                same_routes: row.try_get("same_routes")?,
+                routes: row.try_get("routes")?,
+                interval: duration(&row, "interval_s")?,
+                worked: duration(&row, "worked_s")?,
+            });
+        } else if let Some(waited) = duration(&row, "waited_s")? {
+            meeting.peers.standing_by.push(StandBy { session, waited });
         }
     }
-    Ok((peers, is_direct))
+    Ok(meeting)
+}
+
+/// Reads a number of seconds. A negative number counts as zero, because the server's clock may have been set back.
+fn duration(row: &Row, column: &str) -> QueryResult<Option<Duration>> {
+    let seconds: Option<i64> = row.try_get(column)?;
+    Ok(seconds.map(|seconds| Duration::from_secs(seconds.try_into().unwrap_or(0))))
 }

@@ -10,7 +10,7 @@ use crate::error::{Kind, Result};
 use crate::outbox::table::QueryResult;
 
 use super::Inspector;
-use super::peers::{self, Peer};
+use super::peers::{self, Peers};
 use crate::outbox::connect::failure::standby_missing;
 use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::connect::target::Commits;
@@ -125,13 +125,10 @@ impl Inspector {
         })
     }
 
-    /// Returns the sessions of the relays that work on this table, and for each whether it announces the same `facts`.
-    pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Vec<Peer>> {
+    /// Returns the sessions of the relays on this table, compared with `facts`.
+    pub(crate) fn peers(&mut self, facts: Vec<String>) -> Result<Peers> {
         let table = quoted_table(&self.database.table);
-        self.in_transaction("looking for other relays", move |client| {
-            let (peers, _is_direct) = peers::show(client, &table, &facts, None)?;
-            Ok(peers)
-        })
+        self.in_transaction(peers::WHAT, move |client| peers::look(client, &table, facts))
     }
 
     /// Returns the transactions and replication slots that keep vacuum from removing dead rows. The arguments are those

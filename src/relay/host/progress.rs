@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Instant, SystemTime};
 
 use crate::config::Settings;
+use crate::diagnosis::split::OtherBroker;
 use crate::error::finding::Finding;
 use crate::error::{Error, Kind};
 use crate::event::Tally;
@@ -67,6 +68,7 @@ impl Shared {
         let findings = |about| relay.engine.report.findings(about).iter();
         let source_error = findings(subject::SOURCES).find_map(Finding::to_error);
         let paused = findings(subject::ROUTES).chain(findings(subject::DESTINATIONS)).next();
+        let other_broker = relay.engine.admission.obstacle().map(OtherBroker::error);
 
         let mut progress = self.progress();
         progress.status.total += tick.tally;
@@ -78,6 +80,6 @@ impl Shared {
             progress.moved_all_before = relay.sources.mover.moved_all_before();
         }
         let pause_error = paused.map(|finding| Error::new(Kind::Unpublished, finding.to_string()));
-        progress.obstacle = source_error.or(pause_error);
+        progress.obstacle = other_broker.or(source_error).or(pause_error);
     }
 }

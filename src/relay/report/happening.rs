@@ -95,8 +95,9 @@ pub enum Happening<'a> {
     /// The relay is now connected to this RabbitMQ node, given as `host:port`. This is emitted only if the URL leads to
     /// several nodes.
     BrokerNode(&'a str),
-    /// Another relay on this table publishes to another broker, so each broker gets only a part of the events. This is
-    /// emitted each time the other relay is seen.
+    /// Another relay on this table publishes to another broker, so each broker gets only a part of the events. This
+    /// happens only if the two relays could not see each other when the second one started, or if one has changed its
+    /// broker since. It is emitted each time the other relay is seen.
     OtherBroker {
         /// True if the other relay certainly uses another broker or virtual host. False if the two relays may only be
         /// connected to different nodes of one cluster, which cannot be ruled out unless the cluster was given a name.
@@ -112,7 +113,8 @@ pub enum Happening<'a> {
     Findings {
         /// Says what was checked: `"table"` for the outbox table, `"sources"` for the application's own tables from
         /// which the relay moves rows into the outbox, `"routes"` for a configuration without a usable destination,
-        /// `"destinations"` for queues that confirm nothing, and `"other relays"` for a relay with different routes.
+        /// `"destinations"` for queues that confirm nothing, and `"other relays"` for a relay that stands by or has
+        /// different routes.
         about: &'static str,
         /// The problems that were found. The list is empty if there are none.
         findings: &'a [Finding],

@@ -26,7 +26,7 @@ use crate::error::{Error, Server};
 use crate::event::Reason;
 use crate::event::{Event, Tally};
 use crate::message::Message;
-use crate::outbox::{Peer, Unsettled};
+use crate::outbox::{Peers, Unsettled};
 use crate::policy::Settlement;
 use crate::publisher::{ConnectedNode, State};
 use crate::relay::subject;
@@ -40,9 +40,9 @@ use line::LogLine;
 /// The log gets at most this many findings of one check.
 const FINDINGS_LOGGED_MAX: usize = 100;
 
-/// The relay warns when another relay on the same table has a different broker or different routes. The warning ends
-/// once that relay has not been seen for this long. One check is not enough, because the other relay is invisible while
-/// it has no database session.
+/// The relay warns when another relay on the same table stands by, or has a different broker or different routes. The
+/// warning ends once that relay has not been seen for this long. One check is not enough, because the other relay is
+/// invisible while it has no database session.
 const SPLIT_GONE_AFTER: Duration = Duration::from_secs(45);
 
 /// The log repeats its warning about a relay with another broker at this interval.
@@ -69,8 +69,8 @@ pub(super) struct Reporter {
     node: Option<ConnectedNode>,
     /// This is set while another relay on the table seems to publish to another broker.
     split: Option<SplitSighting>,
-    /// The last time at which a relay with different routes was seen, while the warning about it lasts.
-    other_routes_seen: Option<Instant>,
+    /// The warnings about a relay that stands by or has different routes, each with the time of its last sighting.
+    other_relays: Vec<(Finding, Instant)>,
     /// The problems that the latest checks found, by what was checked. They are kept so that a lasting problem is
     /// logged only once.
     findings: BTreeMap<&'static str, Vec<Finding>>,
@@ -265,25 +265,33 @@ impl Reporter {
             .log();
     }
 
-    /// Warns if another relay on this table has another broker or other routes.
-    pub(super) fn saw_peers(&mut self, peers: &[Peer]) {
-        self.compare_brokers(peers);
-        self.compare_routes(peers);
+    /// Reports that the relay has stood by, and now works.
+    pub(super) fn took_over(&mut self) {
+        log::info!("the other relay is gone, so this relay takes over");
+        self.findings.remove(subject::OTHER_RELAYS);
+        self.found(subject::OTHER_RELAYS, Vec::new());
     }
 
-    fn compare_routes(&mut self, peers: &[Peer]) {
-        if let Some(finding) = split::other_routes(peers) {
-            // Only the first finding is reported. Later ones name other sessions, and so would each be logged.
-            if self.other_routes_seen.replace(clock::now()).is_none() {
-                self.found(subject::OTHER_RELAYS, vec![finding]);
+    /// Warns if another relay on this table stands by, or has another broker or other routes.
+    pub(super) fn saw_peers(&mut self, peers: &Peers) {
+        self.compare_brokers(peers);
+
+        for finding in [split::stand_by(peers), split::other_routes(peers)].into_iter().flatten() {
+            // Only the first finding of a kind is kept. Later ones name other sessions, and so would each be logged.
+            match self.other_relays.iter_mut().find(|(known, _)| known.item == finding.item) {
+                Some((_, seen)) => *seen = clock::now(),
+                None => self.other_relays.push((finding, clock::now())),
             }
-        } else if self.other_routes_seen.take_if(|seen| clock::since(*seen) > SPLIT_GONE_AFTER).is_some() {
-            self.found(subject::OTHER_RELAYS, Vec::new());
+        }
+        self.other_relays.retain(|(_, seen)| clock::since(*seen) <= SPLIT_GONE_AFTER);
+        let findings = Vec::from_iter(self.other_relays.iter().map(|(finding, _)| finding.clone()));
+        if findings != self.findings(subject::OTHER_RELAYS) {
+            self.found(subject::OTHER_RELAYS, findings);
         }
     }
 
-    fn compare_brokers(&mut self, peers: &[Peer]) {
-        let Some(split) = self.node.as_ref().and_then(|node| split::find(node, peers)) else {
+    fn compare_brokers(&mut self, peers: &Peers) {
+        let Some(split) = self.node.as_ref().and_then(|node| split::obstacle(node, peers)) else {
             if self.split.take_if(|last| clock::since(last.seen) > SPLIT_GONE_AFTER).is_some() {
                 LogLine::new(Level::Info, "events no longer appear to be split between two brokers").log();
                 self.emit(Happening::OtherBrokerGone);
@@ -291,8 +299,8 @@ impl Reporter {
             return;
         };
 
-        let is_certain = split.is_error();
-        let reason = split.to_string();
+        let is_certain = split.is_certain;
+        let reason = split.splitting();
         let seen = clock::now();
         let known = self
             .split
@@ -409,15 +417,29 @@ impl Reporter {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::outbox::{Likeness, Peer};
+
+    /// Returns one working relay, with which this relay has nothing in common.
+    fn stranger(session: &str) -> Peers {
+        let peer = Peer {
+            session: session.into(),
+            likeness: Likeness(0),
+            same_routes: Some(false),
+            routes: None,
+            interval: None,
+            worked: None,
+        };
+        Peers { working: vec![peer], ..Peers::default() }
+    }
 
     #[test]
     fn the_warning_about_a_relay_on_another_broker_ends_only_after_that_relay_is_long_gone() {
         let mut report =
             Reporter { node: Some(ConnectedNode::of("amqp://a", "shop")), ..Reporter::default() };
-        report.saw_peers(&[Peer::new("other".into(), &[false; 5]).unwrap()]);
-        report.saw_peers(&[]);
+        report.saw_peers(&stranger("other"));
+        report.saw_peers(&Peers::default());
         report.split.as_mut().unwrap().seen -= 2 * SPLIT_GONE_AFTER;
-        report.saw_peers(&[]);
+        report.saw_peers(&Peers::default());
         assert!(report.split.is_none());
     }
 
@@ -425,12 +447,12 @@ mod tests {
     fn different_routes_are_reported_once_and_until_that_relay_is_long_gone() {
         let mut report = Reporter::default();
         for session in ["session 1", "session 2"] {
-            report.saw_peers(&[Peer::new(session.into(), &[false; 6]).unwrap()]);
-            report.saw_peers(&[]);
+            report.saw_peers(&stranger(session));
+            report.saw_peers(&Peers::default());
             assert!(report.findings("other relays")[0].text.contains("session 1"));
         }
-        *report.other_routes_seen.as_mut().unwrap() -= 2 * SPLIT_GONE_AFTER;
-        report.saw_peers(&[]);
+        report.other_relays[0].1 -= 2 * SPLIT_GONE_AFTER;
+        report.saw_peers(&Peers::default());
         assert_eq!(report.findings("other relays"), []);
     }
 }

@@ -15,7 +15,7 @@ use crate::error::{Error, Kind, Result, Server};
 use crate::event::last_error::MissingConfirm;
 use crate::event::{Attempt, Event, Payload, Row, Tally};
 use crate::outbox::{
-    Batch, Chain, ClaimRequest, ClaimResult, ClaimScope, Late, LateConfirm, Lease, Peer, Settled, Store,
+    Batch, Chain, ClaimRequest, ClaimResult, ClaimScope, Late, LateConfirm, Lease, Peers, Settled, Store,
 };
 use crate::policy::Settlement;
 use crate::publisher::{Job, JobId, JobResult, NodeOrder, State, TokenExpiry};
@@ -332,7 +332,7 @@ impl Store for Scripted {
         Some(Ok(Late { written, ..Late::default() }))
     }
 
-    fn take_peers(&mut self) -> Option<Vec<Peer>> {
+    fn take_peers(&mut self) -> Option<Peers> {
         None
     }
 }

@@ -99,6 +99,7 @@ mod slow {
             - {series: outboxd_audit_success, values: '1+0x90'}\n      \
             - {series: outboxd_audit_timestamp_seconds, values: '0+0x90'}\n      \
             - {series: outboxd_broker_blocked, values: '0+0x90'}\n      \
+            - {series: outboxd_other_relays, values: '0+0x44 1+0x5 0+0x40'}\n      \
             - {series: 'outboxd_events_dead_total{reason=\"unroutable\"}', values: '4+0x90'}\n      \
             - {series: 'outboxd_events{status=\"dead\"}', values: '0+0x90'}\n      \
             - {series: outboxd_source_oldest_pending_age_seconds, values: '604800+0x90'}\n      \
@@ -116,6 +117,7 @@ mod slow {
             ("OutboxdServerDown", "outboxd_up{server=\"broker\"}", "0+0x90", "server: broker"),
             ("OutboxdBrokerBlocked", "outboxd_broker_blocked", "1+0x90", ""),
             ("OutboxdSilentDestination", "outboxd_silent_destination{routing_key=\"q\"}", "1+0x90", ""),
+            ("OutboxdRelaysDiffer", "outboxd_other_relays{problem=\"stand_by\"}", "1+0x90", ""),
             ("OutboxdDeadEvents", "outboxd_events_dead_total{reason=\"denied\"}", "0+1x90", "reason: denied"),
             ("OutboxdDeadEventsLeft", "outboxd_events{status=\"dead\"}", "2+0x90", "status: dead"),
             ("OutboxdKeysBlocked", "outboxd_blocked_keys", "1+0x90", ""),

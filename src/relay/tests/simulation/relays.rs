@@ -14,7 +14,7 @@ use crate::error::Result;
 use crate::event::Attempt;
 use crate::outbox::tests::rows::ModelDatabase;
 use crate::outbox::tests::sessions::{ModelClaim, ModelClaiming, ModelOutbox, ModelSettling, Wire};
-use crate::outbox::{ClaimRequest, ClaimResult, Late, LateConfirm, Lease, Peer, Settled, Store};
+use crate::outbox::{ClaimRequest, ClaimResult, Late, LateConfirm, Lease, Peers, Settled, Store};
 use crate::policy::Settlement;
 use crate::publisher::tests::session::{BrokerHub, ModelledConnector, Session};
 use crate::publisher::{Job, JobId, JobResult, NodeOrder, State};
@@ -155,7 +155,7 @@ impl<'y> Store for ModelOutbox<'y> {
         Some(self.settle_late(&due))
     }
 
-    fn take_peers(&mut self) -> Option<Vec<Peer>> {
+    fn take_peers(&mut self) -> Option<Peers> {
         None
     }
 }
