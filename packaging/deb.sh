@@ -54,7 +54,7 @@ install_linked() {
         install_linked "$(realpath -m -s --relative-to=. "$(dirname "$1")/$link")"
     done
 }
-for page in README.md docs/*.md; do
+for page in README.md CHANGELOG.md docs/*.md; do
     install_linked "$page"
 done
 
@@ -75,7 +75,7 @@ fi
     cat LICENSE-MIT
     printf '\nThe Apache License 2.0 is in /usr/share/common-licenses/Apache-2.0.\n'
 } >"$doc/copyright"
-printf 'outboxd (%s) unstable; urgency=medium\n\n  * See the history of the repository.\n\n -- %s  %s\n' \
+printf 'outboxd (%s) unstable; urgency=medium\n\n  * See CHANGELOG.md.\n\n -- %s  %s\n' \
     "$version" "$maintainer" "$(LC_ALL=C date -u -R -d "@$epoch")" | gzip -9n >"$doc/changelog.gz"
 
 # The package depends on the libraries that the binary is linked with, and a static binary has none.

@@ -14,7 +14,7 @@ use crate::world::{BUILT_BINARY, OUTBOXD, World};
 const CONFIGURATION: &str = "/etc/outboxd/outboxd.toml";
 
 /// The files that the package installs, with their modes. All other files belong to the manual.
-const FILES: [(&str, &str); 14] = [
+const FILES: [(&str, &str); 15] = [
     ("-rw-r-----", CONFIGURATION),
     ("-rwxr-xr-x", "/usr/bin/outboxd"),
     ("-rw-r--r--", "/usr/lib/systemd/system/outboxd-once.service"),
@@ -23,6 +23,7 @@ const FILES: [(&str, &str); 14] = [
     ("-rw-r--r--", "/usr/lib/systemd/system/outboxd-once@.service"),
     ("-rw-r--r--", "/usr/lib/systemd/system/outboxd@.service"),
     ("-rw-r--r--", "/usr/lib/systemd/system/outboxd@.timer"),
+    ("-rw-r--r--", "/usr/share/doc/outboxd/CHANGELOG.md"),
     ("-rw-r--r--", "/usr/share/doc/outboxd/changelog.gz"),
     ("-rw-r--r--", "/usr/share/doc/outboxd/copyright"),
     ("-rw-r--r--", "/usr/share/doc/outboxd/examples/outboxd.cron"),
@@ -136,6 +137,27 @@ fn a_purge_disables_the_packaged_units_and_no_others() {
 /// These tests need dpkg.
 mod slow {
     use super::*;
+
+    #[test]
+    fn an_upgrade_restarts_the_relays_unless_it_is_from_below_0_2_and_then_prints_the_steps() {
+        // The script finds a running systemd, and its calls of `systemctl` are only printed.
+        let script =
+            fs::read_to_string("packaging/debian/postinst").unwrap().replace("/run/systemd/system", "/");
+        let script = format!("systemctl() {{ echo \"called $1\"; }}\n{script}");
+        for (previous, restarts, prints_steps) in [
+            ("", false, false),
+            ("0.1.9", false, true),
+            ("0.1.20", false, true),
+            ("0.2.0~rc1", true, false),
+            ("0.2.0", true, false),
+            ("0.10.0", true, false),
+        ] {
+            let said = succeeds(Command::new("sh").args(["-c", &script, "postinst", "configure", previous]));
+            assert!(said.contains("called daemon-reload"), "{said}");
+            assert_eq!(said.contains("called try-restart"), restarts, "{previous}: {said}");
+            assert_eq!(said.contains("outboxd check"), prints_steps, "{previous}: {said}");
+        }
+    }
 
     #[test]
     fn an_edited_config_file_is_kept_until_the_package_is_purged() {
