@@ -6,6 +6,7 @@
 --
 -- The server gets numbered parameters. Here they have their names from sql/, and times are in seconds:
 --   $min_age, $max_age, $max_failures, $payload_max   the settings with these names
+--   $life_min                                         min_age and two intervals; an event with a shorter life is due at once
 --   $first_id, $last_id, $span, $rows_max             the ids to look at, and how many rows to read and to lock
 --   $headers_max, $share                              limits in bytes, on the headers and on a row that is fetched at once
 --   $drain_age                                        how long this poll has run, so that it tries no event twice
@@ -85,8 +86,7 @@ left(exchange, 256) as exchange,
 left(routing_key, 256) as routing_key,
 case when isfinite(created_at) and created_at >= 'epoch'::timestamptz then created_at::timestamptz end as created_at,
 case
-    when expired_at = '-infinity' then 0
-    when isfinite(expired_at) then
+    when isfinite(expired_at) and expired_at >= '1971-01-01' then
         greatest(0, floor(1000 * extract(epoch from expired_at - statement_timestamp())))::bigint
 end as expires_in_ms,
 false as over_max_age,
@@ -115,10 +115,12 @@ ordering_key, headers, exchange, routing_key, available_at, last_error, (
 ) as bytes
 from "event_outbox"
 where (id between $first_id and $last_id and id not in (select unnest($skipped))) and status in ('WAITING', 'FAILED') and (case
-    when expired_at <= statement_timestamp() then 'expired'
-    when status = 'WAITING'
+    when expired_at is not null and (expired_at between '1971-01-01' and statement_timestamp()) then 'expired'
+    when $max_age is not null
+        and status = 'WAITING'
         and created_at < statement_timestamp() - make_interval(secs => $max_age)
-        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
+        and created_at >= '1971-01-01'
+        and ((coalesce(fail_count, 0) = 0 and (octet_length(last_error) > 0 and last_retried_at between '1971-01-01' and available_at) is not true) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
     when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
     when last_retried_at > statement_timestamp() + interval '1 minute'
@@ -139,7 +141,10 @@ where (id between $first_id and $last_id and id not in (select unnest($skipped))
         end
     when status = 'WAITING'
         and created_at > statement_timestamp() - make_interval(secs => $min_age - 0)
-        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
+        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
+        and ($max_age is null or $max_age > $life_min)
+        and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
+        then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
@@ -149,7 +154,7 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.025984598', $min_age = '0', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.002191308', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
@@ -160,10 +165,12 @@ with outboxd_span as materialized (
     select id, key, state, state not in ('backing_off', 'scheduled', 'young', 'tried') and not (is_paused and state = 'due') as is_due
     from (
 select id, ordering_key collate "C" as key, case
-    when expired_at <= statement_timestamp() then 'expired'
-    when status = 'WAITING'
+    when expired_at is not null and (expired_at between '1971-01-01' and statement_timestamp()) then 'expired'
+    when $max_age is not null
+        and status = 'WAITING'
         and created_at < statement_timestamp() - make_interval(secs => $max_age)
-        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
+        and created_at >= '1971-01-01'
+        and ((coalesce(fail_count, 0) = 0 and (octet_length(last_error) > 0 and last_retried_at between '1971-01-01' and available_at) is not true) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
     when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
     when last_retried_at > statement_timestamp() + interval '1 minute'
@@ -184,7 +191,10 @@ select id, ordering_key collate "C" as key, case
         end
     when status = 'WAITING'
         and created_at > statement_timestamp() - make_interval(secs => $min_age - 0)
-        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
+        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
+        and ($max_age is null or $max_age > $life_min)
+        and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
+        then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
@@ -206,10 +216,12 @@ limit $span
     ) as keys
     cross join lateral (
 select id, id = keys.first or (status <> 'DEAD' and (case
-    when expired_at <= statement_timestamp() then 'expired'
-    when status = 'WAITING'
+    when expired_at is not null and (expired_at between '1971-01-01' and statement_timestamp()) then 'expired'
+    when $max_age is not null
+        and status = 'WAITING'
         and created_at < statement_timestamp() - make_interval(secs => $max_age)
-        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
+        and created_at >= '1971-01-01'
+        and ((coalesce(fail_count, 0) = 0 and (octet_length(last_error) > 0 and last_retried_at between '1971-01-01' and available_at) is not true) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
     when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
     when last_retried_at > statement_timestamp() + interval '1 minute'
@@ -230,7 +242,10 @@ select id, id = keys.first or (status <> 'DEAD' and (case
         end
     when status = 'WAITING'
         and created_at > statement_timestamp() - make_interval(secs => $min_age - 0)
-        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
+        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
+        and ($max_age is null or $max_age > $life_min)
+        and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
+        then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
@@ -272,8 +287,7 @@ left(exchange, 256) as exchange,
 left(routing_key, 256) as routing_key,
 case when isfinite(created_at) and created_at >= 'epoch'::timestamptz then created_at::timestamptz end as created_at,
 case
-    when expired_at = '-infinity' then 0
-    when isfinite(expired_at) then
+    when isfinite(expired_at) and expired_at >= '1971-01-01' then
         greatest(0, floor(1000 * extract(epoch from expired_at - statement_timestamp())))::bigint
 end as expires_in_ms,
 false as over_max_age,
@@ -302,10 +316,12 @@ ordering_key, headers, exchange, routing_key, available_at, last_error, (
 ) as bytes
 from "event_outbox"
 where id = any(array(select id from outboxd_wanted)) and status in ('WAITING', 'FAILED') and (case
-    when expired_at <= statement_timestamp() then 'expired'
-    when status = 'WAITING'
+    when expired_at is not null and (expired_at between '1971-01-01' and statement_timestamp()) then 'expired'
+    when $max_age is not null
+        and status = 'WAITING'
         and created_at < statement_timestamp() - make_interval(secs => $max_age)
-        and ((coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at)) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
+        and created_at >= '1971-01-01'
+        and ((coalesce(fail_count, 0) = 0 and (octet_length(last_error) > 0 and last_retried_at between '1971-01-01' and available_at) is not true) and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
     when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
     when last_retried_at > statement_timestamp() + interval '1 minute'
@@ -326,7 +342,10 @@ where id = any(array(select id from outboxd_wanted)) and status in ('WAITING', '
         end
     when status = 'WAITING'
         and created_at > statement_timestamp() - make_interval(secs => $min_age - 0)
-        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
+        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
+        and ($max_age is null or $max_age > $life_min)
+        and (expired_at is null or expired_at not between '1971-01-01' and created_at + make_interval(secs => $life_min))
+        then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - 0)
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
@@ -337,7 +356,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.02788075', $min_age = '0', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.004829052', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,

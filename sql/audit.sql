@@ -20,7 +20,7 @@ select
     convert_to(left(routing_key::text, 256), {wire}) as routing_key,
     date_part('epoch', created_at::timestamptz) as created,
     case when status::text = 'PUBLISHED' then date_part('epoch', {published}) end as published,
-    coalesce(expired_at <= statement_timestamp(), false) as expired
+    coalesce({is_overdue}, false) as expired
 from {table} as outbox
 where id = any($ids)
 order by outbox.id

@@ -295,8 +295,7 @@ left(exchange, 256) as exchange,
 left(routing_key, 256) as routing_key,
 case when isfinite(created_at) and created_at >= 'epoch'::timestamptz then created_at::timestamptz end as created_at,
 case
-    when expired_at = '-infinity' then 0
-    when isfinite(expired_at) then
+    when isfinite(expired_at) and expired_at >= {first_real_time} then
         greatest(0, floor(1000 * extract(epoch from expired_at - statement_timestamp())))::bigint
 end as expires_in_ms,
 {over_max_age} as over_max_age,

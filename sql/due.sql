@@ -1,6 +1,15 @@
 -- These parts decide when an event is due, and which ordering keys are blocked. Claims and the operator's commands
 -- share these rules.
 
+-- part: first_real_time
+-- An earlier time counts as null. For a time that the application has left unset, its driver writes -infinity, the year 1,
+-- or the first moment of 1970 in some time zone.
+'1971-01-01'
+
+-- part: is_overdue
+-- True if an event has a deadline, and it has passed.
+(expired_at between {first_real_time} and statement_timestamp())
+
 -- part: state
 -- Yields the state of an unfinished event, which says whether a claim may take it now. No other SQL decides that.
 --   expired, over_max_age, at_limit   claimed even before its due time, to become EXPIRED or DEAD unsent
@@ -14,16 +23,20 @@
 -- Setting the clock back makes no event wait for the old time, with one exception. An event that an operator retried
 -- just before the clock was set back counts as scheduled. It waits for the old time, unless someone sets its
 -- available_at to null.
+-- The tests for null come first, because they save the arithmetic on times for most rows.
 -- $min_age float8: in seconds
 -- $max_age float8: in seconds, or null
+-- $life_min float8: in seconds; an event that expires sooner after its creation does not wait for min_age
 -- $max_failures int4
 -- $drain_age float8: how long this drain has run, in seconds
 case
-    when expired_at <= statement_timestamp() then 'expired'
+    when expired_at is not null and {is_overdue} then 'expired'
     -- An event's age counts from created_at, or from available_at if the event was scheduled for later. An available_at
     -- that a back-off has set does not count.
-    when status = 'WAITING'
+    when $max_age is not null
+        and status = 'WAITING'
         and created_at < statement_timestamp() - make_interval(secs => $max_age)
+        and created_at >= {first_real_time}
         and ({keeps_schedule} and available_at >= statement_timestamp() - make_interval(secs => $max_age)) is not true
         then 'over_max_age'
     when status = 'FAILED' and fail_count >= $max_failures then 'at_limit'
@@ -50,10 +63,14 @@ case
         end
     -- An event is young if it was created less than min_age ago. The application's clock may be a little ahead, so
     -- created_at may also be in the future, by up to min_age or 60 s, whichever is longer. An event with an even later
-    -- created_at does not count as young, because it would then stay unsent until that date.
+    -- created_at does not count as young, because it would then stay unsent until that date. Nor does an event that
+    -- could expire before a poll finds it old enough.
     when status = 'WAITING'
         and created_at > statement_timestamp() - make_interval(secs => $min_age - {created_at_rounding})
-        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60)) then 'young'
+        and created_at <= statement_timestamp() + make_interval(secs => greatest($min_age, 60))
+        and ($max_age is null or $max_age > $life_min)
+        and (expired_at is null or expired_at not between {first_real_time} and created_at + make_interval(secs => $life_min))
+        then 'young'
     when last_retried_at >= statement_timestamp() - make_interval(secs => $drain_age - {last_retried_at_rounding})
         and last_retried_at <= statement_timestamp() + interval '1 minute' then 'tried'
     else 'due'
@@ -63,7 +80,8 @@ end
 -- True if available_at is still the time for which the event was scheduled, and not the end of a back-off. A back-off
 -- always ends after the last attempt. So an available_at before the last attempt is still the scheduled time, as
 -- happens when a send was not confirmed and no back-off followed.
-(coalesce(fail_count, 0) = 0 and (last_retried_at is null or available_at < last_retried_at))
+-- Each attempt writes last_error. Without it, last_retried_at comes from the insert, and nothing was tried.
+(coalesce(fail_count, 0) = 0 and (octet_length(last_error) > 0 and last_retried_at between {first_real_time} and available_at) is not true)
 
 -- part: due
 -- True if a claim may take an unfinished event now.

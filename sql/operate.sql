@@ -44,7 +44,7 @@ outboxd_matched as materialized (
         and ($types is null or (event_type::text collate "C") like any($types))
         and ($key is null or (ordering_key collate "C") = $key)
         and ($statuses is null or status::text = any($statuses))
-        and ($older_than is null or created_at <= to_timestamp($began) - make_interval(secs => $older_than))
+        and ($older_than is null or created_at between {first_real_time} and to_timestamp($began) - make_interval(secs => $older_than))
         and ($newer_than is null or created_at >= to_timestamp($began) - make_interval(secs => $newer_than))
         and ($published_since is null or {published} >= to_timestamp($published_since))
         -- Times are printed in whole milliseconds, and a printed time must select its own event.
@@ -203,7 +203,7 @@ to_timestamp($first_due) + make_interval(secs => (row_number() over (order by id
 -- Counts the given rows that `retry` would make due only at their deadline or after it.
 -- Index: primary key. Locks: none.
 -- $ids int8[]
-select count(*) filter (where expired_at <= due_at) as events
+select count(*) filter (where expired_at between {first_real_time} and due_at) as events
 from (select expired_at, {spread_time} as due_at from {table} where id = any($ids) order by id) as rows
 
 -- part: new_due_time
@@ -245,7 +245,7 @@ end
 -- $keeps_deadline bool
 case
     when not {retryable} then 'scheduled'
-    when $keeps_deadline and expired_at <= statement_timestamp() then 'overdue'
+    when $keeps_deadline and {is_overdue} then 'overdue'
 end
 
 -- part: skip_note

@@ -57,7 +57,7 @@ with outboxd_due as materialized (
         from {table}
         where status in ('WAITING', 'FAILED')
             and available_at > statement_timestamp()
-            and expired_at <= statement_timestamp()
+            and {is_overdue}
             and id >= $first_id
         order by expired_at
         limit $ids_max

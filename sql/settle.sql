@@ -180,7 +180,7 @@ where outbox.id = any($ids)
             and last_retried_at is null
             -- An available_at after the time of the claim normally shows that an operator has retried the row. It does
             -- not for an expired event, because such an event is claimed even before its available_at.
-            and not coalesce(expired_at <= statement_timestamp(), false)
+            and not coalesce({is_overdue}, false)
             and available_at > statement_timestamp() - make_interval(secs => $age),
         false
     )

@@ -339,7 +339,7 @@ from (
         case when status = 'DEAD' then 'DEAD' else 'FAILED' end as status,
         left(event_type::text, 256) collate "C" as event_type,
         left(last_error::text, 1000) collate "C" as last_error,
-        expired_at <= statement_timestamp() as is_past_deadline,
+        {is_overdue} as is_past_deadline,
         id
     from {table}
     where status in ('FAILED', 'DEAD') and (status = 'DEAD' or not {just_retried})

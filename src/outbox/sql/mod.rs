@@ -223,11 +223,18 @@ pub(crate) fn claim_values(config: &Settings) -> Values<'static> {
     values![
         min_age = seconds(config.min_age),
         max_age = config.max_age.map(seconds),
+        life_min = seconds(life_min(config)),
         max_failures = integer(config.max_failures),
         drain_age = 0.0,
         payload_max = integer(config.payload_max),
         headers_max = integer(HEADERS_TEXT_MAX),
     ]
+}
+
+/// Returns how long an event must live to be sure of its turn after `min_age`. Two polls are allowed for, because one
+/// may come late, and because cron runs `once` at most each minute, which is twice the default `interval`.
+pub(super) fn life_min(config: &Settings) -> Duration {
+    config.min_age.saturating_add(config.interval.saturating_mul(2))
 }
 
 pub(crate) fn seconds(time: Duration) -> f64 {

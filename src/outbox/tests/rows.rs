@@ -84,7 +84,12 @@ impl ModelRow {
 
     /// Models the SQL part `due`: returns true if a claim may take the row.
     pub(super) fn is_due(&self, config: &Settings, now: u64, drain_age: u64) -> bool {
-        let is_old = self.status == ModelStatus::Failed || self.created_at + micros(config.min_age) <= now;
+        let life_min = crate::outbox::sql::life_min(config);
+        let is_short_lived = config.max_age.is_some_and(|max_age| max_age <= life_min)
+            || self.expired_at.is_some_and(|at| at <= self.created_at + micros(life_min));
+        let is_old = self.status == ModelStatus::Failed
+            || is_short_lived
+            || self.created_at + micros(config.min_age) <= now;
         let is_tried = self.last_retried_at.is_some_and(|at| at + drain_age >= now);
         self.is_unfinished()
             && (self.is_over(config, now)

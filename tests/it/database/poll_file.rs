@@ -19,6 +19,7 @@ const HEAD: &str = "\
 --
 -- The server gets numbered parameters. Here they have their names from sql/, and times are in seconds:
 --   $min_age, $max_age, $max_failures, $payload_max   the settings with these names
+--   $life_min                                         min_age and two intervals; an event with a shorter life is due at once
 --   $first_id, $last_id, $span, $rows_max             the ids to look at, and how many rows to read and to lock
 --   $headers_max, $share                              limits in bytes, on the headers and on a row that is fetched at once
 --   $drain_age                                        how long this poll has run, so that it tries no event twice

@@ -73,6 +73,7 @@ const USUAL: Texts = &[
     ("$ids", "array(select id {given})"),
     ("$keys", "array['a', 'b']"),
     ("$last_id", "8"),
+    ("$life_min", "3660"),
     ("$marks", "array['retried%']"),
     ("$max_age", "null"),
     ("$max_failures", "3"),

@@ -67,6 +67,19 @@ fn a_scheduled_event_expires_max_age_after_its_due_time() {
 }
 
 #[test]
+fn a_last_retried_at_from_the_insert_does_not_make_a_reminder_expire() {
+    let mut world = World::new();
+    let queue = world.queue();
+    for preset in ["now() - interval '1 day', null", "now() - interval '1 day', ''", "'0001-01-01', 'none'"] {
+        for due in ["now() - interval '1 minute'", "now() + interval '1 day'"] {
+            world.insert_with(&queue, "{}", COLUMNS, &format!("now() - interval '1 day', {due}, {preset}"));
+        }
+    }
+    world.once(&["--max-age", "1h"], 0);
+    assert_eq!((world.published(), world.count("WAITING")), (3, 3));
+}
+
+#[test]
 fn the_show_and_status_commands_measure_the_age_of_a_scheduled_event_as_the_relay_does() {
     let mut world = World::new();
     for case in &CASES {

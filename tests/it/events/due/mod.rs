@@ -125,7 +125,7 @@ fn an_event_past_its_deadline_expires_unsent_even_if_it_is_not_due() {
         unsent("failed", "'FAILED', 1, clock_timestamp(), null, clock_timestamp()", "EXPIRED"),
         unsent(
             "failed and backing off",
-            "'FAILED', 1, clock_timestamp(), 'infinity', '-infinity'",
+            "'FAILED', 1, clock_timestamp(), 'infinity', '2020-01-01'",
             "EXPIRED",
         ),
         // The deadline wins over the failure limit, because an expired event needs no attention from an operator.
@@ -150,11 +150,61 @@ fn an_event_with_a_future_or_infinite_deadline_is_sent() {
 }
 
 #[test]
+fn a_time_that_the_application_left_unset_expires_no_event() {
+    let cases = [
+        sent("a deadline in the year 1", "'WAITING', 0, now() - interval '5 minutes', null, '0001-01-01'"),
+        sent("a deadline at -infinity", "'FAILED', 1, now(), null, '-infinity'"),
+        sent("a deadline in 1970", "'FAILED', 1, now(), null, '1970-01-01 00:00-08'"),
+        sent("created in the year 1", "'WAITING', 0, '0001-01-01', null, null"),
+        sent("created at -infinity", "'WAITING', 0, '-infinity', null, null"),
+        unsent("scheduled", "'WAITING', 0, 'epoch', now() + interval '1 day', 'epoch'", "WAITING"),
+        unsent("young", "'WAITING', 0, now(), null, 'epoch'", "WAITING"),
+        unsent("a real deadline", "'FAILED', 1, now(), null, '1971-01-03'", "EXPIRED"),
+    ];
+    check(&mut World::new(), &["--min-age", "4m", "--max-age", "1h"], 0, &cases);
+}
+
+#[test]
+fn the_operators_commands_take_an_unset_time_for_null() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_with(&queue, "{}", COLUMNS, "'DEAD', 3, now(), null, '0001-01-01'");
+    world.insert_with(&queue, "{}", COLUMNS, "'WAITING', 0, '0001-01-01', null, null");
+    world.outboxd(&["skip", "--older-than", "1d"]);
+    assert_eq!(world.count("SKIPPED"), 0);
+    let retried = world.outboxd(&["retry", "--status", "dead", "--rate", "100"]);
+    assert!(retried.stdout.starts_with("retried 1 event") && retried.stderr.is_empty(), "{retried:?}");
+}
+
+#[test]
+fn an_event_does_not_wait_for_min_age_if_it_could_expire_meanwhile() {
+    let cases = [
+        sent("within min_age", "'WAITING', 0, now(), null, now() + interval '50 minutes'"),
+        sent("before the next poll", "'WAITING', 0, now(), null, now() + interval '1 hour 20 seconds'"),
+        sent("before the poll after it", "'WAITING', 0, now(), null, now() + interval '1 hour 59 seconds'"),
+        unsent("time enough", "'WAITING', 0, now(), null, now() + interval '1 hour 61 seconds'", "WAITING"),
+        unsent(
+            "scheduled",
+            "'WAITING', 0, now(), now() + interval '10 minutes', now() + interval '50 minutes'",
+            "WAITING",
+        ),
+    ];
+    check(&mut World::new(), &["--min-age", "1h"], 0, &cases);
+
+    let new = "'WAITING', 0, now(), null, null";
+    for (max_age, case) in
+        [("3659s", sent("a short max_age", new)), ("3661s", unsent("a long one", new, "WAITING"))]
+    {
+        check(&mut World::new(), &["--min-age", "1h", "--max-age", max_age], 0, &[case]);
+    }
+}
+
+#[test]
 fn max_age_expires_waiting_events_but_not_failed_ones() {
     let cases = [
         unsent("over", "'WAITING', 0, clock_timestamp() - interval '1 hour', null, null", "EXPIRED"),
         unsent("old but scheduled", "'WAITING', 0, '2020-01-01', 'infinity', null", "WAITING"),
-        unsent("since ever", "'WAITING', 0, '-infinity', null, null", "EXPIRED"),
+        unsent("since 1971", "'WAITING', 0, '1971-01-03', null, null", "EXPIRED"),
         sent("within", "'WAITING', 0, clock_timestamp() - interval '57 minutes', null, null"),
         sent("failed, however old", "'FAILED', 1, '2020-01-01', null, null"),
     ];
