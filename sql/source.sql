@@ -83,6 +83,11 @@ sha256(convert_to(concat_ws(' ', {id_seed}, {row_version}, row({source}.*)), 'SQ
 -- that alphabet. It begins with xmin, so that new ids are close together in an index.
 upper(lpad(to_hex(xmin::text::int8), 9, '0') || left(encode({row_hash}, 'hex'), 17))
 
+-- part: source_created_at
+-- Yields the operator's `created_at`, or null if it is unset (see `first_real_time`). Unlike a CASE, this form computes
+-- the expression only once.
+nullif(greatest(({created_at})::timestamptz, {first_real_time}), {first_real_time})
+
 -- part: source_event
 -- Computes the columns of an event from a row of the source. Headers that are a JSON null or an empty list count as
 -- missing, because serialisers write "no headers" that way. PHP, for example, writes an empty map as [].
@@ -93,13 +98,14 @@ coalesce(nullif(({event_id})::text, ''), {default_event_id}) as event_id,
 nullif(nullif(({headers})::jsonb, 'null'), '[]') as headers,
 ({exchange})::text as exchange,
 ({routing_key})::text as routing_key,
-coalesce(({created_at})::timestamptz, statement_timestamp()) as created_at,
+coalesce({source_created_at}, statement_timestamp()) as created_at,
 ({available_at})::timestamptz as available_at,
 ({expired_at})::timestamptz as expired_at
 
 -- part: event_fault
 -- Yields the reason why the row `event` cannot be appended to the outbox, or null if it can. This file calls a row
--- valid if the result is null.
+-- valid if the result is null. A time that is over 100 years ahead comes from a wrong unit, such as milliseconds that
+-- were taken for seconds.
 case
     when event.event_id is null then 'not_read'
     when coalesce(event.event_type, '') = '' then 'no_type'
@@ -107,6 +113,8 @@ case
     when octet_length(event.ordering_key) > 1024 then 'long_key'
     when octet_length(event.event_id) > 255 then 'long_id'
     when length(event.event_id) > {event_id_max} then 'narrow_id'
+    when greatest(nullif(event.created_at, 'infinity'), nullif(event.available_at, 'infinity'))
+        > statement_timestamp() + interval '100 years' then 'far_time'
 end
 
 -- part: read_rows
@@ -228,8 +236,8 @@ rollback to savepoint outboxd_has_pending;
 release savepoint outboxd_has_pending
 
 -- name: describe
--- Reads what the other statements need to know about the source and the outbox. The booleans are the fields of
--- `TableFacts`. Each other column is the value of the placeholder with its name.
+-- Reads what the other statements need to know about the source and the outbox. Each column is a field of
+-- `TableFacts`, or the value of the placeholder with its name.
 -- $source text: the source's quoted name
 -- $outbox text: the outbox's quoted name
 -- $pending text: the source's setting pending
@@ -256,13 +264,33 @@ select
     least(nullif(event_id.atttypmod, -1) - 4, 255)::text as event_id_max,
     source.relhastriggers or source.relhassubclass as may_have_triggers,
     source.relkind = 'p' as is_partitioned,
-    has_any_column_privilege(source.oid, 'update') as may_update
+    has_any_column_privilege(source.oid, 'update') as may_update,
+    exists (select from pg_index where indrelid = outbox.oid) as outbox_has_index,
+    getdatabaseencoding() not in ('UTF8', 'SQL_ASCII') as recodes_text,
+    array(
+        select attname::text
+        from pg_attribute
+        where attrelid = source.oid and (
+            select coalesce(nullif(typbasetype, 0), oid) in ('timestamp'::regtype, 'date'::regtype)
+            from pg_type
+            where oid = atttypid
+        )
+    ) as zoneless_columns,
+    current_setting('timezone') as session_zone
 from pg_class as source
 join pg_class as outbox on outbox.oid = $outbox::regclass
 join pg_attribute as payload on (payload.attrelid, payload.attname) = ($outbox::regclass, 'payload')
 join pg_attribute as event_type on (event_type.attrelid, event_type.attname) = ($outbox::regclass, 'event_type')
 join pg_attribute as event_id on (event_id.attrelid, event_id.attname) = ($outbox::regclass, 'event_id')
 where source.oid = $source::regclass and source.oid <> $outbox::regclass and source.relkind in ('r', 'p')
+
+-- name: types
+-- Returns the types that the operator's expressions yield, and reads no row. COALESCE turns a domain into its base type.
+select
+    pg_typeof((select coalesce(({payload}), null) from {source} limit 0))::text as payload,
+    pg_typeof((select coalesce(({created_at}), null) from {source} limit 0))::text as created_at,
+    pg_typeof((select coalesce(({available_at}), null) from {source} limit 0))::text as available_at,
+    pg_typeof((select coalesce(({expired_at}), null) from {source} limit 0))::text as expired_at
 
 -- name: cascade
 -- Lists the tables that lose rows through ON DELETE CASCADE, directly or indirectly, when a row of the source is

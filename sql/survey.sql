@@ -26,7 +26,9 @@ select coalesce(
 -- $unlistable text[]: the row versions that `is_pending` skips. They count as pending
 select pending + cardinality($unlistable) as pending, {age oldest} as oldest
 from (
-    select count(*) as pending, min(coalesce(({created_at})::timestamptz, {written_at}::timestamptz)) as oldest
+    select
+        count(*) as pending,
+        min(coalesce({source_created_at}, nullif(greatest({written_at}::timestamptz, {first_real_time}), {first_real_time}))) as oldest
     from {source}
     where {is_pending}
 ) as counted
@@ -61,7 +63,7 @@ from (
         (
             select max(outboxd_time)
             from unnest({times} || ({created_at})::timestamptz) as outboxd_time
-            where outboxd_time < now() + interval '1 minute'
+            where outboxd_time between {first_real_time} and now() + interval '1 minute'
         ) as outboxd_written_at,
         ({was_pending}) as outboxd_was_pending
     from {source}
@@ -260,37 +262,28 @@ select not exists (
     end
 )
 
--- name: zoneless
--- Returns the names of the source's settings whose expressions yield a timestamp without time zone.
-select array_remove(array[
-    case pg_typeof((select ({created_at}) from {source} limit 0)) when 'timestamp'::regtype then 'created_at' end,
-    case pg_typeof((select ({available_at}) from {source} limit 0)) when 'timestamp'::regtype then 'available_at' end,
-    case pg_typeof((select ({expired_at}) from {source} limit 0)) when 'timestamp'::regtype then 'expired_at' end
-], null)
+-- name: last_rows
+-- Returns the last rows in `order_by` order, pending or not. {reversed} is that order with each direction reversed, so
+-- that an index can be read backwards.
+-- $rows_max int8
+select {row_version} as outboxd_row, ({pending}) is true as outboxd_is_pending
+from {source}
+order by {reversed}
+limit $rows_max
 
--- name: zoneless_columns
--- Returns the names of the source's columns whose type is timestamp without time zone, or a domain over that type.
--- $source text: the source's quoted name
-select array(
-    select attname::text
-    from pg_attribute
-    join pg_type on pg_type.oid = atttypid
-    where attrelid = $source::regclass and 'timestamp'::regtype in (atttypid, typbasetype)
-)
-
--- name: last_row
--- Returns the version of the last row in `order_by` order, pending or not. {reversed} is that order with each direction
--- reversed, so that an index can be read backwards.
-select {row_version} as outboxd_row from {source} order by {reversed} limit 1
+-- name: be_brief
+-- Bounds `last_rows` for `check`. Without an index on `order_by`, that statement reads the table's whole history.
+set local statement_timeout = '2s'
 
 -- name: preview
 -- Returns the given rows as a claim would fetch them after they were moved. Rows that would be scheduled are left out,
 -- unless {even_if_not_due} is true. min_age leaves out no row, because an event's age may begin only with the move.
+-- `outboxd_fault` says why a row cannot be moved, which matters for a row that is not pending.
 -- The join with `unfilled` supplies null for each column of the outbox that a source does not fill.
 with outboxd_moved as (
     select
         0 as id, event.*, 'WAITING' as status, 0 as fail_count, null::text as last_error,
-        null::timestamptz as last_retried_at, true as fits, outboxd_number
+        null::timestamptz as last_retried_at, true as fits, outboxd_number, {event_fault} as outboxd_fault
     from {given_rows}
     cross join lateral (select {source_event} from {source} where {is_given} offset 0) as event
 )
@@ -298,6 +291,8 @@ select fetched.*
 from (select) as one
 left join {table} as unfilled on false
 cross join lateral (
-    select {fetched}, outboxd_number from outboxd_moved as outbox where {even_if_not_due} or {state} <> 'scheduled'
+    select {fetched}, outboxd_number, outboxd_fault
+    from outboxd_moved as outbox
+    where {even_if_not_due} or {state} <> 'scheduled'
 ) as fetched
 order by outboxd_number

@@ -1,15 +1,18 @@
 //! Reports on the source tables. Each `[[source]]` is reported as one source, even if it covers the tables of many
 //! tenants.
 
+use std::collections::BTreeMap;
+
 use super::alerts;
 use crate::config::{Settings, Source};
 use crate::error::finding::{Finding, State};
-use crate::error::{Result, item};
-use crate::event::Event;
+use crate::error::{Kind, Result, item};
+use crate::event::{Event, Reason};
+use crate::message::Message;
 use crate::outbox::{EventKind, Outbox};
-use crate::source::{self, Counting, Survey, grouped};
+use crate::source::{self, Counting, Scheduled, Survey, grouped};
 
-/// `check` works out the destinations of at most this many pending rows.
+/// `check` builds the messages of at most this many pending rows.
 const ROUTED_MAX: usize = 100;
 
 /// Returns the pending rows, outages and stuck rows of each source. Sources that read the same table are merged,
@@ -27,11 +30,20 @@ pub(crate) fn survey(outbox: &mut Outbox, counting: Counting) -> Result<Vec<Surv
     Ok(all)
 }
 
-/// Returns the findings of `check` about the sources' SQL expressions, privileges and indexes. Also counts the first
-/// pending rows into `kinds`, so that their routes are checked too.
+/// Returns the findings of `check` about the sources' SQL expressions, privileges, indexes and messages. Also counts
+/// the first pending rows into `kinds`, so that their routes are checked too.
 pub(super) fn check(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<Vec<Finding>> {
     let mut outbox = Outbox::with(settings);
-    source::preview(&mut outbox, &settings.sources, ROUTED_MAX, |row| {
+    let mut unsendable = BTreeMap::new();
+    source::preview(&mut outbox, &settings.sources, ROUTED_MAX, Scheduled::Included, |table, mut row| {
+        let payload = row.take_payload();
+        if let Err(refusal) = Message::of(&row, payload, &settings.routing) {
+            // The findings about `kinds` say what an event lacks for its route.
+            if refusal.reason != Some(Reason::Route) {
+                *unsendable.entry((table.to_string(), refusal.into_text())).or_insert(0) += 1;
+            }
+        }
+
         let Event { event_type, exchange, routing_key, ordering_key, .. } = row.event;
         let keyless = u64::from(ordering_key.is_none());
         let known = kinds.iter_mut().find(|kind| {
@@ -48,14 +60,21 @@ pub(super) fn check(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<V
 
     let late_after = alerts::usually_late_after(settings);
     let mut findings = Vec::new();
-    for survey in source::check(&mut outbox, &settings.sources, Counting::PendingAndLate(late_after))? {
+    let surveys = source::check(&mut outbox, &settings.sources, Counting::PendingAndLate(late_after))?;
+    for (source, survey) in settings.sources.iter().zip(surveys) {
         if survey.error().is_none() {
             findings.extend(pending_rows(&survey));
+            findings.extend(source::unsendable(&mut outbox, source)?);
         }
         findings.extend(grouped(&survey.findings));
         // An alert is only a warning here, because it does not show that the set-up is wrong.
         let late = alerts::of_late_rows(&survey, late_after, &settings.database.table);
         findings.extend(late.map(|alert| Finding { item: item::SOURCE, state: State::Warning, ..alert }));
+    }
+    for ((table, why), rows) in unsendable {
+        let text = format!("source {table}: {rows} of its first pending rows cannot be sent: {why}");
+        let error = Finding::error(item::SOURCE, Kind::Configuration, text);
+        findings.push(error.with_remedy("fix the rows, the [[source]] or the route, or raise the limit"));
     }
     if settings.max_age.is_some() {
         findings.extend(settings.sources.iter().filter_map(uncounted_wait));

@@ -24,6 +24,9 @@ use crate::outbox::table::{init_command, widen_event_id};
 use crate::shell;
 use crate::text::{is_hidden, quote_literal};
 
+/// The SQL part `event_fault` gives this reason for a row whose time probably has the wrong unit.
+pub(super) const FAR_TIME: &str = "far_time";
+
 /// What a batch does with a row.
 #[derive(Clone, PartialEq)]
 pub(super) enum RowOutcome {
@@ -186,7 +189,7 @@ fn row_lock(table: &SourceTable) -> &'static str {
 }
 
 /// Converts the `state` that the SQL statement `examine` returns for a row into that row's outcome.
-fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) -> RowOutcome {
+pub(super) fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) -> RowOutcome {
     let stuck = |what: &str, remedy: &str| RowOutcome::Stuck(Some(problem(what, remedy)));
     match state {
         None => RowOutcome::Moved,
@@ -200,6 +203,10 @@ fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) -> RowOutco
         Some("narrow_id") => {
             stuck("event_id is too long for the outbox", &widen_event_id(&table.config.database.table))
         }
+        Some(FAR_TIME) => stuck(
+            "created_at or available_at is more than 100 years ahead",
+            "fix the row or the [[source]]; to_timestamp takes seconds, so divide milliseconds by 1000.0",
+        ),
         Some("id_published") => id_taken(event_id, true, &table.config.database.table),
         Some("id_unsent") => id_taken(event_id, false, &table.config.database.table),
         Some(_) => RowOutcome::Held,
@@ -275,7 +282,7 @@ fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error
 
 /// Applies `done` to the rows, and fails if any of them is still pending afterwards, because that row would be sent
 /// again and again.
-pub(super) fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> SourceResult<()> {
+fn mark(client: &mut Client, table: &SourceTable, rows: &[&str]) -> SourceResult<()> {
     let changed = client.rows(&table.done(), values![rows])?;
     let unchanged = "a trigger or a row security policy prevents the source's `done` from changing the row";
     let mut faults: HashMap<_, _> = rows.iter().map(|version| (*version, unchanged)).collect();

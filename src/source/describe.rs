@@ -36,7 +36,14 @@ pub(super) struct TableFacts {
     /// This is false for a role that may only read the table.
     pub(super) may_update: bool,
     /// This is true if the outbox stores payloads as `bytea`, and false if it stores them as text or JSON.
-    outbox_takes_bytes: bool,
+    pub(super) outbox_takes_bytes: bool,
+    pub(super) outbox_has_index: bool,
+    /// This is true if the database stores text in another encoding than UTF-8, and so converts it.
+    pub(super) recodes_text: bool,
+    /// The table's columns of the types `timestamp` and `date`.
+    pub(super) zoneless_columns: Vec<String>,
+    /// The time zone in which the server reads such columns.
+    pub(super) session_zone: String,
 }
 
 impl Deref for DescribedTable {
@@ -67,7 +74,8 @@ pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Sourc
         }
 
         let facts = from_row!(row => TableFacts {
-            allows_one_statement, may_have_triggers, is_partitioned, may_update, outbox_takes_bytes
+            allows_one_statement, may_have_triggers, is_partitioned, may_update, outbox_takes_bytes,
+            outbox_has_index, recodes_text, zoneless_columns, session_zone
         });
         for name in PLACEHOLDERS {
             table.fill_in(name, row.try_get(name)?);

@@ -8,6 +8,7 @@ use serde_json::json;
 use super::describe::{DescribedTable, describe};
 use super::fault::{FIX_ROW, FIX_SQL, Fault, SourceResult, problem};
 use super::held::{HELD_MAX, PendingRow};
+use super::refusals::take_bytes;
 use super::table::SourceTable;
 use super::transaction::Access;
 use crate::error::{Error, Kind};
@@ -15,7 +16,6 @@ use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::words;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{ClientExt, quoted_table, source, survey, values};
-use crate::outbox::table::init_command;
 
 /// The kind of SQL that a key holds.
 #[derive(Clone, Copy)]
@@ -164,14 +164,7 @@ fn error_on_row(table: &SourceTable, key: &str, code: &str) -> Error {
     if key != "payload" || code != SqlState::CHARACTER_NOT_IN_REPERTOIRE.code() {
         return problem(format!("`{key}` fails: {} (SQLSTATE {code})", words::value(code)), FIX_ROW);
     }
-    let init = init_command(&table.config.database.table);
-    problem(
-        "payload is not UTF-8 text",
-        format!(
-            "to allow binary payloads, change the outbox's payload column to bytea: {}; then run: {init}",
-            table.sql(source::TAKE_BYTES)
-        ),
-    )
+    problem("payload is not UTF-8 text", format!("to allow binary payloads, {}", take_bytes(table)))
 }
 
 #[cfg(test)]

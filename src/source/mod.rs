@@ -40,13 +40,14 @@
 //! Those three files are the main path, and `sql/source.sql` has their statements. The other files serve them:
 //!
 //! - **The table.** `table` fills the operator's SQL into statements, `describe` adds the catalog's facts, and
-//!   `transaction` runs the statements.
+//!   `transaction` runs the statements. `refusals` stops a table whose events could go wrong, with the help of `zone`.
 //! - **Between turns.** `state`, `held` and `batch_size` hold a table's memory. `flow` makes the mover wait while the
 //!   drain has no room, and `busy_keys` lets it go past the ordering keys that use up that room.
 //! - **Errors.** `fault` says whether a row, the table or the session is to blame, and `expressions` which key of the
 //!   `[[source]]`. `group` joins the findings that many tenants have alike.
 //! - **Without moving.** `survey` serves `status`, `check` and a dry run, with the help of `done`, `due`, `grants`,
-//!   `index` and `tokens`. `adopt` proposes a `[[source]]` for a table.
+//!   `index` and `tokens`. `newest` builds the events of rows that were sent. `adopt` proposes a `[[source]]` for a
+//!   table.
 
 pub(crate) mod adopt;
 mod batch;
@@ -64,6 +65,8 @@ mod group;
 mod held;
 mod index;
 mod mover;
+mod newest;
+mod refusals;
 mod state;
 mod survey;
 mod table;
@@ -76,6 +79,7 @@ pub(crate) use flow::{Flow, UnsettledCount};
 pub(crate) use grants::missing_grants;
 pub(crate) use group::{TableFinding, grouped};
 pub(crate) use mover::Mover;
-pub(crate) use survey::{Counting, NewestEvent, Survey, check, preview, sample, survey};
+pub(crate) use newest::{NewestEvent, sample, unsendable};
+pub(crate) use survey::{Counting, Scheduled, Survey, check, preview, survey};
 pub(crate) use table::tables;
 pub(crate) use turn::Moved;

@@ -18,6 +18,7 @@ use super::held::Held;
 use super::state::TableState;
 use super::table::{SourceTable, are_idle};
 use super::turn::{LISTED_MAX, Moved, Turn, TurnEnd, TurnLimits};
+use super::zone;
 use crate::config::{Settings, TableName};
 use crate::error::Result;
 use crate::outbox::Outbox;
@@ -157,6 +158,7 @@ impl Mover {
         pooled: &mut PooledSession,
         tables: &BTreeMap<TableId, SourceTable>,
     ) -> Result<()> {
+        let is_first_poll = self.tables.is_empty();
         let mut before = std::mem::take(&mut self.tables);
         let mut caught_up = Vec::new();
         let is_any_among_held = before.values().any(|memory| memory.has_many_held && memory.state.has_more());
@@ -178,7 +180,13 @@ impl Mover {
         // Most tables have no pending rows. One query checks many tables at once, which saves giving each a turn.
         let caught_up_tables: Vec<_> = caught_up.iter().map(|(_, table)| *table).collect();
         let idle = are_idle(pooled, &caught_up_tables)?;
-        for ((id, _), is_idle) in caught_up.into_iter().zip(idle) {
+        let mut last_source = None;
+        for ((id, table), mut is_idle) in caught_up.into_iter().zip(idle) {
+            // Tenants' tables are alike, so a source's first one stands for all. Its turn reports the refusal.
+            let is_first_of_source = last_source.replace(id.source_number) != Some(id.source_number);
+            if is_idle && is_first_poll && is_first_of_source {
+                is_idle = !may_only_seem_idle(pooled, table)?;
+            }
             if is_idle {
                 self.tables.entry(id.clone()).or_default().moved_all_before = self.queued_at;
             } else {
@@ -207,6 +215,18 @@ impl Mover {
             rows: (rows_left / (self.queue.len() + 1)).max(TURN_ROWS_MIN).min(rows_left),
             without_keys: &[],
         }
+    }
+}
+
+/// Returns whether `pending` may have found no row only because it has read a time in the wrong zone.
+fn may_only_seem_idle(pooled: &mut PooledSession, table: &SourceTable) -> Result<bool> {
+    let pending = table.expression("pending");
+    if table.config.database.time_zone.is_some() || !zone::reads_clock(&pending) {
+        return Ok(false);
+    }
+    match describe(pooled, table) {
+        Ok(table) => Ok(zone::compares_with_clock(&pending, &table.facts.zoneless_columns)),
+        Err(fault) => Ok(fault.outage()?.is_some()),
     }
 }
 

@@ -4,20 +4,19 @@ use std::time::Duration;
 
 use postgres::Client;
 
-use super::batch::{SourceBatch, mark};
+use super::batch::SourceBatch;
 use super::batch_size::BatchSize;
 use super::describe::{DescribedTable, describe};
 use super::earlier::earlier;
 use super::fault::{Fault, SourceResult, problem};
 use super::held::{Held, PendingRow};
 use super::table::{SourceTable, are_idle};
-use super::tokens::{SortItem, joined, sort_items, tokens};
+use super::tokens::{joined, tokens};
 use super::transaction::Access;
 use super::turn::{Moved, Turn, TurnLimits};
-use super::{TableFinding, done, expressions, grants, index, zone};
+use super::{TableFinding, done, expressions, grants, index, refusals};
 use crate::config::{Source, TableName};
-use crate::error::finding::Finding;
-use crate::error::{Error, Kind, Result, Server, item};
+use crate::error::{Error, Kind, Result, Server};
 use crate::event::Row;
 use crate::outbox::Outbox;
 use crate::outbox::claim::fetch;
@@ -30,8 +29,6 @@ const TRIED_ROWS: usize = 200;
 
 /// Late rows are looked for among this many of each table's first pending rows, which should have been moved first.
 const LATE_MAX: i64 = 1_000;
-
-const SAMPLE_REMEDY: &str = "a dry run needs no sample while the source has a pending row";
 
 const DENIED: Kind = Kind::Denied(Server::Database);
 
@@ -62,6 +59,13 @@ pub(crate) enum Counting {
     PendingAndLate(Duration),
 }
 
+/// Says whether to return the events whose `available_at` is still ahead.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Scheduled {
+    LeftOut,
+    Included,
+}
+
 struct SurveyedTable {
     table: DescribedTable,
     /// The first rows that would be moved.
@@ -87,21 +91,22 @@ pub(crate) fn survey(outbox: &mut Outbox, sources: &[Source], counting: Counting
     })
 }
 
-/// Works like [`survey`], and also calls `each` with the first `limit` events that would be due if the pending rows
-/// were moved now, and `min_age` had passed.
+/// Works like [`survey`], and also calls `each` with the events that the first `limit` pending rows would become if
+/// they were moved now. `min_age` leaves out none.
 pub(crate) fn preview(
     outbox: &mut Outbox,
     sources: &[Source],
     limit: usize,
-    mut each: impl FnMut(Row),
+    scheduled: Scheduled,
+    mut each: impl FnMut(&TableName, Row),
 ) -> Result<Vec<Survey>> {
     let mut left = limit;
     each_table(outbox, sources, false, |pooled, table, survey| {
         let SurveyedTable { table, rows } = survey.fill(pooled, table, Counting::Pending)?;
         // The rows are read one at a time, because payloads may be large.
         for row in rows.into_iter().take(left) {
-            if let Some(event) = as_event(pooled, &table, row.version, false)? {
-                each(event);
+            if let Some(event) = as_event(pooled, &table, row.version, scheduled)? {
+                each(&table.found.name, event.row);
             }
             left -= 1;
         }
@@ -109,76 +114,29 @@ pub(crate) fn preview(
     })
 }
 
-/// The event that a source's newest row would become if it were pending.
-pub(crate) struct NewestEvent {
-    /// The source's table that has the row.
-    pub(crate) table: TableName,
-    /// The event, as a claim would fetch it from the outbox.
-    pub(crate) row: Row,
+/// The event that a source's row would become.
+pub(super) struct RowAsEvent {
+    /// The event, with the columns that the drain's claim would fetch.
+    pub(super) row: Row,
+    /// The result of the SQL part `event_fault`. It is `None` for a row that a dry run of a turn has returned.
+    pub(super) fault: Option<String>,
 }
 
-/// Returns the event that the source's newest row would become. If the source has several tables, the first table that
-/// has a row is used. If the row cannot be read, a warning is added to `findings`.
-pub(crate) fn sample(
-    outbox: &mut Outbox,
-    source: &Source,
-    findings: &mut Vec<Finding>,
-) -> Result<Option<NewestEvent>> {
-    let mut found = None;
-    let mut has_tried = false;
-    let surveys = each_table(outbox, std::slice::from_ref(source), true, |pooled, table, _| {
-        // Without an index, finding the newest row reads the whole table. So only one tenant's table is tried.
-        if has_tried {
-            return Ok(());
-        }
-        has_tried = true;
-
-        let table = describe(pooled, table)?;
-        let sql = table.sql_with(survey::LAST_ROW, &[("reversed", &reversed(&table.expression("order_by")))]);
-        let last =
-            table.transact(pooled, Access::Scan, move |client, _| Ok(client.rows(&sql, values![])?.pop()))?;
-        has_tried = last.is_some();
-        if let Some(last) = last {
-            let event = as_event(pooled, &table, last.try_get("outboxd_row")?, true)?;
-            found = event.map(|row| NewestEvent { table: table.found.name.clone(), row });
-        }
-        Ok(())
-    })?;
-
-    let as_warning = |TableFinding { finding, .. }| {
-        Finding::warning(
-            item::SOURCE,
-            format!("could not build a sample message: {}", finding.text),
-            SAMPLE_REMEDY,
-        )
-    };
-    findings.extend(surveys.into_iter().flat_map(|survey| survey.findings).map(as_warning));
-    Ok(found)
-}
-
-fn reversed(order_by: &str) -> String {
-    let order_by = tokens(order_by);
-    let items = sort_items(&order_by).into_iter().map(|SortItem { expression, direction }| {
-        let is_descending = direction.first().is_some_and(|word| word.is("desc"));
-        format!("{} {}", joined(expression), if is_descending { "asc" } else { "desc" })
-    });
-    items.collect::<Vec<_>>().join(", ")
-}
-
-/// Returns the event that a source's row would become, with the columns that the drain's claim would fetch. Returns
-/// `None` if the row has changed, or if its event would not be due.
-fn as_event(
+/// Returns the event that a source's row would become. Returns `None` if the row has changed, or is left out.
+pub(super) fn as_event(
     pooled: &mut PooledSession,
     table: &DescribedTable,
     version: String,
-    even_if_not_due: bool,
-) -> SourceResult<Option<Row>> {
+    scheduled: Scheduled,
+) -> SourceResult<Option<RowAsEvent>> {
     let too_old = table.sql("{state} = 'over_max_age'");
-    let extra = [("over_max_age", &*too_old), ("even_if_not_due", &even_if_not_due.to_string())];
-    let sql = table.sql_with(survey::PREVIEW, &extra);
+    let even_if_not_due = (scheduled == Scheduled::Included).to_string();
+    let sql =
+        table.sql_with(survey::PREVIEW, &[("over_max_age", &too_old), ("even_if_not_due", &even_if_not_due)]);
     let values = values![rows = vec![version]].or(&claim_values(&table.config));
     let fetched = table.transact(pooled, Access::Read, move |client, _| Ok(client.rows(&sql, values)?))?;
-    Ok(fetched.first().map(fetch::reader()).transpose()?)
+    let Some(fetched) = fetched.first() else { return Ok(None) };
+    Ok(Some(RowAsEvent { row: fetch::reader()(fetched)?, fault: fetched.try_get("outboxd_fault")? }))
 }
 
 /// Works like [`survey`], but finds everything that would keep rows from being moved, or would make moving slow.
@@ -190,18 +148,14 @@ pub(crate) fn check(outbox: &mut Outbox, sources: &[Source], counting: Counting)
         let SurveyedTable { table, rows } = survey.fill(pooled, table, counting)?;
         survey.findings.extend(advice(pooled, &table, &rows)?);
         table.transact(pooled, Access::Read, plan_done)?;
-        // `done` is tried only on a table without triggers, because a rollback does not undo all that a trigger may do.
-        if !table.facts.may_have_triggers {
-            if let Some(row) = rows.first().cloned() {
-                table.transact(pooled, Access::Write, |client, table| try_done(client, table, row))?;
-            }
-        }
+        // `done` is only predicted. An update that is rolled back still overwrites the row's cmin, by which `list`
+        // orders the rows of one transaction.
         survey.findings.extend(done::predict_failure(pooled, &table, &rows)?.map(|why| table.warning(why)));
         Ok(())
     })
 }
 
-fn each_table(
+pub(super) fn each_table(
     outbox: &mut Outbox,
     sources: &[Source],
     also_idle: bool,
@@ -367,6 +321,7 @@ fn privileges(client: &mut Client, table: &SourceTable) -> SourceResult<()> {
 /// Makes the server plan a table's expressions, without scanning the table. Returns the table's description.
 fn plan_events(pooled: &mut PooledSession, table: &SourceTable) -> SourceResult<DescribedTable> {
     let table = describe(pooled, table)?;
+    refusals::ensure_safe(pooled, &table)?;
     let batch = SourceBatch { rows: Vec::new(), rows_max: 0 };
     table.transact(pooled, Access::Read, move |client, table| batch.examine(client, table, ""))?;
     Ok(table)
@@ -378,15 +333,6 @@ fn plan_done(client: &mut Client, table: &SourceTable) -> SourceResult<()> {
     Ok(())
 }
 
-fn try_done(client: &mut Client, table: &SourceTable, row: PendingRow) -> SourceResult<()> {
-    let batch = SourceBatch { rows: vec![(row.clone(), None)], rows_max: 1 };
-    let outcomes = batch.examine(client, table, "for update skip locked")?;
-    if outcomes.first().is_some_and(|outcome| outcome.is_moved()) {
-        mark(client, table, &[&row.version])?;
-    }
-    Ok(client.batch_execute("rollback and chain")?)
-}
-
 fn advice(
     pooled: &mut PooledSession,
     table: &DescribedTable,
@@ -395,7 +341,6 @@ fn advice(
     let rows: Vec<_> = rows.iter().map(|row| row.version.clone()).collect();
     let advice = [
         index::missing(pooled, table)?,
-        table.transact(pooled, Access::Read, zone::unnamed)?,
         table.transact(pooled, Access::Read, |client, table| large_objects(client, table, rows))?,
     ];
     Ok(advice.into_iter().flatten().map(|why| table.warning(why)).collect())

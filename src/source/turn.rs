@@ -13,6 +13,7 @@ use super::describe::DescribedTable;
 use super::expressions::{self, Among};
 use super::fault::{Fault, SourceResult, problem};
 use super::held::{HELD_MAX, Held, PendingRow};
+use super::refusals;
 use super::transaction::Access;
 use crate::error::Error;
 use crate::outbox::pool::PooledSession;
@@ -82,6 +83,8 @@ impl Turn<'_> {
         limits: TurnLimits<'_>,
         should_continue: &dyn Fn(usize) -> bool,
     ) -> SourceResult<TurnEnd> {
+        refusals::ensure_safe(self.pooled, self.table)?;
+
         let began = Instant::now();
         let goal = self.moved.rows + limits.rows;
         let requested =

@@ -1,12 +1,6 @@
-//! Finds the keys of a source whose results depend on the session's time zone. This file only reads.
+//! Finds out whether the operator's SQL depends on the session's time zone. This file does no I/O.
 
-use postgres::Client;
-
-use super::fault::{SourceResult, problem};
-use super::table::SourceTable;
 use super::tokens::{Token, tokens};
-use crate::error::Error;
-use crate::outbox::sql::{ClientExt, survey, values};
 
 /// These words of SQL stand for the current date or time.
 const CLOCKS: [&str; 8] = [
@@ -20,35 +14,21 @@ const CLOCKS: [&str; 8] = [
     "transaction_timestamp",
 ];
 
-/// Returns a warning if the source reads a timestamp without time zone, and no setting names that timestamp's zone.
-pub(super) fn unnamed(client: &mut Client, table: &SourceTable) -> SourceResult<Option<Error>> {
-    if table.config.database.time_zone.is_some() {
-        return Ok(None);
-    }
+/// Returns whether an expression uses one of the columns without naming a time zone. Its result may have a zone all the
+/// same, as that of `coalesce(send_at, now())` has, but the server has then supplied the session's.
+pub(super) fn converts_column(expression: &str, columns: &[String]) -> bool {
+    let expression = tokens(expression);
+    reads_value(&expression, columns) && !names_zone(&expression)
+}
 
-    let mut keys: Vec<String> = client.value(&table.sql(survey::ZONELESS), values![])?;
-    let columns: Vec<String> = client.value(survey::ZONELESS_COLUMNS, table.names())?;
-    if compares_with_clock(&table.expression("pending"), &columns) {
-        keys.push("the condition `pending`".into());
-    }
-    if keys.is_empty() {
-        return Ok(None);
-    }
-
-    let what = format!(
-        "timestamps without a time zone (in {}) are read in the database session's time zone",
-        keys.join(", ")
-    );
-    Ok(Some(problem(
-        what,
-        "set time_zone to the zone in which the application writes them, or name the zone in the \
-         [[source]], as in: COLUMN at time zone 'UTC'",
-    )))
+/// Returns whether the condition uses the current time.
+pub(super) fn reads_clock(condition: &str) -> bool {
+    tokens(condition).iter().any(|token| token.is_any(&CLOCKS))
 }
 
 /// Returns whether the condition compares one of the columns with the current time, without naming a time zone. Only
 /// the condition's words are examined, so a comparison inside one of the application's functions is not found.
-fn compares_with_clock(condition: &str, columns: &[String]) -> bool {
+pub(super) fn compares_with_clock(condition: &str, columns: &[String]) -> bool {
     comparisons(&tokens(condition)).any(|comparison| {
         let reads_clock = comparison.iter().any(|token| token.is_any(&CLOCKS));
         reads_clock && reads_value(comparison, columns) && !names_zone(comparison)

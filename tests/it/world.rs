@@ -122,6 +122,21 @@ impl World {
         World::on(Servers::shared().database_from("outbox", init), amqp_url)
     }
 
+    /// A world whose database stores text in this encoding.
+    pub fn in_encoding(encoding: &str) -> World {
+        let (servers, database) = (Servers::shared(), Servers::shared().database());
+        let (other, name) = (servers.database(), &database.name);
+        let mut admin = other.connect();
+        admin.batch_execute(&format!("drop database {name}")).unwrap();
+        admin
+            .batch_execute(&format!(
+                "create database {name} encoding '{encoding}' locale 'C' template template0"
+            ))
+            .unwrap();
+        init(&database.url);
+        World::on(database, servers.amqp_url())
+    }
+
     /// A world on a database that the test prepares itself.
     pub fn on(database: Database, amqp_url: &str) -> World {
         let client = database.connect();

@@ -11,7 +11,7 @@ use crate::event::Row;
 use crate::message::Message;
 use crate::outbox::{ClaimRequest, ClaimResult, ClaimScope, Expected, Outbox, SPAN_MAX, ScanKind};
 use crate::policy::{Settlement, decide, end_unsent};
-use crate::source::{self, NewestEvent};
+use crate::source::{self, NewestEvent, Scheduled};
 
 use crate::relay::walk::START;
 
@@ -173,7 +173,9 @@ pub(crate) fn preview_each(
     }
 
     let room = limit.saturating_add(1).saturating_sub(seen.events.len());
-    let surveys = source::preview(&mut outbox, &config.sources, room, |row| list(&mut seen.events, row))?;
+    let surveys = source::preview(&mut outbox, &config.sources, room, Scheduled::LeftOut, |_, row| {
+        list(&mut seen.events, row)
+    })?;
     seen.more |= seen.events.len() > limit;
     seen.events.truncate(limit);
     if seen.more {

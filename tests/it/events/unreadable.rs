@@ -2,8 +2,7 @@
 
 use outboxd::relay::{Answer, Stage1};
 
-use crate::harness::Servers;
-use crate::world::{DEADLINE, World, init};
+use crate::world::{DEADLINE, World};
 
 /// The number of readable rows. It exceeds the size of the small claims that look for an unreadable row.
 const GOOD: i64 = 70;
@@ -14,18 +13,6 @@ const DAMAGE: &str = "create extension pg_surgery;
         execute (select format('select heap_force_kill(%L, array(select ctid from %1$s))', reltoastrelid::regclass)
             from pg_class where oid = 'event_outbox'::regclass);
     end $$";
-
-fn world_in(encoding: &str) -> World {
-    let (servers, database) = (Servers::shared(), Servers::shared().database());
-    let (other, name) = (servers.database(), &database.name);
-    let mut admin = other.connect();
-    admin.batch_execute(&format!("drop database {name}")).unwrap();
-    admin
-        .batch_execute(&format!("create database {name} encoding '{encoding}' locale 'C' template template0"))
-        .unwrap();
-    init(&database.url);
-    World::on(database, servers.amqp_url())
-}
 
 /// Writes a due event, applies the SQL assignments in `change` to it, and returns its row id.
 fn odd(world: &mut World, queue: &str, change: &str) -> i64 {
@@ -42,7 +29,7 @@ fn ended(world: &mut World) -> Vec<i64> {
 
 #[test]
 fn valid_text_that_postgresql_truncates_within_a_character_does_not_fail_the_event() {
-    let mut world = world_in("SQL_ASCII");
+    let mut world = World::in_encoding("SQL_ASCII");
     let queue = world.queue();
     odd(&mut world, &queue, "ordering_key = 'x' || repeat('é', 150)");
     odd(&mut world, &queue, "last_error = 'x' || repeat('é', 500)");
@@ -52,7 +39,7 @@ fn valid_text_that_postgresql_truncates_within_a_character_does_not_fail_the_eve
 
 #[test]
 fn an_unreadable_event_holds_back_its_own_key_and_no_other() {
-    let mut world = world_in("SQL_ASCII");
+    let mut world = World::in_encoding("SQL_ASCII");
     let queue = world.queue();
     let unreadable = odd(&mut world, &queue, "ordering_key = 'a', payload = E'\\xff'");
     let behind = odd(&mut world, &queue, "ordering_key = 'a'");
@@ -66,7 +53,7 @@ fn an_unreadable_event_holds_back_its_own_key_and_no_other() {
 /// The claim that looks for the unreadable row has to start over, because the rows do not fit into `batch_bytes`.
 #[test]
 fn an_unreadable_event_among_large_ones_is_the_only_one_that_becomes_dead() {
-    let mut world = world_in("SQL_ASCII");
+    let mut world = World::in_encoding("SQL_ASCII");
     let queue = world.queue();
     let unreadable = odd(&mut world, &queue, "payload = E'\\xff'");
     let large = [(); 3].map(|()| odd(&mut world, &queue, "payload = repeat('x', 40000)"));
@@ -92,7 +79,7 @@ fn an_event_with_a_time_that_is_out_of_range_is_the_only_one_that_becomes_dead()
 
 #[test]
 fn stage_1_says_which_event_cannot_be_read() {
-    let mut world = world_in("SQL_ASCII");
+    let mut world = World::in_encoding("SQL_ASCII");
     let queue = world.queue();
     let rows = [odd(&mut world, &queue, "payload = E'\\xff'"), world.insert(&queue, "{}")];
     let stage1 = Stage1::start_with(world.settings()).unwrap();
@@ -105,7 +92,7 @@ fn stage_1_says_which_event_cannot_be_read() {
 
 #[test]
 fn characters_that_the_database_encoding_lacks_are_escaped_in_last_error() {
-    let mut world = world_in("LATIN1");
+    let mut world = World::in_encoding("LATIN1");
     let id = world.insert("any", "{}");
     world.once(&["--routing-key", "日本"], 75);
     let row = world.row(id);
@@ -114,7 +101,7 @@ fn characters_that_the_database_encoding_lacks_are_escaped_in_last_error() {
 
 #[test]
 fn an_event_with_an_unreadable_last_error_is_dead_until_it_is_retried() {
-    let mut world = world_in("WIN1252");
+    let mut world = World::in_encoding("WIN1252");
     let queue = world.queue();
     world.sql("alter table event_outbox alter last_error set storage external");
     odd(&mut world, &queue, "last_error = E'\\x81'");
@@ -145,7 +132,7 @@ mod slow {
     #[test]
     fn invalid_utf8_in_any_column_makes_only_that_row_dead() {
         for encoding in ["SQL_ASCII", "WIN1252"] {
-            let mut world = world_in(encoding);
+            let mut world = World::in_encoding(encoding);
             let queue = world.queue();
             let mut bad = Vec::new();
             for column in ["payload", "event_id", "event_type", "ordering_key", "exchange", "routing_key"] {

@@ -161,6 +161,7 @@ fn check_does_not_propose_an_index_that_exists() {
         role.name
     ));
     app.database.url = role.url;
+    app.configure(&format!("time_zone = 'UTC'\n{}", std::fs::read_to_string(app.config_path()).unwrap()));
     let proposal =
         |app: &App| app.problems().into_iter().map(|it| it.1).find(|it| it.starts_with("create index"));
     let index = proposal(&app).unwrap();

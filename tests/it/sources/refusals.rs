@@ -1,0 +1,148 @@
+//! The relay refuses a source whose events could be reordered, altered or sent at the wrong time.
+
+use super::{App, says};
+use crate::world::{World, init};
+
+impl App {
+    /// Asserts that the relay, `check` and `alerts` all fail with `why`, and that no row is moved.
+    #[track_caller]
+    fn assert_refused(&mut self, why: &str) {
+        let before = self.pending();
+        says(&self.once(&[], 78).stderr, &[why]);
+        for (command, code) in [("check", 78), ("alerts", 75)] {
+            let output = self.outboxd(&[command, "--config", self.config_path()]);
+            assert_eq!(output.code, Some(code), "{output:?}");
+            says(&output.stdout, &[why]);
+        }
+        assert_eq!(self.pending(), before);
+    }
+}
+
+/// The server's zone is Seoul's, and the column `at` has a time in UTC that is an hour ahead.
+fn app_in_seoul() -> App {
+    let mut app = App::new(&[]);
+    let name = app.database.name.clone();
+    app.sql(&format!(
+        "alter database {name} set timezone = 'Asia/Seoul';
+        create domain moment as timestamp;
+        alter table app add at timestamp default (now() at time zone 'UTC' + interval '1 hour'),
+            add moment moment, add day date, add zoned timestamptz;
+        insert into app (body) values ('a')"
+    ));
+    app
+}
+
+#[test]
+fn a_time_without_a_zone_is_refused_until_time_zone_is_set() {
+    let mut app = app_in_seoul();
+    for (key, sql) in [
+        ("available_at", "at"),
+        ("available_at", "coalesce(at, now())"),
+        ("available_at", "day"),
+        ("expired_at", "moment"),
+        ("expired_at", "extra::timestamp"),
+        ("created_at", "zoned at time zone 'UTC'"),
+    ] {
+        app.configure(&app.source(&[(key, sql)]));
+        app.assert_refused(&format!("without a time zone (in {key})"));
+    }
+
+    let reminder = app.source(&[("pending", "not sent and at <= now()")]);
+    app.configure(&reminder);
+    app.assert_refused("(in the condition `pending`)");
+    says(&app.once(&[], 78).stderr, &["Asia/Seoul", "time_zone = \"UTC\""]);
+    app.configure(&format!("time_zone = 'UTC'\n{reminder}"));
+    app.once(&[], 0);
+    assert_eq!(app.pending(), 1, "the reminder waits");
+}
+
+#[test]
+fn a_table_that_only_seems_idle_in_the_sessions_zone_is_refused() {
+    let mut app = app_in_seoul();
+    app.configure(&app.source(&[("pending", "not sent and at > now()")]));
+    app.assert_refused("(in the condition `pending`)");
+}
+
+#[test]
+fn a_source_that_names_the_zone_or_reads_no_zoneless_time_needs_no_setting() {
+    let app = app_in_seoul();
+    app.configure(&app.source(&[
+        ("pending", "not sent and moment is null and coalesce(zoned, now()) <= now()"),
+        ("done", "sent = true, moment = now()"),
+        ("order_by", "at, id"),
+        ("created_at", "zoned"),
+        ("expired_at", "at at time zone 'UTC'"),
+    ]));
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["a"]);
+}
+
+#[test]
+fn no_row_is_moved_into_an_outbox_that_a_restore_has_not_indexed_yet() {
+    let mut app = App::new(&[]);
+    app.sql(
+        "insert into app (body) values ('a');
+        alter table event_outbox rename to whole;
+        create table event_outbox (like whole including all excluding indexes);
+        drop table whole cascade",
+    );
+    app.assert_refused("has no index, as during a restore");
+    app.sql("alter table event_outbox add primary key (id)");
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["a"]);
+}
+
+#[test]
+fn bytes_do_not_pass_through_an_encoding_that_could_change_them() {
+    let mut app = App::on(World::in_encoding("EUC_JP"), &[]);
+    app.sql("insert into app (body) values ('text')");
+    app.once(&[], 0);
+
+    // These are the bytes of a broken bar in UTF-8, which EUC_JP gives back as a full-width one.
+    app.sql(r"alter table app add bytes bytea; insert into app (bytes) values ('\xc2a6')");
+    app.configure(&app.source(&[("payload", "bytes")]));
+    app.assert_refused("`payload` yields bytes");
+    let (_, remedy) = app.problem();
+    app.sql(&remedy[remedy.find("alter table").unwrap()..remedy.find("; then run").unwrap()]);
+    init(&app.database.url);
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["text", "\u{a6}"]);
+}
+
+#[test]
+fn a_row_that_is_dated_centuries_ahead_stays_pending() {
+    for key in ["created_at", "available_at"] {
+        let mut app = App::new(&[(key, "to_timestamp(millis)")]);
+        app.sql(
+            "alter table app add millis int8; insert into app (body, millis) values ('a', 1700000000000)",
+        );
+        says(&app.once(&[], 75).stderr, &["more than 100 years ahead"]);
+        assert_eq!(app.outboxd(&["check", "--config", app.config_path()]).code, Some(78));
+        app.configure(&app.source(&[(key, "to_timestamp(millis / 1000.0)"), ("expired_at", "'9999-12-31'")]));
+        app.once(&[], 0);
+        assert_eq!(app.bodies(), ["a"]);
+    }
+}
+
+#[test]
+fn a_rows_unset_times_count_as_null() {
+    let mut app = App::new(&[("created_at", "at"), ("expired_at", "at")]);
+    app.sql("alter table app add at timestamptz default '0001-01-01'; insert into app (body) values ('a')");
+    let alerts = app.outboxd(&["alerts", "--config", app.config_path()]);
+    assert_eq!(alerts.code, Some(0), "{alerts:?}");
+    app.once(&["--max-age", "1h"], 0);
+    assert_eq!(app.bodies(), ["a"]);
+    assert_eq!(
+        app.number("select count(*) from event_outbox where created_at > now() - interval '1 day'"),
+        1
+    );
+}
+
+#[test]
+fn check_leaves_the_order_of_a_transactions_rows_as_it_is() {
+    let mut app = App::new(&[("order_by", "key")]);
+    app.sql("insert into app (key, body) values ('k', 'created'), ('k', 'paid'), ('k', 'shipped')");
+    app.problems();
+    app.once(&[], 0);
+    assert_eq!(app.bodies(), ["created", "paid", "shipped"]);
+}
