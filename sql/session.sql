@@ -52,7 +52,7 @@ select
     current_setting('transaction_timeout', true) is not null as has_transaction_timeout
 
 -- name: renew
--- Drops the session's cached plans, such as those of triggers, and the advisory locks of `status::peers`. DISCARD ALL
+-- Drops the session's cached plans, such as those of triggers, and the advisory locks of `peers::meet`. DISCARD ALL
 -- would also deallocate the statements that the client prepares for itself.
 discard plans;
 select pg_advisory_unlock_all()
