@@ -198,7 +198,7 @@ impl SourceColumn {
 
     /// Returns whether the moments that this column's values mean depend on the session's time zone.
     pub(super) fn lacks_zone(&self) -> bool {
-        self.is("timestamp") && self.zone().is_empty()
+        self.is("timestamp date") && self.zone().is_empty()
     }
 
     /// Returns an SQL condition that is true unless this column has a future time.

@@ -16,13 +16,13 @@ const POSSIBLY_DUE: &str = "next due after until retry schedul delay defer execu
 /// Returns `pending` with the tests for the rows' due times, and the line for `created_at`.
 pub(super) fn pending_and_created_at(pending: Line, roles: &Roles<'_>) -> (Line, Option<Line>) {
     let times = possible_due_times(&pending, roles);
-    let number = epoch::named(roles, AVAILABLE);
+    let other = roles.rest.iter().find(|column| column.is("number date text") && column.is_named(AVAILABLE));
     let doubtful: Vec<_> =
-        times.iter().map(|time| time.value()).chain(number.and_then(epoch::as_time)).collect();
+        times.iter().map(|time| time.value()).chain(other.and_then(|column| as_time(column))).collect();
 
     let mut pending = offering_to_wait(pending, &times);
-    if let Some(number) = number {
-        pending = offering_to_wait_for_number(pending, number);
+    if let Some(column) = other {
+        pending = offering_to_wait_for_other_type(pending, column);
     }
     if let Some(due) = roles.available {
         pending = waiting_for(pending, due);
@@ -63,16 +63,24 @@ fn offering_to_wait(pending: Line, times: &[&SourceColumn]) -> Line {
     Line::open(pending.key, why, at_once.iter().map(with_tests)).remarking(pending.remarks).offering(at_once)
 }
 
-/// Leaves `pending` open for a `number` with a name such as `send_at`. A candidate waits for it only if its unit is
-/// known.
-fn offering_to_wait_for_number(pending: Line, number: &SourceColumn) -> Line {
-    let name = &number.name;
+/// Leaves `pending` open for a column that has a name such as `send_at`, and is no timestamp.
+fn offering_to_wait_for_other_type(pending: Line, column: &SourceColumn) -> Line {
+    let name = &column.name;
     let at_once: Vec<_> = pending.choices().cloned().collect();
     let mut waiting = Vec::new();
-    if let Some(time) = epoch::as_time(number) {
+    if let Some(time) = as_time(column) {
         waiting.extend(at_once.iter().map(|sql| and(sql, &format!("({name} is null or {time} <= now())"))));
     }
     Line::open(pending.key, may_wait_for(name), waiting).remarking(pending.remarks).offering(at_once)
+}
+
+/// Returns the SQL that reads such a column as a time, or `None` if its format is not known.
+fn as_time(column: &SourceColumn) -> Option<String> {
+    match column.kind.as_str() {
+        "date" => Some(column.name.clone()),
+        "number" => epoch::as_time(column),
+        _ => None,
+    }
 }
 
 fn may_wait_for(names: &str) -> String {

@@ -496,6 +496,8 @@ fn adopt_offers_to_wait_for_a_possible_due_time_although_no_row_waits() {
     assert_eq!(candidates("updated_at timestamptz, last_tried_at timestamptz", "pending"), ["true"]);
     for (time, expected) in [
         ("next_try timestamptz = / past", "# not sent and (next_try is null or next_try <= now())"),
+        ("scheduled_on date", "# not sent and (scheduled_on is null or scheduled_on <= now())"),
+        ("send_at text = / 2026-03-01", "# not sent"),
         ("keep_until timestamptz = / future", "not sent"),
         ("locked_at timestamptz = / past", "not sent"),
     ] {
@@ -584,6 +586,7 @@ fn only_a_time_that_is_taken_as_a_moment_needs_a_zone() {
         ("created_at timestamp", true),
         ("send_at timestamp", true),
         ("due_at timestamp", true),
+        ("scheduled_on date", true),
         ("expires_at timestamp", true),
         ("created_at timestamptz", false),
         ("created_utc timestamp", false),
