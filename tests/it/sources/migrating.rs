@@ -43,24 +43,25 @@ fn young_rows_are_left_to_an_application_that_publishes_by_itself() {
 }
 
 #[test]
-fn check_warns_of_an_age_on_a_zoneless_column_until_time_zone_is_set() {
+fn an_age_on_a_zoneless_column_is_refused_until_time_zone_is_set() {
     let mut app = app_with_recipe("An application that also publishes by itself");
-    let warns = |app: &App, flags: &[&str]| {
+    let is_refused = |app: &App, flags: &[&str]| {
         let output = app.outboxd(&[&["check", "--config", app.config_path()], flags].concat());
-        assert_eq!(output.code, Some(0), "{output:?}");
-        output.stdout.contains("without a time zone (in the condition `pending`)")
+        let names_zone = output.stdout.contains("without a time zone (in the condition `pending`)");
+        assert_eq!(output.code, Some(if names_zone { 78 } else { 0 }), "{output:?}");
+        names_zone
     };
     app.sql("alter table outbox alter sent_at type timestamp");
-    assert!(!warns(&app, &[]));
+    assert!(!is_refused(&app, &[]));
 
     app.sql("create domain moment as timestamp");
     for zoneless in ["timestamp(6)", "moment"] {
         app.sql(&format!("alter table outbox alter created_at type {zoneless}"));
-        assert!(warns(&app, &[]), "{zoneless}");
+        assert!(is_refused(&app, &[]), "{zoneless}");
     }
 
     let in_seoul = ["--time-zone", "Asia/Seoul"];
-    assert!(!warns(&app, &in_seoul));
+    assert!(!is_refused(&app, &in_seoul));
     app.sql(
         "set time zone 'Asia/Seoul';
         insert into outbox (type, payload, created_at)
