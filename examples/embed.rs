@@ -94,10 +94,8 @@ fn place_order(tx: &mut Transaction<'_>, item: &str) -> Result<(i64, String)> {
 
     let order: i64 =
         tx.query_one("insert into example_orders (item) values ($1) returning id", &[&item])?.get(0);
-    let event = NewEvent::new("order.created")
-        .payload(json!({ "order": order, "item": item }))
-        .ordering_key(key)
-        .ordered();
+    let event =
+        NewEvent::new("order.created").payload(json!({ "order": order, "item": item })).ordering_key(key);
     let event_id = outboxd::append(tx, &event)?;
     Ok((order, event_id))
 }

@@ -139,7 +139,7 @@ fn begin_other_work(world: &World, stage1: &Stage1, shape: Shape) {
 }
 
 fn commit(client: &mut postgres::Client, event_type: &str, key: &str) -> String {
-    let event = NewEvent::new(event_type).payload(payload(PAYLOAD_BYTES)).ordering_key(key).ordered();
+    let event = NewEvent::new(event_type).payload(payload(PAYLOAD_BYTES)).ordering_key(key);
     let mut transaction = client.transaction().unwrap();
     let event_id = outboxd::append(&mut transaction, &event).unwrap();
     transaction.commit().unwrap();

@@ -25,9 +25,8 @@ type Append = fn(&mut Transaction<'_>, &str);
 const PLAIN: Append = |it, key| in_sql(it, "select outbox_append($1, $2)", key);
 const SCHEDULED: Append = |it, key| in_sql(it, "select outbox_append($1, $2, available_in => '7 days')", key);
 const KEYED: Append = |it, key| in_sql(it, "select outbox_append($1, $2, $3)", key);
-const ORDERED: Append = |it, key| in_sql(it, "select outbox_append_ordered($1, $2, $3)", key);
-const KEYED_IN_RUST: Append = |it, key| drop(outboxd::append(it, &event(key)).unwrap());
-const ORDERED_IN_RUST: Append = |it, key| drop(outboxd::append(it, &event(key).ordered()).unwrap());
+const PLAIN_IN_RUST: Append = |it, _| drop(outboxd::append(it, &event()).unwrap());
+const KEYED_IN_RUST: Append = |it, key| drop(outboxd::append(it, &event().ordering_key(key)).unwrap());
 
 pub fn measure(world: &World) -> Vec<Table> {
     vec![key_lock(world), low_latency(world), time_indexes(world)]
@@ -38,14 +37,14 @@ fn key_lock(world: &World) -> Table {
     let mut table = Table::new(
         &format!(
             "Writers commit one event a transaction, as fast as they can.\n\n\
-             Their rate with the key's lock over that without it, in {ROUNDS} rounds."
+             Their rate with an ordering key, which the append locks, over that without a key, in {ROUNDS} rounds."
         ),
-        &["writers", "`outbox_append_ordered`", "`NewEvent::ordered`"],
+        &["writers", "`outbox_append`", "`outboxd::append`"],
     );
     for (name, count, keys) in [("one", 1, 1), ("eight, a key each", 8, 8), ("eight on one key", 8, 1)] {
         world.empty();
         let mut writers = Writers::new(world, count, keys);
-        let cells = [[ORDERED, KEYED], [ORDERED_IN_RUST, KEYED_IN_RUST]].map(|appends| {
+        let cells = [[KEYED, PLAIN], [KEYED_IN_RUST, PLAIN_IN_RUST]].map(|appends| {
             let [with, without] = in_turns(ROUNDS, &appends, |it| writers.rate(*it, TURN)).map(Rounds);
             spread(&with.over(&without))
         });
@@ -146,6 +145,6 @@ fn in_sql(transaction: &mut Transaction<'_>, sql: &str, key: &str) {
         .unwrap();
 }
 
-fn event(key: &str) -> NewEvent {
-    NewEvent::new(QUEUE).payload(PAYLOAD.as_str()).ordering_key(key)
+fn event() -> NewEvent {
+    NewEvent::new(QUEUE).payload(PAYLOAD.as_str())
 }

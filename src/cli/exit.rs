@@ -35,7 +35,7 @@ impl Exit {
 impl From<Kind> for Exit {
     fn from(kind: Kind) -> Self {
         match kind {
-            Kind::Unavailable(_) => Self::Unavailable,
+            Kind::Unavailable(_) | Kind::Conflict => Self::Unavailable,
             Kind::Denied(_) => Self::Denied,
             Kind::Configuration | Kind::Invalid => Self::Configuration,
             // This arm covers `Kind::Internal` and any kind that is added later.

@@ -32,6 +32,9 @@ pub enum Kind {
     Internal,
     /// A [flush](crate::relay::RelayHandle::flush) has left events in the outbox, without an outage to explain that.
     Unpublished,
+    /// PostgreSQL has aborted the application's transaction because of another transaction, with a deadlock (SQLSTATE
+    /// 40P01) or a serialization failure (40001). Roll the transaction back, and run it again from its start.
+    Conflict,
 }
 
 /// One of the two servers that a relay connects to.
@@ -81,7 +84,9 @@ impl Error {
         let what = without_controls(&what.into());
         let server = match kind {
             Kind::Unavailable(server) | Kind::Denied(server) => server,
-            Kind::Configuration | Kind::Invalid | Kind::Internal | Kind::Unpublished => Server::Database,
+            Kind::Configuration | Kind::Invalid | Kind::Internal | Kind::Unpublished | Kind::Conflict => {
+                Server::Database
+            }
         };
         Self {
             kind,
@@ -185,7 +190,7 @@ impl Error {
     /// Returns whether the error may go away without an operator's action. A running relay tries again after other
     /// errors too, but less often.
     pub fn is_transient(&self) -> bool {
-        matches!(self.kind, Kind::Unavailable(_))
+        matches!(self.kind, Kind::Unavailable(_) | Kind::Conflict)
     }
 }
 

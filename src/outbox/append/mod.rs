@@ -14,9 +14,9 @@ use crate::error::{Error, Kind, Result};
 use crate::shell::DEFAULT_TABLE;
 
 use super::PooledSession;
-use super::connect::failure::failure;
+use super::connect::failure::{failure, of_application};
 use super::connect::session::SessionOpener;
-use super::sql::{self, ClientExt, render, values};
+use super::sql::{self, ClientExt, quoted_table, render, values, with_parts};
 use super::table::function::Function;
 use super::table::{init_command, widen_event_id};
 use new_event::{Due, NewEvent};
@@ -26,6 +26,10 @@ const ROWS_MAX: usize = 10_000;
 
 /// One statement sends at most this many bytes of events to the server. A larger event is sent alone.
 const BYTES_MAX: usize = 64 << 20;
+
+/// One call locks at most this many ordering keys before it writes. They fill the transaction's list of about 100 locks,
+/// so that the append function locks no further key out of the sorted order.
+const FIRST_KEYS_MAX: usize = 110;
 
 /// Writes events into an outbox table of any name, in the caller's transaction.
 ///
@@ -84,10 +88,11 @@ impl Writer {
         self.lock_keys(transaction, &keys)?;
 
         let mut ids = Vec::with_capacity(events.len());
+        let mut keys = first_keys(events);
         let mut rest = events;
         while !rest.is_empty() {
             let (now, later) = rest.split_at_checked(at_once(rest)).unwrap_or((rest, &[]));
-            ids.extend(self.write(transaction, now)?);
+            ids.extend(self.write(transaction, now, std::mem::take(&mut keys))?);
             rest = later;
         }
         Ok(ids)
@@ -110,7 +115,14 @@ impl Writer {
         Ok(())
     }
 
-    fn write(&self, transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Result<Vec<String>> {
+    /// Locks `first_keys` and writes `events`, in one statement. That statement takes the locks itself, so that they
+    /// are sorted, and are also taken beside the append function of an earlier release.
+    fn write(
+        &self,
+        transaction: &mut Transaction<'_>,
+        events: &[NewEvent],
+        first_keys: Vec<&str>,
+    ) -> Result<Vec<String>> {
         let (function, payload_type, payloads) = if events.iter().any(|event| event.is_binary) {
             (Function::AppendBytes, "bytea", values![payloads = column(events, NewEvent::payload_bytes)])
         } else {
@@ -143,10 +155,26 @@ impl Writer {
             let ours = refused(&self.table, function, &error);
             if is_id_too_long(events, &error) { ours.with_remedy(widen_event_id(&self.table)) } else { ours }
         };
-        let words = [("append", &*function.name(&self.table)), ("payload_type", payload_type)];
-        transaction.rows(&render(sql::append::EVENTS, &words), values.or(&payloads)).map_err(failed)?;
+        let words = [
+            ("append", &*function.name(&self.table)),
+            ("payload_type", payload_type),
+            (
+                "keys_are_locked",
+                &with_parts(if first_keys.is_empty() { "true" } else { "{first_keys_are_locked}" }),
+            ),
+        ];
+        let values = values.or(&payloads).or(&values![first_keys, table = quoted_table(&self.table)]);
+        transaction.rows(&render(sql::append::EVENTS, &words), values).map_err(failed)?;
         Ok(ids)
     }
+}
+
+/// Returns the first distinct ordering keys of `events`. An empty key takes no lock, because it is usually an ORM's
+/// word for none, and all writers would then commit in turn.
+fn first_keys(events: &[NewEvent]) -> Vec<&str> {
+    let mut seen = BTreeSet::new();
+    let keys = events.iter().filter_map(|event| event.ordering_key.as_deref());
+    keys.filter(|key| !key.is_empty() && seen.insert(*key)).take(FIRST_KEYS_MAX).collect()
 }
 
 /// Collects one value from each event, to be sent as an array parameter.
@@ -161,13 +189,13 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         Function::LockKeys => format!("locking ordering keys of {table}"),
         _ => format!("writing an event into {table}"),
     };
-    let ours = failure(&what, error);
+    let ours = of_application(failure(&what, error));
     let init = init_command(table);
     let code = error.code();
     let class = code.and_then(|state| state.code().get(..2));
     match class {
         Some("22" | "23") => ours.of_kind(Kind::Invalid),
-        _ if function == Function::LockKeys && code == Some(&SqlState::T_R_DEADLOCK_DETECTED) => ours
+        _ if code == Some(&SqlState::T_R_DEADLOCK_DETECTED) => ours
             .with_remedy(
                 "roll back and retry the transaction; to avoid such deadlocks, let every writer lock all its \
                  keys with one call of lock_keys, before it changes or locks a row",
@@ -229,9 +257,9 @@ fn at_once(events: &[NewEvent]) -> usize {
 
 /// Writes one event into the table `event_outbox`, in the caller's transaction, and returns its id.
 ///
-/// The event is published only if the transaction commits. The call takes one round trip, and one more for an
-/// [ordered](NewEvent::ordered) event. To write into another table, use a [`Writer`]. The transaction must come from
-/// the version of the `postgres` crate that is re-exported as `outboxd::postgres`.
+/// The event is published only if the transaction commits. The call takes one round trip, and locks the
+/// event's [ordering key](NewEvent::ordering_key). To write into another table, use a [`Writer`]. The transaction must
+/// come from the version of the `postgres` crate that is re-exported as `outboxd::postgres`.
 ///
 /// ```no_run
 /// use outboxd::NewEvent;
@@ -253,8 +281,9 @@ fn at_once(events: &[NewEvent]) -> usize {
 /// that case nothing is written, and the transaction stays usable.
 ///
 /// Every other error aborts the transaction. The kind is also [`Kind::Invalid`] if the server rejects a value, a
-/// duplicate id, or an event that would expire before its [`available_at`](NewEvent::available_at). Other causes are a
-/// missing table, function or privilege, a deadlock, and a lost session.
+/// duplicate id, or an event that would expire before its [`available_at`](NewEvent::available_at). A deadlock with
+/// another writer of the key is a [`Kind::Conflict`], which [`lock_keys`] prevents. Other causes are a missing table,
+/// function or privilege, and a lost session.
 pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<String> {
     default_writer().append(transaction, event)
 }
@@ -264,7 +293,7 @@ pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<Str
 /// The call takes one round trip per 10,000 events or 64 MiB, and none for an empty list. If [`NewEvent::check`]
 /// rejects any event, no event is written.
 ///
-/// The keys of all [ordered](NewEvent::ordered) events are locked first, with one call of [`lock_keys`].
+/// The events' [ordering keys](NewEvent::ordering_key) are locked first, in sorted order, so two calls do not deadlock.
 ///
 /// # Errors
 /// Fails in the same cases as [`append`]. If `check` rejects one of several events, the error gives its index in
@@ -273,13 +302,11 @@ pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Res
     default_writer().append_all(transaction, events)
 }
 
-/// Locks ordering keys of the table `event_outbox` until the transaction ends, so that the events of each key are
-/// published in the order of their commits.
+/// Locks ordering keys of the table `event_outbox` until the transaction ends.
 ///
-/// **Every writer must lock all its keys first, with one call, before it changes or locks a row.** Without the lock,
-/// the event with the higher row id can be committed and published first. Writers that take their locks later, or in
-/// several calls, can deadlock. Writers in other languages take the same locks with the SQL function
-/// `outbox_lock_keys`.
+/// **Lock all the transaction's keys first, with one call, before it changes or locks a row.** An append locks its key
+/// too, but by then the transaction may hold rows or other keys, and can deadlock with another writer. Writers in other
+/// languages take the same locks with the SQL function `outbox_lock_keys`.
 ///
 /// ```no_run
 /// use outboxd::NewEvent;
@@ -290,7 +317,7 @@ pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Res
 /// let mut tx = client.transaction()?;
 /// outboxd::lock_keys(&mut tx, &["order-7"])?;
 /// tx.execute("update orders set status = 'paid' where id = $1", &[&7])?;
-/// outboxd::append(&mut tx, &NewEvent::new("order.paid").ordering_key("order-7").ordered())?;
+/// outboxd::append(&mut tx, &NewEvent::new("order.paid").ordering_key("order-7"))?;
 /// tx.commit()?;
 /// # Ok(())
 /// # }
@@ -308,8 +335,8 @@ pub fn append_all(transaction: &mut Transaction<'_>, events: &[NewEvent]) -> Res
 /// it is full. So split a large job into transactions of 1,000 keys, or raise `max_locks_per_transaction`.
 ///
 /// # Errors
-/// Every error aborts the transaction: a timeout, a deadlock, a full lock table, a key that contains a NUL, a missing
-/// function or privilege, or a lost session.
+/// Every error aborts the transaction: a timeout, a deadlock ([`Kind::Conflict`]), a full lock table, a key that
+/// contains a NUL, a missing function or privilege, or a lost session.
 pub fn lock_keys(transaction: &mut Transaction<'_>, keys: &[impl AsRef<str>]) -> Result<()> {
     default_writer().lock_keys(transaction, keys)
 }

@@ -37,8 +37,7 @@ const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 /// # fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let event = NewEvent::new("order.paid")
 ///     .payload(json!({"order": 7, "total": "49.90"}))
-///     .ordering_key("order-7")
-///     .ordered();
+///     .ordering_key("order-7");
 ///
 /// let mut client = Client::connect("postgres://app@localhost/app", NoTls)?;
 /// let mut tx = client.transaction()?;
@@ -120,18 +119,16 @@ impl NewEvent {
     /// Sets the ordering key, of at most 1,024 bytes. Events with the same key are published one at a time, in the
     /// order of their row ids. Default: no key, so the event may be published in any order.
     ///
-    /// The key alone does not keep the order, because a transaction with a higher row id can commit first. Every writer
-    /// has to lock the key, with [`lock_keys`](crate::lock_keys).
+    /// The append locks the key until the transaction ends, so that the key's events get their ids in the order of
+    /// their commits. Call [`lock_keys`](crate::lock_keys) first, to prevent deadlocks. The session's `lock_timeout`
+    /// bounds the wait. An empty key is not locked, and neither are the keys after a transaction's first 100 or so,
+    /// which could fill the server's lock table.
     pub fn ordering_key(self, key: impl Into<String>) -> Self {
         Self { ordering_key: Some(key.into()), ..self }
     }
 
-    /// Makes the append lock the ordering key until the transaction ends, so that the key's events are published in
-    /// commit order. Every writer of the key must take this lock; in SQL, `outbox_append_ordered` takes it. The lock
-    /// costs one more round trip. An event without a key locks nothing. Default: no lock.
-    ///
-    /// This keeps the order even if a writer has forgotten [`lock_keys`](crate::lock_keys), but only that call prevents
-    /// deadlocks. The session's `lock_timeout` bounds the wait.
+    /// Makes the append lock the ordering key even if it is empty, or if the transaction has locked 100 keys already.
+    /// The lock then costs one more round trip, and has the limits of [`lock_keys`](crate::lock_keys).
     pub fn ordered(self) -> Self {
         Self { is_ordered: true, ..self }
     }
@@ -227,11 +224,11 @@ impl NewEvent {
         Self { due: Due::In(delay), ..self }
     }
 
-    /// Delays the event until the database's clock reaches `time`, which must lie in the years 1970 to 9999. A
-    /// `SystemTime` is accepted too. This replaces a delay that was set with [`NewEvent::available_in`].
+    /// Delays the event until the database's clock reaches `time`, which must not lie before 1970. A `SystemTime` is
+    /// accepted too. This replaces a delay that was set with [`NewEvent::available_in`].
     ///
-    /// [`NewEvent::check`] cannot see that the event would [expire](NewEvent::expires_in) before `time`. The server
-    /// then rejects the append, which aborts the transaction.
+    /// [`NewEvent::check`] cannot see that `time` is over 100 years away, or that the event would
+    /// [expire](NewEvent::expires_in) before it. The server then rejects the append, which aborts the transaction.
     pub fn available_at(self, time: impl Into<DateTime<Utc>>) -> Self {
         Self { due: Due::At(time.into()), ..self }
     }

@@ -33,7 +33,7 @@ fn a_serialization_failure_has_another_sqlstate_than_a_lost_session() {
     tx.batch_execute("select from event_inbox").unwrap();
     world.sql("insert into event_inbox values ('billing', 'e')");
     let error = inbox::first_time(&mut tx, "billing", "e").unwrap_err();
-    assert_eq!((error.is_transient(), error.sqlstate()), (true, Some("40001")), "{error}");
+    assert_eq!((error.kind(), error.sqlstate()), (Kind::Conflict, Some("40001")), "{error}");
     drop(tx);
 
     let mut tx = client.transaction().unwrap();
