@@ -60,7 +60,7 @@ lint: ## check format and lints, and build the documentation
 poll-sql: prepare ## write the statements that a poll sends into docs/poll.sql
 	OUTBOXD_TEST_REWRITE=yes $(CARGO) test --locked --test it -- database::poll_file
 
-compat: ## run the tests of what was released, also with the earlier relays; needs the git history
+compat: ## run the tests of what was released, also with the relay of the last release; needs the git history
 	@sh tests/prerequisites.sh compat
 	$(CARGO) test --locked --test it -- released::
 	$(CARGO) test --locked --test compat -- --skip harness::

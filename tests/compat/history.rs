@@ -1,4 +1,4 @@
-//! Builds the relays of earlier releases from the git history, with the dependencies that were compiled for the tests.
+//! Builds the relay of the last release from the git history, with the dependencies that were compiled for the tests.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -8,11 +8,10 @@ use std::sync::LazyLock;
 use crate::cargo::{ROOT, SCRATCH, build_example, run, target};
 use crate::releases::RELEASES;
 
-/// Returns the relay binary of each release, in the order of `RELEASES`.
-pub fn relays() -> &'static [PathBuf] {
-    static RELAYS: LazyLock<Vec<PathBuf>> =
-        LazyLock::new(|| RELEASES.iter().map(|it| relay(it.commit)).collect());
-    &RELAYS
+/// Returns the binary of the last release.
+pub fn last_relay() -> &'static Path {
+    static RELAY: LazyLock<PathBuf> = LazyLock::new(|| relay(RELEASES.last().unwrap().commit));
+    &RELAY
 }
 
 fn relay(commit: &str) -> PathBuf {

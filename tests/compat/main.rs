@@ -1,5 +1,5 @@
-//! `make compat`: the relays of earlier releases work on what today's `init` leaves, so going back is safe. They are built
-//! from the git history.
+//! `make compat`: the relay of the last release works beside today's `init` and on what that leaves, so a rolling upgrade
+//! and going back are safe. That relay is built from the git history.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, clippy::indexing_slicing)]
 #![allow(clippy::print_stderr, dead_code, unreachable_pub)]
@@ -20,80 +20,105 @@ mod scene;
 #[path = "../it/world.rs"]
 mod world;
 
-use std::path::PathBuf;
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread;
 
-use history::relays;
-use releases::{RELEASES, table_formats};
+use harness::Proc;
+use history::last_relay;
+use postgres::Client;
+use releases::table_formats;
 use scene::{Scene, works_on_an_original_table_after_init};
+use world::DEADLINE;
+
+/// Appends numbered events with ten keys until `is_done`, as the last release's manual taught, and returns their count.
+fn write_until(client: &mut Client, queue: &str, is_done: &AtomicBool) -> i64 {
+    let mut count = 0;
+    while !is_done.load(Ordering::Relaxed) {
+        count += 1;
+        let sql = "select outbox_append_ordered($1, $2::int8::text, ($2 % 10)::text)";
+        client.execute(sql, &[&queue, &count]).unwrap();
+    }
+    count
+}
 
 #[test]
-fn older_relays_work_on_the_table_of_each_release_after_the_current_init_upgrades_it() {
-    for (own, relay) in RELEASES.iter().zip(relays()) {
-        for release in &table_formats() {
-            let mut scene = Scene { relay, ..Scene::restored(release).after_init() };
-            // Applications call `init` at their start, also with a role that owns nothing. On a later release's
-            // table, `init` puts its own append function back, and needs the owner for that.
-            if release.table == own.table {
-                let reader = format!("{}?options=-crole%3Dpg_read_all_data", scene.world.database.url);
-                scene.run(&["init", "--database-url", &reader], 0);
-            }
-            scene.opens_whole();
-        }
+fn an_upgrade_beside_a_writer_and_a_running_relay_of_the_last_release_loses_nothing() {
+    let old = Scene { relay: last_relay(), ..Scene::empty() }.after_init();
+    let mut world = old.world;
+    let queue = world.queue();
+    let flags = ["--interval", "100ms", "--min-age", "0s"];
+    let mut old_relay = Proc::spawn(last_relay(), &[&["run"], &flags[..]].concat(), &world.env());
+    let (mut writer, is_done) = (world.database.connect(), AtomicBool::new(false));
+
+    let (written, new_relay) = thread::scope(|scope| {
+        let writing = scope.spawn(|| write_until(&mut writer, &queue, &is_done));
+        let goes_on = |world: &mut world::World| {
+            let published = world.published();
+            world.wait_for_more_published_than(published + 200);
+        };
+        let steps = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            goes_on(&mut world);
+            assert_eq!(world.outboxd(&["init"]).stdout, "table event_outbox has what it lacked\n");
+            goes_on(&mut world);
+            let new_relay = world.start(&flags);
+            goes_on(&mut world);
+            old_relay.signal("TERM");
+            assert_eq!(old_relay.wait(DEADLINE).code, Some(0));
+            goes_on(&mut world);
+            new_relay
+        }));
+        is_done.store(true, Ordering::Relaxed);
+        (writing.join().unwrap(), steps.unwrap())
+    });
+    world.wait_for_published_by(&new_relay, written);
+
+    let mut by_key = BTreeMap::<i64, Vec<i64>>::new();
+    for message in world.broker.drain_ready(&queue) {
+        let number: i64 = message.text().parse().unwrap();
+        by_key.entry(number % 10).or_default().push(number);
+    }
+    for (key, arrived) in by_key {
+        assert_eq!(arrived, Vec::from_iter((1..=written).filter(|number| number % 10 == key)));
     }
 }
 
 #[test]
-fn earlier_relays_work_on_a_table_that_todays_init_created() {
-    for relay in relays() {
-        let today = Scene::empty().after_init();
-        let queue = today.world.queue();
-        let first = today.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
-        let scene = Scene { relay, ..today }.after_init();
-        let second = scene.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
-        scene.run(&["once", "--min-age", "0s"], 0);
-        assert_eq!(scene.world.arrivals(&queue), [first.trim_end(), second.trim_end()]);
+fn the_last_relay_works_on_the_table_of_each_format_after_todays_init() {
+    for release in &table_formats() {
+        Scene { relay: last_relay(), ..Scene::restored(release).after_init() }.opens_whole();
     }
 }
 
 #[test]
-fn earlier_relays_work_on_an_original_table_after_todays_init() {
-    relays().iter().for_each(|relay| works_on_an_original_table_after_init(relay));
+fn the_last_relay_works_on_an_original_table_after_todays_init() {
+    works_on_an_original_table_after_init(last_relay());
 }
 
-/// The run on a release's own table shows that the frozen messages are the ones that the release sent.
+/// This is the way back of `CHANGELOG.md`, and the way forward again.
 #[test]
-fn earlier_relays_send_the_expected_messages_from_both_their_own_and_the_current_table() {
-    for relay in relays_since("bc84988") {
-        Scene { relay, ..Scene::empty() }.after_init().relays_as_configured();
-        Scene { relay, ..Scene::empty().after_init() }.relays_as_configured();
-    }
+fn the_last_init_puts_its_function_back_and_todays_init_upgrades_it_again() {
+    let today = Scene::empty().after_init();
+    let queue = today.world.queue();
+    let first = today.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
+    let old = Scene { relay: last_relay(), ..today }.after_init();
+    let reader = format!("{}?options=-crole%3Dpg_read_all_data", old.world.database.url);
+    old.run(&["init", "--database-url", &reader], 0);
+    let second = old.run(&["enqueue", &queue, "--ordering-key", "k"], 0);
+    old.run(&["once", "--min-age", "0s"], 0);
+    assert_eq!(old.world.arrivals(&queue), [first.trim_end(), second.trim_end()]);
+    assert_eq!(old.world.outboxd(&["init"]).stdout, "table event_outbox has what it lacked\n");
 }
 
-/// The run on a release's own table shows that the frozen exchanges, dry run and event ids match that release.
+/// These runs show that the frozen messages, dry runs, event ids, reasons and lower bounds are those of the release.
 #[test]
-fn earlier_relays_produce_the_expected_exchanges_previews_and_event_ids() {
-    for relay in relays_since("0263ad9") {
-        Scene { relay, ..Scene::empty() }.after_init().declares_previews_and_sends();
-        Scene { relay, ..Scene::empty().after_init() }.declares_previews_and_sends();
-        Scene { relay, ..Scene::empty() }.after_init().derives_event_ids();
-        Scene { relay, ..Scene::empty().after_init() }.derives_event_ids();
-    }
-}
-
-/// These runs show that the frozen reasons, headers, samples and lower bounds match the release.
-#[test]
-fn earlier_relays_produce_the_expected_reasons_duplicate_headers_samples_and_lower_bounds() {
-    for relay in relays_since("a36dda2") {
-        let scene = || Scene { relay, ..Scene::empty().after_init() };
-        scene().classifies_last_errors();
-        scene().sends_events_with_last_errors();
-        scene().previews_samples();
-        scene().marks_lower_bounds();
-    }
-}
-
-/// Returns the relay of this release, and those of all later ones.
-fn relays_since(commit: &str) -> &'static [PathBuf] {
-    let first = RELEASES.iter().position(|it| it.commit == commit).unwrap();
-    &relays()[first..]
+fn the_last_relay_gives_the_frozen_results_on_todays_table() {
+    let scene = || Scene { relay: last_relay(), ..Scene::empty().after_init() };
+    scene().relays_as_configured();
+    scene().declares_previews_and_sends();
+    scene().derives_event_ids();
+    scene().classifies_last_errors();
+    scene().sends_events_with_last_errors();
+    scene().previews_samples();
+    scene().marks_lower_bounds();
 }
