@@ -102,37 +102,6 @@ where attrelid = {column} and attname = 'id'
 select (select min(seqrelid::regclass::text) {from_id_sequence outbox} and not has_sequence_privilege(seqrelid, 'select'))
 from (select {oid_of $table} as outbox) as tables
 
--- name: exposed
--- Returns the public roles that may read or write the table's rows, or null if there are none. The public roles are
--- PUBLIC and the roles that web APIs give their visitors (PostgREST, Supabase, Neon). A role is left out if row
--- security is enabled and no policy admits the role.
--- $table text: the table's quoted name
--- Reads the catalog only. Locks: none.
-select
-    string_agg(distinct visitor.name::text, ', ' order by visitor.name::text) as roles,
-    -- Partitions are listed too, because a partition has its own privileges and can be read directly.
-    concat_ws(', ', $table, string_agg(distinct nullif(relation.oid, to_regclass($table)::oid)::regclass::text, ', ')) as tables
-from pg_class as relation, (
-    select 0::oid as oid, 'public'::name as name, false as bypasses
-    union all
-    select oid, rolname, rolbypassrls from pg_roles where rolname in ('anon', 'anonymous', 'web_anon', 'authenticated')
-) as visitor
-where relation.oid in (select relid from {tree})
-    and (visitor.oid = 0 or has_schema_privilege(visitor.name, relnamespace, 'usage'))
-    and (
-        has_any_column_privilege(visitor.name, relation.oid, 'select, insert, update')
-        or has_table_privilege(visitor.name, relation.oid, 'delete, truncate')
-    )
-    and (
-        not relrowsecurity
-        or bypasses
-        or exists (
-            select
-            from pg_policy, unnest(polroles) as role
-            where polrelid = relation.oid and polpermissive and (role = 0 or pg_has_role(visitor.oid, role, 'usage'))
-        )
-    )
-
 -- name: onlookers
 -- Lists the triggers, rules and policies that can affect the relay's writing of outcomes, with their kind and quoted
 -- name. A trigger is listed if it is enabled, is not internal, and fires on an update of the written columns. A policy
@@ -274,21 +243,3 @@ select convert_to(left(coalesce(event_id::text, ''), 256), {wire}) as event_id
 from {table} as outbox
 where {of_id $id}
 order by id
-
--- name: migration_tools
--- Names the migration tools that drop tables which their models lack, and whose version table is in this database.
--- Returns null if there is none. Reads the catalog only.
-select string_agg(distinct tool, ' or ' order by tool)
-from (
-    values
-        ('Alembic', null, 'alembic_version'),
-        ('Drizzle', null, '__drizzle_migrations'),
-        ('Prisma', null, '_prisma_migrations'),
-        ('Prisma', 'prisma_contract', 'marker')
-) as tools (tool, version_schema, version_table)
-where exists (
-    select
-    from pg_class
-    where relname = version_table::name and relkind = 'r'
-        and (version_schema is null or relnamespace = to_regnamespace(version_schema))
-)

@@ -116,7 +116,9 @@ select
     -- The bits of tgtype mean: for each row (1), before (2), update (16).
     exists (
         select from pg_trigger where tgrelid = relation and tgtype & 19 = 19 and tgenabled in ('O', 'A')
-    ) as rewrites_updates
+    ) as rewrites_updates,
+    {is_ours pg_class} as is_ours,
+    {lacks_guard pg_class} as lacks_guard
 from to_regclass($table) as relation
 left join pg_class on pg_class.oid = relation
 left join pg_namespace on pg_namespace.oid = relnamespace
@@ -134,6 +136,12 @@ from (
 group by id
 having id is null or count(*) > 1
 order by id is null, 1
+
+-- name: repeated_id
+-- Returns an id that occurs twice among the table's first million rows, or no row. The statement is for a table that has
+-- lost its primary key.
+-- Reads that many rows. Locks: none.
+select id::bigint from (select id from {table} limit 1000000) as first_rows group by id having count(*) > 1 limit 1
 
 -- name: index_state
 -- Returns whether an index belongs to the table, whether it is valid, and its definition. Returns no rows if no
@@ -209,42 +217,6 @@ where status in ('WAITING', 'FAILED', 'DEAD')
     and (tableoid = (select to_regclass({table_name})) or pg_partition_root(tableoid) is not null)
     -- The 46 bytes are for the headers and the id. That leaves 2,684 bytes for the key on a page of 8 kB.
     and pg_column_size(ordering_key) > (select current_setting('block_size')::integer / 3 - 46)
-
--- name: function_state
--- Describes the database's function that has the given signature, so that the caller can compare it with our
--- definition. Returns no rows if there is no such function. Reads the catalog only.
--- $signature text: our function's signature, with quoted names
--- $table text: the table's quoted name
-select
-    prosrc as body,
-    coalesce(proconfig::text like '%search_path=%', false) as has_path,
-    -- A function counts as ours if it notifies relays, or if it was created for a table that has since been renamed or
-    -- moved.
-    strpos(prosrc, 'pg_notify(''outboxd_''') > 0 or target is not null and to_regclass(target) is null as is_ours,
-    prorettype = 'trigger'::regtype and not exists (
-        select from pg_trigger where tgrelid = to_regclass($table) and tgfoid = pg_proc.oid and tgenabled in ('O', 'A')
-    ) as lacks_trigger,
-    target
-from pg_proc
-cross join coalesce(
-    substring(prosrc from 'kind (".*")[.]event_type%type;'),
-    substring(prosrc from 'outbox constant regclass := [$]name[0-9]*[$](".*")[$]name[0-9]*[$];')
-) as target
-where oid = to_regprocedure($signature)
-
--- name: function_overload
--- Finds another function with the same name as one of ours that accepts the same number of arguments (two to nine). A
--- call could then match both functions.
--- Reads the catalog only.
--- $signature text: our function's signature, with quoted names
-select other.oid::regprocedure::text as signature
-from pg_proc as ours
-join pg_proc as other using (proname, pronamespace)
-where ours.oid = to_regprocedure($signature)
-    and other.oid <> ours.oid
-    and other.pronargs >= ours.pronargs - ours.pronargdefaults
-    and other.pronargs - other.pronargdefaults <= ours.pronargs
-limit 1
 
 -- name: in_other_schemas
 -- Lists the schemas outside the search path that have an outbox of the given name. A table counts as an outbox if it has

@@ -137,7 +137,7 @@ pub(crate) fn command() -> Command {
 }
 
 fn init() -> Command {
-    settings(Command::new("init"), &["database_url", "table", "open_timeout"])
+    settings(Command::new("init"), &["database_url", "table", "time_zone", "open_timeout"])
         .about("Create the outbox table, or bring it up to date")
         .arg(switch("print", "print the SQL instead of running it"))
         .arg(

@@ -2,15 +2,15 @@
 
 use super::exit::Exit;
 use super::print;
-use crate::config::{Database, Settings, TableName};
+use crate::config::{Database, Settings};
 use crate::inbox;
+use crate::outbox::table::schema::{self, Caller};
 use crate::outbox::{self, Initialised, Inspector};
 
 /// Creates the outbox table, or adds its missing parts. `notify` also adds the trigger that wakes up listening relays.
 pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
     let table = &database.table;
-    let done = if notify { outbox::init_notify(database) } else { outbox::init(database) };
-    match done {
+    match schema::apply(database, notify, Caller::Command) {
         Ok(Initialised::Created) => {
             print::line(format_args!("table {table} is created"));
             warn_of_migration_tools(database);
@@ -32,10 +32,11 @@ pub(crate) fn apply(database: &Database, notify: bool) -> Exit {
     Exit::Done
 }
 
-/// The database does not show whether a tool is set to leave the table alone, so only a new table gets this warning.
+/// The table's guard does not stop a tool that drops tables with CASCADE. The database does not show whether such a
+/// tool is set to leave the table alone, so only a new table gets this warning.
 fn warn_of_migration_tools(database: &Database) {
     let settings = Settings { database: database.clone(), ..Settings::defaults() };
-    match Inspector::with(&settings).migration_tools() {
+    match Inspector::with(&settings).cascading_tools() {
         Ok(Some(tools)) => log::warn!(
             "{tools} manages this database, and its next migration may drop table {} with its unsent \
              events: unless you have done so, protect the table as docs/stacks.md shows",
@@ -47,8 +48,9 @@ fn warn_of_migration_tools(database: &Database) {
 }
 
 /// Prints the SQL that creates the outbox table, without running it.
-pub(crate) fn print(table: &TableName, notify: bool) -> Exit {
-    let mut sql = outbox::schema_sql(table);
+pub(crate) fn print(database: &Database, notify: bool) -> Exit {
+    let table = &database.table;
+    let mut sql = schema::schema_sql_in_zone(table, database.time_zone.as_deref());
     if notify {
         sql = [sql, outbox::notify_sql(table)].join("\n");
     }

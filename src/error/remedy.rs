@@ -49,7 +49,7 @@ impl Command {
             ["rabbitmqctl" | "rabbitmq-diagnostics" | "rabbitmq-queues" | "openssl", _, ..] => shell(),
             ["alter", "table" | "type" | "sequence" | "role" | "database", ..] => sql(),
             ["create", "index" | "unique" | "policy", ..] | ["drop", "index", ..] => sql(),
-            ["insert", "into", ..] => sql(),
+            ["insert", "into", ..] | ["revoke", "all", "on", ..] => sql(),
             ["select", call] if call.ends_with(')') => sql(),
             // A GRANT statement ends with one word, the role's name. Advice such as "grant ... to the role" does not.
             ["grant", .., "to", _] => sql(),

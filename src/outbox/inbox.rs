@@ -26,21 +26,22 @@
 //! # }
 //! ```
 
+use std::sync::LazyLock;
 use std::time::{Duration, SystemTime};
 
 use postgres::error::SqlState;
 use postgres::{Client, Transaction};
 
-use crate::config::{Database, Settings};
+use crate::config::{Database, Settings, TableName};
 use crate::error::{Error, Kind, Result};
 use crate::message::SHORT_STRING_MAX;
 
 use super::bisect::Bisect;
 use super::connect::cause::is_vetoed;
-use super::connect::failure::{failure, failure_needing};
+use super::connect::failure::{failure, failure_needing, of_application};
 use super::connect::session::SessionOpener;
 use super::sql::{self, ClientExt, bigint, schema, values};
-use super::table::QueryResult;
+use super::table::{QueryResult, protect};
 
 const PURGING: &str = "purging event_inbox";
 const INIT: &str = "create it with: outboxd init --inbox";
@@ -56,7 +57,12 @@ const AGE_MAX: Duration = Duration::from_secs(365_250 * 24 * 60 * 60);
 
 /// Returns the SQL that [`init_with`] runs to create the inbox's tables.
 pub fn schema_sql() -> &'static str {
-    concat!(schema!("0005_inbox"), schema!("0010_inbox_purged"))
+    static SQL: LazyLock<String> = LazyLock::new(|| {
+        let close = |name: &str| protect::close(&TableName { schema: None, name: name.into() });
+        let inbox = [schema!("0005_inbox"), &close("event_inbox"), "\n"].concat();
+        [&inbox, schema!("0010_inbox_purged"), "\n", &close("event_inbox_purged")].concat()
+    });
+    &SQL
 }
 
 /// Creates the inbox's tables if they do not exist. The database needs no outbox table. Several processes may call this
@@ -93,14 +99,14 @@ pub fn init(database: &Database) -> Result<()> {
 /// usable in that case.
 ///
 /// Every other error comes from the database and aborts the transaction. At isolation levels above READ COMMITTED, this
-/// includes a serialization failure if another transaction has handled the event in the meantime.
+/// includes a [`Kind::Conflict`] if another transaction has handled the event in the meantime.
 pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &str) -> Result<bool> {
     check_name("consumer", consumer)?;
     check_name("event id", event_id)?;
     let written =
         transaction.changed(sql::inbox::FIRST_TIME, values![consumer, event_id]).map_err(|error| {
             let ours = failure_needing("recording the event in event_inbox", &error, PRIVILEGES);
-            with_inbox_remedy(ours, &error, INIT)
+            with_inbox_remedy(of_application(ours), &error, INIT)
         })?;
     Ok(written == 1)
 }

@@ -321,10 +321,14 @@ impl PooledSession {
     }
 
     fn new(mut session: DatabaseSession, database: &Database, claim: Option<&Settings>) -> Result<Self> {
-        let table = database.table.clone();
+        let configured = database.clone();
+        let age = table::zones::Age::of(claim.and_then(|settings| settings.max_age));
         let begin = session.begin_sql();
-        let definition = session
-            .call("looking at the table", move |client| table::check::complete(client, &begin, &table))?;
+        let definition = session.call("looking at the table", move |client| {
+            let definition = table::check::complete(client, &begin, &configured.table)?;
+            table::zones::require_known(client, &begin, &definition, &configured, age)?;
+            Ok(definition)
+        })?;
 
         let on_dead = claim.map(|settings| settings.on_dead).unwrap_or_default();
         let deletes = claim.is_some_and(Settings::deletes_confirmed);

@@ -172,10 +172,10 @@ impl Inspector {
         })
     }
 
-    /// Returns the names of this database's migration tools that may drop the table, such as `Alembic or Prisma`.
-    pub(crate) fn migration_tools(&mut self) -> Result<Option<String>> {
+    /// Returns the names of this database's migration tools that can drop the table in spite of its guard.
+    pub(crate) fn cascading_tools(&mut self) -> Result<Option<String>> {
         self.in_transaction("looking for migration tools", |client| {
-            client.value(sql::inspect::MIGRATION_TOOLS, values![])
+            client.value(sql::protect::CASCADING_TOOLS, values![])
         })
     }
 

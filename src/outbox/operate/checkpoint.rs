@@ -16,6 +16,7 @@ use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
 use crate::outbox::sql::{
     self, ClientExt, Values, bigint, quoted_replays, quoted_table, render, schema, values,
 };
+use crate::outbox::table::protect;
 use crate::shell;
 
 const WHAT: &str = "accessing the replay's checkpoint";
@@ -46,7 +47,8 @@ pub(crate) struct CheckpointStore {
 }
 
 pub(crate) fn schema_sql(table: &TableName) -> String {
-    render(schema!("0011_replays"), &[("replays", &quoted_replays(table))])
+    let create = render(schema!("0011_replays"), &[("replays", &quoted_replays(table))]);
+    [create, protect::close(&sql::replays_table(table))].join("\n")
 }
 
 impl CheckpointStore {

@@ -267,9 +267,13 @@ pub(crate) fn quoted_table(table: &TableName) -> String {
     }
 }
 
-/// Returns the quoted name of the table that stores the checkpoints of this outbox's replays.
+/// Returns the name of the table that stores the checkpoints of this outbox's replays.
+pub(super) fn replays_table(table: &TableName) -> TableName {
+    TableName { schema: table.schema.clone(), name: suffixed(table, "replays") }
+}
+
 pub(super) fn quoted_replays(table: &TableName) -> String {
-    quoted_table(&TableName { schema: table.schema.clone(), name: suffixed(table, "replays") })
+    quoted_table(&replays_table(table))
 }
 
 #[cfg(test)]

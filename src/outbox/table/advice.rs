@@ -3,15 +3,14 @@
 use postgres::Client;
 
 use super::ddl::Index;
-use super::definition::{Column, Relation, TableDefinition, column_names};
-use super::{QueryResult, check, function, ids, index, partition, row_security};
-use crate::config::Settings;
-use crate::config::{Database, TableName};
+use super::definition::{Relation, TableDefinition};
+use super::zones::{self, Age};
+use super::{check, ids, index, installed, partition, protect, row_security};
+use crate::config::{Database, Settings};
+use crate::error::Result;
 use crate::error::finding::{Finding, State};
-use crate::error::{Result, item};
 use crate::outbox::Outbox;
 use crate::outbox::connect::session::within_limits;
-use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 
 const WHAT: &str = "looking at the table";
 
@@ -92,7 +91,7 @@ fn findings_of(
         let mut findings = Vec::new();
         findings.extend(row_security::hidden_from_relay(client, config)?);
         if config.database.time_zone.is_none() {
-            findings.extend(zoneless(client, definition)?);
+            findings.extend(zones::finding(client, definition, Age::of(config.max_age))?);
         }
         if depth == Depth::Full || !definition.unlisted().is_empty() {
             for finding in check::findings(client, definition, config.max_failures)? {
@@ -106,57 +105,22 @@ fn findings_of(
         let mut indexes = Index::REQUIRED.to_vec();
         if depth == Depth::Full {
             let relation = Relation::read(client, table)?;
-            findings.extend(function::finding(client, definition, &relation)?);
-            findings.extend(function::overload(client, &relation)?);
+            let time_zone = config.database.time_zone.as_deref();
+            findings.extend(installed::findings(client, definition, &relation, time_zone)?);
             findings.extend(check::status_default(client, definition)?);
-            findings.extend(exposed(client, table)?);
+            findings.extend(protect::findings(client, table, &relation)?);
             if relation.is_partitioned {
                 findings.extend(partition::findings(client, table)?);
             } else {
                 findings.extend(ids::finding(definition));
             }
             findings.extend(index::unguarded(client, definition)?);
+            findings.extend(ids::all_rows(client, definition, &relation)?);
             indexes.extend(index::optional(client, definition)?);
+        } else {
+            findings.extend(ids::unfinished_rows(client, definition, State::Warning)?);
         }
-        findings.extend(ids::rows(client, definition)?);
         findings.extend(index::findings(client, table, &indexes)?);
         Ok(findings)
     })
-}
-
-fn zoneless(client: &mut Client, definition: &TableDefinition) -> QueryResult<Option<Finding>> {
-    let mut names = column_names();
-    let lacks_zone = |column: &Column| column.kind == "timestamp without time zone";
-    names.retain(|name| definition.column(name).is_some_and(lacks_zone));
-    if names.is_empty() {
-        return Ok(None);
-    }
-
-    let zone: String = client.row(sql::session::ZONE, values![])?.try_get("name")?;
-    let table = &definition.table;
-    let columns = names.join(", ");
-    let what = format!(
-        "table {table} has timestamp columns without a time zone ({columns}); their values are read in the \
-         session's time zone, {zone}"
-    );
-    Ok(Some(Finding::warning(
-        "time_zone",
-        what,
-        "set time_zone to the time zone in which the application writes these columns",
-    )))
-}
-
-fn exposed(client: &mut Client, table: &TableName) -> QueryResult<Option<Finding>> {
-    let row = client.row(&sql::with_parts(sql::inspect::EXPOSED), values![table = quoted_table(table)])?;
-    let roles: Option<&str> = row.try_get("roles")?;
-    let tables: &str = row.try_get("tables")?;
-    let Some(roles) = roles else { return Ok(None) };
-
-    let text = format!(
-        "table {table} is open to {roles}: anyone who can reach the database, directly or through a web API, \
-         may be able to read or write events"
-    );
-    let remedy =
-        format!("revoke their privileges on {tables}, unless the application or the relay needs them");
-    Ok(Some(Finding::warning(item::GRANTS, text, remedy)))
 }

@@ -2,6 +2,7 @@
 
 use crate::config::TableName;
 
+use super::protect;
 use crate::outbox::sql::{self, quote_identifier, quoted_table, render, schema, suffixed, without_comments};
 use crate::text::quote_literal;
 
@@ -76,10 +77,17 @@ impl Index {
     }
 }
 
-/// Returns the SQL that creates the table with its indexes.
+/// Returns the SQL that creates the table with its indexes, and protects it.
 pub(super) fn create(table: &TableName) -> String {
     let indexes = INDEXES.replace(" {concurrently}", "");
-    named(&[COLUMNS, VALIDATION, &indexes].join("\n"), table) + &autovacuum(table)
+    // The table is closed before it gets its indexes, which show later runs of this SQL that it is no longer new.
+    let parts = [
+        named(COLUMNS, table),
+        protect::close(table),
+        protect::guard(table),
+        named(&[VALIDATION, &indexes].join("\n"), table),
+    ];
+    parts.join("\n") + &autovacuum(table)
 }
 
 /// Returns the SQL that sets the autovacuum parameters of the table, or of each of its partitions.
@@ -135,7 +143,7 @@ pub(super) fn in_schema(table: &TableName, statement: impl Fn(&TableName) -> Str
     }
     let statement = statement(&TableName { schema: Some(UNKNOWN.into()), name: table.name.clone() });
     render(
-        sql::init::IN_SCHEMA,
+        sql::functions::IN_SCHEMA,
         &[
             ("statement", &statement.replace('%', "%%").replace(&quote_identifier(UNKNOWN), "%1$s")),
             ("inner", &dollar_quote("sql", table)),

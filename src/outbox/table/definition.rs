@@ -280,6 +280,10 @@ pub(super) struct Relation {
     pub(super) has_autovacuum: bool,
     /// This is true if a trigger may change an updated row before the constraints are checked.
     pub(super) rewrites_updates: bool,
+    /// This is true if `init` has created the table, or if it has the manual's partitioned layout.
+    pub(super) is_ours: bool,
+    /// This is true if the table is ours, and a plain DROP TABLE would succeed.
+    pub(super) lacks_guard: bool,
     unsupported: Option<String>,
 }
 
@@ -290,7 +294,9 @@ impl Relation {
             values![table = quoted_table(table), schema = &table.schema],
         )?;
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
-        Ok(from_row!(row => Self { is_partitioned, has_autovacuum, rewrites_updates, unsupported; table }))
+        Ok(from_row!(row => Self {
+            is_partitioned, has_autovacuum, rewrites_updates, is_ours, lacks_guard, unsupported; table
+        }))
     }
 
     /// Returns an error finding if the relation is neither a plain nor a partitioned table, because `init` can complete

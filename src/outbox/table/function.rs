@@ -1,26 +1,27 @@
-//! Builds the names and definitions of the SQL functions that `init` creates, and checks whether the database has their
-//! current versions.
-
-use postgres::Client;
+//! Builds the names of the SQL functions that `init` creates, and the SQL that creates or replaces them. This file does
+//! no I/O.
 
 use crate::config::TableName;
 
-use super::ddl::dollar_quote;
-use super::definition::{PayloadType, Relation, TableDefinition};
-use super::{QueryResult, init_command};
-use crate::error::finding::Finding;
-use crate::error::item;
-use crate::outbox::sql::{self, ClientExt, quoted_table, render, schema, suffixed, values};
+use super::ddl::{self, dollar_quote};
+use super::definition::PayloadType;
+use crate::outbox::sql::{self, quoted_table, render, schema, suffixed, with_parts};
 use crate::text::quote_literal;
 
 /// The dollar quote that encloses a function's body in the schema files.
 const BODY: &str = "$body$";
 
-/// The append functions of earlier releases, which count as current and are never replaced. Otherwise the `init` of
-/// such a release would try to restore its own version, and fail if the application's role does not own the function.
-/// These functions check their arguments less strictly, so the relay marks an event with a bad message property DEAD.
-/// They are also slow to refuse headers of many values, and do not explain an `event_id` that is too long.
-const EARLIER_APPENDS: [&str; 2] = [schema!("0004_append"), schema!("0013_append")];
+/// These are the fingerprints of all bodies that a release has installed, as the SQL part `installed` computes them.
+/// Any other body is somebody's edit, and is never replaced. A new file in `sql/schema` needs its entry here.
+pub(super) const FINGERPRINTS: [&str; 7] = [
+    "773ef7aa9ee24772", // 0004_append
+    "48c65aef0da0fa35", // 0006_notify
+    "c8e75bbd803af088", // 0009_lock_keys
+    "712cc1fd0c40dcba", // 0012_append_ordered
+    "3f46003ef94a3d5e", // 0013_append
+    "2553d3fde05278ad", // 0015_append
+    "1e7acad318f68347", // 0018_append
+];
 
 /// An SQL function that `init` creates in the table's schema.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -35,26 +36,16 @@ pub(crate) enum Function {
     Notify,
 }
 
-/// The state of one of outboxd's SQL functions in the database.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(super) enum FunctionState {
-    Current,
-    /// The function is missing, as it is on a table that an earlier release created. `Append` works without it.
-    Earlier,
-    Missing,
-    Outdated,
-    /// The name is taken by the function of another outbox table, because `outbox` and `event_outbox` share these
-    /// names.
-    OfNamesake,
-    /// A function with this name exists, but is not outboxd's function for this table.
-    Foreign,
-}
-
 impl Function {
     /// Returns the functions that `init` creates for a table with this payload type, apart from `Notify`.
     pub(super) fn all(payload: PayloadType) -> impl Iterator<Item = Self> {
         let bytes = (payload == PayloadType::BYTEA).then_some(Self::AppendBytes);
         [Self::Append, Self::LockKeys, Self::AppendOrdered].into_iter().chain(bytes)
+    }
+
+    /// Returns true if the function inserts the event's row itself, and so locks its key and writes its times.
+    pub(super) fn inserts(self) -> bool {
+        matches!(self, Self::Append | Self::AppendBytes)
     }
 
     /// Returns the function's quoted name, in the table's schema.
@@ -76,17 +67,32 @@ impl Function {
         quoted_table(&TableName { schema: table.schema.clone(), name })
     }
 
-    /// Returns the SQL that creates the function.
+    /// Returns the SQL that creates the function. Only [`replacing`] may run it on a function that exists.
     pub(super) fn create(self, table: &TableName, payload: PayloadType) -> String {
         self.render(&self.text().replace(BODY, &dollar_quote("body", table)), table, payload)
     }
 
+    /// Returns true if `body` is the one that [`Function::create`] installs, apart from indentation, line endings,
+    /// blank lines and comment lines. Migration tools often change those.
+    pub(super) fn has_body(self, body: &str, table: &TableName, payload: PayloadType) -> bool {
+        let ours = self.render(self.text().split(BODY).nth(1).unwrap_or_default(), table, payload);
+        let is_code = |line: &&str| !line.is_empty() && !line.starts_with("--");
+        let [ours, theirs] = [&ours, body].map(|body| body.lines().map(str::trim).filter(is_code));
+        ours.eq(theirs)
+    }
+
+    /// Returns the statement that lets the function write times without a zone in `zone`.
+    pub(super) fn set_zone(self, table: &TableName, zone: &str) -> String {
+        let values = [("signature", &*self.signature(table)), ("zone", &quote_literal(zone))];
+        render(sql::functions::SET_ZONE, &values)
+    }
+
     fn text(self) -> &'static str {
         match self {
-            Self::Notify => schema!("0006_notify"),
+            Self::Notify => notify_statements().0,
             Self::LockKeys => schema!("0009_lock_keys"),
             Self::AppendOrdered => schema!("0012_append_ordered"),
-            Self::Append | Self::AppendBytes => schema!("0015_append"),
+            Self::Append | Self::AppendBytes => schema!("0018_append"),
         }
     }
 
@@ -122,152 +128,73 @@ impl Function {
             ],
         )
     }
-
-    /// Compares the function in the database with the definition that `init` would create. `table` must include its
-    /// schema.
-    pub(super) fn state(
-        self,
-        client: &mut Client,
-        table: &TableName,
-        payload: PayloadType,
-    ) -> QueryResult<FunctionState> {
-        let signature = self.signature(table);
-        let rows =
-            client.rows(sql::table::FUNCTION_STATE, values![signature, table = quoted_table(table)])?;
-        let Some(row) = rows.first() else {
-            let is_needed = matches!(self, Self::Append | Self::Notify);
-            return Ok(if is_needed { FunctionState::Missing } else { FunctionState::Earlier });
-        };
-
-        let found: &str = row.try_get("body")?;
-        let has_path: bool = row.try_get("has_path")?;
-        // A function may name the table without its schema, as the SQL that the first release prints does.
-        let bare = TableName { schema: None, ..table.clone() };
-        let is_made_by = |text: &str| {
-            let body = |table| self.render(text.split(BODY).nth(1).unwrap_or_default(), table, payload);
-            is_same_code(found, &body(table)) || (has_path && is_same_code(found, &body(&bare)))
-        };
-        let target: Option<String> = row.try_get("target")?;
-        let is_for = |table: &TableName| {
-            let names = [quoted_table(table), quoted_table(&TableName { schema: None, ..table.clone() })];
-            names.into_iter().any(|name| found.contains(&format!(" into {name} (")) || target == Some(name))
-        };
-
-        Ok(if is_made_by(self.text()) || EARLIER_APPENDS.into_iter().any(is_made_by) {
-            if row.try_get("lacks_trigger")? { FunctionState::Outdated } else { FunctionState::Current }
-        } else if row.try_get("is_ours")? || is_for(table) {
-            FunctionState::Outdated
-        } else if namesake(table).is_some_and(|other| is_for(&other)) {
-            FunctionState::OfNamesake
-        } else {
-            FunctionState::Foreign
-        })
-    }
 }
 
-/// Returns the other table whose functions get the same names as this table's. Only `outbox` and the default table,
-/// `event_outbox`, have such a namesake.
-fn namesake(table: &TableName) -> Option<TableName> {
-    let name = match table.name.as_str() {
-        "outbox" => "event_outbox",
-        "event_outbox" => "outbox",
-        _ => return None,
-    };
-    Some(TableName { name: name.into(), ..table.clone() })
+/// Returns the two statements of the schema file for `init --notify`, which create the function and the trigger.
+fn notify_statements() -> (&'static str, &'static str) {
+    const FILE: &str = schema!("0006_notify");
+    FILE.split_at_checked(FILE.rfind("\n\n").map_or(0, |gap| gap + 1)).unwrap_or_default()
 }
 
-/// The remedy for [`FunctionState::OfNamesake`]. Renaming the function would break the applications that call it.
-pub(super) const CHOOSE_OTHER_NAME: &str = "tables named outbox and event_outbox get the same function \
-    names, and the other table uses this function; check --table, or give this table another name or schema";
+/// Returns the statement that creates the trigger of `init --notify`.
+pub(super) fn notify_trigger(table: &TableName) -> String {
+    Function::Notify.render(notify_statements().1, table, PayloadType::TEXT)
+}
 
-/// Wraps `statements` in a DO block that fails, and changes nothing, if another table's functions have the names that
-/// this table's would get. If the payload is not text, the block skips them. Printed SQL needs these checks, because
-/// printing cannot call [`Function::state`].
-pub(super) fn unless_taken(table: &TableName, statements: &str) -> String {
+/// Returns a DO block that creates or replaces `functions`. A function that exists gets only a new body, and keeps its
+/// owner, its grants, SECURITY DEFINER and its settings. `before` and `after` are further statements for the block.
+pub(super) fn replacing(
+    functions: &[Function],
+    table: &TableName,
+    payload: PayloadType,
+    [before, after]: [&str; 2],
+) -> String {
     let bare = TableName { schema: None, ..table.clone() };
-    let signatures: Vec<_> =
-        Function::all(PayloadType::TEXT).map(|function| quote_literal(&function.signature(&bare))).collect();
+    let signatures = functions.iter().map(|function| quote_literal(&function.signature(&bare)));
+    let statement = ddl::in_schema(table, |table| {
+        functions.iter().map(|function| function.create(table, payload)).collect::<Vec<_>>().join("\n")
+    });
     render(
-        sql::init::UNLESS_TAKEN,
+        sql::functions::REPLACE,
         &[
-            ("statement", statements.trim_end()),
+            ("before", before),
+            ("statement", &statement),
+            ("after", after),
             ("outer", &dollar_quote("checked", table)),
             ("schema", &quote_literal(table.schema.as_deref().unwrap_or_default())),
             ("table_name", &quote_literal(&quoted_table(&bare))),
-            ("signatures", &signatures.join(",\n    ")),
+            ("signatures", &signatures.collect::<Vec<_>>().join(",\n        ")),
         ],
     ) + "\n"
 }
 
-/// Returns true if two function bodies differ only in indentation, line endings, blank lines and comment lines.
-/// Migration tools often change those.
-fn is_same_code(one: &str, other: &str) -> bool {
-    let is_code = |line: &&str| !line.is_empty() && !line.starts_with("--");
-    let [one, other] = [one, other].map(|body| body.lines().map(str::trim).filter(is_code));
-    one.eq(other)
+/// Returns the printed SQL for the functions with which applications append events. Printing does not connect, so the
+/// SQL itself makes the checks that `installed.rs` makes for `init`.
+pub(super) fn printed(table: &TableName, time_zone: Option<&str>) -> String {
+    let mut before = vec!["{refuse_others}", "{require_text}"];
+    let mut after = String::new();
+    if let Some(zone) = time_zone {
+        let statement = ddl::in_schema(table, |table| Function::Append.set_zone(table, zone));
+        after = render(&with_parts("{if_zoneless}"), &[("statement", statement.trim_end())]);
+    } else {
+        before.push("{require_zone}");
+    }
+    let functions: Vec<_> = Function::all(PayloadType::TEXT).collect();
+    replacing(&functions, table, PayloadType::TEXT, [&checks(&before, table), &after])
 }
 
-/// Returns a warning about the first function that is broken. If none is, returns a warning that lists the missing
-/// additional functions (all except [`Function::Append`]), if there are any.
-pub(super) fn finding(
-    client: &mut Client,
-    definition: &TableDefinition,
-    relation: &Relation,
-) -> QueryResult<Option<Finding>> {
-    let init = init_command(&definition.table);
-    let mut earlier = Vec::new();
-    for function in Function::all(definition.payload()) {
-        let name = function.name(&relation.table);
-        let (what, first) = match function.state(client, &relation.table, definition.payload())? {
-            FunctionState::Current => continue,
-            FunctionState::Earlier => {
-                earlier.push(name);
-                continue;
-            }
-            FunctionState::Missing => ("is missing, so an application that calls it cannot write events", ""),
-            FunctionState::Outdated => (
-                "differs from the one that init creates, or depends on its caller's search_path",
-                "to replace it, which undoes any edit of yours, ",
-            ),
-            FunctionState::OfNamesake => {
-                let what = format!("function {name} does not append to this table");
-                return Ok(Some(Finding::warning(item::APPEND, what, CHOOSE_OTHER_NAME)));
-            }
-            FunctionState::Foreign => ("does not append to this table", "rename that function, then "),
-        };
-        return Ok(Some(Finding::warning(
-            item::APPEND,
-            format!("function {name} {what}"),
-            format!("{first}run {init}"),
-        )));
-    }
-
-    if earlier.is_empty() {
-        return Ok(None);
-    }
-    let what = format!(
-        "the basic append function works, but these additional SQL functions are missing or from an older \
-         outboxd: {}",
-        earlier.join(", ")
-    );
-    Ok(Some(Finding::warning(item::APPEND, what, format!("as the table's owner, run {init}"))))
+/// Returns the printed SQL for the trigger of `init --notify`, and for the trigger's function.
+pub(super) fn printed_notify(table: &TableName) -> String {
+    let before = checks(&["{refuse_others}"], table);
+    let trigger = ddl::in_schema(table, notify_trigger);
+    replacing(&[Function::Notify], table, PayloadType::TEXT, [&before, trigger.trim()])
 }
 
-/// Returns a warning if the application has a function of its own with the same name as the append function.
-pub(super) fn overload(client: &mut Client, relation: &Relation) -> QueryResult<Option<Finding>> {
-    let ours = Function::Append.signature(&relation.table);
-    let rows = client.rows(sql::table::FUNCTION_OVERLOAD, values![signature = &ours])?;
-    let Some(row) = rows.first() else { return Ok(None) };
-    let theirs: &str = row.try_get("signature")?;
-    let what = format!(
-        "function {theirs} has the same name as outboxd's append function, so a call may be ambiguous \
-         or reach the wrong one"
-    );
-    Ok(Some(Finding::warning(
-        item::APPEND,
-        what,
-        "rename the application's function, and update its callers",
-    )))
+fn checks(statements: &[&str], table: &TableName) -> String {
+    let name = quote_literal(&quoted_table(&TableName { schema: None, ..table.clone() }));
+    let fingerprints = FINGERPRINTS.map(quote_literal).join(", ");
+    render(&with_parts(&statements.join("\n")), &[("table_name", &name), ("fingerprints", &fingerprints)])
+        + "\n"
 }
 
 #[cfg(test)]

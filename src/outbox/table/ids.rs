@@ -3,10 +3,11 @@
 
 use postgres::Client;
 
-use super::definition::TableDefinition;
+use super::definition::{Relation, TableDefinition};
 use super::{QueryResult, attempt};
 use crate::config::TableName;
-use crate::error::finding::Finding;
+use crate::error::Kind;
+use crate::error::finding::{Finding, State};
 use crate::outbox::sql::{self, quoted_table, render, values};
 
 /// The remedy for unfinished rows that share an id.
@@ -38,8 +39,41 @@ pub(super) fn finding(definition: &TableDefinition) -> Option<Finding> {
     Some(Finding::warning("columns", what, format!("make sure that no id is used twice{fix}")))
 }
 
-/// Returns warnings about the unfinished rows whose id is null or shared with another row.
-pub(super) fn rows(client: &mut Client, definition: &TableDefinition) -> QueryResult<Vec<Finding>> {
+/// Returns an error if ids repeat, and a warning about rows with a null id.
+///
+/// `init` creates its own table with a primary key, so repeated ids there show a failed restore. `pg_restore --clean`
+/// drops the constraints first. If the dump lacks the guard, the table then cannot be dropped, and gets its rows twice.
+pub(super) fn all_rows(
+    client: &mut Client,
+    definition: &TableDefinition,
+    relation: &Relation,
+) -> QueryResult<Vec<Finding>> {
+    let table = &definition.table;
+    let has_lost_key = relation.is_ours
+        && !relation.is_partitioned
+        && definition.column("id").is_some_and(|id| !id.is_unique);
+    if has_lost_key {
+        let question = render(sql::table::REPEATED_ID, &[("table", &quoted_table(table))]);
+        if let Some(row) = attempt(client, &question, values![])?.unwrap_or_default().pop() {
+            let id: i64 = row.try_get("id")?;
+            let what = format!(
+                "table {table} has lost its primary key, and several rows share the id {id}, as after a \
+                 restore that could not drop the table"
+            );
+            let remedy = "keep the relays stopped, and restore the dump again as docs/restore.md shows";
+            return Ok(vec![Finding::error("events", Kind::Configuration, what).with_remedy(remedy)]);
+        }
+    }
+    unfinished_rows(client, definition, State::Error(Kind::Configuration))
+}
+
+/// Returns the findings about the unfinished rows whose id is null or shared with another row. A shared id gets the
+/// state `if_shared`, because it is no error for a relay, which can still send the other events.
+pub(super) fn unfinished_rows(
+    client: &mut Client,
+    definition: &TableDefinition,
+    if_shared: State,
+) -> QueryResult<Vec<Finding>> {
     if !definition.capabilities().loose_ids {
         return Ok(Vec::new());
     }
@@ -51,13 +85,17 @@ pub(super) fn rows(client: &mut Client, definition: &TableDefinition) -> QueryRe
 
     let mut findings = Vec::new();
     for row in found {
-        let (which, remedy) = match row.try_get::<_, Option<i64>>("id")? {
-            Some(id) => (format!("that share the id {id}"), renumber(Some(table))),
-            None => ("with a null id".into(), format!("give each of these rows an id; {ONE_SEQUENCE}")),
+        let (which, state, remedy) = match row.try_get::<_, Option<i64>>("id")? {
+            Some(id) => (format!("that share the id {id}"), if_shared, renumber(Some(table))),
+            None => (
+                "with a null id".into(),
+                State::Warning,
+                format!("give each of these rows an id; {ONE_SEQUENCE}"),
+            ),
         };
         let count: i64 = row.try_get("count")?;
         let what = format!("table {table}: rows {which} are not sent ({count} found)");
-        findings.push(Finding::warning("events", what, remedy));
+        findings.push(Finding { state, ..Finding::warning("events", what, remedy) });
     }
     Ok(findings)
 }

@@ -8,11 +8,14 @@ mod elsewhere;
 pub(super) mod function;
 pub(super) mod ids;
 mod index;
+mod installed;
 mod partition;
+pub(super) mod protect;
 pub(crate) mod row_security;
-pub(super) mod schema;
+pub(crate) mod schema;
 pub(super) mod sequence;
 mod wait;
+pub(super) mod zones;
 
 use postgres::{Client, Row};
 

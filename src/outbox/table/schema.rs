@@ -11,15 +11,18 @@ use postgres::Client;
 use postgres::error::SqlState;
 
 use super::ddl::{self, Index};
-use super::definition::{PayloadType, Relation, TableDefinition};
-use super::function::{self, Function, FunctionState};
+use super::definition::{Relation, TableDefinition};
+use super::function::{self, Function};
 use super::index::{self, IndexAction, IndexState};
+use super::installed::{Body, Installed};
 use super::wait::{self, PAUSE, WAIT_MAX};
-use super::{QueryResult, check, elsewhere, partition, sequence};
+use super::zones::{self, Age};
+use super::{QueryResult, check, elsewhere, ids, partition, protect, sequence};
 use crate::config::{Database, Settings, TableName};
+use crate::error::finding::Finding;
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
-use crate::outbox::connect::session::SessionOpener;
+use crate::outbox::connect::session::{SessionOpener, within_limits};
 use crate::outbox::sql::{self, ClientExt, quoted_table, values};
 use crate::shell;
 
@@ -29,7 +32,7 @@ const INIT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 /// The printed SQL begins with this comment.
 const ABOUT_FILE: &str = "\
 -- This file makes the outbox of outboxd: a table, six partial indexes, and three functions with which applications
--- append events. It can be applied again: it then adds what the table lacks, and replaces the functions.
+-- append events. It can be applied again: it then adds what the table lacks, and updates the functions.
 --
 -- In one transaction, the file blocks readers and writers until its end. If the table is large and in use, apply the
 -- file outside a transaction, as psql does by default. Writers then wait while an index is built, unless you add the
@@ -38,7 +41,8 @@ const ABOUT_FILE: &str = "\
 ";
 
 const ABOUT_FUNCTIONS: &str = "\
--- This block creates the functions, unless those of another table have the same names or the payload is not text.
+-- This block creates or updates the functions. It changes none if one of them has been edited or belongs to another
+-- table, or if the payload is not text. A function keeps its owner, its grants, SECURITY DEFINER and its settings.
 -- The functions name the table with its schema, so that they work under any search path.
 ";
 
@@ -54,33 +58,49 @@ pub enum Initialised {
     Unchanged,
 }
 
-/// Returns the SQL that [`init_with`] would run in a database that does not have the table yet.
+/// Who runs `init`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Caller {
+    /// An operator has run the command, which brings the functions up to date, or fails.
+    Command,
+    /// An application calls `init` at each start, perhaps with a role that owns nothing, and beside replicas of another
+    /// version. So that call adds what it may, and leaves the existing functions alone.
+    Application,
+}
+
+/// Returns the SQL that `outboxd init --print` writes, for a migration. It creates the table, or completes an existing
+/// one.
 ///
-/// Its last statement creates the functions. That statement fails if it would replace the functions of another table.
-/// If the table exists with a payload that is not text, the statement only warns.
+/// Its last statement creates or updates the functions. That statement fails if it would replace an edited function or
+/// that of another table, or if the table has deadlines without a time zone. If the table exists with a payload that is
+/// not text, the statement only warns.
 pub fn schema_sql(table: &TableName) -> String {
-    let payload = PayloadType::TEXT;
-    let functions = ddl::in_schema(table, |table| {
-        Function::all(payload).map(|function| function.create(table, payload)).collect::<Vec<_>>().join("\n")
-    });
+    schema_sql_in_zone(table, None)
+}
+
+/// Works like [`schema_sql`], for a table whose timestamps without a zone are in `time_zone`.
+pub(crate) fn schema_sql_in_zone(table: &TableName, time_zone: Option<&str>) -> String {
     let schema = ddl::schema_create(table);
     let table_and_indexes = ddl::create(table);
-    let functions = function::unless_taken(table, &functions);
+    let functions = function::printed(table, time_zone);
     format!("{ABOUT_FILE}\n{schema}{table_and_indexes}\n{ABOUT_FUNCTIONS}{functions}")
 }
 
 /// Returns the SQL that creates the trigger of `init --notify`, and the trigger's function.
 pub fn notify_sql(table: &TableName) -> String {
-    Function::Notify.create(table, PayloadType::TEXT)
+    function::printed_notify(table)
 }
 
 /// This released form of [`init_with`] stays for existing programs.
 #[doc(hidden)]
 pub fn init(database: &Database) -> Result<Initialised> {
-    apply(database, false)
+    apply(database, false, Caller::Application)
 }
 
 /// Creates the outbox table with its indexes and functions, or adds the parts that an existing table lacks.
+///
+/// It replaces no function that exists, and only logs a warning if one is out of date. So after an upgrade of outboxd,
+/// run the command `outboxd init`, or apply [`schema_sql`] in a migration.
 ///
 /// Call it outside a migration tool's lock and transaction. An index build can wait for that transaction, and for the
 /// replicas that wait for that lock, so no replica would start. Several replicas may call this function at the same
@@ -88,7 +108,8 @@ pub fn init(database: &Database) -> Result<Initialised> {
 ///
 /// # Errors
 /// Fails if the database cannot be reached or returns an error, if the connection goes through a pooler, or if the
-/// existing table is not an outbox. Also fails if another session blocks `init` for over an hour.
+/// existing table is not an outbox. Also fails if the table has deadlines without a time zone and `time_zone` is not
+/// set, if the functions' names belong to another outbox, or if another session blocks `init` for over an hour.
 pub fn init_with(settings: &Settings) -> Result<Initialised> {
     init(&settings.database)
 }
@@ -96,20 +117,19 @@ pub fn init_with(settings: &Settings) -> Result<Initialised> {
 /// This released form of [`init_notify_with`] stays for existing programs.
 #[doc(hidden)]
 pub fn init_notify(database: &Database) -> Result<Initialised> {
-    apply(database, true)
+    apply(database, true, Caller::Application)
 }
 
 /// Works like [`init_with`], and adds the trigger that notifies relays of commits. Do not use it if writers use
 /// two-phase commit, because PostgreSQL cannot prepare a transaction that has run NOTIFY.
 ///
 /// # Errors
-/// Fails in the same cases as [`init_with`], and if an unrelated function already has the name of the trigger's
-/// function.
+/// Fails in the same cases as [`init_with`].
 pub fn init_notify_with(settings: &Settings) -> Result<Initialised> {
     init_notify(&settings.database)
 }
 
-fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
+pub(crate) fn apply(database: &Database, notifies: bool, caller: Caller) -> Result<Initialised> {
     let mut session = match SessionOpener::default().open_with_pooler_marker(database) {
         // A pooler may reject the marker. `prepare_session` then finds that the session has no marker, and reports the
         // pooler.
@@ -119,7 +139,7 @@ fn apply(database: &Database, notifies: bool) -> Result<Initialised> {
     let begin = session.begin_sql();
     let database = database.clone();
     session.call_for(INIT_MAX, "init", move |client| {
-        let done = Init { client, table: &database.table, notifies }.run(&database, &begin)?;
+        let done = Init { client, table: &database.table, notifies, caller }.run(&database, &begin)?;
         if done == Initialised::Created {
             elsewhere::warn_of_second(client, &begin, &database.table);
         }
@@ -172,12 +192,10 @@ fn upgrade(client: &mut Client, statements: &[String]) -> QueryResult<bool> {
 /// The changes that `init` has to make to the table's functions.
 #[derive(Default)]
 struct FunctionChanges {
-    /// The statements that create or replace the required functions. An error in any statement ends `init`.
+    /// An error in any of these statements ends `init`.
     required: Vec<String>,
-    /// The optional statements, which add the functions that plain appends do not need.
+    /// An application can append without these statements, so it runs them only if its role may.
     upgrades: Vec<String>,
-    /// The names of the existing functions that `required` replaces.
-    replaced: Vec<String>,
 }
 
 /// One run of `init`.
@@ -185,6 +203,7 @@ struct Init<'a> {
     client: &'a mut Client,
     table: &'a TableName,
     notifies: bool,
+    caller: Caller,
 }
 
 impl Init<'_> {
@@ -196,22 +215,18 @@ impl Init<'_> {
         check::refuse(table, relation.finding())?;
         if definition.exists() {
             check::try_writes(self.client, begin, &definition)?;
+            zones::require_known(self.client, begin, &definition, database, Age::Unlimited)?;
         }
         let indexes = self.indexes_to_build(&definition, &relation)?;
         if indexes.contains(&Index::Keys) && definition.column("ordering_key").is_some() {
             self.refuse_long_keys()?;
         }
-        let FunctionChanges { required, upgrades, replaced } =
-            self.function_changes(&definition, &relation)?;
+        let FunctionChanges { required, upgrades } =
+            self.function_changes(&definition, &relation, database.time_zone.as_deref())?;
         let changes = [self.table_changes(&definition, &relation)?, required].concat();
 
         // PostgreSQL runs the statements of one `batch_execute` in a single transaction.
         self.retry_on_lock_timeout(|client| client.batch_execute(&changes.join("\n")))?;
-        for name in replaced {
-            log::warn!(
-                "init has replaced function {name}; if you had edited that function, repeat your edit"
-            );
-        }
         let is_upgraded = self.retry_on_lock_timeout(|client| upgrade(client, &upgrades))?;
         if !definition.exists() {
             return Ok(Initialised::Created);
@@ -231,7 +246,26 @@ impl Init<'_> {
         for index in indexes {
             is_changed |= self.retry_on_lock_timeout(|client| build_index(client, &relation, index))?;
         }
+        if self.caller == Caller::Command {
+            // This check comes last, because its remedy needs the advanced sequence, and its query needs the indexes.
+            self.refuse_repeated_ids(begin, &definition, &relation)?;
+        }
         Ok(if is_changed { Initialised::Completed } else { Initialised::Unchanged })
+    }
+
+    fn refuse_repeated_ids(
+        &mut self,
+        begin: &str,
+        definition: &TableDefinition,
+        relation: &Relation,
+    ) -> Result<()> {
+        let findings = within_limits(self.client, begin, "looking for repeated ids", |client| {
+            ids::all_rows(client, definition, relation)
+        })?;
+        match findings.iter().find_map(Finding::to_error) {
+            Some(error) => Err(error),
+            None => Ok(()),
+        }
     }
 
     fn refuse_long_keys(&mut self) -> Result<()> {
@@ -295,7 +329,7 @@ impl Init<'_> {
 
         let mut changes = Vec::new();
         if !definition.is_complete() {
-            changes.push(ddl::named(ddl::COLUMNS, table));
+            changes.extend([ddl::named(ddl::COLUMNS, table), protect::close(table)]);
         }
         let Some(sequence) = self.retry_on_lock_timeout(|client| sequence::read(client, table))? else {
             return Ok(changes);
@@ -318,32 +352,45 @@ impl Init<'_> {
         &mut self,
         definition: &TableDefinition,
         relation: &Relation,
+        time_zone: Option<&str>,
     ) -> Result<FunctionChanges> {
         let table = &relation.table;
         let payload = definition.payload();
+        let is_command = self.caller == Caller::Command;
         let mut changes = FunctionChanges::default();
         for function in Function::all(payload).chain(self.notifies.then_some(Function::Notify)) {
-            let name = function.name(table);
-            let create = function.create(table, payload);
-            match self.retry_on_lock_timeout(|client| function.state(client, table, payload))? {
-                FunctionState::Current => {}
-                FunctionState::Earlier => changes.upgrades.push(create),
-                FunctionState::Missing => changes.required.push(create),
-                FunctionState::Outdated => {
-                    changes.required.push(create);
-                    changes.replaced.push(name);
+            let installed = self.retry_on_lock_timeout(|client| {
+                Installed::read(client, function, definition, relation, time_zone)
+            })?;
+            let finding = installed.finding(definition, &self.command(""));
+            let may_change = is_command || installed.body == Body::Missing;
+            // The function of another outbox stops an application too, whose events would go into the wrong table.
+            let refuses =
+                installed.is_in_the_way() && (is_command || matches!(installed.body, Body::OfTable(_)));
+            if let Some(finding) = finding {
+                if let Some(error) = finding.clone().fatal_if(refuses).to_error() {
+                    return Err(error);
                 }
-                FunctionState::OfNamesake => {
-                    let what = format!("function {name} exists and does not append to table {}", self.table);
-                    return Err(
-                        Error::new(Kind::Configuration, what).with_remedy(function::CHOOSE_OTHER_NAME)
-                    );
-                }
-                FunctionState::Foreign => {
-                    let job = if function == Function::Notify { "notify relays of" } else { "append to" };
-                    return Err(self.name_taken(&format!("function {name} exists and does not {job}")));
+                if !may_change {
+                    finding.log();
                 }
             }
+
+            let is_required = is_command || matches!(function, Function::Append | Function::Notify);
+            let statements = if is_required { &mut changes.required } else { &mut changes.upgrades };
+            if may_change && matches!(installed.body, Body::Missing | Body::Outdated) {
+                statements.push(function::replacing(&[function], table, payload, ["", ""]));
+            }
+            if let Some(zone) = installed.lacking_zone.as_deref().filter(|_| may_change) {
+                statements.push(function.set_zone(table, zone));
+            }
+            if function == Function::Notify && !installed.has_trigger && !installed.is_in_the_way() {
+                statements.push(function::notify_trigger(table));
+            }
+        }
+        if relation.lacks_guard {
+            let statements = if is_command { &mut changes.required } else { &mut changes.upgrades };
+            statements.push(protect::guard(table));
         }
         Ok(changes)
     }

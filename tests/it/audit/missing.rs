@@ -166,7 +166,7 @@ fn audit_and_replay_work_on_old_outbox_and_inbox_schemas_after_init() {
         "drop table event_inbox_purged;
          create table event_outbox (
              id serial primary key, event_id char(26), event_type varchar(400), payload jsonb, status varchar(20),
-             created_at timestamp, last_retried_at timestamp, expired_at timestamp, fail_count bigint);
+             created_at timestamp, last_retried_at timestamp, expired_at timestamptz, fail_count bigint);
          insert into event_outbox (event_id, event_type, payload, status, created_at)
          select nullif('e' || n, 'e4'), 't', '{}', 'PUBLISHED', case when n < 5 then now() - interval '1 hour' end
          from generate_series(1, 5) as n",

@@ -37,6 +37,7 @@ fn check_warns_of_timestamp_columns_without_a_zone_unless_time_zone_is_set() {
     assert_eq!(found.len(), 2, "{found:?}");
     assert!(found[1].0 == "warning" && found[1].1.contains("(created_at)"), "{found:?}");
     assert!(found[1].2.contains("set time_zone"), "{found:?}");
+    assert_eq!(world.outboxd(&["init", "--time-zone", "UTC"]).code, Some(0));
     Told::of(&world, &["--time-zone", "UTC"]).ends(0).is("time_zone", "ok", &["UTC"]);
 }
 

@@ -91,22 +91,19 @@ mod slow {
     }
 
     #[test]
-    fn check_warns_of_public_grants_and_a_cached_sequence_and_suggests_the_fix() {
+    fn check_reports_public_grants_and_a_cached_sequence_and_suggests_the_fix() {
         let mut world = World::new();
         let role = "do $$ begin create role web_anon; exception when duplicate_object then null; end $$";
         world.sql(role);
-        for (sql, item, words) in [
-            ("grant insert on event_outbox to public", "grants", "public"),
-            ("grant select (payload) on event_outbox to web_anon", "grants", "open to web_anon:"),
-            ("alter sequence event_outbox_id_seq cache 20", "sequence", "cache of 20"),
+        for (sql, item, expected, words) in [
+            ("grant insert on event_outbox to public", "grants", "warning", "public"),
+            ("grant select (payload) on event_outbox to web_anon", "grants", "error", "open to web_anon:"),
+            ("alter sequence event_outbox_id_seq cache 20", "sequence", "warning", "cache of 20"),
         ] {
             world.sql(sql);
-            let (state, text, fix) = Told::of(&world, &[]).ends(0).about(item).pop().unwrap();
-            assert!(state == "warning" && text.contains(words), "{sql}: {text}");
-            // Only the owner knows whether the application needs the privileges, so that remedy is a sentence.
-            let is_sentence = fix.starts_with("revoke their privileges");
-            assert_eq!(is_sentence, item == "grants", "{fix}");
-            world.sql(if is_sentence { "revoke all on event_outbox from public, web_anon" } else { &fix });
+            let (state, text, fix) = Told::of(&world, &[]).about(item).pop().unwrap();
+            assert!(state == expected && text.contains(words), "{sql}: {text}");
+            world.sql(fix.rsplit(": ").next().unwrap());
         }
         let shut_out =
             "grant all on event_outbox to web_anon; alter table event_outbox enable row level security";

@@ -267,7 +267,7 @@ mod slow {
         day.world.sql(&grant);
 
         day.idle();
-        day.world.sql("drop table event_outbox");
+        day.world.sql("drop table event_outbox cascade");
         relay.wait_for_line("does not exist", DEADLINE);
         assert_eq!(day.world.outboxd(&["init", "--database-url", &owner_url]).code, Some(0));
         day.world.sql(&grant);

@@ -3,7 +3,7 @@
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use super::{EVENTS, RUN, amqp_url};
-use crate::harness::{Proc, Servers, wait_until};
+use crate::harness::{Proc, Servers, describe, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, servers_env};
 
 /// The original outbox table, whose timestamp columns have no time zone.
@@ -13,13 +13,13 @@ const ZONELESS: &str = "create table event_outbox (
     last_retried_at timestamp, expired_at timestamp, fail_count integer not null default 0)";
 
 /// Returns a world whose outbox has no time zones. The database has one default zone, the relay's sessions get another
-/// from their options, and the application writes in a third.
+/// from their options, and `init` is told a third.
 fn world() -> World {
     let mut world = World::on(Servers::shared().database(), amqp_url());
     let name = world.database.name.clone();
     world.sql(&format!("alter database {name} set timezone = 'America/New_York'"));
     world.sql(ZONELESS);
-    assert_eq!(world.outboxd(&["init"]).code, Some(0));
+    assert_eq!(world.outboxd(&["init", "--time-zone", "Asia/Tokyo"]).code, Some(0));
     world.database.url += "?options=-c%20TimeZone%3DAmerica/Caracas";
     world
 }
@@ -55,17 +55,63 @@ fn now_s() -> u64 {
 /// These zones lie ahead of the relay's and behind it, with and without daylight saving time.
 const ZONES: [&str; 4] = ["Asia/Tokyo", "Europe/Berlin", "America/Los_Angeles", "UTC"];
 
-/// This is the control for the test above: it shows that the zone matters.
 #[test]
-fn without_time_zone_the_zone_of_the_database_session_applies() {
+fn without_time_zone_every_command_refuses_a_table_whose_deadlines_have_no_zone() {
     let mut world = world();
     let queue = world.queue();
-    // In any other zone this one would be hours old, or dated hours ahead, and so be due.
+    let id = write(&mut world, "America/Los_Angeles", &queue, "5 minutes", "'1 hour'");
+    for command in ["once", "init", "check", "alerts", "status", "enqueue x", "skip --all"] {
+        let output = world.outboxd(&Vec::from_iter(command.split(' ')));
+        assert_eq!(output.code, Some(78), "{command}: {output:?}");
+        let told = output.stdout + &output.stderr;
+        assert!(told.contains("write time_zone = \"America/Caracas\""), "{command}: {told}");
+    }
+    world.start(&[]).wait_for_line("set time_zone", DEADLINE);
+    let printed = world.outboxd(&["init", "--print"]).stdout;
+    world.sql("drop function outbox_append");
+    assert!(describe(&world.client.batch_execute(&printed).unwrap_err()).contains("--time-zone"));
+
+    assert_eq!(status(&mut world, id), "WAITING");
+    world.once(&["--time-zone", "America/Los_Angeles"], 0);
+    assert_eq!(status(&mut world, id), "PUBLISHED");
+}
+
+#[test]
+fn a_created_at_without_a_zone_needs_time_zone_only_beside_max_age() {
+    let mut world = world();
+    world.sql("alter table event_outbox alter expired_at type timestamptz");
+    let queue = world.queue();
+    // In any zone but the session's, the first event would be hours old, or dated hours ahead, and so be due.
     let young = write(&mut world, "America/Caracas", &queue, "0 seconds", "null");
-    let caracas = write(&mut world, "America/Caracas", &queue, "5 minutes", "null");
-    world.once(&[], 0);
-    assert_eq!(status(&mut world, young), "WAITING");
-    assert_eq!(status(&mut world, caracas), "PUBLISHED");
+    let due = write(&mut world, "America/Caracas", &queue, "5 minutes", "null");
+    world.once(&["--max-age", "1h"], 78);
+    assert_eq!(world.outboxd(&["check", "--max-age", "1h"]).code, Some(78));
+    assert!(world.once(&[], 0).stderr.contains("without a time zone (created_at, last_retried_at)"));
+    assert_eq!([young, due].map(|id| status(&mut world, id)), ["WAITING", "PUBLISHED"]);
+}
+
+#[test]
+fn the_append_function_writes_in_the_zone_that_init_was_given_and_not_in_its_callers() {
+    let mut world = world();
+    for (zone, is_printed) in [("Europe/Berlin", false), ("America/Los_Angeles", true)] {
+        let check = |world: &World| world.outboxd(&["check", "--exchange", "amq.topic", "--time-zone", zone]);
+        let before = check(&world);
+        assert!(before.code == Some(78) && before.stdout.contains("does not write its times"), "{before:?}");
+        if is_printed {
+            let printed = world.outboxd(&["init", "--print", "--time-zone", zone]).stdout;
+            world.sql("alter table event_outbox alter payload type text");
+            world.sql(&printed);
+        } else {
+            assert_eq!(world.outboxd(&["init", "--time-zone", zone]).code, Some(0));
+        }
+        assert_eq!(check(&world).code, Some(0));
+
+        world.sql(
+            "truncate event_outbox restart identity; select outbox_append('t', '{}', expires_in => '1 hour')",
+        );
+        assert!(distance(&mut world, zone, "created_at", 1).abs() < 60.0);
+        assert!((distance(&mut world, zone, "expired_at", 1) - 3600.0).abs() < 60.0);
+    }
 }
 
 #[test]

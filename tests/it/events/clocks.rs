@@ -8,8 +8,9 @@ use crate::world::World;
 const ZONELESS: &str = "alter table event_outbox alter created_at type timestamp, \
     alter last_retried_at type timestamp, alter available_at type timestamp";
 
-fn state(world: &World, id: i64) -> Value {
-    json(world, &["show", &format!("row:{id}"), "--min-age", "10m"])["due"]["state"].clone()
+fn state(world: &World, id: i64, zone: &str) -> Value {
+    json(world, &["show", &format!("row:{id}"), "--min-age", "10m", "--time-zone", zone])["due"]["state"]
+        .clone()
 }
 
 #[test]
@@ -32,16 +33,14 @@ fn a_back_off_ends_on_time_when_daylight_saving_time_is_about_to_end() {
     let sql = "select format('AAA0BBB,%s,%s/%s', (day + 180) % 365, day, to_char(at, 'HH24:MI')) \
         from timezone('UTC', now() + '90 min') as at, cast(extract(doy from at) - 1 as int) as day";
     let zone: String = world.client.query_one(sql, &[]).unwrap().get(0);
-    let name = &world.database.name;
-    let sql = format!("{ZONELESS}; alter database {name} set timezone = '{zone}'; set timezone = '{zone}'");
-    world.sql(&sql);
+    world.sql(&format!("{ZONELESS}; set timezone = '{zone}'"));
     let id = world.insert_with("nobody.there", "{}", "created_at", "now()");
     for (backoff, code, failures) in [("10ms", 75, 1), ("10m", 75, 2), ("10m", 0, 2)] {
-        world.once(&["--min-age", "10m", "--backoff-base", backoff], code);
+        world.once(&["--min-age", "10m", "--backoff-base", backoff, "--time-zone", &zone], code);
         assert_eq!(world.row(id).fail_count, failures);
         world.sql("select pg_sleep(0.01)");
     }
-    assert_eq!(state(&world, id), "backing_off");
+    assert_eq!(state(&world, id, &zone), "backing_off");
 }
 
 #[test]
@@ -75,7 +74,7 @@ mod slow {
         ];
         for change in ["", ZONELESS] {
             let mut world = World::new();
-            world.sql(change);
+            world.sql(&format!("set timezone = 'UTC'; {change}"));
             let queue = world.queue();
             let columns = "ordering_key, status, created_at, last_retried_at, available_at, last_error";
             let mut due = Vec::new();
@@ -88,13 +87,13 @@ mod slow {
                     &format!("{key}, '2020-01-01'"),
                 );
                 let behind = if expected == "due" { "due" } else { "held_back" };
-                assert_eq!([state(&world, head), state(&world, next)], [expected, behind], "{values}");
+                assert_eq!([head, next].map(|id| state(&world, id, "UTC")), [expected, behind], "{values}");
                 due.extend([head, next].map(|id| (id, expected == "due", values)));
             }
-            let status = json(&world, &["status", "--min-age", "10m"]);
+            let status = json(&world, &["status", "--min-age", "10m", "--time-zone", "UTC"]);
             let counts = ["due", "younger_than_min_age", "scheduled", "backing_off", "held_back"];
             assert_eq!(counts.map(|it| &status[it]), [14, 1, 2, 2, 5]);
-            world.once(&["--min-age", "10m"], 0);
+            world.once(&["--min-age", "10m", "--time-zone", "UTC"], 0);
             for (id, is_due, values) in due {
                 assert_eq!(world.row(id).published, is_due, "{values}");
             }

@@ -68,7 +68,7 @@ fn an_event_with_a_time_that_is_out_of_range_is_the_only_one_that_becomes_dead()
     let mut world = World::new();
     let queue = world.queue();
     world.sql("alter table event_outbox alter expired_at type timestamp");
-    world.database.url += "?options=-c%20TimeZone%3DAmerica/Caracas";
+    world.configure("time_zone = 'America/Caracas'");
     let unreadable = odd(&mut world, &queue, "expired_at = '294276-12-31 23:59:59'");
     world.insert(&queue, "{}");
     world.once(&[], 75);

@@ -148,9 +148,14 @@ impl Postgres {
 
     /// Replaces a database's objects with those of a dump.
     pub fn restore(&self, dump: &Path, database_url: &str) {
+        self.try_restore(dump, database_url, &["--clean"]).unwrap();
+    }
+
+    /// Runs this server's own `pg_restore` with these flags, and returns its errors.
+    pub fn try_restore(&self, dump: &Path, database_url: &str, flags: &[&str]) -> Result<(), String> {
         let mut pg_restore = self.programs.command("pg_restore");
-        pg_restore.args(["--clean", "--dbname", database_url]).arg(dump);
-        run(pg_restore.current_dir(self.folder())).unwrap();
+        pg_restore.args(flags).args(["--dbname", database_url]).arg(dump);
+        run(pg_restore.current_dir(self.folder()))
     }
 
     /// Changes `synchronous_standby_names`, and waits until the commits of new sessions follow it.

@@ -21,7 +21,7 @@ fn timestamp_columns_without_a_zone_cause_a_warning_until_time_zone_is_set() {
         world.database.name
     );
     world.sql(&sql);
-    let expected = "table event_outbox has timestamp columns without a time zone (created_at); their values are read \
+    let expected = "table event_outbox has timestamp columns without a time zone (created_at), whose values are read \
                     in the session's time zone, America/New_York: set time_zone";
     for command in ["init", "once"] {
         let output = world.outboxd(&[command]);

@@ -90,7 +90,7 @@ fn commands_work_on_a_table_with_nullable_columns_and_an_enum_status() {
         "create type outbox_status as enum ('WAITING', 'FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED', 'SKIPPED');
         create table event_outbox (
             id serial primary key, event_id varchar(26), event_type varchar(400), payload bytea,
-            status outbox_status, created_at timestamp, last_retried_at timestamp, expired_at timestamp,
+            status outbox_status, created_at timestamp, last_retried_at timestamp, expired_at timestamptz,
             fail_count bigint)";
     world.sql(sql);
     let made = world.outboxd(&["init"]);

@@ -131,9 +131,8 @@ fn the_printed_sql_builds_each_index_in_a_transaction_of_its_own_and_accepts_con
 }
 
 #[test]
-fn the_printed_sql_has_its_guard_once_and_names_no_file_of_ours() {
+fn the_printed_sql_begins_with_the_table_and_names_no_file_of_ours() {
     let printed = Proc::run(OUTBOXD, &["init", "--print", "--notify"], &[], DEADLINE).stdout;
-    assert_eq!(printed.matches("raise duplicate_function").count(), 1);
     let (before_table, _) = printed.split_once("\ncreate table").unwrap();
     assert!(before_table.lines().all(|line| line.is_empty() || line.starts_with("--")), "{before_table}");
     assert!(!printed.contains(" 00") && !printed.contains("docs/"), "{printed}");
@@ -389,10 +388,10 @@ fn catalogue(client: &mut Client, table: &str) -> Vec<String> {
 }
 
 #[test]
-fn init_warns_once_of_a_migration_tool_that_would_drop_the_new_table() {
+fn init_warns_once_of_a_migration_tool_that_can_drop_the_new_table_in_spite_of_its_guard() {
     for (version_table, tool) in [
-        ("alembic_version", Some("Alembic")),
-        ("_prisma_migrations", Some("Prisma")),
+        ("alembic_version", None),
+        ("_prisma_migrations", None),
         ("drizzle.__drizzle_migrations", Some("Drizzle")),
         ("prisma_contract.marker", Some("Prisma")),
         ("marker", None),

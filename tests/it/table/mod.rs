@@ -7,6 +7,7 @@ mod init;
 mod moved;
 mod original;
 pub mod partitioned;
+mod protected;
 mod reference;
 pub mod shapes;
 mod uuid;

@@ -77,8 +77,7 @@ mod slow {
             world.sql(harm);
             assert!(complaints(&world).starts_with("warning append function"), "{harm}");
             let said = init(&world, 0);
-            assert!(said.starts_with("table event_outbox has what it lacked\n"), "{said}");
-            assert_eq!(said.contains("init has replaced function"), !harm.starts_with("drop"), "{said}");
+            assert_eq!(said, "table event_outbox has what it lacked\n");
             assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, &str>(0), right);
         }
     }

@@ -269,7 +269,7 @@ mod slow {
                 "drop table event_outbox_published_default",
                 "no partition for an event whose status changes to PUBLISHED",
             ),
-            ("grant select on event_outbox_unpublished to public", "event_outbox_unpublished, unless"),
+            ("grant select on event_outbox_unpublished to public", "event_outbox_unpublished from public"),
             ("alter table event_outbox_unpublished add check (status <> 'DEAD')", "does not accept DEAD"),
             (
                 "alter table event_outbox_unpublished drop constraint event_outbox_unpublished_pkey",

@@ -50,7 +50,8 @@ fn the_reference_shows_every_function_with_its_signature_and_explains_every_argu
     let shown = manual::blocks(&section, "text").into_iter().map(without_spaces);
     let signatures = "select format('%s(%s) returns %s', proname,
             regexp_replace(pg_get_function_arguments(oid), '::\\w+', '', 'g'), pg_get_function_result(oid))
-        from pg_proc where pronamespace = 'public'::regnamespace";
+        from pg_proc where pronamespace = 'public'::regnamespace and proname not like 'outboxd_exclude%'";
+    // Nobody calls the function that guards the table, so the reference leaves its signature out.
     let created = texts(&mut world, signatures);
     assert_eq!(BTreeSet::from_iter(shown), created.iter().map(|it| without_spaces(it)).collect());
 

@@ -2,7 +2,7 @@
 
 use crate::harness::{Database, Servers, wait_until};
 use crate::table::partitioned::layout;
-use crate::world::{DEADLINE, init};
+use crate::world::{DEADLINE, outboxd_on};
 
 /// The numbers of published and of unfinished events. The ids of the backlog follow those of the history.
 pub const HISTORY: u64 = 4_000;
@@ -92,7 +92,7 @@ impl Case {
             Table::PartitionedByCreation => sql(&by_creation("id, created_at")),
         }
         // Some of the other indexes need columns that `init` adds, so `init` runs first in any case.
-        init(&database.url);
+        init(&database);
         if self.other_indexes != OtherIndexes::None {
             let with_id = if self.other_indexes == OtherIndexes::WithId { &INDEXES_WITH_ID[..] } else { &[] };
             for definition in OTHER_INDEXES.iter().chain(with_id) {
@@ -104,7 +104,7 @@ impl Case {
             for suffix in ["unfinished", "keys", "held", "refused", "due", "expiring"] {
                 sql(&format!("drop index event_outbox_{suffix}"));
             }
-            init(&database.url);
+            init(&database);
         }
         sql("do $$ declare leaf regclass; begin
                 for leaf in select oid from pg_class where relkind = 'r' and relname like 'event_outbox%' loop
@@ -214,4 +214,10 @@ fn history() -> String {
         ) as row (is_old, day);
         update event_outbox set status = 'PUBLISHED', published_at = now() where status = 'WAITING'"
     )
+}
+
+/// Runs `init` with the time zone that the original table needs.
+fn init(database: &Database) {
+    let made = outboxd_on(&database.url, &["init", "--time-zone", "UTC"]);
+    assert_eq!(made.code, Some(0), "{made:?}");
 }

@@ -12,6 +12,9 @@ const SCANNED: &str = "select array(
     where idx_scan > 0 and name like '\"(%' and name not like '\"(id)%' and name <> '\"(status, id)\"'
 )";
 
+/// The original table has deadlines without a time zone.
+const IN_UTC: &str = "--time-zone=UTC";
+
 const COLUMNS: &str =
     "id, event_id, event_type, payload, status, created_at, last_retried_at, expired_at, fail_count,
     ordering_key, headers, exchange, routing_key, available_at, published_at, last_error";
@@ -42,13 +45,13 @@ fn an_operator_needs_no_other_column_and_scans_a_table_without_indexes_only_a_fe
         backlog(Case { table: Table::WithoutPrimaryKey, statistics: Statistics::Idle, other_indexes });
     world.sql("alter table event_outbox add secret text; drop index event_outbox_event_id");
     let role = world.create_role(&format!("select ({COLUMNS}), update"));
-    assert!(outboxd_on(&role.url, &["check"]).stdout.contains("ok       rows "));
-    assert_eq!(outboxd_on(&role.url, &["list"]).code, Some(0));
+    assert!(outboxd_on(&role.url, &["check", IN_UTC]).stdout.contains("ok       rows "));
+    assert_eq!(outboxd_on(&role.url, &["list", IN_UTC]).code, Some(0));
 
     world.wait_for_statistics();
     world.sql("select pg_stat_reset()");
     let ids = Vec::from_iter((6001..6051).map(|id| id.to_string()));
-    let arguments = Vec::from_iter(["skip"].into_iter().chain(ids.iter().map(String::as_str)));
+    let arguments = Vec::from_iter(["skip", IN_UTC].into_iter().chain(ids.iter().map(String::as_str)));
     assert_eq!(outboxd_on(&role.url, &arguments).code, Some(0));
     world.wait_for_statistics();
     let sql = "select seq_scan from pg_stat_user_tables where relname = 'event_outbox'";
@@ -149,7 +152,7 @@ fn check_names_an_index_that_a_purge_of_the_manuals_partitions_may_take_for_the_
 
 /// Returns the indexes of which `check` says that they can slow down a statement.
 fn named(database_url: &str) -> Vec<String> {
-    let said = outboxd_on(database_url, &["check"]).stdout;
+    let said = outboxd_on(database_url, &["check", IN_UTC]).stdout;
     let name = |line: &str| Some(line.split_once("the index ")?.1.split_once(" can slow down")?.0.to_owned());
     said.lines().filter_map(name).collect()
 }
@@ -191,7 +194,7 @@ fn backlog(case: Case) -> World {
 
 fn drain(world: &World, database_url: &str) {
     let flags = ["--database-url", database_url, "--routing-key", &world.queue(), "--batch-rows", "200"];
-    let output = world.outboxd(&[&["once"], &flags[..]].concat());
+    let output = world.outboxd(&[&["once", IN_UTC], &flags[..]].concat());
     assert!(output.stdout.contains("published"), "{output:?}");
 }
 
@@ -212,7 +215,11 @@ mod slow {
             for arguments in
                 [&["list", "--status", "waiting"][..], &["retry", "--status", "dead"], &["skip", "6001"]]
             {
-                assert_eq!(world.outboxd(arguments).code, Some(0), "{case:?}: {arguments:?}");
+                assert_eq!(
+                    world.outboxd(&[arguments, &[IN_UTC]].concat()).code,
+                    Some(0),
+                    "{case:?}: {arguments:?}"
+                );
             }
             drain(&world, &world.database.url);
             world.wait_for_statistics();

@@ -28,7 +28,7 @@ fn append_works_with_enum_timestamp_and_json_columns() {
     let sql = "
         create type state as enum ('WAITING', 'FAILED', 'PUBLISHED', 'DEAD', 'EXPIRED', 'SKIPPED');
         create type kind as enum ('order.paid', 'order.sent');
-        drop table event_outbox;
+        drop table event_outbox cascade;
         drop function outbox_append(text, text, text, jsonb, interval, interval, text, text, text);
         create table event_outbox (
             id bigserial primary key, event_id char(26) unique, event_type kind, payload text,
@@ -36,7 +36,7 @@ fn append_works_with_enum_timestamp_and_json_columns() {
             expired_at timestamp, fail_count smallint, headers json, available_at timestamp
         );";
     world.sql(sql);
-    let made = world.outboxd(&["init"]);
+    let made = world.outboxd(&["init", "--time-zone", "UTC"]);
     assert_eq!(made.code, Some(0), "{made:?}");
     let event = NewEvent::new("order.paid").header("a", 1).expires_in(std::time::Duration::from_secs(60));
     append_one(&mut world.client, &event);
@@ -52,7 +52,7 @@ fn outbox_append_writes_to_its_own_schema_whatever_the_search_path() {
     let mut world = World::new();
     let sql = "create schema app; create schema decoy; create table decoy.event_outbox (id int)";
     world.sql(sql);
-    world.sql("drop table event_outbox");
+    world.sql("drop table event_outbox cascade");
     let made = world.outboxd(&["init", "--table", "app.event_outbox"]);
     assert_eq!(made.code, Some(0), "{made:?}");
     // The function is found through the search path, but writes into the table of its own schema.

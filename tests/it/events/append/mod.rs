@@ -10,6 +10,7 @@ mod sql;
 mod sqlstate;
 mod transactions;
 mod unsendable;
+mod upgrade;
 
 use std::time::{Duration, SystemTime};
 

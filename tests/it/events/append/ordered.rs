@@ -1,30 +1,40 @@
-//! Ordered appends lock the ordering key, so the ids of one key are in commit order.
+//! Every way to append locks the ordering key, so the ids of one key are in commit order.
 
 use std::thread;
 
 use outboxd::config::TableName;
+use outboxd::error::Kind;
 use outboxd::{NewEvent, Writer, append, append_all, lock_keys};
 use postgres::{Client, Transaction};
 use serde_json::json;
 
 use super::rows;
 use crate::harness::wait_until;
-use crate::world::{DEADLINE, World};
+use crate::world::{DEADLINE, World, outboxd_on};
 
 /// Appends an event of this type and key, and returns its id.
 type Way = fn(&mut Transaction<'_>, &str, &str) -> String;
 
-const RUST: Way = |tx, kind, key| append(tx, &NewEvent::new(kind).ordering_key(key).ordered()).unwrap();
-const SQL: Way = |tx, kind, key| {
+const RUST: Way = |tx, kind, key| append(tx, &NewEvent::new(kind).ordering_key(key)).unwrap();
+const SQL: Way =
+    |tx, kind, key| tx.query_one("select outbox_append($1, '{}', $2)", &[&kind, &key]).unwrap().get(0);
+const RUST_ORDERED: Way =
+    |tx, kind, key| append(tx, &NewEvent::new(kind).ordering_key(key).ordered()).unwrap();
+const SQL_ORDERED: Way = |tx, kind, key| {
     tx.query_one("select outbox_append_ordered($1, '{}', $2)", &[&kind, &key]).unwrap().get(0)
 };
 const LOCK_FIRST: Way = |tx, kind, key| {
     lock_keys(tx, &[key]).unwrap();
-    append(tx, &NewEvent::new(kind).ordering_key(key)).unwrap()
+    RUST(tx, kind, key)
 };
 
-fn ordered(key: &str) -> NewEvent {
-    NewEvent::new("t").ordering_key(key).ordered()
+fn keyed(key: &str) -> NewEvent {
+    NewEvent::new("t").ordering_key(key)
+}
+
+fn advisory_locks(tx: &mut Transaction<'_>) -> i64 {
+    let sql = "select count(*) from pg_locks where locktype = 'advisory' and pid = pg_backend_pid()";
+    tx.query_one(sql, &[]).unwrap().get(0)
 }
 
 fn wait_for_a_blocked_writer(client: &mut Client) {
@@ -33,12 +43,14 @@ fn wait_for_a_blocked_writer(client: &mut Client) {
 }
 
 #[test]
-fn a_second_ordered_append_to_a_key_waits_until_the_first_has_committed() {
+fn a_second_append_to_a_key_waits_until_the_first_has_committed() {
     let mut world = World::new();
     let queue = world.queue();
     let (mut one, mut other) = (world.database.connect(), world.database.connect());
     let mut commits = Vec::new();
-    for (first, second) in [(RUST, SQL), (SQL, RUST), (LOCK_FIRST, SQL), (RUST, LOCK_FIRST)] {
+    for (first, second) in
+        [(SQL, SQL), (RUST, SQL_ORDERED), (SQL, RUST), (LOCK_FIRST, SQL), (RUST_ORDERED, LOCK_FIRST)]
+    {
         thread::scope(|scope| {
             let mut tx = one.transaction().unwrap();
             commits.push(first(&mut tx, &queue, "k"));
@@ -59,32 +71,33 @@ fn a_second_ordered_append_to_a_key_waits_until_the_first_has_committed() {
 }
 
 #[test]
-fn an_ordered_append_blocks_only_ordered_appends_to_the_same_key_and_table() {
+fn an_append_blocks_only_appends_to_the_same_key_and_table() {
     let mut world = World::new();
     let table = r#""it's $name$".event_outbox"#;
     assert_eq!(world.outboxd(&["init", "--table", table]).code, Some(0));
     let keyless =
-        "select outbox_append_ordered('t', '{}'), outbox_lock_keys(array[null]), outbox_lock_keys(null)";
+        "select outbox_append('t', '{}'), outbox_append('t', '{}', ''), outbox_append_ordered('t', '{}'),
+        outbox_lock_keys(array[null]), outbox_lock_keys(null)";
     let mut holder = world.database.connect();
     let mut held = holder.transaction().unwrap();
     SQL(&mut held, "t", "k");
+    RUST(&mut held, "t", "");
     held.batch_execute(keyless).unwrap();
 
     world.sql("set lock_timeout = '100ms'");
     let mut tx = world.client.transaction().unwrap();
     tx.batch_execute(keyless).unwrap();
-    append_all(&mut tx, &[ordered("K"), NewEvent::new("t").ordering_key("k"), NewEvent::new("t").ordered()])
-        .unwrap();
-    Writer::new(TableName::parse(table).unwrap()).append(&mut tx, &ordered("k")).unwrap();
+    append_all(&mut tx, &[keyed("K"), keyed(""), NewEvent::new("t").ordered()]).unwrap();
+    Writer::new(TableName::parse(table).unwrap()).append(&mut tx, &keyed("k")).unwrap();
     let qualified = Writer::new(TableName::parse("public.event_outbox").unwrap());
-    let refused = qualified.append(&mut tx, &ordered("k")).unwrap_err();
+    let refused = qualified.append(&mut tx, &keyed("k")).unwrap_err();
     assert!(refused.to_string().contains("55P03"), "{refused}");
     drop((tx, held));
     RUST(&mut world.client.transaction().unwrap(), "t", "k");
 }
 
 #[test]
-fn ordered_appends_in_opposite_key_order_deadlock_only_if_made_in_separate_calls() {
+fn appends_in_opposite_key_order_deadlock_only_if_made_in_separate_calls() {
     let mut world = World::new();
     let (mut one, mut other) = (world.database.connect(), world.database.connect());
     one.batch_execute("set deadlock_timeout = '10ms'").unwrap();
@@ -92,18 +105,87 @@ fn ordered_appends_in_opposite_key_order_deadlock_only_if_made_in_separate_calls
     let mut a_then_b_beside = |b_then_a: fn(&mut Transaction<'_>)| {
         thread::scope(|scope| {
             let mut tx = one.transaction().unwrap();
-            append(&mut tx, &ordered("a")).unwrap();
+            append(&mut tx, &keyed("a")).unwrap();
             scope.spawn(|| b_then_a(&mut other.transaction().unwrap()));
             wait_for_a_blocked_writer(&mut world.client);
-            append(&mut tx, &ordered("b"))
+            append(&mut tx, &keyed("b"))
         })
     };
-    a_then_b_beside(|tx| drop(append_all(tx, &["b", "a"].map(ordered)).unwrap())).unwrap();
+    a_then_b_beside(|tx| drop(append_all(tx, &["b", "a"].map(keyed)).unwrap())).unwrap();
     a_then_b_beside(|tx| tx.batch_execute("select outbox_lock_keys(array['b', 'a'])").unwrap()).unwrap();
     a_then_b_beside(|tx| lock_keys(tx, &["b", "a"]).unwrap()).unwrap();
     let refused = a_then_b_beside(|tx| drop(["b", "a"].map(|key| SQL(tx, "t", key)))).unwrap_err();
-    assert_eq!((refused.is_transient(), refused.sqlstate()), (true, Some("40P01")), "{refused}");
+    assert_eq!((refused.kind(), refused.sqlstate()), (Kind::Conflict, Some("40P01")), "{refused}");
+    assert!(refused.is_transient());
     assert!(refused.to_string().contains("one call of lock_keys, before it changes"), "{refused}");
+}
+
+#[test]
+fn a_transaction_locks_its_first_hundred_distinct_keys_unless_it_asks_for_more() {
+    let mut world = World::new();
+    let keys: Vec<String> = (0..300).map(|n| format!("key-{n}")).collect();
+    for (way, expected) in
+        [(SQL, 100..=105), (RUST, 100..=105), (SQL_ORDERED, 300..=300), (RUST_ORDERED, 300..=300)]
+    {
+        let mut tx = world.client.transaction().unwrap();
+        // A key that comes again and again uses up only one of the locks.
+        for key in ["key-0"; 120].into_iter().chain(keys.iter().map(String::as_str)) {
+            way(&mut tx, "t", key);
+        }
+        let locks = advisory_locks(&mut tx);
+        assert!(expected.contains(&locks), "{locks}");
+    }
+
+    let mut tx = world.client.transaction().unwrap();
+    for some in keys.chunks(150) {
+        append_all(&mut tx, &Vec::from_iter(some.iter().map(|key| keyed(key)))).unwrap();
+    }
+    assert_eq!(advisory_locks(&mut tx), 110);
+}
+
+#[test]
+fn a_key_is_locked_again_after_a_rollback_to_a_savepoint_and_in_the_next_transaction() {
+    let mut world = World::new();
+    // A function with a setting of its own must not undo the transaction's list of locks when it returns.
+    world.sql("alter function outbox_append set search_path = public");
+    for way in [SQL, RUST, SQL] {
+        let mut tx = world.client.transaction().unwrap();
+        let mut undone = tx.transaction().unwrap();
+        way(&mut undone, "t", "k");
+        undone.rollback().unwrap();
+        assert_eq!(advisory_locks(&mut tx), 0);
+        way(&mut tx, "t", "k");
+        assert_eq!(advisory_locks(&mut tx), 1);
+        (0..200).for_each(|n| drop(way(&mut tx, "t", &n.to_string())));
+        assert!(advisory_locks(&mut tx) < 110);
+        tx.commit().unwrap();
+    }
+}
+
+#[test]
+fn enqueue_and_the_function_for_bytes_wait_for_the_key_and_keep_the_life_of_their_event() {
+    let mut world = World::new();
+    world.sql("alter table event_outbox alter payload type bytea using null");
+    assert_eq!(world.outboxd(&["init"]).code, Some(0));
+    let (url, mut holder) = (world.database.url.clone(), world.database.connect());
+    let mut other = world.database.connect();
+    let mut enqueue =
+        || drop(outboxd_on(&url, &["enqueue", "t", "--ordering-key", "k", "--expires-in", "1h"]));
+    let mut bytes =
+        || other.batch_execute("select outbox_append_bytes('t', '', 'k', expires_in => '1h')").unwrap();
+    for write in [&mut enqueue as &mut (dyn FnMut() + Send), &mut bytes] {
+        let mut held = holder.transaction().unwrap();
+        lock_keys(&mut held, &["k"]).unwrap();
+        thread::scope(|scope| {
+            scope.spawn(write);
+            wait_for_a_blocked_writer(&mut world.client);
+            world.sql("delete from event_outbox; create table released as select clock_timestamp() as at");
+            held.commit().unwrap();
+        });
+        let sql = "select expired_at > at + interval '1h' from event_outbox, released";
+        assert!(world.client.query_one(sql, &[]).unwrap().get::<_, bool>(0));
+        world.sql("drop table released");
+    }
 }
 
 #[test]
@@ -179,6 +261,16 @@ mod slow {
             "select count(outbox_append_ordered('t', '{{}}', 'key-' || {first} + n))
             from generate_series(1, {count}) as n"
         )
+    }
+
+    #[test]
+    fn a_backfill_of_fifty_thousand_keys_succeeds_and_leaves_room_for_other_writers() {
+        let server = server_with(64);
+        let mut world = as_writer(&server);
+        world.sql("begin");
+        world.sql(&append_keys(0, 50_000).replace("_ordered", ""));
+        world.database.connect().batch_execute(&append_keys(50_000, 1)).unwrap();
+        world.sql("commit");
     }
 
     #[test]

@@ -61,6 +61,9 @@ fn outbox_append_rejects_an_invalid_argument_and_names_it() {
         ),
         ("'t', '{}', exchange => repeat('x', 201)", "exchange has more than 200 bytes"),
         ("'t', '{}', routing_key => repeat('x', 256)", "routing_key has more than 255 bytes"),
+        // Go's drivers pass a Duration as its nanoseconds, which PostgreSQL reads as seconds.
+        ("'t', '{}', available_in => '900000000000'", "available_in is more than 36500 days"),
+        ("'t', '{}', expires_in => '900000000000'", "expires_in is more than 36500 days"),
         ("'t', '{}', event_id => ''", "event_id is empty"),
         ("'t', '{}', event_id => repeat('x', 256)", "event_id has more than 255 bytes"),
     ];
@@ -70,7 +73,7 @@ fn outbox_append_rejects_an_invalid_argument_and_names_it() {
     }
     assert_eq!(rows(&mut world.client, "id").len(), 0);
     // Values that are exactly at the limits are accepted.
-    let longest = "select outbox_append(repeat('x', 255), '', repeat('k', 1024), '{}', \
+    let longest = "select outbox_append(repeat('x', 255), '', repeat('k', 1024), '{}', '36500 days', '100 years', \
         exchange => repeat('e', 200), routing_key => repeat('r', 255))";
     world.client.execute(longest, &[]).unwrap();
     assert_eq!(rows(&mut world.client, "id").len(), 1);

@@ -100,7 +100,7 @@ fn let_the_consumer_fail(shop: &mut Shop, on_call: &mut Reader) {
     // The consumer's work fails for a while, with later events of the same order among its prefetched messages.
     shop.sql("alter table billing_entries add constraint no_refunds check (event_type <> 'order.refunded')");
     let failures = shop.machine.ended("billing").len();
-    shop.sql("select outbox_append_ordered('order.refunded', '{\"order\": 7}', 'order-7')");
+    shop.sql("select outbox_append('order.refunded', '{\"order\": 7}', 'order-7')");
     shop.append("order.archived");
     shop.machine
         .wait_until("the consumer fails twice", |machine| machine.ended("billing").len() >= failures + 2);
@@ -108,7 +108,7 @@ fn let_the_consumer_fail(shop: &mut Shop, on_call: &mut Reader) {
     shop.assert_handled_once_and_in_order();
 
     // This message always fails, because its payload names no order.
-    let append = "select outbox_append_ordered('order.garbled', '{}', 'order-7')";
+    let append = "select outbox_append('order.garbled', '{}', 'order-7')";
     let id: String = shop.database.query_one(append, &[]).unwrap().get(0);
     shop.append("order.forgotten");
     shop.machine.wait_until("the alert names the stopped queue", |machine| {
@@ -180,7 +180,7 @@ impl Shop {
     /// Appends an event of this type for each order that has none.
     fn append(&mut self, event_type: &str) {
         self.sql(&format!(
-            "select outbox_append_ordered('{event_type}', json_build_object('order', n)::text, 'order-' || n)
+            "select outbox_append('{event_type}', json_build_object('order', n)::text, 'order-' || n)
             from generate_series(1, {ORDERS}) as n
             where not exists (select from event_outbox where (event_type, ordering_key) = ('{event_type}', 'order-' || n))
             order by n"

@@ -60,7 +60,7 @@ mod slow {
     #[test]
     fn events_that_the_old_application_marks_published_are_not_sent_again() {
         let mut world = world(&table("varchar(20)", "text"));
-        assert_eq!(world.outboxd(&["init"]).code, Some(0));
+        assert_eq!(world.outboxd(&["init", "--time-zone", ZONE]).code, Some(0));
         let queue = world.queue();
         let relay = world.start(&["--time-zone", ZONE, "--interval", "200ms", "--min-age", "10m"]);
         let ids: Vec<i64> = (0..20).map(|_| write(&mut world, &queue, "WAITING", 0)).collect();
@@ -88,7 +88,7 @@ mod slow {
             let before = write(&mut world, &queue, "WAITING", 0);
             let given_up = write(&mut world, &queue, "FAILED", 3);
             let once_failed = write(&mut world, &queue, "FAILED", 1);
-            assert_eq!(world.outboxd(&["init"]).code, Some(0));
+            assert_eq!(world.outboxd(&["init", "--time-zone", ZONE]).code, Some(0));
             let relay = world.start(&OPTIONS);
             let after = write(&mut world, &queue, "WAITING", 0);
             wait_until(&format!("{status}, {payload}: three are published:\n{relay}"), DEADLINE, || {

@@ -114,13 +114,17 @@ mod slow {
             write(&mut world, "event_outbox", &queue, rows);
             let twins = "(1, 'b', 'SKIPPED', 'k'), (2, 'd', 'WAITING', null), (3, 'f', 'FAILED', 'k'), (5, 'i', 'DEAD', 'n')";
             write(&mut world, other, &queue, twins);
-            assert!(complaints(&world).contains("share the id 2"), "{change}");
+            assert!(
+                complaints(&world).contains("error events table event_outbox: rows that share the id 2"),
+                "{change}"
+            );
             let output = world.once(&["--batch-rows", batch], 75);
             assert!(output.stderr.contains("has the same id"), "{output:?}");
             assert_eq!(states(&mut world), "aP bS cD dD eD fD gW hD iD jP", "{change}: {output:?}");
             assert_eq!(world.arrivals(&queue).len(), 2);
 
-            init(&world, 0);
+            // `init` advances the sequence before it fails.
+            assert!(init(&world, 78).contains("share the id 2"));
             let sql = "update event_outbox set id = default where event_id in ('d', 'f', 'i')";
             world.sql(sql);
             world.outboxd(&["retry", "--all"]);

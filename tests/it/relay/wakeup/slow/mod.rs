@@ -11,7 +11,7 @@ fn a_listener_that_gets_no_notifications_is_logged_and_replaced() {
     let mut relay = world.start(&WOKEN);
     relay.wait_for_line(HEARD, DEADLINE);
     // The new table has a new OID, and so a different notification channel.
-    world.sql("drop table event_outbox");
+    world.sql("drop table event_outbox cascade");
     init_notify(&world.database.url);
     relay.wait_for_line("gets no notifications", DEADLINE);
     // The new listener's initial wake-up may find the first event, so only the second proves that notifications arrive.

@@ -1,0 +1,177 @@
+-- These statements recognise and replace the SQL functions that `init` creates. The SQL that `init --print` writes
+-- contains several of them, so they avoid backslashes and words that begin with a colon, which migration tools rewrite.
+
+-- part: installed
+-- Joins two facts to a row of pg_proc. `served` is the table that the function's body names, or null if that table does
+-- not exist. A function of the first release may name its table without the schema.
+-- `fingerprint` identifies the body. It leaves out what differs between two copies of one version: the names of the table
+-- and its append function, the dollar quotes, and the conversion of the payload. It also leaves out comment lines and white
+-- space, because migration tools change those.
+cross join regexp_match(prosrc, '(kind |regclass := [^"]*)(("[^"]*")+[.])?(("[^"]*")+)') as named
+cross join to_regclass(coalesce(named[2], pronamespace::regnamespace || '.') || named[4]) as served
+cross join replace(prosrc, concat(named[2], named[4]), '') as without_table
+cross join regexp_replace(without_table, concat('^[ ', chr(9), ']*-{2}.*$'), '', 'gn') as without_comments
+cross join translate(without_comments, concat(' ', chr(9), chr(10), chr(13)), '') as without_spaces
+cross join regexp_replace(
+    without_spaces,
+    '[$]name[0-9]*[$]|return".*append"'
+        || '|kind,(payload(::jsonb?)?|convert_to[(]payload,''UTF8''[)]|coalesce[(]payload,[(]null::[)][.]payload[)]),',
+    '',
+    'g'
+) as code
+cross join left(encode(sha256(convert_to(code, 'UTF8')), 'hex'), 16) as fingerprint
+
+-- name: state
+-- Describes the database's function that has the given signature. Returns no rows if there is no such function.
+-- Reads the catalog only.
+-- $signature text: our function's signature, with quoted names
+-- $table text: the table's quoted name
+select
+    prosrc as body,
+    fingerprint,
+    named is not null or strpos(prosrc, 'pg_notify(''outboxd_''') > 0 as resembles_ours,
+    (select relname::text from pg_class where oid = served and oid is distinct from to_regclass($table)) as other_table,
+    strpos(prosrc, 'pg_advisory_xact_lock') > 0 as locks_key,
+    (select substr(setting, 10) from unnest(proconfig) as setting where setting ilike 'timezone=%') as time_zone,
+    exists (
+        select from pg_trigger where tgrelid = to_regclass($table) and tgfoid = pg_proc.oid and tgenabled in ('O', 'A')
+    ) as has_trigger
+from pg_proc
+{installed}
+where pg_proc.oid = to_regprocedure($signature)
+
+-- name: overload
+-- Finds another function with the same name as one of ours that accepts the same number of arguments (two to nine). A
+-- call could then match both functions.
+-- Reads the catalog only.
+-- $signature text: our function's signature, with quoted names
+select other.oid::regprocedure::text as signature
+from pg_proc as ours
+join pg_proc as other using (proname, pronamespace)
+where ours.oid = to_regprocedure($signature)
+    and other.oid <> ours.oid
+    and other.pronargs >= ours.pronargs - ours.pronargdefaults
+    and other.pronargs - other.pronargdefaults <= ours.pronargs
+limit 1
+
+-- name: has_keys
+-- Returns whether an unfinished event, or one of the newest 1,000 events, has an ordering key.
+-- Index: the partial index on key and id, and the primary key. Locks: none.
+select
+    (
+        select true
+        from {table}
+        where ordering_key is not null and status in ('WAITING', 'FAILED', 'DEAD')
+        order by (ordering_key collate "C"), id
+        limit 1
+    ) is true
+    or {has_id_index} and exists (
+        select from (select ordering_key from {table} order by id desc limit 1000) as newest where ordering_key <> ''
+    )
+
+-- name: replace
+-- Runs {statement}, which creates or replaces the functions with the {signatures}. CREATE OR REPLACE keeps a function's
+-- owner and grants, but resets SECURITY DEFINER and its settings. So each function that existed then gets its old
+-- definition back, with the new body.
+-- {before} and {after} run in the same block, because psql goes on after an error, and because a `begin` and `commit` of
+-- ours would end a migration tool's transaction. {schema} is an empty string if the table's name has no schema.
+do {outer}
+declare
+    prefix constant text := quote_ident(coalesce(nullif({schema}, ''), current_schema())) || '.';
+    outbox constant oid := to_regclass(prefix || {table_name});
+    functions constant oid[] := array(select to_regprocedure(prefix || signature) from unnest(array[
+        {signatures}
+    ]) as signature);
+    definitions constant jsonb := (
+        select jsonb_object_agg(oid::text, split_part(pg_get_functiondef(oid), chr(10) || 'AS ', 1))
+        from pg_proc
+        where oid = any(functions)
+    );
+    existing record;
+begin
+{before}
+{statement}
+for existing in select value, prosrc from jsonb_each_text(definitions) join pg_proc on oid = key::oid loop
+    execute existing.value || ' AS ' || quote_literal(existing.prosrc);
+end loop;
+{after}
+end
+{outer};
+
+-- part: refuse_others
+-- Fails if one of the functions of `replace` serves another table, whose writers would be redirected, or if its body has
+-- none of the {fingerprints} of outboxd's own texts. This is PL/pgSQL for {before}.
+for existing in
+    select proname, served, fingerprint
+    from pg_proc
+    {installed}
+    where pg_proc.oid = any(functions)
+loop
+    if existing.served is not null and existing.served is distinct from outbox then
+        raise duplicate_function using message = concat(
+            'function ', existing.proname, ' belongs to table ', existing.served, ', so table ', {table_name},
+            ' cannot have it: check --table, or give this table another name or schema'
+        );
+    elsif existing.fingerprint not in ({fingerprints}) then
+        raise duplicate_function using message = concat(
+            'function ', existing.proname, ' has a body that outboxd did not write, so no function was changed: ',
+            'drop that function, apply this SQL, and then repeat your edit and its grants'
+        );
+    end if;
+end loop;
+
+-- part: require_text
+-- Ends the block if the table's payload is not text, because every append of the printed functions would fail. An error
+-- would roll back the columns and indexes, which are all that an application with its own inserts needs.
+-- This is PL/pgSQL for {before}.
+if exists (
+    select
+    from pg_attribute
+    join pg_type on pg_type.oid = atttypid
+    where attrelid = outbox and attname = 'payload' and typcategory <> 'S'
+) then
+    raise warning datatype_mismatch using message = concat(
+        'the payload of table ', {table_name}, ' is not text, so the functions of this file were skipped: ',
+        'if you call them, run outboxd init on this table, without --print'
+    );
+    return;
+end if;
+
+-- part: lacks_zone
+-- True if one of the columns {column} of the table `outbox` is a timestamp without a time zone.
+exists (
+    select from pg_attribute where attrelid = outbox and attname in ({column}) and atttypid = 'timestamp'::regtype
+)
+
+-- part: require_zone
+-- Fails if the append function would write deadlines or due times in the time zone of each caller. This is PL/pgSQL for
+-- {before}, in SQL that was printed without the setting time_zone.
+if {lacks_zone 'expired_at', 'available_at'} and not exists (
+    select from pg_proc, unnest(proconfig) as setting where oid = any(functions) and lower(setting) ~ '^timezone='
+) then
+    raise datatype_mismatch using message = concat(
+        'table ', {table_name}, ' has deadlines or due times without a time zone: print this SQL again with ',
+        '--time-zone, and name the zone in which the application writes these columns'
+    );
+end if;
+
+-- part: if_zoneless
+-- Runs {statement} if the append function writes a column without a time zone. This is PL/pgSQL for {after}.
+if {lacks_zone 'created_at', 'expired_at', 'available_at'} then
+{statement}
+end if;
+
+-- name: set_zone
+-- Lets a function write times without a zone in the given zone, and not in that of its caller.
+alter function {signature} set timezone = {zone};
+
+-- name: in_schema
+-- Looks up the table's schema and fills it into {statement}, so that the function which {statement} creates works under
+-- any search path. This statement is PL/pgSQL, and runs inside `replace`.
+execute format({inner}
+{statement}{inner}, (
+    select '"' || replace(nspname, '"', '""') || '"'
+    from pg_class
+    join pg_namespace on pg_namespace.oid = relnamespace
+    where pg_class.oid = to_regclass({table_name})
+));

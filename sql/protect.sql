@@ -1,0 +1,121 @@
+-- These statements keep a table from being dropped by a migration, and from being read by the visitors of a web API.
+
+-- part: is_ours
+-- True if the table in the row {column} of pg_class was created by `init`, or has the layout of docs/partitions.md. Any
+-- other table is the application's own, so its migrations know it, and may have to drop it.
+(
+    exists (select from pg_constraint where conrelid = {column}.oid and conname = 'event_outbox_status_is_known')
+    or coalesce(pg_get_partkeydef({column}.oid) = 'LIST (status)', false)
+)
+
+-- part: lacks_guard
+-- True if the table in the row {column} of pg_class should have the function of schema/0019_guard.sql, and does not.
+{is_ours {column}} and not exists (
+    select from pg_proc where proname = 'outboxd_exclude_this_table_from_your_migrations' and proargtypes[0] = {column}.reltype
+)
+
+-- name: guard
+-- Runs {statement}, which is a text for format(), with the table's schema and row type, if the table lacks its guard.
+do $do$
+declare
+    outbox record;
+begin
+for outbox in
+    select relnamespace::regnamespace as schema, reltype::regtype as row_type
+    from pg_class
+    where oid = to_regclass({table_name}) and {lacks_guard pg_class}
+loop
+    execute format($sql$
+{statement}$sql$, outbox.schema, outbox.row_type);
+end loop;
+end
+$do$;
+
+-- part: visitor_names
+-- Lists the roles that web APIs give their visitors (PostgREST, Supabase, Neon).
+'anon', 'anonymous', 'web_anon', 'authenticated'
+
+-- name: close
+-- Takes from PUBLIC and the visitors' roles what default privileges have given them on a new table and its sequence. A
+-- table is new if it has no page and no partial index yet. So a grant that the owner has made since then stays.
+do $do$
+declare
+    granted record;
+begin
+for granted in
+    select distinct
+        object.oid::regclass as object,
+        case privilege.grantee when 0 then 'public' else privilege.grantee::regrole::text end as visitor
+    from pg_class as created
+    join pg_class as object on object.oid = created.oid or object.relkind = 'S' and object.oid in (
+        select objid from pg_depend where classid = 'pg_class'::regclass and refobjid = created.oid
+    )
+    join pg_default_acl on defaclrole = created.relowner and defaclnamespace in (0, created.relnamespace)
+        and defaclobjtype = object.relkind
+    cross join aclexplode(defaclacl) as privilege
+    where created.oid = to_regclass({table_name})
+        and pg_has_role(created.relowner, 'usage')
+        and pg_relation_size(created.oid) = 0
+        and not exists (select from pg_index where indrelid = created.oid and indpred is not null)
+        and privilege.grantee <> created.relowner
+        and (privilege.grantee = 0 or pg_get_userbyid(privilege.grantee) in ({visitor_names}))
+loop
+    execute concat('revoke all on ', granted.object, ' from ', granted.visitor);
+end loop;
+end
+$do$;
+
+-- name: exposed
+-- Returns PUBLIC and the visitors' roles that may use the table's rows, or null if there are none. A role is left out if
+-- row security is enabled and no policy admits the role. `is_open` is false if the roles may only append events, for
+-- which an ORM also reads the two ids.
+-- $table text: the table's quoted name
+-- Reads the catalog only. Locks: none.
+select
+    string_agg(distinct visitor.name::text, ', ' order by visitor.name::text) as roles,
+    -- Partitions are listed too, because a partition has its own privileges and can be read directly.
+    concat_ws(', ', $table, string_agg(distinct nullif(relation.oid, to_regclass($table)::oid)::regclass::text, ', ')) as tables,
+    coalesce(bool_or(is_open), false) as is_open
+from pg_class as relation
+cross join (
+    select 0::oid as oid, 'public'::name as name, false as bypasses
+    union all
+    select oid, rolname, rolbypassrls from pg_roles where rolname in ({visitor_names})
+) as visitor
+cross join lateral (
+    select
+        has_any_column_privilege(visitor.name, relation.oid, 'update')
+        or has_table_privilege(visitor.name, relation.oid, 'delete, truncate')
+        or exists (
+            select
+            from pg_attribute
+            where attrelid = relation.oid and attnum > 0 and attname not in ('id', 'event_id')
+                and has_column_privilege(visitor.name, attrelid, attnum, 'select')
+        ) as is_open
+) as privileges
+where relation.oid in (select relid from {tree})
+    and (visitor.oid = 0 or has_schema_privilege(visitor.name, relnamespace, 'usage'))
+    and (is_open or has_any_column_privilege(visitor.name, relation.oid, 'insert'))
+    and (
+        not relrowsecurity
+        or bypasses
+        or exists (
+            select
+            from pg_policy, unnest(polroles) as role
+            where polrelid = relation.oid and polpermissive and (role = 0 or pg_has_role(visitor.oid, role, 'usage'))
+        )
+    )
+
+-- name: cascading_tools
+-- Names the migration tools that drop a table which their models lack with CASCADE, and whose version table is in this
+-- database. Returns null if there is none. Reads the catalog only.
+select string_agg(distinct tool, ' or ' order by tool)
+from (
+    values ('Drizzle', null, '__drizzle_migrations'), ('Prisma', 'prisma_contract', 'marker')
+) as tools (tool, version_schema, version_table)
+where exists (
+    select
+    from pg_class
+    where relname = version_table::name and relkind = 'r'
+        and (version_schema is null or relnamespace = to_regnamespace(version_schema))
+)

@@ -1,0 +1,161 @@
+-- This function writes an event in the transaction of its caller, who needs INSERT on the table, and returns the event id.
+-- It locks the event's ordering key until the transaction ends, so that the events of a key get their ids in the order of
+-- their commits. It raises SQLSTATE 22023 for an event that the relay could never send.
+create or replace function {function}(
+    event_type   text,
+    payload      {payload_type},
+    ordering_key text     default null,
+    headers      jsonb    default null,
+    expires_in   interval default null,
+    available_in interval default null,
+    exchange     text     default null,
+    routing_key  text     default null,
+    event_id     text     default null
+) returns text
+language plpgsql volatile security invoker
+as $body$
+#variable_conflict use_variable
+declare
+    written_at timestamptz;
+    key_lock bigint;
+    held_locks text;
+    -- This variable converts the event's type to the type of its column, which may be an enum.
+    kind {table}.event_type%type;
+    -- Each of these digits stands for 5 bits of a ULID.
+    digits constant text := '0123456789ABCDEFGHJKMNPQRSTVWXYZ';
+    properties constant text[] := array[
+        'x-outboxd-priority', 'x-outboxd-correlation-id', 'x-outboxd-reply-to',
+        'x-outboxd-content-encoding', 'x-outboxd-content-type'
+    ];
+    random text;
+    bits bit varying;
+    fault text := case
+        when coalesce(event_type, '') = '' then 'event_type is empty'
+        when octet_length(event_type) > 255 then 'event_type has more than 255 bytes'
+        when payload is null then 'payload is null'
+        when octet_length(ordering_key) > 1024 then 'ordering_key has more than 1024 bytes'
+        when jsonb_typeof(headers) <> 'object' then 'headers is not an object'
+        when octet_length(exchange) > 200 then 'exchange has more than 200 bytes'
+        when octet_length(routing_key) > 255 then 'routing_key has more than 255 bytes'
+        when event_id = '' then 'event_id is empty'
+        when octet_length(event_id) > 255 then 'event_id has more than 255 bytes'
+        when expires_in <= interval '0' then 'expires_in is not positive'
+        when expires_in > interval '36500 days' then 'expires_in is more than 36500 days'
+        when available_in > interval '36500 days' then 'available_in is more than 36500 days'
+        when available_in >= expires_in then 'it would expire before it is available'
+    end;
+begin
+    -- A query is slow, so these two run only for headers that could be wrong.
+    if fault is null and headers ?| properties then
+        select min('header ' || name || case
+            when name = 'x-outboxd-priority' then
+                case when not value @? 'strict $ ? (@.type() == "number" && @ >= 0 && @ <= 255 && @ == @.floor())'
+                    then ' is not a whole number from 0 to 255'
+                end
+            when jsonb_typeof(value) <> 'string' or octet_length(convert_to(value #>> '{}', 'UTF8')) > 255
+                then ' is not a string of at most 255 bytes'
+            when name = 'x-outboxd-reply-to' and value = '"amq.rabbitmq.reply-to"'
+                then ' asks for direct reply-to, which does not work through a relay; name a queue'
+        end)
+        into fault
+        from jsonb_each(headers) as entry (name, value)
+        where name = any (properties) and value <> 'null';
+    end if;
+    if fault is null and (octet_length(headers::text) > 255 or headers ?| array['CC', 'BCC']) then
+        -- Every value at every depth, and the bytes that it takes in a message: its type, its length, itself.
+        with node as materialized (
+            select
+                value,
+                case jsonb_typeof(value)
+                    when 'null' then 1
+                    when 'boolean' then 2
+                    when 'number' then 9
+                    when 'string' then 5 + octet_length(value #>> '{}')
+                    when 'array' then 5
+                    else 5 + (select coalesce(sum(1 + octet_length(name)), 0) from jsonb_object_keys(value) as name)
+                end as bytes
+            from jsonb_path_query(headers, 'strict $.**') as value
+        )
+        select case
+            when octet_length(headers::text) > 1048576 then 'headers has more than 1048576 bytes'
+            when jsonb_path_exists(headers, 'strict $.**{127 to last} ? (@.type() == "object" || @.type() == "array")')
+                then 'headers is nested too deeply'
+            -- Before node is read: jsonb_path_query takes quadratic time.
+            when jsonb_array_length(jsonb_path_query_array(headers, 'strict $.**')) > 2001
+                then 'headers has more than 2000 values'
+            when exists (
+                select
+                from node
+                cross join lateral jsonb_object_keys(
+                    case jsonb_typeof(node.value) when 'object' then node.value else '{}' end
+                ) as name
+                where octet_length(name) > 255
+            ) then 'headers has a name of more than 255 bytes'
+            when (select sum(bytes) - 1 from node) > 129872 then 'headers takes more than a message can carry'
+            when jsonb_path_exists(headers, 'strict $.** ? (@.type() == "number" && @.abs() > 1.7976931348623157e308)')
+                then 'headers has a number that is too large'
+            when exists (
+                select
+                from jsonb_path_query(headers, 'strict $.keyvalue() ? (@.key == "CC" || @.key == "BCC").value') as keys
+                where jsonb_typeof(keys) <> 'array'
+                    or jsonb_path_exists(keys, 'strict $[*] ? (@.type() != "string")')
+                    or exists (
+                        select
+                        from jsonb_array_elements_text(case jsonb_typeof(keys) when 'array' then keys else '[]' end) as key
+                        where octet_length(key) > 255
+                    )
+            ) then 'header CC or BCC is not an array of routing keys'
+        end
+        into fault;
+    end if;
+    if fault is not null then
+        raise exception using errcode = '22023', message = 'the event could never be sent: ' || fault;
+    end if;
+    if ordering_key <> '' then
+        -- Each lock takes a place in the server's lock table, which an import must not fill. So a transaction lists its
+        -- locks in a setting, and takes no more once that list has about 100 entries.
+        key_lock := hashtextextended(ordering_key collate "C", $name${table}$name$::regclass::oid::bigint);
+        held_locks := coalesce(current_setting('outboxd.key_locks', true), '');
+        if octet_length(held_locks) < 1700 and strpos(held_locks, to_hex(key_lock) || ' ') = 0 then
+            -- An assignment takes less time than PERFORM. The lock function's result is an empty text.
+            held_locks := held_locks || to_hex(key_lock) || ' ' || pg_advisory_xact_lock(key_lock)::text;
+            held_locks := set_config('outboxd.key_locks', held_locks, true);
+        end if;
+    end if;
+    -- The time is read after the lock, so that the wait for another writer does not shorten the event's life.
+    written_at := clock_timestamp();
+    if event_id is null then
+        -- 2 bits of nothing, 48 of milliseconds since 1970, 80 random ones: those of a UUID that are not fixed.
+        random := replace(gen_random_uuid()::text, '-', '');
+        bits := B'00'
+            || ('x' || lpad(to_hex(floor(extract(epoch from written_at) * 1000)::bigint), 12, '0'))::bit(48)
+            || ('x' || left(random, 12))::bit(48)
+            || ('x' || right(random, 8))::bit(32);
+        event_id := '';
+        for digit in 0..25 loop
+            event_id := event_id
+                || substr(digits, substring(bits from 5 * digit + 1 for 5)::bit(5)::integer + 1, 1);
+        end loop;
+    elsif length(event_id) > 26 then
+        -- The column may have been made for a ULID, and the server's own error would not name it.
+        perform from pg_catalog.pg_attribute
+        where attrelid = $name${table}$name$::regclass
+            and attname = 'event_id'
+            and atttypmod - 4 between 1 and length(event_id) - 1;
+        if found then
+            raise exception using errcode = '22001', message = 'event_id is too long for its column: '
+                || $name$widen it with: alter table {table} alter event_id type text$name$;
+        end if;
+    end if;
+    kind := event_type;
+    insert into {table} (
+        event_id, event_type, payload, status, created_at, fail_count,
+        ordering_key, headers, exchange, routing_key, expired_at, available_at
+    )
+    values (
+        event_id, kind, {payload_value}, 'WAITING', written_at, 0,
+        ordering_key, headers, exchange, routing_key, written_at + expires_in, written_at + available_in
+    );
+    return event_id;
+end
+$body$;

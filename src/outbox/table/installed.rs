@@ -1,0 +1,180 @@
+//! Compares the SQL functions in the database with those that `init` creates, and says what is wrong with them. This
+//! file only reads.
+
+use postgres::Client;
+
+use super::definition::{Relation, TableDefinition};
+use super::function::{FINGERPRINTS, Function};
+use super::{QueryResult, attempt, init_command, zones};
+use crate::error::finding::Finding;
+use crate::error::item;
+use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
+
+/// How the body of a function in the database relates to the one that `init` would create.
+#[derive(Clone, PartialEq, Eq)]
+pub(super) enum Body {
+    Current,
+    Missing,
+    /// outboxd wrote the body, but in an earlier release, or before the table's name or payload type was changed.
+    Outdated,
+    /// Somebody has changed a body of outboxd's.
+    Edited,
+    /// The function belongs to the table with this name, as when both `outbox` and `event_outbox` exist.
+    OfTable(String),
+    /// The function is the application's own, and only has the same name and arguments.
+    Foreign,
+}
+
+/// One of outboxd's functions, as the database has it.
+pub(super) struct Installed {
+    pub(super) body: Body,
+    /// This is true if the function inserts events without locking their keys.
+    pub(super) loses_order: bool,
+    /// This is the configured zone if the function has to write times in it, and does not.
+    pub(super) lacking_zone: Option<String>,
+    pub(super) has_trigger: bool,
+    name: String,
+}
+
+impl Installed {
+    pub(super) fn read(
+        client: &mut Client,
+        function: Function,
+        definition: &TableDefinition,
+        relation: &Relation,
+        time_zone: Option<&str>,
+    ) -> QueryResult<Self> {
+        let table = &relation.table;
+        let name = function.name(table);
+        let needed_zone = time_zone.filter(|_| function.inserts() && zones::concern_appends(definition));
+        let values = values![signature = function.signature(table), table = quoted_table(table)];
+        let Some(row) = client.rows(&with_parts(sql::functions::STATE), values)?.pop() else {
+            let lacking_zone = needed_zone.map(Into::into);
+            return Ok(Self {
+                body: Body::Missing,
+                loses_order: false,
+                lacking_zone,
+                has_trigger: false,
+                name,
+            });
+        };
+
+        let body = if function.has_body(row.try_get("body")?, table, definition.payload()) {
+            Body::Current
+        } else if let Some(other) = row.try_get("other_table")? {
+            Body::OfTable(other)
+        } else if FINGERPRINTS.contains(&row.try_get("fingerprint")?) {
+            Body::Outdated
+        } else if row.try_get("resembles_ours")? {
+            Body::Edited
+        } else {
+            Body::Foreign
+        };
+        let locks_key: bool = row.try_get("locks_key")?;
+        let own_zone: Option<&str> = row.try_get("time_zone")?;
+        let is_own = |zone: &&str| own_zone.is_some_and(|own| own.eq_ignore_ascii_case(zone));
+        Ok(Self {
+            body,
+            loses_order: function.inserts() && !locks_key,
+            lacking_zone: needed_zone.filter(|zone| !is_own(zone)).map(Into::into),
+            has_trigger: row.try_get("has_trigger")?,
+            name,
+        })
+    }
+
+    /// Returns true if the function needs a new body, and `init` must not give it one.
+    pub(super) fn is_in_the_way(&self) -> bool {
+        match self.body {
+            Body::Current | Body::Missing | Body::Outdated => false,
+            Body::Edited => self.loses_order,
+            Body::OfTable(_) | Body::Foreign => true,
+        }
+    }
+
+    /// Returns a warning if the function is not as `init` would leave it. `init` is the command line to suggest.
+    pub(super) fn finding(&self, definition: &TableDefinition, init: &str) -> Option<Finding> {
+        const LOSES_ORDER: &str = "does not lock an event's ordering key, so the events of one key can be \
+            published in the wrong order";
+        let table = &definition.table;
+        let as_owner = format!("as the table's owner, run: {init}");
+        let (what, remedy) = match (&self.body, &self.lacking_zone) {
+            (Body::Missing, _) => ("is missing, so an application that calls it fails".into(), as_owner),
+            (Body::OfTable(other), _) => (
+                format!("belongs to table {other:?}, so table {table} cannot have it"),
+                "check --table, or give this table another name or schema".into(),
+            ),
+            (Body::Foreign, _) => (
+                format!("is not outboxd's function for table {table}"),
+                format!("rename that function, then run: {init}"),
+            ),
+            (Body::Edited, _) if self.loses_order => (
+                format!("{LOSES_ORDER}; init does not replace it, because it has been edited"),
+                format!(
+                    "save your edit and the function's grants, drop the function, and run: {init}; then repeat both"
+                ),
+            ),
+            (Body::Outdated, _) if self.loses_order => {
+                (format!("is from an earlier outboxd, and {LOSES_ORDER}"), as_owner)
+            }
+            (Body::Outdated, _) => ("was created for another table name or payload type".into(), as_owner),
+            (Body::Current | Body::Edited, Some(zone)) => (
+                format!("does not write its times in the zone {zone}, in which the relay reads them"),
+                format!("as the table's owner and with the same time_zone, run: {init}"),
+            ),
+            (Body::Edited, None) => (
+                "has been edited, so init does not update it".into(),
+                format!("to undo the edit, drop the function, and run: {init}"),
+            ),
+            (Body::Current, None) => return None,
+        };
+        Some(Finding::warning(item::APPEND, format!("function {} {what}", self.name), remedy))
+    }
+}
+
+/// Returns a finding for each function that is not as `init` would leave it. The finding is an error if the function
+/// changes the order or the times of this table's events.
+pub(super) fn findings(
+    client: &mut Client,
+    definition: &TableDefinition,
+    relation: &Relation,
+    time_zone: Option<&str>,
+) -> QueryResult<Vec<Finding>> {
+    let init = init_command(&definition.table);
+    let mut findings = Vec::new();
+    for function in Function::all(definition.payload()) {
+        let installed = Installed::read(client, function, definition, relation, time_zone)?;
+        let Some(finding) = installed.finding(definition, &init) else { continue };
+        let appends_here = matches!(installed.body, Body::Current | Body::Outdated | Body::Edited);
+        let is_harmful = appends_here
+            && (installed.lacking_zone.is_some() || (installed.loses_order && has_keys(client, definition)?));
+        findings.push(finding.fatal_if(is_harmful));
+    }
+    findings.extend(overload(client, relation)?);
+    Ok(findings)
+}
+
+/// Returns true if the table's recent events have ordering keys. A role that may not read the table sees none.
+fn has_keys(client: &mut Client, definition: &TableDefinition) -> QueryResult<bool> {
+    let has_id_index = definition.capabilities().has_id_index.to_string();
+    let values = [("table", &*quoted_table(&definition.table)), ("has_id_index", &has_id_index)];
+    client.batch_execute(sql::session::BY_INDEX)?;
+    let rows = attempt(client, &render(sql::functions::HAS_KEYS, &values), values![])?.unwrap_or_default();
+    rows.first().map_or(Ok(false), |row| row.try_get(0))
+}
+
+/// Returns a warning if the application has a function of its own with the same name as the append function.
+fn overload(client: &mut Client, relation: &Relation) -> QueryResult<Option<Finding>> {
+    let ours = Function::Append.signature(&relation.table);
+    let rows = client.rows(sql::functions::OVERLOAD, values![signature = &ours])?;
+    let Some(row) = rows.first() else { return Ok(None) };
+    let theirs: &str = row.try_get("signature")?;
+    let what = format!(
+        "function {theirs} has the same name as outboxd's append function, so a call may be ambiguous \
+         or reach the wrong one"
+    );
+    Ok(Some(Finding::warning(
+        item::APPEND,
+        what,
+        "rename the application's function, and update its callers",
+    )))
+}

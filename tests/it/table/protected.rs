@@ -1,0 +1,172 @@
+//! A table that `init` or its printed SQL has created survives a generated migration, and is closed to the visitors of
+//! a web API.
+
+use postgres::error::SqlState;
+
+use super::shapes::{complaints, init};
+use crate::harness::{Postgres, PostgresOptions, Servers, manual};
+use crate::released::releases::{frozen, table_formats};
+use crate::world::World;
+
+const GUARD: &str = "outboxd_exclude_this_table_from_your_migrations";
+
+/// Creates what `arguments` of `init` create.
+type Way = fn(&mut World, &[&str]);
+
+const COMMAND: Way =
+    |world, arguments| assert_eq!(world.outboxd(&[&["init"], arguments].concat()).code, Some(0));
+const PRINTED: Way = |world, arguments| {
+    let sql = world.outboxd(&[&["init", "--print"], arguments].concat()).stdout;
+    world.sql(&sql);
+};
+
+fn empty() -> World {
+    World::on(Servers::shared().database(), Servers::shared().amqp_url())
+}
+
+#[track_caller]
+fn assert_guarded(world: &mut World) {
+    let error = world.client.batch_execute("drop table event_outbox").unwrap_err();
+    assert_eq!(error.code(), Some(&SqlState::DEPENDENT_OBJECTS_STILL_EXIST));
+    assert!(error.as_db_error().unwrap().detail().unwrap().contains(GUARD), "{error:?}");
+}
+
+#[test]
+fn a_plain_drop_table_fails_and_the_faq_still_removes_the_outbox() {
+    let removal = manual::block(
+        manual::section(include_str!("../../../docs/faq.md"), "How do I remove outboxd?"),
+        "sql",
+    );
+    let partitioned = manual::block(include_str!("../../../docs/partitions.md"), "sql");
+    for create in [COMMAND, PRINTED] {
+        for layout in ["", partitioned] {
+            let mut world = empty();
+            world.sql(layout);
+            create(&mut world, &[]);
+            create(&mut world, &[]);
+            assert_guarded(&mut world);
+            world.sql("alter table event_outbox add tenant text, alter event_type type varchar(99)");
+
+            world.sql(removal);
+            let left = "select from pg_proc where pronamespace = 'public'::regnamespace
+                union all select from pg_class where relnamespace = 'public'::regnamespace";
+            assert_eq!(world.client.query(left, &[]).unwrap().len(), 0);
+        }
+    }
+}
+
+#[test]
+fn the_table_of_an_earlier_release_gets_its_guard_from_init() {
+    for release in &table_formats() {
+        let mut world = empty();
+        world.database.connect().batch_execute(&frozen(release.table)).unwrap();
+        assert!(complaints(&world).contains("nothing keeps a generated migration from dropping"));
+        init(&world, 0);
+        assert_guarded(&mut world);
+    }
+}
+
+#[test]
+fn the_migrations_of_an_application_can_still_drop_its_own_table() {
+    for complete in [COMMAND, PRINTED] {
+        let mut world = empty();
+        world.sql(
+            "create table event_outbox (
+                id bigserial primary key, event_id text, event_type text, payload text, status text,
+                created_at timestamptz, last_retried_at timestamptz, fail_count integer
+            )",
+        );
+        complete(&mut world, &[]);
+        assert!(!complaints(&world).contains("migration"));
+        world.sql("drop table event_outbox");
+    }
+}
+
+#[test]
+fn the_restore_of_the_manual_works_with_an_older_dump_and_a_plain_one_is_noticed() {
+    let server = Postgres::start(&PostgresOptions::default());
+    let mut world =
+        World::on(server.database_from("outbox", crate::world::init), Servers::shared().amqp_url());
+    world.sql(&format!(
+        "select outbox_append('t', '{{}}'); update event_outbox set status = 'PUBLISHED'; drop function {GUARD}"
+    ));
+    let dump = server.dump(&world.database.url);
+    init(&world, 0);
+
+    server.try_restore(&dump, &world.database.url, &["--clean", "--if-exists"]).unwrap_err();
+    assert_eq!(world.published(), 2);
+    assert!(init(&world, 78).contains("several rows share the id 1"));
+    assert!(complaints(&world).contains("error events table event_outbox has lost its primary key"));
+
+    let section = manual::section(include_str!("../../../docs/restore.md"), "Restore a backup");
+    let (psql, pg_restore) = manual::block(section, "sh").split_once("pg_restore ").unwrap();
+    world.sql(psql.split('\'').nth(1).unwrap());
+    let flags = Vec::from_iter(pg_restore.split(' ').take_while(|word| *word != "--dbname"));
+    server.try_restore(&dump, &world.database.url, &flags).unwrap();
+    init(&world, 0);
+    assert_eq!((world.published(), complaints(&world)), (1, String::new()));
+    assert_guarded(&mut world);
+}
+
+/// Returns a database whose default privileges are Supabase's. The roles' names are fixed, so it needs its own server.
+fn with_web_api(server: &Postgres) -> World {
+    let mut world = World::on(server.database(), Servers::shared().amqp_url());
+    world.sql(
+        "alter default privileges in schema public grant all on tables to app, anon, authenticated;
+        alter default privileges grant all on sequences to app, anon, authenticated",
+    );
+    world
+}
+
+fn may(world: &mut World, role: &str, statement: &str) -> bool {
+    let mut tx = world.client.transaction().unwrap();
+    let tried = tx.batch_execute(&format!("set local role {role}; {statement}"));
+    assert!(
+        tried.as_ref().err().is_none_or(|it| it.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE)),
+        "{tried:?}"
+    );
+    tried.is_ok()
+}
+
+#[test]
+fn new_tables_are_closed_to_visitors_and_an_open_outbox_fails_check() {
+    const APPEND: &str = "select outbox_append('t', '{}', 'k')";
+    let server = Postgres::start(&PostgresOptions::default());
+    server
+        .database()
+        .connect()
+        .batch_execute("create role app; create role anon; create role authenticated")
+        .unwrap();
+    for create in [COMMAND, PRINTED] {
+        let mut world = with_web_api(&server);
+        create(&mut world, &[]);
+        create(&mut world, &["--inbox"]);
+        let replays = world.outboxd(&["replay", "--print-schema"]).stdout;
+        world.sql(&replays);
+        for statement in [
+            APPEND,
+            "select payload from event_outbox",
+            "delete from event_outbox",
+            "select setval('event_outbox_id_seq', 1)",
+            "table event_outbox_replays",
+            "table event_inbox",
+            "table event_inbox_purged",
+        ] {
+            let allowed = ["app", "anon", "authenticated"].map(|role| may(&mut world, role, statement));
+            assert_eq!(allowed, [true, false, false], "{statement}");
+        }
+        assert_eq!(complaints(&world), "");
+
+        // The owner's own grant survives the next `init`, and does not fail `check`.
+        world.sql("grant insert, select (id, event_id) on event_outbox to authenticated");
+        create(&mut world, &[]);
+        assert!(may(&mut world, "authenticated", APPEND));
+        assert!(!complaints(&world).contains("error"));
+
+        world.sql("grant all on event_outbox to anon, authenticated");
+        let said = complaints(&world);
+        assert!(said.starts_with("error grants table event_outbox is open to anon, authenticated"), "{said}");
+        world.sql(said.rsplit(": ").next().unwrap());
+        assert_eq!(complaints(&world), "");
+    }
+}
