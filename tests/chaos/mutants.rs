@@ -12,7 +12,7 @@ use crate::faults::Kind::{self, BrokerRoad, DatabaseCloses, RelayFreeze};
 use crate::faults::Trouble::{Refuse, Reset, Slow, Stall, Swallow, SwallowAnswers};
 use crate::run::{self, Plan};
 use crate::setting::Table;
-use crate::writers::PLAIN_APPEND;
+use crate::writers::NO_KEY_LOCK;
 
 /// The faults for one mutant last at most this many seconds.
 const SECONDS: u64 = 30;
@@ -121,8 +121,8 @@ const MUTANTS: [Mutant; 17] = [
         long_percent: 100,
     },
     Mutant {
-        name: PLAIN_APPEND,
-        what: "writers that lock nothing use the plain append",
+        name: NO_KEY_LOCK,
+        what: "an append does not lock its key",
         breaks: &["I6"],
         kinds: &[BrokerRoad(Reset), BrokerRoad(Slow)],
         poison_percent: 6,

@@ -18,7 +18,7 @@ use crate::fleet::Fleet;
 use crate::ledger::{Entry, Ledger, Millis, now};
 use crate::setting::{BROKER_PASSWORD, DATABASE_PASSWORD, MARK, NODES, PAYLOAD_MAX, QUEUES, RELAYS, Table};
 use crate::world::{self, World, lock};
-use crate::writers::{PLAIN_APPEND, WRITERS, Writer};
+use crate::writers::{NO_KEY_LOCK, WRITERS, Writer};
 use crate::{migration, mute, silence, takeover};
 
 /// The run starts with this much time without faults, to measure the relays' normal use of resources.
@@ -161,7 +161,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
         for number in 0..WRITERS {
             let (dice, transactions, end) = (Dice::of(plan.seed, number), &transactions, &end_writing);
             let (pause_ms, poison_percent) = (plan.writer_pause_ms, plan.poison_percent);
-            let (ordered, began) = (plan.mutant != Some(PLAIN_APPEND), Instant::now());
+            let (locks_keys, began) = (plan.mutant != Some(NO_KEY_LOCK), Instant::now());
             let writer = Writer {
                 world,
                 ledger,
@@ -170,7 +170,7 @@ fn work(plan: &Plan, world: &World, ledger: &Ledger, found: &OnceLock<Violations
                 end,
                 pause_ms,
                 poison_percent,
-                ordered,
+                locks_keys,
                 began,
                 heads: 0,
             };

@@ -108,7 +108,7 @@ pub const QUEUES: [&str; 5] = [KEPT, DIRECT, BRITTLE, VOLATILE, STALLING];
 /// The number of ordinary keys. It is small, so that writers often use the same key at once.
 pub const KEYS: u64 = 10;
 
-/// How many keys there are whose order is left to the ordered append, and the types of their events.
+/// How many keys there are whose order is left to the append's lock, and the types of their events.
 pub const UNLOCKED_KEYS: u64 = 2;
 pub const BY_SQL: &str = "kept.by_sql";
 pub const BY_RUST: &str = "kept.by_rust";

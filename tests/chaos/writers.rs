@@ -23,7 +23,7 @@ use crate::world::{World, connect};
 pub const WRITERS: u64 = 3;
 
 /// The mutant whose defect is in the writers.
-pub const PLAIN_APPEND: &str = "plain-append";
+pub const NO_KEY_LOCK: &str = "no-key-lock";
 
 type Fallible<T> = Result<T, Box<dyn Error>>;
 
@@ -38,8 +38,8 @@ pub struct Writer<'a> {
     pub pause_ms: u64,
     /// How many events in a hundred are made to be refused.
     pub poison_percent: u64,
-    /// Whether transactions that lock nothing use the ordered append. Without it their order must break.
-    pub ordered: bool,
+    /// Whether an append locks its key. Without that lock, the order of transactions that lock nothing else must break.
+    pub locks_keys: bool,
     pub began: Instant,
     /// How many unsendable events this writer has written that block their key until an operator skips them.
     pub heads: u64,
@@ -164,14 +164,14 @@ impl Writer<'_> {
 
     /// Locks nothing, and calls the SQL function for each event.
     fn append_by_sql(&mut self, transaction: &mut Transaction<'_>, tx: u64) -> Fallible<Vec<Attempt>> {
-        let function = if self.ordered { "outbox_append_ordered" } else { "outbox_append" };
-        let sql = format!("select {function}($1, $2, $3, $4::text::jsonb, event_id => $5)");
+        let sql = "select outbox_append($1, $2, $3, $4::text::jsonb, event_id => $5)";
+        self.plant_defect(transaction)?;
         let mut events = self.unlocked(BY_SQL, tx);
         // Sorting by key is the manual's way to avoid deadlocks.
         events.sort_by_key(|it| it.attempt.key.clone());
         for Written { attempt, payload, headers } in &events {
             let Attempt { event_type, key, event_id, .. } = attempt;
-            transaction.execute(&sql, &[event_type, payload, key, &headers.to_string(), event_id])?;
+            transaction.execute(sql, &[event_type, payload, key, &headers.to_string(), event_id])?;
         }
         Ok(self.linger(events))
     }
@@ -180,15 +180,23 @@ impl Writer<'_> {
     fn append_by_rust(&mut self, transaction: &mut Transaction<'_>, tx: u64) -> Fallible<Vec<Attempt>> {
         let events = self.unlocked(BY_RUST, tx);
         let new = |Written { attempt, payload, headers }: &Written| {
-            let event = NewEvent::new(&attempt.event_type)
+            NewEvent::new(&attempt.event_type)
                 .event_id(&attempt.event_id)
                 .ordering_key(attempt.key.as_ref().expect("a key"))
                 .payload(payload.as_str())
-                .headers(headers.clone());
-            if self.ordered { event.ordered() } else { event }
+                .headers(headers.clone())
         };
+        self.plant_defect(transaction)?;
         outboxd::append_all(transaction, &events.iter().map(new).collect::<Vec<_>>())?;
         Ok(self.linger(events))
+    }
+
+    /// For the mutant, fills the transaction's list of key locks, so that no append takes another.
+    fn plant_defect(&self, transaction: &mut Transaction<'_>) -> Fallible<()> {
+        if !self.locks_keys {
+            transaction.batch_execute("select set_config('outboxd.key_locks', repeat('x', 2000), true)")?;
+        }
+        Ok(())
     }
 
     /// Events of the keys that no writer locks.

@@ -132,7 +132,9 @@ impl Report {
             return Some(format!("only {met} kinds of faults were met, {needed} are the least of {kinds}"));
         }
         if self.unlocked.contains(&0) {
-            return Some("nothing was received from the ordered append in SQL, or from that in Rust".into());
+            return Some(
+                "nothing was received from the append with a key in SQL, or from that in Rust".into(),
+            );
         }
         if self.moved == 0 {
             return Some("nothing was received from the source".into());
@@ -260,7 +262,7 @@ mod tests {
         assert_eq!((report.duplicated, report.compared), (1, 1));
         assert_eq!(report.faults["BrokerKill"], [Some(50), Some(50)]);
         assert_eq!(report.faults["Once"], [None]);
-        assert!(report.too_little(8).is_some_and(|text| text.contains("ordered append")));
+        assert!(report.too_little(8).is_some_and(|text| text.contains("append with a key")));
         let report = Report { unlocked: [1, 1], ..report };
         assert!(report.too_little(8).is_some_and(|text| text.contains("source")));
         let report = Report { moved: 1, ..report };
