@@ -27,8 +27,8 @@ const ROWS_MAX: usize = 10_000;
 /// One statement sends at most this many bytes of events to the server. A larger event is sent alone.
 const BYTES_MAX: usize = 64 << 20;
 
-/// One call locks at most this many ordering keys before it writes. They fill the transaction's list of about 100 locks,
-/// so that the append function locks no further key out of the sorted order.
+/// One call locks at most this many ordering keys before it writes. They fill the transaction's list of about 100
+/// locks, so that the append function locks no further key out of the sorted order.
 const FIRST_KEYS_MAX: usize = 110;
 
 /// Writes events into an outbox table of any name, in the caller's transaction.

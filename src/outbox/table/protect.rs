@@ -10,7 +10,7 @@ use crate::error::item;
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, schema, values, with_parts};
 
 const ABOUT_CLOSING: &str = "\
--- Default privileges, such as Supabase's, can open a new table to the visitors of a web API. This block closes it again.
+-- Default privileges, such as Supabase's, can open a new table to the visitors of a web API. This block closes it.
 ";
 
 const ABOUT_GUARD: &str = "\

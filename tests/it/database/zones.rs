@@ -68,7 +68,7 @@ fn without_time_zone_every_command_refuses_a_table_whose_deadlines_have_no_zone(
     }
     world.start(&[]).wait_for_line("set time_zone", DEADLINE);
     let printed = world.outboxd(&["init", "--print"]).stdout;
-    world.sql("drop function outbox_append");
+    world.sql("drop function outbox_append; alter table event_outbox alter payload type text");
     assert!(describe(&world.client.batch_execute(&printed).unwrap_err()).contains("--time-zone"));
 
     assert_eq!(status(&mut world, id), "WAITING");
