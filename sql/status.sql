@@ -437,39 +437,3 @@ limit 20
 select
     current_setting('server_version') as version,
     pg_is_in_recovery() as is_standby
-
--- name: peers
--- Shows the other relays on this table some facts about this relay, such as which broker it uses, and compares these
--- facts with theirs.
--- Returns a row for each other relay's session, with its description and, for each fact, whether the values are equal.
--- Each row also says whether this session reaches the server without a pooler. If there is no other session, the result
--- is one row with only that value.
--- $table text: the table's quoted name
--- $facts text[]
--- $application_name text: the name that the session was opened with, or null to compare without showing any facts
---
--- Locks: a shared advisory lock for each fact, without waiting, until the session ends. The lock's first key is a hash
--- of the table and the fact's position, and its second key is a hash of the value. Every role can read these keys in
--- pg_locks.
--- Behind a pooler the locks would outlive the relay, so none is taken. A pooler is recognised by application_name: it
--- opens its server sessions with another name or none, and changes the name later with SET.
-with facts as (
-    select place, hashtext('outboxd relay ' || to_regclass($table)::oid || ' ' || place) as key, hashtext(fact) as value
-    from unnest($facts) with ordinality as given (fact, place)
-), shown as materialized (
-    select count(pg_try_advisory_lock_shared(key, value))
-    from facts
-    where exists (
-        select from pg_settings where name = 'application_name' and source = 'client' and setting = $application_name::name
-    )
-), others as (
-    select pid, array_agg(objid = value::oid order by place) as same
-    from pg_locks join facts on classid = key::oid
-    where locktype = 'advisory' and objsubid = 2 and pid <> pg_backend_pid()
-        and database = (select oid from pg_database where datname = current_database())
-    group by pid
-)
-select concat('session ', pid, ' of ' || usename, ' from ' || host(client_addr)) as who, same, shown.count > 0 as is_direct
-from shown left join others on true left join pg_stat_activity using (pid)
-order by pid
-limit 1000

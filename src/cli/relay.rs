@@ -13,7 +13,7 @@ use crate::outbox::{self, Outbox, sample_backlog};
 use crate::publisher;
 use crate::relay::{Happening, Relay};
 
-/// Runs the relay until SIGTERM or SIGINT arrives.
+/// Runs the relay until SIGTERM or SIGINT arrives, unless the table has a relay with another broker.
 pub(crate) fn run(config: Settings, manager: Manager) -> Exit {
     let Some(stop) = signals::listen(config.grace, manager.clone(), None) else {
         return Exit::Internal;
@@ -42,8 +42,12 @@ pub(crate) fn run(config: Settings, manager: Manager) -> Exit {
         relay = relay.observed_by(say_what_it_waits_for(config));
     }
 
-    let total = relay.run(&stop);
+    let ended = relay.run_unless_refused(&stop);
     relay.close();
+    let total = match ended {
+        Ok(total) => total,
+        Err(error) => return print::failure(&error),
+    };
     logging::info("stopped", &total.counts().collect::<Vec<_>>());
     Exit::Done
 }

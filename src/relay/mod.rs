@@ -272,7 +272,6 @@ impl Relay {
     ///
     /// # Errors
     /// Before this relay began to work, it has met one that certainly publishes to another broker.
-    #[allow(dead_code)]
     pub(crate) fn run_unless_refused(&mut self, stop: &Stop) -> Result<Tally, Error> {
         let total = self.poll(stop, OnRefusal::Return, |_, _| {});
         match self.engine.admission.refusal() {

@@ -15,8 +15,6 @@ use crate::outbox::{Outbox, PooledSession};
 
 pub(super) const WHAT: &str = "looking for other relays";
 
-const _: &str = sql::status::PEERS;
-
 /// The facts that a relay announces to the other relays on its table.
 pub(crate) struct RelayFacts {
     /// The relay's random id.

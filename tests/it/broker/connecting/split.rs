@@ -103,8 +103,10 @@ fn a_newcomer_with_another_virtual_host_is_refused_and_changes_nothing() {
     world.sql(&format!("{MAILS}; insert into mails (kind) values ('{queue}')"));
     world.configure(SOURCE);
 
-    let refused = world.once(&[], 78);
-    assert!(refused.stderr.contains("a virtual host other than \"/\""), "{refused:?}");
+    for refused in [world.start(&[]).wait(DEADLINE), world.once(&[], 78)] {
+        assert_eq!(refused.code, Some(78), "{refused:?}");
+        assert!(refused.stderr.contains("a virtual host other than \"/\""), "{refused:?}");
+    }
     let told = world.outboxd(&["check"]);
     assert!(told.code == Some(78) && told.stdout.contains("first stop all relays"), "{told:?}");
     assert_eq!(alerts(&world, &[]), ["other_broker"]);
