@@ -74,7 +74,7 @@ pub(super) fn command() -> Command {
                 .help("events with the same key are published in order"),
         )
         .arg(
-            switch("ordered", "wait for open transactions that appended ordered events with this key")
+            switch("ordered", "lock the ordering key even if it is empty; any other key is always locked")
                 .requires("event_ordering_key"),
         )
         .arg(valued("event_headers", "headers", "JSON").help("the message's headers, as a JSON object"))
@@ -117,7 +117,7 @@ pub(super) fn command() -> Command {
         );
     settings(command, &["database_url", "table", "time_zone", "open_timeout", "payload_max"]).after_help(
         examples(
-            "outboxd enqueue order.paid '{\"order\": 7}' --ordering-key order-7 --ordered",
+            "outboxd enqueue order.paid '{\"order\": 7}' --ordering-key order-7",
             "outboxd enqueue report.ready - --delay 5m < report.json",
         ),
     )

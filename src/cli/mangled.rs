@@ -13,7 +13,7 @@ const IF_MEANT: &str = "if you mean this value, write it in the configuration fi
 /// Returns an error for each of the two settings that has a comment or an unexpanded variable, or is empty by mistake.
 pub(super) fn find(input: &Input) -> Vec<Problem> {
     let mut problems = Vec::new();
-    for comment in input.comment_warnings() {
+    for comment in input.commented_values() {
         problems
             .push(Problem::new(comment.text, format!("{}; {IF_MEANT}", comment.remedy.unwrap_or_default())));
     }

@@ -136,7 +136,7 @@ impl NewEvent {
     /// Adds one header to the message, and replaces any header of the same name. Default: no headers.
     ///
     /// A header's name may have at most 255 bytes. All headers together must fit into an AMQP frame of 128 KiB, and may
-    /// hold at most 2,000 values. An integer above `i64::MAX` arrives rounded, so pass a hash or a `u64` id as text.
+    /// hold at most 2,000 values. An integer above `i64::MAX` arrives as a string of its digits.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<Value>) -> Self {
         let headers = self.headers.get_or_insert_with(|| Value::Object(Map::new()));
         // If `headers` was called with a value that is not a JSON object, that value stays and `check` rejects the
@@ -186,7 +186,7 @@ impl NewEvent {
     }
 
     /// Sets the payload's media type, of at most 255 bytes. It is stored as the header `x-outboxd-content-type`.
-    /// Default: the content type of the event's route.
+    /// Default: the content type of the event's route, or else the one that fits the payload.
     pub fn content_type(self, media_type: impl Into<String>) -> Self {
         self.header(properties::CONTENT_TYPE, media_type.into())
     }
@@ -199,6 +199,7 @@ impl NewEvent {
     }
 
     /// Sets the routing key to publish with, of at most 255 bytes. Default: the routing key of the event's route.
+    /// A blank key counts as unset, unless the event names an exchange too.
     pub fn routing_key(self, key: impl Into<String>) -> Self {
         Self { routing_key: Some(key.into()), ..self }
     }

@@ -238,9 +238,11 @@ fn notify_statement() -> &'static str {
 fn the_manuals_notification_does_not_fail_without_the_outbox_or_its_schema() {
     let mut app = App::new(&[]);
     let role = app.create_role("select");
-    for change in
-        ["revoke all on schema public from public", "drop table event_outbox", "drop schema public cascade"]
-    {
+    for change in [
+        "revoke all on schema public from public",
+        "drop table event_outbox cascade",
+        "drop schema public cascade",
+    ] {
         app.sql(&format!("{change}; set local role {}; {}", role.name, notify_statement()));
     }
 }
