@@ -10,6 +10,9 @@ use serde_json::Value;
 /// The length of the longest integer that may be an id: one of 128 bits, with a sign.
 const ID_LENGTH_MAX: usize = 40;
 
+/// The number of significant digits that identifies any double.
+const DOUBLE_DIGITS_MAX: usize = 17;
+
 /// Parses JSON, in which each number that a header cannot hold becomes a string.
 pub(crate) fn parse_exactly(json: &str) -> serde_json::Result<Value> {
     let mut quoted = String::new();
@@ -56,9 +59,13 @@ fn fits_a_header(number: &str) -> bool {
     if !number.contains(['.', 'e', 'E']) && number.len() <= ID_LENGTH_MAX {
         return number.parse::<i64>().is_ok();
     }
-    // Consumers print a double with the fewest digits that identify it, as Rust does. So `19.90` fits, although no
-    // double is exactly that.
-    number.parse::<f64>().is_ok_and(|double| digits(&format!("{double:e}")) == digits(number))
+    let Ok(double) = number.parse::<f64>() else { return false };
+    let written = digits(number);
+    // A number fits if it is how some language prints the double. Most print the fewest digits that identify it, so
+    // `19.90` fits, although no double is exactly that. But Python breaks a tie to the even digit where Rust rounds
+    // up, and `%.17g` prints more digits than it needs. Both print the double rounded to that many digits.
+    let decimals = written.len().clamp(1, DOUBLE_DIGITS_MAX) - 1;
+    digits(&format!("{double:e}")) == written || digits(&format!("{double:.decimals$e}")) == written
 }
 
 /// Returns the significant digits of a number, such as `199` for `-0.01990e5`.
@@ -84,6 +91,10 @@ mod tests {
             ("-0.30000000000000004", json!(-0.1 - 0.2)),
             ("1.50000000000000000000000000", json!(1.5)),
             ("1.7976931348623157E+308", json!(f64::MAX)),
+            ("762.2800903320312", json!(f64::from(762.2801_f32))),
+            ("762.2800903320313", json!(f64::from(762.2801_f32))),
+            ("0.10000000000000001", json!(0.1)),
+            ("-9.9999999999999992e+22", json!(-1e23)),
             ("5e-324", json!(5e-324)),
             ("10000000000000000000000000000000000000000", json!(1e40)),
         ] {
@@ -101,6 +112,10 @@ mod tests {
             "10000000000000000000000000000000000000001",
             "9007199254740993.0",
             "0.1234567890123456789",
+            "0.10000000000000002000001",
+            "0.100000000000000006",
+            "0.30000000000000005",
+            "3e-324",
             "1e400",
             "-1e-400",
         ] {
