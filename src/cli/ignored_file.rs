@@ -5,6 +5,8 @@
 //! depend on the folder in which a command happens to be typed. The file in `/etc/outboxd` is not read by a command
 //! that is given a server, because the file may describe another outbox.
 
+use std::fs::File;
+use std::io::ErrorKind;
 use std::path::Path;
 
 use super::installed::Service;
@@ -19,25 +21,39 @@ pub(super) fn find(etc: &Path, uses_package: bool) -> Option<Problem> {
     let packaged = Service::Main.file(etc);
     let local = Path::new(NAME);
     let is_local_read = uses_package && local.canonicalize().ok() == packaged.canonicalize().ok();
-    if !is_local_read && may_hold_settings(local) {
+    // A current folder that this user may not enter is usual after `sudo -u`, and is no sign of a file.
+    if !is_local_read && local.is_file() && may_hold_settings(local) {
         return Some(problem(&format!("{NAME} in the current folder"), local));
     }
     // A container usually has its URLs in variables, and its file at the package's path.
-    if !uses_package && may_hold_settings(&packaged) {
+    if !uses_package && is_file_or_hidden(&packaged) && may_hold_settings(&packaged) {
         return Some(problem(&packaged.to_string_lossy(), &packaged));
     }
     None
 }
 
-/// Returns whether there is a file with more than comments, which are all that the package's own file has. A file that
-/// cannot be read may hold anything.
+/// Returns whether there is a file, or a folder that this user may not enter, as is the package's.
+fn is_file_or_hidden(file: &Path) -> bool {
+    file.metadata().map_or_else(|error| error.kind() == ErrorKind::PermissionDenied, |it| it.is_file())
+}
+
+/// Returns whether a file has more than comments, which are all that the package's own file has. A file that cannot be
+/// read may hold anything.
 fn may_hold_settings(file: &Path) -> bool {
     let is_comment = |line: &str| line.trim().is_empty() || line.trim_start().starts_with('#');
     let has_only_comments = |text: String| text.trim_start_matches('\u{feff}').lines().all(is_comment);
-    file.is_file() && !read_text(file, FILE_MAX).is_ok_and(has_only_comments)
+    !read_text(file, FILE_MAX).is_ok_and(has_only_comments)
 }
 
 fn problem(subject: &str, file: &Path) -> Problem {
+    if File::open(file).is_err_and(|error| error.kind() == ErrorKind::PermissionDenied) {
+        let why = format!(
+            "this user cannot read this file, so it may hold settings, routes and sources that would not apply; \
+             set OUTBOXD_CONFIG=/dev/null to go without a file, or run the command as root with --config {}",
+            file.display()
+        );
+        return Problem::new(subject, why);
+    }
     let file = file.display();
     let why = format!(
         "this file is not read unless you name it, so its settings, routes and sources would not apply; add \

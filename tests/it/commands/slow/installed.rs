@@ -223,8 +223,28 @@ fn a_command_that_is_given_its_urls_stops_if_the_file_in_etc_has_settings() {
         ends(&etc, 0, &["once"], &[&world.env()[..], &[("OUTBOXD_CONFIG", file)]].concat());
         ends(&etc, 0, &["once", "--config", file], &world.env());
     }
-    etc.set_mode(FILE, 0);
-    ends(&etc, 78, &["once"], &world.env());
+}
+
+#[test]
+fn a_command_that_is_given_its_urls_stops_if_this_user_cannot_examine_the_file_in_etc() {
+    let (mut world, etc) = (World::new(), Folder::new());
+    let queue = world.queue();
+    let (database, broker) = (world.database.url.clone(), world.amqp_url.clone());
+    let environment = [("DATABASE_URL", &*database), ("AMQP_URL", &*broker), ("OUTBOXD_MIN_AGE", "0s")];
+    etc.write(FILE, "routing_key = 'elsewhere'");
+    for closed in ["outboxd", FILE] {
+        world.insert(&queue, "{}");
+        etc.set_mode(closed, 0);
+        for command in ["check", "once", "alerts"] {
+            let output = ends(&etc, 78, &[command], &environment);
+            let told = output.stdout + &output.stderr;
+            assert!(told.contains("cannot read") && told.contains("OUTBOXD_CONFIG=/dev/null"), "{told}");
+        }
+        assert_eq!(world.count("WAITING"), 1);
+        ends(&etc, 0, &["once"], &[&environment[..], &[("OUTBOXD_CONFIG", "/dev/null")]].concat());
+        assert_eq!(world.arrivals(&queue).len(), 1);
+        etc.set_mode(closed, 0o700);
+    }
 }
 
 #[test]
