@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use clap::{ArgMatches, Command};
 
 use super::environment::{Environment, variable};
+use super::ignored_file;
 use super::installed::{Service, may_exist};
 use crate::config::url::may_be_secret;
 use crate::config::{Given, SETTINGS, Setting};
@@ -17,6 +18,9 @@ use crate::shell::{Invocation, word};
 /// These settings are repeated in addition to the table and the servers, because they change which events a command
 /// finds or how it updates them.
 const REPEATED: [&str; 4] = ["time_zone", "on_dead", "max_failures", "max_age"];
+
+/// The value of `--config` with which a command goes without a file.
+const NO_FILE: &str = "/dev/null";
 
 /// The places from which this process has its settings.
 pub(super) struct Process<'a> {
@@ -69,10 +73,18 @@ impl Process<'_> {
     fn config_to_name(&self, names_server: bool) -> Option<PathBuf> {
         let Some(file) = self.lasting_file() else {
             // Without any file or server, the command would take the package's settings, which may be another outbox's.
-            return (!names_server && may_exist(&Service::Main.file(self.etc))).then(|| "/dev/null".into());
+            let finds_package = !names_server && may_exist(&Service::Main.file(self.etc));
+            return (finds_package || self.repeats_no_file(names_server)).then(|| NO_FILE.into());
         };
         let is_default = self.named_file().is_none() || self.unit() == Some(Service::Main);
         (names_server || !is_default).then_some(file)
+    }
+
+    /// Returns whether this process was told to go without a file, and a suggested command must be told so too, lest
+    /// an unrelated `outboxd.toml` stop it. The flag is always repeated, and the variable only beside such a file.
+    fn repeats_no_file(&self, names_server: bool) -> bool {
+        self.named_file().is_some_and(|file| file == Path::new(NO_FILE))
+            && (self.matches.contains_id("config") || ignored_file::find(self.etc, !names_server).is_some())
     }
 
     /// Returns the flag that repeats a setting. A URL from the environment is not repeated. A flag whose value may be

@@ -36,3 +36,18 @@ fn commands_stop_if_outboxd_toml_in_the_current_folder_would_be_ignored() {
         world.insert(&by_type, "{}");
     }
 }
+
+#[test]
+fn a_command_that_was_printed_without_a_file_works_beside_an_unrelated_one() {
+    let (mut world, folder, empty) = (World::new(), Folder::new(), Folder::new());
+    folder.write("outboxd.toml", "table = 'unrelated'");
+    world.insert("order.paid", "{}");
+    for (printed_in, arguments, config) in
+        [(&empty, "show row:1 --config /dev/null", ""), (&folder, "show row:1", "/dev/null")]
+    {
+        world.sql("update event_outbox set status = 'DEAD'");
+        let shown = run_in(printed_in, &world, arguments, config).stdout;
+        let pasted = run_in(&folder, &world, shown.rsplit_once("run: outboxd ").unwrap().1.trim(), "");
+        assert_eq!((pasted.code, world.count("SKIPPED")), (Some(0), 1), "{shown}: {pasted:?}");
+    }
+}
