@@ -155,7 +155,9 @@ mod slow {
             let said = succeeds(Command::new("sh").args(["-c", &script, "postinst", "configure", previous]));
             assert!(said.contains("called daemon-reload"), "{said}");
             assert_eq!(said.contains("called try-restart"), restarts, "{previous}: {said}");
-            assert_eq!(said.contains("outboxd check"), prints_steps, "{previous}: {said}");
+            for step in ["Run: outboxd check", "outboxd check --config /etc/outboxd/NAME.toml"] {
+                assert_eq!(said.contains(step), prints_steps, "{previous}: {said}");
+            }
         }
     }
 
