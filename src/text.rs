@@ -60,10 +60,11 @@ pub(crate) fn holds_variable(text: &str) -> bool {
 pub(crate) const MOVE_COMMENT: &str =
     "a comment behind a value is part of that value; put the comment on a line of its own";
 
-/// Returns whether a text has white space before a `#`. Docker's env files, cron and systemd keep such a comment in a
-/// variable's value.
+/// Returns whether a text has white space before a `#`, or begins with `# `. Docker's env files, cron and systemd keep
+/// such a comment in a variable's value.
 pub(crate) fn holds_comment(text: &str) -> bool {
-    text.split('#').rev().skip(1).any(|before| before.ends_with(char::is_whitespace))
+    text.starts_with("# ")
+        || text.split('#').rev().skip(1).any(|before| before.ends_with(char::is_whitespace))
 }
 
 /// Returns the first `chars_max` characters of the text, followed by `...` if the text is longer.

@@ -28,9 +28,50 @@ pub(super) fn find(input: &Input) -> Vec<Problem> {
         };
         if value.is_empty() && !may_be_empty {
             problems.push(Problem::new(name, format!("is empty; give it a value or remove it; {IF_MEANT}")));
-        } else if holds_variable(value) {
+        } else if holds_variable(value) || holds_variable_within(value) {
             problems.push(Problem::new(name, format!("{NOT_EXPANDED}; {IF_MEANT}")));
         }
     }
     problems
+}
+
+/// Returns whether a value has Kubernetes' `$(NAME)`, or `$NAME` as one of its words. [`holds_variable`] leaves these
+/// out, because it also judges passwords. A Java class such as `Order$Paid` is no variable.
+fn holds_variable_within(value: &str) -> bool {
+    value.split('$').skip(1).any(|rest| {
+        let name = rest.split(|c: char| !c.is_ascii_alphanumeric() && c != '_').next().unwrap_or_default();
+        rest.starts_with('(') || holds_variable(&format!("${name}"))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_comment_or_a_variable_anywhere_in_the_value_is_refused_but_not_any_dollar_or_hash() {
+        for (value, expected) in [
+            ("# comment", Some("comment")),
+            ("$(KEY)", Some(NOT_EXPANDED)),
+            ("shop.$(env).paid", Some(NOT_EXPANDED)),
+            ("shop.$ENV.paid", Some(NOT_EXPANDED)),
+            ("$ENV_2-paid", Some(NOT_EXPANDED)),
+            ("#", None),
+            ("#general", None),
+            ("shop.Order$Paid", None),
+            ("price.US$.$5", None),
+        ] {
+            for name in ["OUTBOXD_ROUTING_KEY", "OUTBOXD_EXCHANGE"] {
+                let mut input = Input::default();
+                input.given.push(Given {
+                    name: name.into(),
+                    value: value.into(),
+                    origin: Origin::Environment,
+                });
+                let told = find(&input).first().map(ToString::to_string);
+                assert_eq!(told.is_some(), expected.is_some(), "{name}={value}: {told:?}");
+                assert!(told.unwrap_or_default().contains(expected.unwrap_or_default()), "{name}={value}");
+            }
+        }
+    }
 }
