@@ -74,7 +74,7 @@ pub(super) fn command() -> Command {
                 .help("events with the same key are published in order"),
         )
         .arg(
-            switch("ordered", "lock the ordering key even if it is empty; any other key is always locked")
+            switch("ordered", "lock even an empty ordering key; any other is always locked")
                 .requires("event_ordering_key"),
         )
         .arg(valued("event_headers", "headers", "JSON").help("the message's headers, as a JSON object"))
