@@ -41,7 +41,7 @@ pub(super) fn adopt(database: &Database, table: &TableName) -> Exit {
 }
 
 fn print_configuration(table: &TableName, proposal: &Proposal, time_zone: Option<&str>) {
-    print_table(table, proposal);
+    print_table(proposal);
     print_time_zone(time_zone, &proposal.guess.zoneless);
     print::line("interval = \"1s\"\nmin_age = \"0s\"");
     if proposal.guess.may_keep_history() {
@@ -62,16 +62,15 @@ fn print_configuration(table: &TableName, proposal: &Proposal, time_zone: Option
 
 /// Prints the outbox's name, which is left open if that outbox exists. Sharing it would let each relay apply its routes
 /// to the other's events, and naming a new one would strand the events of a repeated `adopt`.
-fn print_table(source: &TableName, proposal: &Proposal) {
+fn print_table(proposal: &Proposal) {
     let outbox = &proposal.outbox;
-    if !proposal.outbox_exists {
+    let Some(own) = &proposal.unused_outbox else {
         if outbox.to_string() != shell::DEFAULT_TABLE {
             print::line(entry("table", &outbox.to_string()));
         }
         return;
-    }
+    };
 
-    let own = TableName { schema: outbox.schema.clone(), name: format!("{}_events", source.name) };
     let remarks = [
         format!(
             "the outbox {outbox} exists already, and each relay on an outbox applies its routes to all of \

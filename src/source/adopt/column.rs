@@ -196,9 +196,9 @@ impl SourceColumn {
         format!("{}{}", self.name, self.zone())
     }
 
-    /// Returns whether the moments that this column's values mean depend on the session's time zone.
+    /// Returns whether the moments that this column's values mean may depend on the session's time zone.
     pub(super) fn lacks_zone(&self) -> bool {
-        self.is("timestamp date") && self.zone().is_empty()
+        self.is("timestamp date text") && self.zone().is_empty()
     }
 
     /// Returns an SQL condition that is true unless this column has a future time.

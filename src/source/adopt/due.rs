@@ -16,12 +16,15 @@ const POSSIBLY_DUE: &str = "next due after until retry schedul delay defer execu
 /// Returns `pending` with the tests for the rows' due times, and the line for `created_at`.
 pub(super) fn pending_and_created_at(pending: Line, roles: &Roles<'_>) -> (Line, Option<Line>) {
     let times = possible_due_times(&pending, roles);
-    let other = roles.rest.iter().find(|column| column.is("number date text") && column.is_named(AVAILABLE));
-    let doubtful: Vec<_> =
-        times.iter().map(|time| time.value()).chain(other.and_then(|column| as_time(column))).collect();
+    let others: Vec<_> = roles.rest.iter().copied().filter(|column| may_be_due_time(column)).collect();
+    let doubtful: Vec<_> = times
+        .iter()
+        .map(|time| time.value())
+        .chain(others.iter().filter_map(|column| as_time(column)))
+        .collect();
 
     let mut pending = offering_to_wait(pending, &times);
-    if let Some(column) = other {
+    for column in others {
         pending = offering_to_wait_for_other_type(pending, column);
     }
     if let Some(due) = roles.available {
@@ -41,6 +44,18 @@ fn possible_due_times<'a>(pending: &Line, roles: &Roles<'a>) -> Vec<&'a SourceCo
         matches!(filter(time), Some(Filter::Time)) && has_fitting_name && !is_ignored_by_poller
     };
     roles.rest.iter().copied().filter(may_be_due).collect()
+}
+
+/// Returns whether a column that is no timestamp may be a due time all the same.
+fn may_be_due_time(column: &SourceColumn) -> bool {
+    if column.is("number date text") && column.is_named(AVAILABLE) {
+        return true;
+    }
+    // Without a value, only the end of its name tells a time such as `retry_at` from a count such as `retry_count`.
+    let is_blank_time = column.is("number")
+        && column.all_values().iter().all(Option::is_none)
+        && ["at", "time"].iter().any(|end| column.letters().ends_with(end));
+    (as_time(column).is_some() || is_blank_time) && column.mentions(POSSIBLY_DUE) && !column.mentions("last")
 }
 
 /// Leaves `pending` open if there are such `times`, and offers first the candidates that wait for them.
@@ -63,7 +78,7 @@ fn offering_to_wait(pending: Line, times: &[&SourceColumn]) -> Line {
     Line::open(pending.key, why, at_once.iter().map(with_tests)).remarking(pending.remarks).offering(at_once)
 }
 
-/// Leaves `pending` open for a column that has a name such as `send_at`, and is no timestamp.
+/// Leaves `pending` open for a possible due time that is no timestamp.
 fn offering_to_wait_for_other_type(pending: Line, column: &SourceColumn) -> Line {
     let name = &column.name;
     let at_once: Vec<_> = pending.choices().cloned().collect();
@@ -121,21 +136,17 @@ fn waiting_for(pending: Line, due: &SourceColumn) -> Line {
 /// A row with a due time counts as created at that time. A reminder would otherwise be as old as its row when it
 /// becomes an event, so it would count as late, and `max_age` would expire it at once.
 fn created_at(roles: &Roles<'_>, doubtful: &[String]) -> Option<Line> {
-    let created = match roles.created {
-        Some(column) => column.value(),
-        None => epoch::as_time(epoch::named(roles, CREATED)?)?,
+    let mut line = match roles.created {
+        Some(column) => Line::with_sql(SourceKey::CreatedAt, column.value()),
+        None => created_at_of_other_type(roles)?,
     };
-    let line = match roles.available {
-        Some(due) => {
-            let remark = format!(
-                "the age of a scheduled event counts from {}, so that it is not late when it is due",
-                due.name
-            );
-            Line::with_sql(SourceKey::CreatedAt, format!("greatest({created}, {})", due.value()))
-                .remarking([remark])
-        }
-        None => Line::with_sql(SourceKey::CreatedAt, created),
-    };
+    if let Some(due) = roles.available {
+        let remark = format!(
+            "the age of a scheduled event counts from {}, so that it is not late when it is due",
+            due.name
+        );
+        line = line.map(|created| format!("greatest({created}, {})", due.value())).remarking([remark]);
+    }
     if doubtful.is_empty() {
         return Some(line);
     }
@@ -143,5 +154,26 @@ fn created_at(roles: &Roles<'_>, doubtful: &[String]) -> Option<Line> {
     let why =
         "choose greatest() if `pending` waits for a due time, or max_age expires a reminder when it is due";
     let if_waiting = line.choices().map(|sql| format!("greatest({sql}, {})", doubtful.join(", ")));
-    Some(Line::open(line.key, why.into(), if_waiting).offering(line.sql).remarking(line.remarks))
+    Some(
+        Line::open(line.key, why.into(), if_waiting)
+            .offering(line.choices().cloned())
+            .remarking(line.remarks),
+    )
+}
+
+/// Proposes `created_at` from a number or a text. The line is open unless the column's values show its format.
+fn created_at_of_other_type(roles: &Roles<'_>) -> Option<Line> {
+    let column = roles.rest.iter().find(|column| column.is("number text") && column.is_named(CREATED))?;
+    if let Some(time) = as_time(column) {
+        return Some(Line::with_sql(SourceKey::CreatedAt, time));
+    }
+
+    let name = &column.name;
+    let (format, candidates) = if column.is("text") {
+        ("a time in a format such as ISO 8601", vec![format!("{name}::timestamptz")])
+    } else {
+        ("seconds, milliseconds or microseconds since 1970", epoch::in_each_unit(column).into())
+    };
+    let why = format!("{name} may hold {format}; without this line, an event is dated when its row is moved");
+    Some(Line::open(SourceKey::CreatedAt, why, candidates))
 }

@@ -16,11 +16,16 @@ pub(super) fn as_time(column: &SourceColumn) -> Option<String> {
     let values = column.all_values().into_iter().flatten().filter(|value| *value != "0");
     let digits: BTreeSet<_> =
         values.map(|value| value.chars().take_while(char::is_ascii_digit).count()).collect();
-    let division = match Vec::from_iter(digits)[..] {
-        [10] => "",
-        [13] => " / 1000.0",
-        [16] => " / 1000000.0",
-        _ => return None,
-    };
-    Some(format!("to_timestamp({}{division})", column.name))
+    let [seconds, milliseconds, microseconds] = in_each_unit(column);
+    match Vec::from_iter(digits)[..] {
+        [10] => Some(seconds),
+        [13] => Some(milliseconds),
+        [16] => Some(microseconds),
+        _ => None,
+    }
+}
+
+/// Returns the SQL that reads the column as seconds, as milliseconds and as microseconds.
+pub(super) fn in_each_unit(column: &SourceColumn) -> [String; 3] {
+    ["", " / 1000.0", " / 1000000.0"].map(|division| format!("to_timestamp({}{division})", column.name))
 }

@@ -61,7 +61,10 @@ fn locking(version: &SourceColumn) -> Locking {
     let numbers = |values: BTreeSet<Option<&str>>| -> BTreeSet<i64> {
         values.into_iter().flatten().filter_map(|value| value.parse().ok()).collect()
     };
-    let Some(&lowest_sent) = numbers(version.done_values()).first() else { return Locking::Unknown };
+    let sent: Vec<i64> = version.seen.done.iter().flatten().filter_map(|value| value.parse().ok()).collect();
+    if sent.is_empty() {
+        return Locking::Unknown;
+    }
     let mut new = numbers(version.pending_values());
     if new.is_empty() {
         new = numbers(BTreeSet::from([version.default_value.as_deref()]));
@@ -69,10 +72,13 @@ fn locking(version: &SourceColumn) -> Locking {
 
     // No ORM begins a version below 0.
     let lowest_new = new.first().copied().unwrap_or(0);
-    if lowest_sent <= lowest_new {
+    // A few rows prove nothing, because someone may have marked them by hand or saved them twice.
+    let are_most = |count: usize| count > sent.len() / 2;
+    if !are_most(sent.iter().filter(|sent| **sent > lowest_new).count()) {
         return Locking::No;
     }
     // A default alone proves too little, because the application may write every row with another version.
-    let is_one_higher = new.len() == 1 && lowest_sent - 1 == lowest_new;
+    let is_one_higher = new.len() == 1
+        && are_most(sent.iter().filter(|sent| sent.checked_sub(1) == Some(lowest_new)).count());
     if is_one_higher && !version.seen.pending.is_empty() { Locking::Yes } else { Locking::Unknown }
 }

@@ -42,6 +42,9 @@ const WHAT: &str = "reading the catalog";
 /// The relay's own outbox gets this name if a table of the application already has the configured one.
 const OTHER_NAME: &str = "outboxd_events";
 
+/// The name of a new outbox takes at most this many bytes from its source's, so that the server does not truncate it.
+const STEM_MAX: usize = 40;
+
 /// At most this many slots and publications are named.
 const READERS_MAX: i64 = 20;
 
@@ -49,8 +52,8 @@ pub(crate) struct Proposal {
     pub(crate) guess: Guess,
     /// The name for the relay's own outbox.
     pub(crate) outbox: TableName,
-    /// This is true if that outbox exists, so that another relay may be using it.
-    pub(crate) outbox_exists: bool,
+    /// If that outbox exists, another relay may be using it. This is then a name that no table has.
+    pub(crate) unused_outbox: Option<TableName>,
     /// This is true if the table already has the columns of an outbox, so that `init` could complete it.
     pub(crate) is_outbox: bool,
     /// The table's row counts. This is an error if the role lacks a privilege, or if counting took too long.
@@ -78,6 +81,7 @@ pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal>
     let outbox = TableName { schema: database.table.schema.clone(), name: own_name.into() };
     let outbox_exists =
         outbox_definition(&mut session, &outbox)?.is_some_and(|definition| definition.exists());
+    let unused_outbox = if outbox_exists { Some(unused_name(&mut session, name, &outbox)?) } else { None };
     let is_outbox = tables.len() == 1 && !is_foreign(&mut session, first)?;
 
     let coverage = rows::sample(session, &tables, &mut columns);
@@ -88,7 +92,30 @@ pub(crate) fn propose(database: &Database, name: &TableName) -> Result<Proposal>
     if guess.has_no_mark {
         guess.warn_of_log_readers(&log_readers(database, &tables));
     }
-    Ok(Proposal { guess, outbox, outbox_exists, is_outbox, counts })
+    Ok(Proposal { guess, outbox, unused_outbox, is_outbox, counts })
+}
+
+/// Returns a name for a new outbox beside `outbox`. The name has the source's schema, because the modules of one
+/// application often give their tables the same name.
+fn unused_name(session: &mut DatabaseSession, source: &TableName, outbox: &TableName) -> Result<TableName> {
+    let schema = source.schema.as_deref().unwrap_or_default().replace('*', "");
+    let mut stem = match schema.trim_matches('_') {
+        "" => source.name.clone(),
+        schema => format!("{schema}_{}", source.name),
+    };
+    while stem.len() > STEM_MAX {
+        stem.pop();
+    }
+
+    let mut name = TableName { schema: outbox.schema.clone(), name: format!("{stem}_events") };
+    session.within_limits(WHAT, move |client| {
+        let mut number = 1;
+        while source::tables(client, &name)?.iter().any(|table| table.exists) {
+            number += 1;
+            name.name = format!("{stem}_events_{number}");
+        }
+        Ok(name)
+    })
 }
 
 /// Describes the slots and publications through which another program may have sent the tables' rows.

@@ -11,7 +11,7 @@ use std::collections::BTreeSet;
 use super::column::{Coverage, FUTURE, MARKS, SourceColumn, TIMES, WORDS, ZERO, joined};
 use super::line::{Line, SourceKey};
 use super::roles::{CREATED, DONE, GIVEN_UP, Roles, is_state};
-use super::status;
+use super::{epoch, status};
 
 // These words match anywhere in a column's name.
 pub(super) const ATTEMPTS: &str =
@@ -291,7 +291,9 @@ fn caveat_about_column(column: &SourceColumn, roles: &Roles<'_>, unsent: &str) -
                 "{name} shows earlier attempts for some pending rows, and the poller may have \
                  given up on them"
             );
-            (why, below_limit(column, roles))
+            // A time such as `next_attempt_at` has no limit: later rows would exceed any that today's rows suggest.
+            let is_time = epoch::as_time(column).is_some();
+            (why, if is_time { Vec::new() } else { below_limit(column, roles) })
         }
         Filter::Error if is_set_on_pending => {
             let why = format!("pending rows have {name} set, and the poller may have given up on them");

@@ -497,6 +497,18 @@ fn adopt_offers_to_wait_for_a_possible_due_time_although_no_row_waits() {
     for (time, expected) in [
         ("next_try timestamptz = / past", "# not sent and (next_try is null or next_try <= now())"),
         ("scheduled_on date", "# not sent and (scheduled_on is null or scheduled_on <= now())"),
+        ("due_date date", "# not sent and (due_date is null or due_date <= now())"),
+        ("send_on date", "# not sent and (send_on is null or send_on <= now())"),
+        ("due_at number = / 1799100694", "# not sent and (due_at is null or to_timestamp(due_at) <= now())"),
+        (
+            "next_attempt_at number = 1799100694 / 0",
+            "# not sent and (next_attempt_at is null or to_timestamp(next_attempt_at) <= now())",
+        ),
+        ("due_at number = / null", "# not sent"),
+        ("amount_due number = / 1200", "not sent"),
+        ("retry_count number = / null", "not sent"),
+        ("last_retry_at number = / 1799100694", "not sent"),
+        ("birth_date date", "not sent"),
         ("send_at text = / 2026-03-01", "# not sent"),
         ("keep_until timestamptz = / future", "not sent"),
         ("locked_at timestamptz = / past", "not sent"),
@@ -526,7 +538,10 @@ fn done_raises_a_version_only_if_the_name_or_the_rows_show_an_optimistic_lock() 
     let raising = "sent = true, version = version + 1";
     for (column, expected) in [
         ("lock_version number = 0 / 0", &["sent = true, lock_version = lock_version + 1"][..]),
-        ("version number = 0 0 / 1 3", &[raising]),
+        ("version number = 0 0 / 1 1 3", &[raising]),
+        ("version number = 0 / 0 1 1 1", &[raising]),
+        ("version number = 1 / 2 3 4 9", &[plain, raising]),
+        ("version number = 1 / 1 1 1 2", &[plain]),
         ("version number = 1 / 2", &[raising]),
         ("version number = 0 2 / 1", &[plain, raising]),
         ("version number = / 1", &[plain, raising]),
@@ -566,8 +581,15 @@ fn a_time_that_is_kept_as_a_number_is_read_in_the_unit_that_its_values_show() {
         assert_eq!(offer(&format!("sent bool required = false / true, {column}"), key), expected);
     }
     for unclear in ["created_at number", "created_at number = 1799100694 1799100694000"] {
-        assert!(find(unclear, "created_at", &Coverage::AllPendingRows).is_none(), "{unclear}");
+        let in_each_unit = [
+            "to_timestamp(created_at)",
+            "to_timestamp(created_at / 1000.0)",
+            "to_timestamp(created_at / 1000000.0)",
+        ];
+        assert_eq!(candidates(unclear, "created_at"), in_each_unit, "{unclear}");
     }
+    assert_eq!(offer("created_at text", "created_at"), "# created_at::timestamptz");
+    assert!(find("created_by text", "created_at", &Coverage::AllPendingRows).is_none());
 }
 
 #[test]
@@ -588,6 +610,7 @@ fn only_a_time_that_is_taken_as_a_moment_needs_a_zone() {
         ("due_at timestamp", true),
         ("scheduled_on date", true),
         ("expires_at timestamp", true),
+        ("created_at text", true),
         ("created_at timestamptz", false),
         ("created_utc timestamp", false),
         ("updated_at timestamp", false),

@@ -73,6 +73,15 @@ fn an_outbox_that_exists_is_used_only_by_the_users_choice() {
 }
 
 #[test]
+fn the_name_for_a_new_outbox_has_the_sources_schema_and_is_not_taken() {
+    let (mut world, _) = application(&format!("create schema shop; create table shop.outbox ({COLUMNS})"));
+    assert_eq!(world.outboxd(&["init"]).code, Some(0));
+    says(&adopt(&world, "shop.outbox").stdout, &["# table = \"shop_outbox_events\""]);
+    world.sql("create table shop_outbox_events ()");
+    says(&adopt(&world, "shop.outbox").stdout, &["# table = \"shop_outbox_events_2\""]);
+}
+
+#[test]
 fn a_time_without_a_zone_arrives_in_the_zone_that_the_user_names() {
     let (world, queue) = application(&format!(
         "create table outbox (created_at timestamp, {COLUMNS});
