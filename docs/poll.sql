@@ -84,7 +84,7 @@ octet_length(headers::text) as headers_length,
 case when octet_length(headers::text) <= $headers_max and fits then headers::text end as headers,
 left(exchange, 256) as exchange,
 left(routing_key, 256) as routing_key,
-case when isfinite(created_at) and created_at >= 'epoch'::timestamptz then created_at::timestamptz end as created_at,
+case when isfinite(created_at) and created_at >= '1971-01-01' then created_at::timestamptz end as created_at,
 case
     when isfinite(expired_at) and expired_at >= '1971-01-01' then
         greatest(0, floor(1000 * extract(epoch from expired_at - statement_timestamp())))::bigint
@@ -154,7 +154,7 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.002191308', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '2', $last_id = '68', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.004686334', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
@@ -285,7 +285,7 @@ octet_length(headers::text) as headers_length,
 case when octet_length(headers::text) <= $headers_max and fits then headers::text end as headers,
 left(exchange, 256) as exchange,
 left(routing_key, 256) as routing_key,
-case when isfinite(created_at) and created_at >= 'epoch'::timestamptz then created_at::timestamptz end as created_at,
+case when isfinite(created_at) and created_at >= '1971-01-01' then created_at::timestamptz end as created_at,
 case
     when isfinite(expired_at) and expired_at >= '1971-01-01' then
         greatest(0, floor(1000 * extract(epoch from expired_at - statement_timestamp())))::bigint
@@ -356,7 +356,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.004829052', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.009135159', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '64', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '64', $share = '131072'
 
 select
     claimed.number,
@@ -393,6 +393,6 @@ where outbox.id = any($ids) and (status in ('WAITING', 'FAILED')) is true
     )
 )
 returning coalesce(status = 'PUBLISHED', false);
--- For example: $ids = '{3,4,5}'
+-- For example: $ids = '{2,3,4}'
 
 commit;

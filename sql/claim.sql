@@ -293,7 +293,7 @@ octet_length(headers::text) as headers_length,
 case when octet_length(headers::text) <= $headers_max and fits then headers::text end as headers,
 left(exchange, 256) as exchange,
 left(routing_key, 256) as routing_key,
-case when isfinite(created_at) and created_at >= 'epoch'::timestamptz then created_at::timestamptz end as created_at,
+case when isfinite(created_at) and created_at >= {first_real_time} then created_at::timestamptz end as created_at,
 case
     when isfinite(expired_at) and expired_at >= {first_real_time} then
         greatest(0, floor(1000 * extract(epoch from expired_at - statement_timestamp())))::bigint

@@ -290,7 +290,8 @@ fn events_with_extreme_created_at_are_sent_with_a_timestamp_only_if_amqp_can_hol
         ("WAITING", "'5000-01-01 00:00:00Z'", Some(95_617_584_000)),
         ("WAITING", "'-infinity'", None),
         ("WAITING", "'1969-12-31 23:59:59Z'", None),
-        ("WAITING", "'1970-01-01 00:00:00Z'", Some(0)),
+        ("WAITING", "'1970-01-01 00:00:00Z'", None),
+        ("WAITING", "'1971-02-01 00:00:00Z'", Some(34_214_400)),
         ("FAILED", "'infinity'", None),
         ("FAILED", "'5000-01-01 00:00:00Z'", Some(95_617_584_000)),
     ] {
