@@ -279,11 +279,14 @@ set local statement_timeout = '2s'
 -- Returns the given rows as a claim would fetch them after they were moved. Rows that would be scheduled are left out,
 -- unless {even_if_not_due} is true. min_age leaves out no row, because an event's age may begin only with the move.
 -- `outboxd_fault` says why a row cannot be moved, which matters for a row that is not pending.
+-- If several rows are given, a large payload is left out, so that the result stays small. `fits` is then false.
 -- The join with `unfilled` supplies null for each column of the outbox that a source does not fill.
+-- $rows text[]: row versions
 with outboxd_moved as (
     select
         0 as id, event.*, 'WAITING' as status, 0 as fail_count, null::text as last_error,
-        null::timestamptz as last_retried_at, true as fits, outboxd_number, {event_fault} as outboxd_fault
+        null::timestamptz as last_retried_at, outboxd_number, {event_fault} as outboxd_fault,
+        cardinality($rows) = 1 or coalesce(octet_length({payload_text}), 0) <= 65536 as fits
     from {given_rows}
     cross join lateral (select {source_event} from {source} where {is_given} offset 0) as event
 )
@@ -291,7 +294,7 @@ select fetched.*
 from (select) as one
 left join {table} as unfilled on false
 cross join lateral (
-    select {fetched}, outboxd_number, outboxd_fault
+    select {fetched}, outboxd_number, outboxd_fault, fits
     from outboxd_moved as outbox
     where {even_if_not_due} or {state} <> 'scheduled'
 ) as fetched

@@ -2,6 +2,7 @@
 //! tenants.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use super::alerts;
 use crate::config::{Settings, Source};
@@ -37,9 +38,10 @@ pub(super) fn check(settings: &Settings, kinds: &mut Vec<EventKind>) -> Result<V
     let mut unsendable = BTreeMap::new();
     source::preview(&mut outbox, &settings.sources, ROUTED_MAX, Scheduled::Included, |table, mut row| {
         let payload = row.take_payload();
+        let will_expire = row.event.expires_in == Some(Duration::ZERO) || row.event.over_max_age;
         if let Err(refusal) = Message::of(&row, payload, &settings.routing) {
             // The findings about `kinds` say what an event lacks for its route.
-            if refusal.reason != Some(Reason::Route) {
+            if refusal.reason != Some(Reason::Route) && !will_expire {
                 *unsendable.entry((table.to_string(), refusal.into_text())).or_insert(0) += 1;
             }
         }

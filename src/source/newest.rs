@@ -5,11 +5,13 @@
 use std::collections::BTreeMap;
 use std::slice;
 
+use postgres::error::SqlState;
+
 use super::TableFinding;
 use super::batch::{FAR_TIME, RowOutcome, outcome};
 use super::describe::{DescribedTable, describe};
 use super::fault::{Fault, SourceResult, problem};
-use super::survey::{RowAsEvent, Scheduled, Survey, as_event, each_table};
+use super::survey::{RowAsEvent, Scheduled, Survey, as_event, as_events, each_table};
 use super::tokens::{SortItem, joined, sort_items, tokens};
 use super::transaction::Access;
 use crate::config::{Source, TableName};
@@ -95,8 +97,18 @@ fn examine(
     let total = rows.len();
     let mut far_rows = 0;
     let mut obstacles = BTreeMap::new();
-    for NewestRow { version, is_pending } in rows {
-        let event = match as_event(pooled, table, version, Scheduled::Included) {
+    let versions = rows.iter().map(|row| row.version.clone()).collect();
+    let mut together = match as_events(pooled, table, versions, Scheduled::Included) {
+        Err(Fault::SomeRow(_)) => BTreeMap::new(),
+        events => events?,
+    };
+    for (position, NewestRow { version, is_pending }) in (1..).zip(rows) {
+        // A row is read alone if it is large, or to find out on which rows an expression has failed.
+        let read = match together.remove(&position) {
+            None => as_event(pooled, table, version, Scheduled::Included),
+            event => Ok(event),
+        };
+        let event = match read {
             Ok(Some(event)) => Ok(event),
             Ok(None) => continue,
             Err(Fault::SomeRow(error)) => Err(error.with_remedy(FIX_SOURCE)),
@@ -179,7 +191,12 @@ fn newest_rows(
                 is_pending: row.try_get("outboxd_is_pending")?,
             })
         };
-        client.rows(&sql, values![rows_max])?.iter().map(read).collect()
+        match client.rows(&sql, values![rows_max]) {
+            Err(error) if error.code() == Some(&SqlState::QUERY_CANCELED) => {
+                Err(Fault::Table(problem("they were not found in time", "create an index for `order_by`")))
+            }
+            rows => rows?.iter().map(read).collect(),
+        }
     })
 }
 

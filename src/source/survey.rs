@@ -1,5 +1,6 @@
 //! Examines sources for `status`, the metrics, `check` and a dry run. This file moves no rows.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use postgres::Client;
@@ -129,14 +130,33 @@ pub(super) fn as_event(
     version: String,
     scheduled: Scheduled,
 ) -> SourceResult<Option<RowAsEvent>> {
+    Ok(as_events(pooled, table, vec![version], scheduled)?.into_values().next())
+}
+
+/// Returns the events that rows would become, by the rows' positions, which begin at 1. Among several rows, those with
+/// a large payload are left out too.
+pub(super) fn as_events(
+    pooled: &mut PooledSession,
+    table: &DescribedTable,
+    rows: Vec<String>,
+    scheduled: Scheduled,
+) -> SourceResult<BTreeMap<i64, RowAsEvent>> {
     let too_old = table.sql("{state} = 'over_max_age'");
     let even_if_not_due = (scheduled == Scheduled::Included).to_string();
     let sql =
         table.sql_with(survey::PREVIEW, &[("over_max_age", &too_old), ("even_if_not_due", &even_if_not_due)]);
-    let values = values![rows = vec![version]].or(&claim_values(&table.config));
+    let values = values![rows].or(&claim_values(&table.config));
     let fetched = table.transact(pooled, Access::Read, move |client, _| Ok(client.rows(&sql, values)?))?;
-    let Some(fetched) = fetched.first() else { return Ok(None) };
-    Ok(Some(RowAsEvent { row: fetch::reader()(fetched)?, fault: fetched.try_get("outboxd_fault")? }))
+
+    let mut events = BTreeMap::new();
+    for fetched in &fetched {
+        if fetched.try_get("fits")? {
+            let event =
+                RowAsEvent { row: fetch::reader()(fetched)?, fault: fetched.try_get("outboxd_fault")? };
+            events.insert(fetched.try_get("outboxd_number")?, event);
+        }
+    }
+    Ok(events)
 }
 
 /// Works like [`survey`], but finds everything that would keep rows from being moved, or would make moving slow.

@@ -62,3 +62,34 @@ fn check_fails_if_all_sent_rows_are_dated_centuries_ahead() {
     app.sql("insert into app (sent, body, extra) values (true, 'a', '1700000000')");
     assert_eq!(check_exits_with(&app), Some(0));
 }
+
+#[test]
+fn check_accepts_an_oversized_pending_row_that_will_only_expire() {
+    let mut app = indexed_app(&[]);
+    app.configure(&format!("payload_max = '1KiB'\n{}", app.source(&[("expired_at", "until")])));
+    app.sql("alter table app add until timestamptz; insert into app (body) values (repeat('x', 3000))");
+    for (until, code) in [("now() - interval '1 hour'", 0), ("now() + interval '1 hour'", 78)] {
+        app.sql(&format!("update app set until = {until}"));
+        assert_eq!(check_exits_with(&app), Some(code), "{until}");
+    }
+}
+
+#[test]
+fn check_examines_a_large_row_among_small_ones() {
+    let mut app = indexed_app(&[]);
+    app.configure(&format!("payload_max = '100KiB'\n{}", app.source(&[])));
+    app.sql("insert into app (sent, body) select true, repeat('x', n) from unnest(array[1, 80000, 200000, 1]) as n");
+    says(&app.problem().0, &["1 of its newest 4 rows", "200000 bytes"]);
+}
+
+#[test]
+fn check_says_if_it_has_not_found_the_newest_rows_in_time() {
+    let mut app = indexed_app(&[("order_by", "slow(id)")]);
+    app.sql(
+        "insert into app (sent, body) values (true, 'a');
+        create function slow(id int) returns int language plpgsql as 'begin perform pg_sleep(60); return id; end'",
+    );
+    let output = app.outboxd(&["check", "--config", app.config_path()]);
+    assert_eq!(output.code, Some(0), "{output:?}");
+    says(&output.stdout, &["the newest rows were not examined", "not found in time"]);
+}
