@@ -265,23 +265,34 @@ select
     source.relhastriggers or source.relhassubclass as may_have_triggers,
     source.relkind = 'p' as is_partitioned,
     has_any_column_privilege(source.oid, 'update') as may_update,
-    exists (select from pg_index where indrelid = outbox.oid) as outbox_has_index,
+    -- A view or a foreign table has no index of its own, and a partitioned table may have them only on its partitions.
+    (
+        outbox.relkind not in ('r', 'p')
+        or exists (select from pg_index where indrelid = outbox.oid)
+        or exists (select from pg_partition_tree(outbox.oid) join pg_index on indrelid = relid)
+    ) as outbox_has_index,
     getdatabaseencoding() not in ('UTF8', 'SQL_ASCII') as recodes_text,
-    array(
-        select attname::text
-        from pg_attribute
-        where attrelid = source.oid and (
-            select coalesce(nullif(typbasetype, 0), oid) in ('timestamp'::regtype, 'date'::regtype)
-            from pg_type
-            where oid = atttypid
-        )
-    ) as zoneless_columns,
+    coalesce(timestamp_columns, array[]::text[]) as timestamp_columns,
+    coalesce(date_columns, array[]::text[]) as date_columns,
+    coalesce(text_columns, array[]::text[]) as text_columns,
     current_setting('timezone') as session_zone
 from pg_class as source
 join pg_class as outbox on outbox.oid = $outbox::regclass
 join pg_attribute as payload on (payload.attrelid, payload.attname) = ($outbox::regclass, 'payload')
 join pg_attribute as event_type on (event_type.attrelid, event_type.attname) = ($outbox::regclass, 'event_type')
 join pg_attribute as event_id on (event_id.attrelid, event_id.attname) = ($outbox::regclass, 'event_id')
+cross join lateral (
+    select
+        array_agg(name) filter (where type = 'timestamp'::regtype) as timestamp_columns,
+        array_agg(name) filter (where type = 'date'::regtype) as date_columns,
+        array_agg(name) filter (where type = any (array['text', 'varchar', 'bpchar', 'json', 'jsonb']::regtype[])) as text_columns
+    from (
+        select attname::text as name, (select coalesce(nullif(typbasetype, 0), oid) from pg_type where oid = atttypid) as type
+        from pg_attribute
+        where attrelid = source.oid
+        offset 0
+    ) as typed
+) as by_type
 where source.oid = $source::regclass and source.oid <> $outbox::regclass and source.relkind in ('r', 'p')
 
 -- name: types

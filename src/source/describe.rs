@@ -9,6 +9,7 @@ use postgres::Client;
 use super::fault::{Fault, SourceResult, problem};
 use super::table::{SourceTable, tables};
 use super::transaction::{self, Access};
+use super::zone::Zoneless;
 use crate::config::{Source, TableName};
 use crate::outbox::connect::failure::outdated;
 use crate::outbox::pool::PooledSession;
@@ -40,8 +41,7 @@ pub(super) struct TableFacts {
     pub(super) outbox_has_index: bool,
     /// This is true if the database stores text in another encoding than UTF-8, and so converts it.
     pub(super) recodes_text: bool,
-    /// The table's columns of the types `timestamp` and `date`.
-    pub(super) zoneless_columns: Vec<String>,
+    pub(super) zoneless_columns: Zoneless,
     /// The time zone in which the server reads such columns.
     pub(super) session_zone: String,
 }
@@ -73,9 +73,14 @@ pub(super) fn describe(pooled: &mut PooledSession, table: &SourceTable) -> Sourc
             refuse_cascade(client, prepared, &table)?;
         }
 
+        let zoneless_columns = Zoneless {
+            timestamps: row.try_get("timestamp_columns")?,
+            dates: row.try_get("date_columns")?,
+            texts: row.try_get("text_columns")?,
+        };
         let facts = from_row!(row => TableFacts {
             allows_one_statement, may_have_triggers, is_partitioned, may_update, outbox_takes_bytes,
-            outbox_has_index, recodes_text, zoneless_columns, session_zone
+            outbox_has_index, recodes_text, session_zone; zoneless_columns
         });
         for name in PLACEHOLDERS {
             table.fill_in(name, row.try_get(name)?);

@@ -66,8 +66,14 @@ fn ensure_zoned(table: &DescribedTable, types: Option<&SimpleQueryRow>) -> Sourc
     let columns = &table.facts.zoneless_columns;
     let mut keys = Vec::new();
     for key in TIME_KEYS {
-        let is_zoneless = matches!(type_of(types, key), Some("timestamp without time zone" | "date"));
-        if is_zoneless || zone::converts_column(&table.expression(key), columns) {
+        let expression = table.expression(key);
+        let is_zoneless = match type_of(types, key) {
+            Some("timestamp without time zone" | "date") => true,
+            // A null and a constant have the type text too.
+            Some("text" | "character varying" | "character") => zone::reads_text(&expression, columns),
+            _ => false,
+        };
+        if is_zoneless || zone::converts_column(&expression, columns) {
             keys.push(key);
         }
     }
@@ -85,7 +91,8 @@ fn ensure_zoned(table: &DescribedTable, types: Option<&SimpleQueryRow>) -> Sourc
             keys.join(", "),
             table.facts.session_zone
         ),
-        "set time_zone to the zone in which the application writes them, as in: time_zone = \"UTC\"; or name \
-         the zone in the [[source]], as in: COLUMN at time zone 'UTC'",
+        "set time_zone to the zone in which the application writes them, as in: time_zone = \"UTC\" (a text that \
+         has an offset keeps it); or, unless the times have offsets, name the zone in the [[source]], as in: \
+         COLUMN::timestamp at time zone 'UTC'",
     )))
 }

@@ -117,7 +117,8 @@ pub(super) fn unwrapped<'a>(mut tokens: &'a [Token<'a>]) -> &'a [Token<'a>] {
     tokens
 }
 
-fn nesting(token: &Token<'_>) -> i32 {
+/// Returns 1 for a token that opens a group, -1 for one that closes a group, and otherwise 0.
+pub(super) fn nesting(token: &Token<'_>) -> i32 {
     i32::from(token.is_any(&["(", "[", "case"])) - i32::from(token.is_any(&[")", "]", "end"]))
 }
 

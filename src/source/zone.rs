@@ -1,6 +1,9 @@
 //! Finds out whether the operator's SQL depends on the session's time zone. This file does no I/O.
 
-use super::tokens::{Token, tokens};
+use std::iter::successors;
+use std::ops::Range;
+
+use super::tokens::{Token, nesting, tokens};
 
 /// These words of SQL stand for the current date or time.
 const CLOCKS: [&str; 8] = [
@@ -14,11 +17,23 @@ const CLOCKS: [&str; 8] = [
     "transaction_timestamp",
 ];
 
-/// Returns whether an expression uses one of the columns without naming a time zone. Its result may have a zone all the
-/// same, as that of `coalesce(send_at, now())` has, but the server has then supplied the session's.
-pub(super) fn converts_column(expression: &str, columns: &[String]) -> bool {
-    let expression = tokens(expression);
-    reads_value(&expression, columns) && !names_zone(&expression)
+/// The columns of a table that can hold a time without a zone.
+pub(super) struct Zoneless {
+    pub(super) timestamps: Vec<String>,
+    pub(super) dates: Vec<String>,
+    /// These are texts or JSON. Only a row could show whether a time in them has an offset.
+    pub(super) texts: Vec<String>,
+}
+
+/// Returns whether an expression uses one of the columns as a time without naming that column's zone. Its result may
+/// have a zone all the same, as that of `coalesce(send_at, now())` has, but the server has then supplied the session's.
+pub(super) fn converts_column(expression: &str, columns: &Zoneless) -> bool {
+    lacks_zone(&tokens(expression), columns)
+}
+
+/// Returns whether an expression uses one of the text columns.
+pub(super) fn reads_text(expression: &str, columns: &Zoneless) -> bool {
+    uses(&tokens(expression), &columns.texts).next().is_some()
 }
 
 /// Returns whether the condition uses the current time.
@@ -28,10 +43,10 @@ pub(super) fn reads_clock(condition: &str) -> bool {
 
 /// Returns whether the condition compares one of the columns with the current time, without naming a time zone. Only
 /// the condition's words are examined, so a comparison inside one of the application's functions is not found.
-pub(super) fn compares_with_clock(condition: &str, columns: &[String]) -> bool {
-    comparisons(&tokens(condition)).any(|comparison| {
-        let reads_clock = comparison.iter().any(|token| token.is_any(&CLOCKS));
-        reads_clock && reads_value(comparison, columns) && !names_zone(comparison)
+pub(super) fn compares_with_clock(condition: &str, columns: &Zoneless) -> bool {
+    comparisons(&tokens(condition)).any(|sql| {
+        let mut clocks = sql.iter().enumerate().filter(|(_, token)| token.is_any(&CLOCKS));
+        clocks.any(|(index, _)| zoned_operand(sql, index).is_none()) && lacks_zone(sql, columns)
     })
 }
 
@@ -47,27 +62,127 @@ fn comparisons<'a>(condition: &'a [Token<'a>]) -> impl Iterator<Item = &'a [Toke
     })
 }
 
-/// Returns whether one of the columns is used for more than a test such as IS NULL, which no time zone changes.
-fn reads_value(comparison: &[Token<'_>], columns: &[String]) -> bool {
-    comparison.iter().enumerate().any(|(index, token)| {
-        let is_only_tested = comparison.get(index + 1).is_some_and(|next| next.is("is"));
-        !is_only_tested && token.name().is_some_and(|name| columns.contains(&name))
+fn lacks_zone(sql: &[Token<'_>], columns: &Zoneless) -> bool {
+    uses(sql, &columns.timestamps).any(|index| zoned_operand(sql, index).is_none())
+        || uses(sql, &columns.dates).any(|index| !zoned_operand(sql, index).is_some_and(makes_timestamp))
+        || uses(sql, &columns.texts).any(|index| is_cast_to_moment(sql, index))
+}
+
+/// Returns the places at which one of the columns is used for more than a test such as IS NULL, which no time zone
+/// changes. A column may have the name of a type or of a word in AT TIME ZONE, so those words are left out.
+fn uses<'a>(sql: &'a [Token<'a>], columns: &'a [String]) -> impl Iterator<Item = usize> + 'a {
+    sql.iter().enumerate().filter_map(move |(index, token)| {
+        let is_no_value = is_before(sql, index, ":") || is_at(sql, index + 1, &["is", "time", "zone"]);
+        (!is_no_value && token.name().is_some_and(|name| columns.contains(&name))).then_some(index)
     })
 }
 
-/// Returns whether the comparison has AT TIME ZONE, or calls the equivalent function `timezone`.
-fn names_zone(comparison: &[Token<'_>]) -> bool {
-    let mut pairs = comparison.iter().zip(comparison.iter().skip(1));
-    pairs.any(|(word, next)| (word.is("at") && next.is("time")) || (word.is("timezone") && next.is("(")))
+/// Returns the part around the token at `index` to which AT TIME ZONE or the function `timezone` is applied.
+fn zoned_operand<'a>(sql: &'a [Token<'a>], index: usize) -> Option<&'a [Token<'a>]> {
+    operands(sql, index).find_map(|Range { start, mut end }| {
+        while is_at(sql, end, &[":", "timestamp", "without", "time", "zone"]) {
+            end += 1;
+        }
+        let is_zoned =
+            is_before(sql, start, "timezone") || (is_at(sql, end, &["at"]) && is_at(sql, end + 1, &["time"]));
+        sql.get(start..end).filter(|_| is_zoned)
+    })
+}
+
+/// Returns whether an operand turns its date into a timestamp, by a cast or by adding more than a number of days. AT
+/// TIME ZONE would read a bare date in the session's zone, and then shift it.
+fn makes_timestamp(operand: &[Token<'_>]) -> bool {
+    operand.iter().zip(operand.iter().skip(1)).any(|(token, next)| {
+        let is_number = next.text.starts_with(|c: char| c.is_ascii_digit());
+        next.is("timestamp") || (token.is_any(&["+", "-"]) && !is_number)
+    })
+}
+
+/// Returns whether the text at `index` is cast to `timestamptz` before it is cast to another type, such as a number.
+fn is_cast_to_moment(sql: &[Token<'_>], index: usize) -> bool {
+    let first_type = operands(sql, index).find_map(|Range { end, .. }| {
+        let mut place = end;
+        while is_at(sql, place, &[":", "as", "text", "json", "jsonb"]) {
+            place += 1;
+        }
+        (place > end && (is_before(sql, place, ":") || is_before(sql, place, "as"))).then_some(place)
+    });
+    first_type.is_some_and(|place| is_at(sql, place, &["timestamptz"]) || is_at(sql, place + 1, &["with"]))
+}
+
+/// Returns the token at `index`, with its arguments if it is a function, and then each group that encloses it. A group
+/// may have begun before `sql`, which can be a piece of a condition.
+fn operands<'a>(sql: &'a [Token<'a>], index: usize) -> impl Iterator<Item = Range<usize>> + 'a {
+    let group_end = move |inside: usize| {
+        let mut depth = 0;
+        let mut after = sql.iter().skip(inside);
+        let distance = after.position(|token| {
+            depth += nesting(token);
+            depth < 0
+        })?;
+        Some(inside + distance + 1)
+    };
+    let group_start = move |inside: usize| {
+        let mut depth = 0;
+        let mut before = sql.iter().take(inside);
+        before.rposition(|token| {
+            depth += nesting(token);
+            depth > 0
+        })
+    };
+    let end = if is_at(sql, index + 1, &["("]) { group_end(index + 2) } else { Some(index + 1) };
+    successors(end.map(|end| index..end), move |inner| {
+        Some(group_start(inner.start).unwrap_or(0)..group_end(inner.end)?)
+    })
+}
+
+fn is_at(sql: &[Token<'_>], index: usize, words: &[&str]) -> bool {
+    sql.get(index).is_some_and(|token| token.is_any(words))
+}
+
+fn is_before(sql: &[Token<'_>], index: usize, word: &str) -> bool {
+    index.checked_sub(1).is_some_and(|before| is_at(sql, before, &[word]))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn columns() -> Zoneless {
+        Zoneless {
+            timestamps: ["created_at", "sent_at", "DueAt", "at"].map(String::from).into(),
+            dates: vec!["day".into()],
+            texts: vec!["body".into()],
+        }
+    }
+
+    #[test]
+    fn each_zoneless_column_of_an_expression_needs_its_own_zone() {
+        for (expression, expected) in [
+            ("least(sent_at, (day::timestamp at time zone 'UTC'))", true),
+            ("coalesce(sent_at, zoned at time zone 'UTC')::timestamptz", true),
+            ("day at time zone 'UTC'", true),
+            ("(day + 1) at time zone 'UTC'", true),
+            ("timezone('UTC', day)", true),
+            ("body::timestamptz", true),
+            ("(body::jsonb ->> 'until')::timestamp with time zone", true),
+            ("cast(body as timestamptz)", true),
+            ("least(at at time zone 'UTC', day::timestamp at time zone 'UTC')", false),
+            ("coalesce(sent_at, created_at + interval '1 day') at time zone 'UTC'", false),
+            ("case when a then sent_at else created_at end at time zone 'UTC'", false),
+            ("(day + time '09:00') at time zone 'UTC'", false),
+            ("timezone('UTC', sent_at)", false),
+            ("body::timestamp at time zone 'UTC'", false),
+            ("to_timestamp((body ->> 'until')::int8)::timestamptz", false),
+            ("case when body = 'reminder' then zoned end", false),
+        ] {
+            assert_eq!(converts_column(expression, &columns()), expected, "{expression}");
+        }
+    }
+
     #[test]
     fn a_condition_depends_on_the_zone_only_if_it_compares_a_zoneless_column_with_the_clock() {
-        let columns = ["created_at", "sent_at", "DueAt"].map(String::from);
+        let columns = columns();
         for (condition, expected) in [
             ("sent_at is null and created_at < now() - interval '1 minute'", true),
             ("NOW() - outbox.Created_At > interval '1 minute'", true),
@@ -75,6 +190,10 @@ mod tests {
             ("created_at between '2020-01-01' and localtimestamp", true),
             ("created_at::timestamp with time zone < clock_timestamp()", true),
             (r#"created_at at time zone 'UTC' < now() and "DueAt" < now()"#, true),
+            ("day at time zone 'UTC' <= now()", true),
+            ("(body ->> 'due')::timestamptz <= now()", true),
+            ("day::timestamp at time zone 'UTC' <= now()", false),
+            ("day <= (now() at time zone 'UTC')::date", false),
             ("sent_at is null", false),
             ("sent_at < created_at and zoned_at < now()", false),
             ("(sent_at is null or sent_at < '1971-01-01') and zoned_at < now()", false),

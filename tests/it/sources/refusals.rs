@@ -39,6 +39,11 @@ fn a_time_without_a_zone_is_refused_until_time_zone_is_set() {
         ("available_at", "at"),
         ("available_at", "coalesce(at, now())"),
         ("available_at", "day"),
+        ("available_at", "day at time zone 'UTC'"),
+        ("expired_at", "least(at, day::timestamp at time zone 'UTC')"),
+        ("expired_at", "extra"),
+        ("expired_at", "extra::timestamptz"),
+        ("expired_at", "extra::jsonb ->> 'until'"),
         ("expired_at", "moment"),
         ("expired_at", "extra::timestamp"),
         ("created_at", "zoned at time zone 'UTC'"),
@@ -75,6 +80,37 @@ fn a_source_that_names_the_zone_or_reads_no_zoneless_time_needs_no_setting() {
     ]));
     app.once(&[], 0);
     assert_eq!(app.bodies(), ["a"]);
+}
+
+#[test]
+fn a_date_with_the_advised_zone_and_a_text_with_an_offset_give_the_right_moment() {
+    let mut app = app_in_seoul();
+    app.sql("update app set day = '2020-01-02', extra = '2020-01-02T03:00:00+03:00'");
+    for (setting, sql) in [("", "day::timestamp at time zone 'UTC'"), ("time_zone = 'Asia/Seoul'", "extra")] {
+        app.sql("update app set sent = false");
+        app.configure(&format!("{setting}\n{}", app.source(&[("created_at", sql)])));
+        app.once(&[], 0);
+        assert_eq!(app.broker.drain_ready(&app.queue)[0].timestamp, Some(1_577_923_200), "{sql}");
+    }
+}
+
+#[test]
+fn rows_are_moved_into_an_outbox_that_is_a_view_or_has_indexes_only_on_its_partitions() {
+    for outbox in [
+        "create view event_outbox as select * from part",
+        "create table event_outbox (like part including defaults) partition by range (id);
+        create sequence ids;
+        alter table event_outbox alter id set default nextval('ids');
+        alter table part alter id drop identity if exists;
+        alter table event_outbox attach partition part for values from (minvalue) to (maxvalue)",
+    ] {
+        let mut app = App::new(&[]);
+        app.sql(&format!(
+            "insert into app (body) values ('a'); alter table event_outbox rename to part; {outbox}"
+        ));
+        app.once(&[], 0);
+        assert_eq!(app.bodies(), ["a"], "{outbox}");
+    }
 }
 
 #[test]

@@ -40,7 +40,8 @@ fn a_row_that_a_subtransaction_makes_pending_again_holds_back_only_its_key() {
 
 #[test]
 fn check_names_a_row_whose_time_cannot_be_read() {
-    let mut app = App::new(&[("available_at", "extra")]);
+    let mut app = App::new(&[]);
+    app.configure(&format!("time_zone = 'UTC'\n{}", app.source(&[("available_at", "extra")])));
     app.sql(ROWS);
     says(
         &app.outboxd(&["check", "--config", app.config_path()]).stdout,
