@@ -22,8 +22,8 @@ pub(super) const SEQUENCE: &str =
 const VERSION: &str = "version revision";
 pub(super) const CREATED: &str =
     "created creation create inserted enqueued added occurred occured timestamp time";
-pub(super) const AVAILABLE: &str = "available scheduled scheduledfor notbefore publishat publishafter sendat sendon sendafter \
-    deliverat deliverafter processafter runat runafter visible";
+pub(super) const AVAILABLE: &str = "available scheduled scheduledfor notbefore publishat publishafter sendat sendon \
+    sendafter deliverat deliverafter processafter runat runafter visible";
 pub(super) const EXPIRED: &str =
     "expired expiration expiry expire expires deadline validuntil validto notafter";
 pub(super) const DONE: &str = "published processed sent dispatched delivered relayed forwarded emitted \
