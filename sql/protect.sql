@@ -15,18 +15,18 @@
 )
 
 -- name: guard
--- Runs {statement}, which is a text for format(), with the table's schema and row type, if the table lacks its guard.
+-- Runs {statement}, which is a text for format(), with the table's schema, row type and owner, if the table lacks its guard.
 do $do$
 declare
     outbox record;
 begin
 for outbox in
-    select relnamespace::regnamespace as schema, reltype::regtype as row_type
+    select relnamespace::regnamespace as schema, reltype::regtype as row_type, relowner::regrole as owner
     from pg_class
     where oid = to_regclass({table_name}) and {lacks_guard pg_class}
 loop
     execute format($sql$
-{statement}$sql$, outbox.schema, outbox.row_type);
+{statement}$sql$, outbox.schema, outbox.row_type, outbox.owner);
 end loop;
 end
 $do$;
@@ -35,29 +35,51 @@ $do$;
 -- Lists the roles that web APIs give their visitors (PostgREST, Supabase, Neon).
 'anon', 'anonymous', 'web_anon', 'authenticated'
 
+-- part: own_tree
+-- Lists the table {table_name} and its partitions.
+(select to_regclass({table_name}) union select relid from pg_partition_tree(to_regclass({table_name})))
+
+-- part: is_new_outbox
+-- True if the outbox is ours, and has neither a page nor its partial indexes yet. The statement that creates the outbox
+-- stands outside any block, for the tools that read migrations, so `close` has to recognise a new outbox afterwards.
+exists (
+    select
+    from pg_class
+    where oid = to_regclass({table_name})
+        and {is_ours pg_class}
+        and not exists (select from pg_index where indrelid = pg_class.oid and indpred is not null)
+        and (select sum(pg_relation_size(member)) from {own_tree} as members (member)) = 0
+)
+
+-- part: is_missing
+-- True if the table does not exist yet.
+to_regclass({table_name}) is null
+
 -- name: close
--- Takes from PUBLIC and the visitors' roles what default privileges have given them on a new table and its sequence. A
--- table is new if it has no page and no partial index yet. So a grant that the owner has made since then stays.
+-- Runs {statement}. If {is_new} was true before, then takes from PUBLIC and the visitors' roles what default privileges
+-- have given them on the table, its partitions and its sequence. A later run leaves the owner's grants alone.
 do $do$
 declare
+    is_new constant boolean := {is_new};
     granted record;
 begin
+{statement}
 for granted in
     select distinct
         object.oid::regclass as object,
         case privilege.grantee when 0 then 'public' else privilege.grantee::regrole::text end as visitor
-    from pg_class as created
-    join pg_class as object on object.oid = created.oid or object.relkind = 'S' and object.oid in (
-        select objid from pg_depend where classid = 'pg_class'::regclass and refobjid = created.oid
-    )
-    join pg_default_acl on defaclrole = created.relowner and defaclnamespace in (0, created.relnamespace)
-        and defaclobjtype = object.relkind
+    from pg_class as object
+    join pg_default_acl on defaclrole = relowner and defaclnamespace in (0, relnamespace)
+        and defaclobjtype::text = case relkind when 'S' then 'S' else 'r' end
     cross join aclexplode(defaclacl) as privilege
-    where created.oid = to_regclass({table_name})
-        and pg_has_role(created.relowner, 'usage')
-        and pg_relation_size(created.oid) = 0
-        and not exists (select from pg_index where indrelid = created.oid and indpred is not null)
-        and privilege.grantee <> created.relowner
+    where is_new
+        and (
+            object.oid in {own_tree}
+            or relkind = 'S' and object.oid in (
+                select objid from pg_depend where classid = 'pg_class'::regclass and refobjid = to_regclass({table_name})
+            )
+        )
+        and privilege.grantee <> relowner
         and (privilege.grantee = 0 or pg_get_userbyid(privilege.grantee) in ({visitor_names}))
 loop
     execute concat('revoke all on ', granted.object, ' from ', granted.visitor);

@@ -117,7 +117,10 @@ select
     exists (
         select from pg_trigger where tgrelid = relation and tgtype & 19 = 19 and tgenabled in ('O', 'A')
     ) as rewrites_updates,
-    {is_ours pg_class} as is_ours,
+    -- `init` creates a plain table with a primary key and a unique constraint.
+    coalesce(relkind = 'r', false)
+        and {is_ours pg_class}
+        and not exists (select from pg_index where indrelid = relation and indisunique) as has_lost_constraints,
     {lacks_guard pg_class} as lacks_guard
 from to_regclass($table) as relation
 left join pg_class on pg_class.oid = relation
@@ -136,12 +139,6 @@ from (
 group by id
 having id is null or count(*) > 1
 order by id is null, 1
-
--- name: repeated_id
--- Returns an id that occurs twice among the table's first million rows, or no row. The statement is for a table that has
--- lost its primary key.
--- Reads that many rows. Locks: none.
-select id::bigint from (select id from {table} limit 1000000) as first_rows group by id having count(*) > 1 limit 1
 
 -- name: index_state
 -- Returns whether an index belongs to the table, whether it is valid, and its definition. Returns no rows if no

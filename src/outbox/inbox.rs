@@ -58,9 +58,13 @@ const AGE_MAX: Duration = Duration::from_secs(365_250 * 24 * 60 * 60);
 /// Returns the SQL that [`init_with`] runs to create the inbox's tables.
 pub fn schema_sql() -> &'static str {
     static SQL: LazyLock<String> = LazyLock::new(|| {
-        let close = |name: &str| protect::close(&TableName { schema: None, name: name.into() });
-        let inbox = [schema!("0005_inbox"), &close("event_inbox"), "\n"].concat();
-        [&inbox, schema!("0010_inbox_purged"), "\n", &close("event_inbox_purged")].concat()
+        let create =
+            |name: &str, sql| protect::create_closed(&TableName { schema: None, name: name.into() }, sql);
+        [
+            create("event_inbox", schema!("0005_inbox")),
+            create("event_inbox_purged", schema!("0010_inbox_purged")),
+        ]
+        .join("\n")
     });
     &SQL
 }

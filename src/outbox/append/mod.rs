@@ -294,6 +294,7 @@ pub fn append(transaction: &mut Transaction<'_>, event: &NewEvent) -> Result<Str
 /// rejects any event, no event is written.
 ///
 /// The events' [ordering keys](NewEvent::ordering_key) are locked first, in sorted order, so two calls do not deadlock.
+/// That holds if either all or none of the events are [ordered](NewEvent::ordered).
 ///
 /// # Errors
 /// Fails in the same cases as [`append`]. If `check` rejects one of several events, the error gives its index in

@@ -48,7 +48,7 @@ pub(crate) struct CheckpointStore {
 
 pub(crate) fn schema_sql(table: &TableName) -> String {
     let create = render(schema!("0011_replays"), &[("replays", &quoted_replays(table))]);
-    [create, protect::close(&sql::replays_table(table))].join("\n")
+    protect::create_closed(&sql::replays_table(table), &create)
 }
 
 impl CheckpointStore {

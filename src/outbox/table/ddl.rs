@@ -83,7 +83,7 @@ pub(super) fn create(table: &TableName) -> String {
     // The table is closed before it gets its indexes, which show later runs of this SQL that it is no longer new.
     let parts = [
         named(COLUMNS, table),
-        protect::close(table),
+        protect::close_new_outbox(table),
         protect::guard(table),
         named(&[VALIDATION, &indexes].join("\n"), table),
     ];

@@ -41,28 +41,22 @@ pub(super) fn finding(definition: &TableDefinition) -> Option<Finding> {
 
 /// Returns an error if ids repeat, and a warning about rows with a null id.
 ///
-/// `init` creates its own table with a primary key, so repeated ids there show a failed restore. `pg_restore --clean`
-/// drops the constraints first. If the dump lacks the guard, the table then cannot be dropped, and gets its rows twice.
+/// `pg_restore --clean` drops a table's constraints first. If the dump lacks the guard, the table then cannot be
+/// dropped, gets its rows twice, and cannot have its constraints back. So their loss shows repeated ids without a scan.
 pub(super) fn all_rows(
     client: &mut Client,
     definition: &TableDefinition,
     relation: &Relation,
 ) -> QueryResult<Vec<Finding>> {
-    let table = &definition.table;
-    let has_lost_key = relation.is_ours
-        && !relation.is_partitioned
-        && definition.column("id").is_some_and(|id| !id.is_unique);
-    if has_lost_key {
-        let question = render(sql::table::REPEATED_ID, &[("table", &quoted_table(table))]);
-        if let Some(row) = attempt(client, &question, values![])?.unwrap_or_default().pop() {
-            let id: i64 = row.try_get("id")?;
-            let what = format!(
-                "table {table} has lost its primary key, and several rows share the id {id}, as after a \
-                 restore that could not drop the table"
-            );
-            let remedy = "keep the relays stopped, and restore the dump again as docs/restore.md shows";
-            return Ok(vec![Finding::error("events", Kind::Configuration, what).with_remedy(remedy)]);
-        }
+    if relation.has_lost_constraints {
+        let what = format!(
+            "table {} has lost its primary key, and may hold its rows twice, as after a restore that could not \
+             drop the table",
+            definition.table
+        );
+        let remedy = "keep the relays stopped, and restore the dump again as docs/restore.md shows; if there was \
+            no restore, give the table a primary key on id";
+        return Ok(vec![Finding::error("events", Kind::Configuration, what).with_remedy(remedy)]);
     }
     unfinished_rows(client, definition, State::Error(Kind::Configuration))
 }

@@ -17,14 +17,27 @@ const ABOUT_GUARD: &str = "\
 -- This block keeps a generated migration from dropping the table with its unsent events.
 ";
 
-/// Returns the SQL that takes the visitors' default privileges from a table that has just been created.
-pub(crate) fn close(table: &TableName) -> String {
-    ddl::named(&format!("{ABOUT_CLOSING}{}\n", with_parts(sql::protect::CLOSE)), table)
+/// Returns the SQL that takes the visitors' default privileges from an outbox that has just been created.
+pub(super) fn close_new_outbox(table: &TableName) -> String {
+    closing(table, "{is_new_outbox}", "")
+}
+
+/// Returns SQL that runs `create`, and takes the visitors' default privileges from `table` if that has created it.
+pub(crate) fn create_closed(table: &TableName, create: &str) -> String {
+    closing(table, "{is_missing}", create)
+}
+
+fn closing(table: &TableName, is_new: &str, statement: &str) -> String {
+    let block = with_parts(&sql::protect::CLOSE.replace("{is_new}", is_new));
+    // The statement is filled in last, because it holds a table's name, which may look like a placeholder.
+    let (before, after) = block.split_once("{statement}").unwrap_or_default();
+    [ABOUT_CLOSING, &ddl::named(before, table), statement, &ddl::named(after, table), "\n"].concat()
 }
 
 /// Returns the SQL that makes a plain DROP TABLE fail. It does nothing for a table that is the application's own.
 pub(super) fn guard(table: &TableName) -> String {
-    let statement = render(schema!("0019_guard"), &[("schema", "%s"), ("row_type", "%s")]);
+    let statement =
+        render(schema!("0019_guard"), &[("schema", "%1$s"), ("row_type", "%2$s"), ("owner", "%3$s")]);
     let block = with_parts(sql::protect::GUARD).replace("{statement}", &statement);
     ddl::named(&format!("{ABOUT_GUARD}{block}\n"), table)
 }
@@ -55,7 +68,8 @@ fn exposed(client: &mut Client, table: &TableName) -> QueryResult<Option<Finding
     let (can, first) = if is_open {
         (
             "read, change or delete",
-            "if your application appends with such a role, grant it only insert after this",
+            "if the relay or the application depends on these privileges, give it grants of its own \
+             (docs/privileges.md); a visitor's role needs only insert to append, which you can grant after this",
         )
     } else {
         ("append", "unless your application appends with such a role, run")

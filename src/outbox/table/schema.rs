@@ -179,13 +179,13 @@ fn build_index(client: &mut Client, relation: &Relation, index: Index) -> QueryR
     }
 }
 
-/// Runs optional `statements`, and returns true if it changed anything. A missing privilege is not an error.
+/// Runs an optional `statement`, and returns true if it has run. A missing privilege is not an error.
 /// Applications call `init` at startup, some with a role that may change nothing, and that call must also succeed on a
 /// table that an earlier release created.
-fn upgrade(client: &mut Client, statements: &[String]) -> QueryResult<bool> {
-    match client.batch_execute(&statements.join("\n")) {
+fn upgrade(client: &mut Client, statement: &str) -> QueryResult<bool> {
+    match client.batch_execute(statement) {
         Err(error) if error.code() == Some(&SqlState::INSUFFICIENT_PRIVILEGE) => Ok(false),
-        done => done.map(|()| !statements.is_empty()),
+        done => done.map(|()| true),
     }
 }
 
@@ -227,7 +227,10 @@ impl Init<'_> {
 
         // PostgreSQL runs the statements of one `batch_execute` in a single transaction.
         self.retry_on_lock_timeout(|client| client.batch_execute(&changes.join("\n")))?;
-        let is_upgraded = self.retry_on_lock_timeout(|client| upgrade(client, &upgrades))?;
+        let mut is_upgraded = false;
+        for statement in &upgrades {
+            is_upgraded |= self.retry_on_lock_timeout(|client| upgrade(client, statement))?;
+        }
         if !definition.exists() {
             return Ok(Initialised::Created);
         }
@@ -241,7 +244,7 @@ impl Init<'_> {
             // Every new partition lacks the autovacuum parameters. Setting them is optional, so that an application
             // whose role may not do so still starts.
             is_changed |=
-                self.retry_on_lock_timeout(|client| upgrade(client, &[ddl::autovacuum(&relation.table)]))?;
+                self.retry_on_lock_timeout(|client| upgrade(client, &ddl::autovacuum(&relation.table)))?;
         }
         for index in indexes {
             is_changed |= self.retry_on_lock_timeout(|client| build_index(client, &relation, index))?;
@@ -329,7 +332,7 @@ impl Init<'_> {
 
         let mut changes = Vec::new();
         if !definition.is_complete() {
-            changes.extend([ddl::named(ddl::COLUMNS, table), protect::close(table)]);
+            changes.extend([ddl::named(ddl::COLUMNS, table), protect::close_new_outbox(table)]);
         }
         let Some(sequence) = self.retry_on_lock_timeout(|client| sequence::read(client, table))? else {
             return Ok(changes);
@@ -410,8 +413,8 @@ impl Init<'_> {
     fn retry_on_lock_timeout<T>(&mut self, work: impl Fn(&mut Client) -> QueryResult<T>) -> Result<T> {
         let what = format!("init of table {}", self.table);
         let started = Instant::now();
-        let remedy =
-            "run init as the role that owns the table, or as a role that may create tables in its schema";
+        let remedy = "run init as the role that owns the table and its functions, or as a role that may create a \
+             new table in its schema";
         let failed = |error| failure_needing(&what, &error, remedy);
         let blocked = [Some(&SqlState::LOCK_NOT_AVAILABLE), Some(&SqlState::T_R_DEADLOCK_DETECTED)];
         loop {

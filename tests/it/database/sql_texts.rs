@@ -37,6 +37,7 @@ const SAMPLES: Texts = &[
     ("id_bytes", "8"),
     ("index", "event_outbox_keys"),
     ("inner", "$inner$"),
+    ("is_new", "{is_new_outbox}"),
     ("is_paused", "{paused} and {due_unless_paused}"),
     ("is_wanted", "{in_range}"),
     ("keys_are_locked", "{first_keys_are_locked}"),

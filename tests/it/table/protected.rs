@@ -3,12 +3,18 @@
 
 use postgres::error::SqlState;
 
+use super::partitioned::layout;
 use super::shapes::{complaints, init};
 use crate::harness::{Postgres, PostgresOptions, Servers, manual};
 use crate::released::releases::{frozen, table_formats};
 use crate::world::World;
 
 const GUARD: &str = "outboxd_exclude_this_table_from_your_migrations";
+
+const OWN_TABLE: &str = "create table event_outbox (
+    id bigserial primary key, event_id text, event_type text, payload text, status text,
+    created_at timestamptz, last_retried_at timestamptz, fail_count integer
+)";
 
 /// Creates what `arguments` of `init` create.
 type Way = fn(&mut World, &[&str]);
@@ -37,11 +43,10 @@ fn a_plain_drop_table_fails_and_the_faq_still_removes_the_outbox() {
         manual::section(include_str!("../../../docs/faq.md"), "How do I remove outboxd?"),
         "sql",
     );
-    let partitioned = manual::block(include_str!("../../../docs/partitions.md"), "sql");
     for create in [COMMAND, PRINTED] {
-        for layout in ["", partitioned] {
+        for table in ["", layout()] {
             let mut world = empty();
-            world.sql(layout);
+            world.sql(table);
             create(&mut world, &[]);
             create(&mut world, &[]);
             assert_guarded(&mut world);
@@ -61,8 +66,11 @@ fn the_table_of_an_earlier_release_gets_its_guard_from_init() {
         let mut world = empty();
         world.database.connect().batch_execute(&frozen(release.table)).unwrap();
         assert!(complaints(&world).contains("nothing keeps a generated migration from dropping"));
+        let owner = world.create_role("select").name;
+        world.sql(&format!("alter table event_outbox owner to {owner}"));
         init(&world, 0);
         assert_guarded(&mut world);
+        world.sql(&format!("set role {owner}; drop function {GUARD}"));
     }
 }
 
@@ -70,12 +78,7 @@ fn the_table_of_an_earlier_release_gets_its_guard_from_init() {
 fn the_migrations_of_an_application_can_still_drop_its_own_table() {
     for complete in [COMMAND, PRINTED] {
         let mut world = empty();
-        world.sql(
-            "create table event_outbox (
-                id bigserial primary key, event_id text, event_type text, payload text, status text,
-                created_at timestamptz, last_retried_at timestamptz, fail_count integer
-            )",
-        );
+        world.sql(OWN_TABLE);
         complete(&mut world, &[]);
         assert!(!complaints(&world).contains("migration"));
         world.sql("drop table event_outbox");
@@ -95,7 +98,7 @@ fn the_restore_of_the_manual_works_with_an_older_dump_and_a_plain_one_is_noticed
 
     server.try_restore(&dump, &world.database.url, &["--clean", "--if-exists"]).unwrap_err();
     assert_eq!(world.published(), 2);
-    assert!(init(&world, 78).contains("several rows share the id 1"));
+    assert!(init(&world, 78).contains("may hold its rows twice"));
     assert!(complaints(&world).contains("error events table event_outbox has lost its primary key"));
 
     let section = manual::section(include_str!("../../../docs/restore.md"), "Restore a backup");
@@ -159,8 +162,13 @@ fn new_tables_are_closed_to_visitors_and_an_open_outbox_fails_check() {
 
         // The owner's own grant survives the next `init`, and does not fail `check`.
         world.sql("grant insert, select (id, event_id) on event_outbox to authenticated");
+        world.sql("grant select on event_inbox, event_outbox_replays to authenticated");
         create(&mut world, &[]);
-        assert!(may(&mut world, "authenticated", APPEND));
+        create(&mut world, &["--inbox"]);
+        world.sql(&replays);
+        for statement in [APPEND, "table event_inbox", "table event_outbox_replays"] {
+            assert!(may(&mut world, "authenticated", statement), "{statement}");
+        }
         assert!(!complaints(&world).contains("error"));
 
         world.sql("grant all on event_outbox to anon, authenticated");
@@ -168,5 +176,14 @@ fn new_tables_are_closed_to_visitors_and_an_open_outbox_fails_check() {
         assert!(said.starts_with("error grants table event_outbox is open to anon, authenticated"), "{said}");
         world.sql(said.rsplit(": ").next().unwrap());
         assert_eq!(complaints(&world), "");
+
+        // The manual's partitions are closed too, but the privileges on the application's own table are its own affair.
+        for (table, stays_open) in [(layout(), false), (OWN_TABLE, true)] {
+            let mut world = with_web_api(&server);
+            world.sql(table);
+            create(&mut world, &[]);
+            assert_eq!(may(&mut world, "authenticated", APPEND), stays_open);
+            assert_eq!(complaints(&world).contains("is open to"), stays_open);
+        }
     }
 }

@@ -27,7 +27,6 @@ const EXEMPT: Texts = &[
     ("status::counts", "is meant to read the whole table"),
     ("survey::preview", "reads no row"),
     ("table::index_long_key", "is meant to read the whole table"),
-    ("table::repeated_id", "is meant to read the table"),
 ];
 
 /// The samples that make a statement run as in the product, where those of `sql_texts.rs` only make it valid.
