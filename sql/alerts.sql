@@ -23,7 +23,6 @@ end as refused_at
 --   head       the same, but the event is WAITING and has a key, so it may have been blocked until recently
 --   held_back  the event is due, but the first event of its key is DEAD, or was scheduled by the application
 --   refused    the event has been attempted, and is still unfinished
---   undated    any of these, but the event's created_at is unset, so that its seconds mean nothing
 -- An event behind one that backs off is not listed, because the wait of that earlier event is. Nor is an event behind one
 -- that `retry --rate` has scheduled.
 -- The sample has the first rows of each index, so that neither scheduled events nor a backlog hide an overdue event.
@@ -82,11 +81,8 @@ outboxd_waiting as (
     select 'refused', id, refused_at from outboxd_sample
 )
 select distinct on (kind) kind, id, greatest({age since}, 0) as seconds
-from (
-    select case when kind is not null and since < {first_real_time} then 'undated' else kind end as kind, id, since
-    from outboxd_waiting
-    where since < 'infinity'
-) as waiting
+from outboxd_waiting
+where isfinite(since)
 order by kind, since, id
 
 -- name: dead

@@ -30,8 +30,7 @@ cross join (
 set local max_parallel_workers_per_gather = 0
 
 -- part: due_since
--- Yields the time at which an event became due. Any wait for an earlier event of its key is ignored. The result is null
--- if the event has only unset times (see `first_real_time`).
+-- Yields the time at which an event became due. Any wait for an earlier event of its key is ignored.
 -- $min_age float8
 nullif(
     greatest(
@@ -39,10 +38,9 @@ nullif(
         case
             when status = 'FAILED' then last_retried_at
             when created_at <= statement_timestamp() then created_at + make_interval(secs => $min_age)
-        end,
-        {first_real_time}
+        end
     ),
-    {first_real_time}
+    '-infinity'
 )
 
 -- part: refused_since
@@ -62,7 +60,7 @@ case when $by_key then ordering_key::text end collate "C" as key,
 status = 'WAITING' as is_waiting,
 {state} as state,
 {due_since} as due_at,
-nullif(greatest({refused_since}, {first_real_time}), {first_real_time}) as refused_at
+{refused_since} as refused_at
 
 -- part: waits_for_due_time
 -- True if an event is scheduled or in back-off.

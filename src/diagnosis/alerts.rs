@@ -49,7 +49,7 @@ pub(crate) fn of_events(facts: &AlertFacts, late_after: Duration, settings: &Set
     // With a retention of 0s, the table has no published events with which to compare the expired ones.
     let mostly_expired = if settings.deletes_confirmed() { None } else { expired(facts, table) };
     let alerts = [
-        late(facts.due).map(|wait| due(wait, table)).or(facts.undated.map(|row| undated(row, table))),
+        late(facts.due).map(|wait| due(wait, table)),
         late(facts.refused).map(|wait| refused(wait, table)),
         dead(facts, table),
         late(facts.held_back).map(|wait| held_back(wait, table)),
@@ -136,17 +136,6 @@ fn due(wait: Wait, table: &TableName) -> Finding {
          {OTHER_CAUSES}; see: {}",
         shell::outboxd("check", table),
         show(wait.row, table)
-    );
-    alert(DUE, text, remedy)
-}
-
-/// The event may be new. Without this alert, though, a dead relay would go unnoticed if no event has a time.
-fn undated(row: i64, table: &TableName) -> Finding {
-    let text = "an event is waiting, and its created_at is unset, so it is not known for how long".into();
-    let remedy = format!(
-        "is a relay running? Make the application write the current time into created_at, or leave that column \
-         to its default; see: {}",
-        show(row, table)
     );
     alert(DUE, text, remedy)
 }

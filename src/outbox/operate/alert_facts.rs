@@ -23,8 +23,6 @@ pub(crate) struct AlertFacts {
     pub(crate) more_dead: bool,
     /// The event that could be sent, and has been due for the longest time.
     pub(crate) due: Option<Wait>,
-    /// The row of an event that waits for an unknown time, because its `created_at` is unset.
-    pub(crate) undated: Option<i64>,
     /// The event that has been due for the longest time behind a DEAD or scheduled event of its key.
     pub(crate) held_back: Option<Wait>,
     /// The oldest event that was nacked, or has failed more than once, and is still unfinished.
@@ -119,7 +117,6 @@ impl AlertFacts {
             let wait = Some(wait(&row)?);
             match row.get::<Option<&str>>("kind")? {
                 Some("due") => self.due = wait,
-                Some("undated") => self.undated = wait.map(|wait| wait.row),
                 Some("head") => head = wait,
                 Some("held_back") => self.held_back = wait,
                 Some("refused") => self.refused = wait,

@@ -20,20 +20,6 @@ fn an_event_with_an_infinite_date_hides_no_late_event() {
 }
 
 #[test]
-fn an_event_with_an_unset_date_raises_an_alert_without_an_age() {
-    for unset in ["'0001-01-01'", "'epoch'", "'-infinity'"] {
-        let mut world = World::new();
-        write(&mut world, 1, "created_at", unset);
-        assert!(assert_alerts(&world, &[], 75, &["due"]).contains("not known for how long"));
-        let status = world.outboxd(&["status"]).stdout;
-        assert!(!status.contains("years"), "{status}");
-
-        write(&mut world, 1, "created_at", "now() - interval '1 hour'");
-        assert!(assert_alerts(&world, &[], 75, &["due"]).contains("due for"));
-    }
-}
-
-#[test]
 fn an_event_with_a_damaged_last_error_is_still_reported_as_late() {
     let mut world = World::new();
     world.sql("create extension pg_surgery; alter table event_outbox alter last_error set storage external");
