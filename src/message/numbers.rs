@@ -10,9 +10,6 @@ use serde_json::Value;
 /// The length of the longest integer that may be an id: one of 128 bits, with a sign.
 const ID_LENGTH_MAX: usize = 40;
 
-/// The number of significant digits that identifies any double.
-const DOUBLE_DIGITS_MAX: usize = 17;
-
 /// Parses JSON, in which each number that a header cannot hold becomes a string.
 pub(crate) fn parse_exactly(json: &str) -> serde_json::Result<Value> {
     let mut quoted = String::new();
@@ -61,11 +58,11 @@ fn fits_a_header(number: &str) -> bool {
     }
     let Ok(double) = number.parse::<f64>() else { return false };
     let written = digits(number);
-    // A number fits if it is how some language prints the double. Most print the fewest digits that identify it, so
-    // `19.90` fits, although no double is exactly that. But Python breaks a tie to the even digit where Rust rounds
-    // up, and `%.17g` prints more digits than it needs. Both print the double rounded to that many digits.
-    let decimals = written.len().clamp(1, DOUBLE_DIGITS_MAX) - 1;
-    digits(&format!("{double:e}")) == written || digits(&format!("{double:.decimals$e}")) == written
+    let shortest = digits(&format!("{double:e}"));
+    // Consumers print a double with the fewest digits that identify it. So `19.90` fits, although no double is exactly
+    // that. At a tie in the last digit, Rust's shortest form rounds up, and Python's rounds to the even digit.
+    let decimals = shortest.len().saturating_sub(1);
+    written == shortest || written == digits(&format!("{double:.decimals$e}"))
 }
 
 /// Returns the significant digits of a number, such as `199` for `-0.01990e5`.
@@ -93,8 +90,6 @@ mod tests {
             ("1.7976931348623157E+308", json!(f64::MAX)),
             ("762.2800903320312", json!(f64::from(762.2801_f32))),
             ("762.2800903320313", json!(f64::from(762.2801_f32))),
-            ("0.10000000000000001", json!(0.1)),
-            ("-9.9999999999999992e+22", json!(-1e23)),
             ("5e-324", json!(5e-324)),
             ("10000000000000000000000000000000000000000", json!(1e40)),
         ] {
@@ -111,6 +106,8 @@ mod tests {
             "340282366920938463463374607431768211455",
             "10000000000000000000000000000000000000001",
             "9007199254740993.0",
+            "9993200430.515511",
+            "250873498.15392289",
             "0.1234567890123456789",
             "0.10000000000000002000001",
             "0.100000000000000006",
