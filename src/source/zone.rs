@@ -63,9 +63,17 @@ fn comparisons<'a>(condition: &'a [Token<'a>]) -> impl Iterator<Item = &'a [Toke
 }
 
 fn lacks_zone(sql: &[Token<'_>], columns: &Zoneless) -> bool {
-    uses(sql, &columns.timestamps).any(|index| zoned_operand(sql, index).is_none())
-        || uses(sql, &columns.dates).any(|index| !zoned_operand(sql, index).is_some_and(makes_timestamp))
-        || uses(sql, &columns.texts).any(|index| is_cast_to_moment(sql, index))
+    let is_bare_timestamp = |index| zoned_operand(sql, index).is_none();
+    let is_bare_date = |index| !zoned_operand(sql, index).is_some_and(makes_timestamp);
+    let is_bare_text = |index| match first_conversion(sql, index) {
+        Some(Conversion::Moment) => true,
+        Some(Conversion::Timestamp) => is_bare_timestamp(index),
+        Some(Conversion::Date) => is_bare_date(index),
+        Some(Conversion::Other) | None => false,
+    };
+    uses(sql, &columns.timestamps).any(is_bare_timestamp)
+        || uses(sql, &columns.dates).any(is_bare_date)
+        || uses(sql, &columns.texts).any(is_bare_text)
 }
 
 /// Returns the places at which one of the columns is used for more than a test such as IS NULL, which no time zone
@@ -81,7 +89,8 @@ fn uses<'a>(sql: &'a [Token<'a>], columns: &'a [String]) -> impl Iterator<Item =
 fn zoned_operand<'a>(sql: &'a [Token<'a>], index: usize) -> Option<&'a [Token<'a>]> {
     operands(sql, index).find_map(|Range { start, mut end }| {
         while is_at(sql, end, &[":", "timestamp", "without", "time", "zone"]) {
-            end += 1;
+            let has_precision = is_at(sql, end, &["timestamp"]) && is_at(sql, end + 1, &["("]);
+            end += if has_precision { 4 } else { 1 };
         }
         let is_zoned =
             is_before(sql, start, "timezone") || (is_at(sql, end, &["at"]) && is_at(sql, end + 1, &["time"]));
@@ -98,16 +107,41 @@ fn makes_timestamp(operand: &[Token<'_>]) -> bool {
     })
 }
 
-/// Returns whether the text at `index` is cast to `timestamptz` before it is cast to another type, such as a number.
-fn is_cast_to_moment(sql: &[Token<'_>], index: usize) -> bool {
-    let first_type = operands(sql, index).find_map(|Range { end, .. }| {
+/// The type into which an expression turns a text.
+enum Conversion {
+    /// A `timestamptz`, for which the server supplies the session's zone if the text has no offset.
+    Moment,
+    Timestamp,
+    Date,
+    Other,
+}
+
+/// Returns the first conversion of the text at `index`, by a cast or by one of PostgreSQL's functions for times.
+fn first_conversion(sql: &[Token<'_>], index: usize) -> Option<Conversion> {
+    operands(sql, index).find_map(|Range { start, end }| {
+        if is_before(sql, start, "to_timestamp") {
+            return Some(Conversion::Moment);
+        }
+        if is_before(sql, start, "to_date") {
+            return Some(Conversion::Date);
+        }
+
         let mut place = end;
         while is_at(sql, place, &[":", "as", "text", "json", "jsonb"]) {
             place += 1;
         }
-        (place > end && (is_before(sql, place, ":") || is_before(sql, place, "as"))).then_some(place)
-    });
-    first_type.is_some_and(|place| is_at(sql, place, &["timestamptz"]) || is_at(sql, place + 1, &["with"]))
+        if place == end || !(is_before(sql, place, ":") || is_before(sql, place, "as")) {
+            None
+        } else if is_at(sql, place, &["timestamptz"]) || is_at(sql, place + 1, &["with"]) {
+            Some(Conversion::Moment)
+        } else if is_at(sql, place, &["timestamp"]) {
+            Some(Conversion::Timestamp)
+        } else if is_at(sql, place, &["date"]) {
+            Some(Conversion::Date)
+        } else {
+            Some(Conversion::Other)
+        }
+    })
 }
 
 /// Returns the token at `index`, with its arguments if it is a function, and then each group that encloses it. A group
@@ -167,6 +201,11 @@ mod tests {
             ("body::timestamptz", true),
             ("(body::jsonb ->> 'until')::timestamp with time zone", true),
             ("cast(body as timestamptz)", true),
+            ("coalesce(body::timestamp, now())", true),
+            ("to_timestamp(body ->> 'until', 'YYYY-MM-DD HH24:MI')", true),
+            ("to_date(body, 'DD.MM.YYYY')", true),
+            ("to_timestamp(body::int8 / 1000.0)", false),
+            ("sent_at::timestamp(3) at time zone 'UTC'", false),
             ("least(at at time zone 'UTC', day::timestamp at time zone 'UTC')", false),
             ("coalesce(sent_at, created_at + interval '1 day') at time zone 'UTC'", false),
             ("case when a then sent_at else created_at end at time zone 'UTC'", false),
@@ -192,6 +231,9 @@ mod tests {
             (r#"created_at at time zone 'UTC' < now() and "DueAt" < now()"#, true),
             ("day at time zone 'UTC' <= now()", true),
             ("(body ->> 'due')::timestamptz <= now()", true),
+            ("(body ->> 'due')::timestamp <= now()", true),
+            ("body::date <= current_date", true),
+            ("(body ->> 'due')::timestamp <= (now() at time zone 'UTC')", false),
             ("day::timestamp at time zone 'UTC' <= now()", false),
             ("day <= (now() at time zone 'UTC')::date", false),
             ("sent_at is null", false),
