@@ -15,7 +15,8 @@
 )
 
 -- name: guard
--- Runs {statement}, which is a text for format(), with the table's schema, row type and owner, if the table lacks its guard.
+-- Runs {statement}, which is a text for format(), with the table's schema and row type, if the table lacks its guard.
+-- The table's owner gets the function, so that it can drop it. PostgreSQL allows that only if the owner could create it.
 do $do$
 declare
     outbox record;
@@ -26,7 +27,13 @@ for outbox in
     where oid = to_regclass({table_name}) and {lacks_guard pg_class}
 loop
     execute format($sql$
-{statement}$sql$, outbox.schema, outbox.row_type, outbox.owner);
+{statement}$sql$, outbox.schema, outbox.row_type);
+    if current_setting('is_superuser') = 'on' or has_schema_privilege(outbox.owner::oid, outbox.schema::oid, 'create') then
+        execute format(
+            'alter function %s.outboxd_exclude_this_table_from_your_migrations(%s) owner to %s',
+            outbox.schema, outbox.row_type, outbox.owner
+        );
+    end if;
 end loop;
 end
 $do$;

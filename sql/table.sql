@@ -117,10 +117,15 @@ select
     exists (
         select from pg_trigger where tgrelid = relation and tgtype & 19 = 19 and tgenabled in ('O', 'A')
     ) as rewrites_updates,
-    -- `init` creates a plain table with a primary key and a unique constraint.
+    -- `init` creates a plain table with a primary key on id.
     coalesce(relkind = 'r', false)
         and {is_ours pg_class}
-        and not exists (select from pg_index where indrelid = relation and indisunique) as has_lost_constraints,
+        and not exists (
+            select
+            from pg_index
+            join pg_attribute on attrelid = indrelid and attnum = any(indkey)
+            where indrelid = relation and indisunique and attname = 'id'
+        ) as has_lost_key,
     {lacks_guard pg_class} as lacks_guard
 from to_regclass($table) as relation
 left join pg_class on pg_class.oid = relation

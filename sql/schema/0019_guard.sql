@@ -2,6 +2,3 @@
 -- PostgreSQL's message shows the function's name.
 create function {schema}.outboxd_exclude_this_table_from_your_migrations({row_type}) returns void
 language sql immutable as '';
-
--- The table's owner must be able to drop the function, also if a superuser has created it.
-alter function {schema}.outboxd_exclude_this_table_from_your_migrations({row_type}) owner to {owner};

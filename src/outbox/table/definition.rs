@@ -280,8 +280,8 @@ pub(super) struct Relation {
     pub(super) has_autovacuum: bool,
     /// This is true if a trigger may change an updated row before the constraints are checked.
     pub(super) rewrites_updates: bool,
-    /// This is true if `init` has created the table, and it has no unique index any more.
-    pub(super) has_lost_constraints: bool,
+    /// This is true if `init` has created the table, and no unique index includes `id` any more.
+    pub(super) has_lost_key: bool,
     /// This is true if a plain DROP TABLE would succeed, although the table is not the application's own.
     pub(super) lacks_guard: bool,
     unsupported: Option<String>,
@@ -295,7 +295,7 @@ impl Relation {
         )?;
         let table = TableName { schema: row.try_get("schema")?, name: table.name.clone() };
         Ok(from_row!(row => Self {
-            is_partitioned, has_autovacuum, rewrites_updates, has_lost_constraints, lacks_guard, unsupported; table
+            is_partitioned, has_autovacuum, rewrites_updates, has_lost_key, lacks_guard, unsupported; table
         }))
     }
 

@@ -42,13 +42,13 @@ pub(super) fn finding(definition: &TableDefinition) -> Option<Finding> {
 /// Returns an error if ids repeat, and a warning about rows with a null id.
 ///
 /// `pg_restore --clean` drops a table's constraints first. If the dump lacks the guard, the table then cannot be
-/// dropped, gets its rows twice, and cannot have its constraints back. So their loss shows repeated ids without a scan.
+/// dropped, gets its rows twice, and cannot have its primary key back. So that loss shows repeated ids without a scan.
 pub(super) fn all_rows(
     client: &mut Client,
     definition: &TableDefinition,
     relation: &Relation,
 ) -> QueryResult<Vec<Finding>> {
-    if relation.has_lost_constraints {
+    if relation.has_lost_key {
         let what = format!(
             "table {} has lost its primary key, and may hold its rows twice, as after a restore that could not \
              drop the table",

@@ -36,8 +36,7 @@ fn closing(table: &TableName, is_new: &str, statement: &str) -> String {
 
 /// Returns the SQL that makes a plain DROP TABLE fail. It does nothing for a table that is the application's own.
 pub(super) fn guard(table: &TableName) -> String {
-    let statement =
-        render(schema!("0019_guard"), &[("schema", "%1$s"), ("row_type", "%2$s"), ("owner", "%3$s")]);
+    let statement = render(schema!("0019_guard"), &[("schema", "%s"), ("row_type", "%s")]);
     let block = with_parts(sql::protect::GUARD).replace("{statement}", &statement);
     ddl::named(&format!("{ABOUT_GUARD}{block}\n"), table)
 }

@@ -101,7 +101,11 @@ mod slow {
             ("alter sequence event_outbox_id_seq cache 20", "sequence", "warning", "cache of 20"),
         ] {
             world.sql(sql);
-            let (state, text, fix) = Told::of(&world, &[]).about(item).pop().unwrap();
+            let (state, text, fix) = Told::of(&world, &[])
+                .ends(if expected == "error" { 78 } else { 0 })
+                .about(item)
+                .pop()
+                .unwrap();
             assert!(state == expected && text.contains(words), "{sql}: {text}");
             world.sql(fix.rsplit(": ").next().unwrap());
         }

@@ -75,6 +75,19 @@ fn the_table_of_an_earlier_release_gets_its_guard_from_init() {
 }
 
 #[test]
+fn a_member_of_an_owner_that_may_create_nothing_can_add_the_guard() {
+    let mut world = World::new();
+    let [owner, member] = [(); 2].map(|()| world.create_role("select"));
+    world.sql(&format!(
+        "drop function {GUARD}; alter table event_outbox owner to {0}; grant {0} to {1};
+        revoke create on schema public from public; grant create on schema public to {1}",
+        owner.name, member.name
+    ));
+    crate::world::init(&member.url);
+    assert_guarded(&mut world);
+}
+
+#[test]
 fn the_migrations_of_an_application_can_still_drop_its_own_table() {
     for complete in [COMMAND, PRINTED] {
         let mut world = empty();
@@ -100,6 +113,11 @@ fn the_restore_of_the_manual_works_with_an_older_dump_and_a_plain_one_is_noticed
     assert_eq!(world.published(), 2);
     assert!(init(&world, 78).contains("may hold its rows twice"));
     assert!(complaints(&world).contains("error events table event_outbox has lost its primary key"));
+
+    // With the dump of another database, only the row ids collide, so the other constraint comes back.
+    world
+        .sql("update event_outbox set event_id = ctid::text; alter table event_outbox add unique (event_id)");
+    init(&world, 78);
 
     let section = manual::section(include_str!("../../../docs/restore.md"), "Restore a backup");
     let (psql, pg_restore) = manual::block(section, "sh").split_once("pg_restore ").unwrap();

@@ -103,7 +103,7 @@ fn an_edit_of_the_current_function_stays_and_does_not_stop_init() {
     let edited = definition(&mut world.client);
     world.sql("drop index event_outbox_held");
     assert!(init(&world, 0).contains("has what it lacked"));
-    PRINTED(&mut world).unwrap_err();
+    assert!(PRINTED(&mut world).unwrap_err().contains("your edit"));
     assert_eq!(definition(&mut world.client), edited);
     let said = complaints(&world);
     assert!(said.starts_with("warning append") && said.contains("has been edited"), "{said}");
@@ -117,7 +117,7 @@ fn the_printed_sql_keeps_an_edited_function_of_the_trigger() {
     let edited =
         world.client.query_one(sql, &[]).unwrap().get::<_, &str>(0).replace("return", "null; return");
     world.sql(&format!("{edited}; drop trigger event_outbox_notify on event_outbox"));
-    PRINTED(&mut world).unwrap_err();
+    assert!(PRINTED(&mut world).unwrap_err().contains("your edit"));
     assert_eq!(world.outboxd(&["init", "--notify"]).stdout, "table event_outbox has what it lacked\n");
     assert_eq!(world.client.query_one(sql, &[]).unwrap().get::<_, &str>(0), edited);
 }

@@ -314,6 +314,7 @@ fn check_in_time_zone(world: &mut World, zone: &str) {
     world.client = world.database.connect();
     let shown: String = world.client.query_one("show timezone", &[]).unwrap().get(0);
     assert_eq!(shown, zone);
+    world.configure(&format!("time_zone = '{zone}'"));
     let queue = world.queue();
     let sent = world.insert_with(&queue, "{}", "created_at", "to_timestamp(1700000000)");
     let old = world.insert_with(&queue, "{}", "created_at", "clock_timestamp() - interval '1 hour'");
