@@ -131,7 +131,7 @@ impl<T: Store, B: Connector> Engine<T, B> {
         // Stage 1 never takes over other events than its own, so nobody needs to be told that it waits.
         let waited = (mode != DrainMode::OnRequest).then_some(waited);
         let conditions = Conditions { may_work, obstacles: split::obstacles(&node), waited };
-        let Some(meeting) = self.table.meet_peers(own, conditions, &|| stop.requested()) else {
+        let Some(meeting) = self.table.meet_peers(own.clone(), conditions, &|| stop.requested()) else {
             return Ok(());
         };
         let meeting = meeting?;
@@ -144,6 +144,8 @@ impl<T: Store, B: Connector> Engine<T, B> {
             self.report.took_over();
         }
         self.admission = Admission::Working { since };
+        // The broker may fail before the first drain, and the relay's next session must announce it all the same.
+        self.table.announce(own);
         self.report.saw_peers(&meeting.peers);
         Ok(())
     }
