@@ -221,7 +221,9 @@ fn data_and_the_log_have_no_layout_in_a_terminal() {
         let piped = run_in_shell(&format!("outboxd {line} 2>&1"), &world.env()).stdout;
         let shown = screen(&world, line);
         assert!(!shown.contains(BOLD), "{shown}");
-        assert_eq!(steady(&shown), steady(&piped), "{line}");
+        // A `once` that takes a moment draws its progress line, and erases it with this sequence.
+        let after_progress = shown.rsplit("\x1b[?7h\r").next().unwrap();
+        assert_eq!(steady(after_progress), steady(&piped), "{line}");
     }
 
     let payload = format!("[{}1]", "1, ".repeat(50));
