@@ -114,11 +114,12 @@ impl Message {
 /// Returns the content type for a body whose type nobody has set. The check builds no JSON value (measured: 0.1 µs for
 /// 100 bytes of JSON, 74 µs for 100 kB, 12 ms for 16 MB).
 pub(super) fn content_type_of(body: &[u8]) -> &'static str {
-    // A short Protobuf message is often valid UTF-8, but its tags and lengths are control characters.
+    // A short Protobuf message is often valid UTF-8, but its tags and lengths are control characters. The beginning of
+    // a body shows those, and this test is too slow for all of a large one.
     let is_binary = |byte: u8| byte.is_ascii_control() && !byte.is_ascii_whitespace();
     match std::str::from_utf8(body) {
         Ok(text) if serde_json::from_str::<IgnoredAny>(text).is_ok() => route::CONTENT_TYPE,
-        Ok(text) if !text.bytes().any(is_binary) => "text/plain",
+        Ok(text) if !text.bytes().take(1024).any(is_binary) => "text/plain",
         _ => "application/octet-stream",
     }
 }
