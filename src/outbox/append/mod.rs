@@ -173,7 +173,9 @@ impl Writer {
 /// word for none, and all writers would then commit in turn.
 fn first_keys(events: &[NewEvent]) -> Vec<&str> {
     let mut seen = BTreeSet::new();
-    let keys = events.iter().filter_map(|event| event.ordering_key.as_deref());
+    // The keys of ordered events have been locked already.
+    let keys =
+        events.iter().filter(|event| !event.is_ordered).filter_map(|event| event.ordering_key.as_deref());
     keys.filter(|key| !key.is_empty() && seen.insert(*key)).take(FIRST_KEYS_MAX).collect()
 }
 
