@@ -17,6 +17,9 @@ const CLOCKS: [&str; 8] = [
     "transaction_timestamp",
 ];
 
+/// A cast to one of these types leaves a text a text.
+const TEXT_TYPES: [&str; 3] = ["text", "json", "jsonb"];
+
 /// The columns of a table that can hold a time without a zone.
 pub(super) struct Zoneless {
     pub(super) timestamps: Vec<String>,
@@ -120,14 +123,19 @@ enum Conversion {
 fn first_conversion(sql: &[Token<'_>], index: usize) -> Option<Conversion> {
     operands(sql, index).find_map(|Range { start, end }| {
         if is_before(sql, start, "to_timestamp") {
-            return Some(Conversion::Moment);
+            // Without a format, the function takes a number of seconds, which needs no zone.
+            let has_format = has_several_arguments(sql.get(start..end)?);
+            return Some(if has_format { Conversion::Moment } else { Conversion::Other });
         }
         if is_before(sql, start, "to_date") {
             return Some(Conversion::Date);
         }
 
-        let mut place = end;
-        while is_at(sql, place, &[":", "as", "text", "json", "jsonb"]) {
+        // CAST names its type inside the group, and `::` after it.
+        let last_as = (start..end).rfind(|&place| is_at(sql, place, &["as"]));
+        let is_cast = |&place: &usize| is_before(sql, start, "cast") && !is_at(sql, place + 1, &TEXT_TYPES);
+        let mut place = last_as.filter(is_cast).unwrap_or(end);
+        while is_at(sql, place, &[":", "as"]) || is_at(sql, place, &TEXT_TYPES) {
             place += 1;
         }
         if place == end || !(is_before(sql, place, ":") || is_before(sql, place, "as")) {
@@ -141,6 +149,15 @@ fn first_conversion(sql: &[Token<'_>], index: usize) -> Option<Conversion> {
         } else {
             Some(Conversion::Other)
         }
+    })
+}
+
+/// Returns whether a group in parentheses has a comma outside its inner groups.
+fn has_several_arguments(group: &[Token<'_>]) -> bool {
+    let mut depth = 0;
+    group.iter().any(|token| {
+        depth += nesting(token);
+        depth == 1 && token.is(",")
     })
 }
 
@@ -204,6 +221,12 @@ mod tests {
             ("coalesce(body::timestamp, now())", true),
             ("to_timestamp(body ->> 'until', 'YYYY-MM-DD HH24:MI')", true),
             ("to_date(body, 'DD.MM.YYYY')", true),
+            ("cast(body ->> 'until' as timestamptz)", true),
+            ("cast(body ->> 'until' as timestamp)", true),
+            ("cast(body ->> 'until' as text)::timestamptz", true),
+            ("cast(body ->> 'until' as timestamp) at time zone 'UTC'", false),
+            ("to_timestamp(cast(body ->> 'until' as bigint))", false),
+            ("to_timestamp(case when body = 'a' then coalesce(seconds, 0) end)", false),
             ("to_timestamp(body::int8 / 1000.0)", false),
             ("sent_at::timestamp(3) at time zone 'UTC'", false),
             ("least(at at time zone 'UTC', day::timestamp at time zone 'UTC')", false),
