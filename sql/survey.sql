@@ -80,7 +80,7 @@ from (
 -- $schema text: the source's schema
 -- $deletes bool: whether `done` deletes; locking a row needs UPDATE even then
 -- $has_ids bool: whether the source gives event ids, so that an event may have to be replaced
-select string_agg(format('grant %s on %s to %I', privileges, object, current_user), '; ' order by place)
+select array_agg(format('grant %s on %s to %I', privileges, object, current_user) order by place)
 from (
     select place, object, string_agg(privilege, ', ') as privileges
     from (select {oid_of $source} as source, {oid_of $outbox} as outbox offset 0) as tables

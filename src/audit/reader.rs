@@ -8,6 +8,7 @@ use postgres::Client;
 use super::Audit;
 use crate::config::TableName;
 use crate::error::finding::Finding;
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::{DatabaseSession, SessionOpener};
@@ -116,14 +117,19 @@ impl<'a> InboxReader<'a> {
         })?;
 
         let (other, init) = match self.audit.inbox {
-            Some(_) => ("check the inbox's URL", "outboxd init --inbox --database-url INBOX_URL".into()),
+            Some(_) => {
+                ("check the inbox's URL", ShellCommand::new("outboxd init --inbox --database-url INBOX_URL"))
+            }
             None => ("name the consumer's database with --inbox-url", shell::command("init --inbox", None)),
         };
-        let remedy = format!(
-            "database {} has no inbox: {other}, or create the table event_inbox by running: {init}",
-            self.address
+        let remedy = Remedy::step(
+            format!(
+                "database {} has no inbox: {other}, or create the table event_inbox by running:",
+                self.address
+            ),
+            init,
         );
-        answer.map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, &remedy))
+        answer.map_err(|error| with_inbox_remedy(failure_needing(WHAT, &error, GRANT), &error, remedy))
     }
 }
 

@@ -77,7 +77,7 @@ fn print(report: &Report) {
 }
 
 /// Returns a finding in three columns, with its remedy below the text.
-fn piped_lines(Finding { item, state, text, remedy }: &Finding) -> Vec<Line> {
+fn piped_lines(Finding { item, state, text, remedy, .. }: &Finding) -> Vec<Line> {
     let mut lines = vec![Line::new(format_args!("{:<8} {item:<17} {text}", state_name(*state)))];
     lines.extend(remedy.as_ref().map(|remedy| Line::new(format_args!("{:26} -> {remedy}", ""))));
     lines
@@ -124,7 +124,7 @@ fn count_findings(report: &Report, state: &str) -> usize {
 }
 
 fn finding_json(finding: &Finding) -> Value {
-    let Finding { item, state, text, remedy } = finding;
+    let Finding { item, state, text, remedy, .. } = finding;
     json!({ "item": item, "state": state_name(*state), "text": text, "remedy": remedy })
 }
 

@@ -90,7 +90,7 @@ fn say_what_it_waits_for(config: Settings) -> impl FnMut(Happening<'_>) {
             let min_age = config.min_age;
             let mut outbox = Outbox::with(&config);
             let Ok(sample) = sample_backlog(&mut outbox) else { return };
-            let backoff = events::backoff_note(&mut outbox, &sample.backlog);
+            let backoff = events::backoff_note(&mut outbox, &sample.backlog).to_string();
             log::info!(
                 min_age:% = humantime::format_duration(min_age),
                 now = once::nothing_due(&sample, min_age, &backoff).as_str();

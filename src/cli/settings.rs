@@ -554,7 +554,7 @@ mod tests {
                 Vec::from_iter(variables.iter().map(|(name, value)| (name.into(), value.into())));
             let invocation =
                 collect(self.0.path(), &command, &matches, &environment).invocation(&matches, &environment);
-            format!("{}outboxd list{}", invocation.variables["list"], invocation.flags["list"])
+            invocation.command("list", None).to_string()
         }
 
         /// Returns the URL that `command` uses in a shell without variables, or `None` if it fails there.

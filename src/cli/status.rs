@@ -11,6 +11,7 @@ use crate::config::Settings;
 use crate::config::TableName;
 use crate::diagnosis::{self, alerts, events};
 use crate::error::finding::Finding;
+use crate::error::remedy::Remedy;
 use crate::error::{Error, Result};
 use crate::outbox::{
     self, AlertFacts, BacklogSample, BlockedKey, BlockedKeys, DEPTH_MAX, KEYS_MAX, Outbox, RefusalGroup,
@@ -57,7 +58,7 @@ struct DatabaseView {
     counts: Vec<(String, Option<u64>)>,
     sample: BacklogSample,
     /// A note that says when the next event's back-off ends. It is empty if no event backs off.
-    backoff_note: String,
+    backoff_note: Remedy,
     refusals: Result<Refusals>,
     blocked: Result<BlockedKeys>,
     snapshots: Result<Vec<SnapshotHolder>>,
@@ -304,9 +305,7 @@ impl Overview {
         let line = match alarms {
             Ok(Alarms::None) => line.toned(Tone::Good, "reachable").text(", takes messages"),
             Ok(Alarms::NotKnown) => line.toned(Tone::Good, "reachable").text(", alarms not known"),
-            Err(error) => {
-                line.toned(Tone::Bad, error.what()).remedy(error.remedy()).severity(Severity::Error)
-            }
+            Err(error) => line.toned(Tone::Bad, error.what()).remedy(error.steps()).severity(Severity::Error),
         };
         let node = node.as_ref().map_or(String::new(), |node| format!(", on node {node}"));
         line.text(format_args!(", {} {}{node}", info.product, info.version))
@@ -328,8 +327,8 @@ impl Overview {
             if !STATUSES.contains(&status.as_str()) {
                 line = line.text("  never sent: outboxd does not know this status");
             } else if matches!(status.as_str(), "DEAD" | "FAILED") && *count > 0 {
-                let list = shell::outboxd(&format!("list --status {}", status.to_lowercase()), &self.table);
-                let see = format!("see: {list}");
+                let list = shell::outboxd("list", &self.table).flag("--status", status.to_lowercase());
+                let see = Remedy::step("see:", list);
                 // In a terminal, the command's own row would tear the column of counts apart.
                 match print::terminal() {
                     Some(_) => below.push(Line::default().advice(&see)),
@@ -410,7 +409,7 @@ fn bounded(count: u64, more: bool) -> String {
 fn backlog_lines(
     BacklogSample { backlog, more }: &BacklogSample,
     min_age: &str,
-    backoff_note: &str,
+    backoff_note: &Remedy,
 ) -> Vec<Line> {
     let oldest = |age| format!(", the oldest for {}{}", text::at_least(*more), text::age(age));
     let oldest = backlog.oldest_due.map(oldest).unwrap_or_default();
@@ -491,13 +490,13 @@ fn refusal_lines(Refusals { groups, others, more }: &Refusals, table: &TableName
         let line =
             count.toned(Tone::of_status(status), status).text(format_args!(" {}:", group.event_type()));
         lines.push(line.preferred_break().text(group.reason()));
-        lines.push(Line::new("    ").advice(&shell::outboxd(&group.retry_arguments(), table)));
+        lines.push(Line::new("    ").advice(&Remedy::step("", group.retry_command(table))));
         lines.extend(group.deadline_note().map(|note| Line::new(format_args!("    {note}"))));
     }
     if *others > 0 {
         let list = shell::outboxd("list --status failed,dead", table);
         let count = Line::new(format_args!("  {} in smaller groups, ", bounded(*others, *more)));
-        lines.push(count.advice(&format!("see: {list}")));
+        lines.push(count.advice(&Remedy::step("see:", list)));
     }
     lines
 }
@@ -510,7 +509,7 @@ fn refusals_json(Refusals { groups, others, more }: &Refusals, table: &TableName
             "last_error": group.last_error,
             "count": group.count,
             "past_deadline": group.past_deadline,
-            "retry": shell::outboxd(&group.retry_arguments(), table),
+            "retry": group.retry_command(table).to_string(),
         })
     };
     let groups: Vec<_> = groups.iter().map(group_json).collect();

@@ -9,8 +9,8 @@ use native_tls::{Certificate, Identity, TlsConnectorBuilder};
 #[cfg(not(target_vendor = "apple"))]
 use openssl::{pkey::PKey, x509::X509};
 
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result};
-use crate::text::shell_word;
 
 /// The maximum size of a certificate or key file in bytes. A bundle of all public CAs has about 200 KiB.
 const FILE_MAX: u64 = 4 << 20;
@@ -50,8 +50,7 @@ impl TlsFile<'_> {
         let key =
             PKey::private_key_from_pem_passphrase(&key, b"").or_else(|_| PKey::private_key_from_der(&key));
         let key = key.map_err(|_| {
-            let convert =
-                format!("convert it with: openssl pkey -in {} -out plain.key", shell_word(key_file.path));
+            let convert = Remedy::step("convert it with:", key_file.conversion());
             key_file.unusable("holds no unencrypted private key").with_remedy(convert)
         })?;
         if !public.public_eq(&key) {
@@ -69,11 +68,14 @@ impl TlsFile<'_> {
     #[cfg(target_vendor = "apple")]
     pub(crate) fn identity(&self, key_file: &TlsFile<'_>) -> Result<Identity> {
         Identity::from_pkcs8(&self.read()?, &key_file.read()?).map_err(|error| {
-            let key = shell_word(key_file.path);
-            let convert =
-                format!("convert the key to PKCS#8 in PEM format: openssl pkey -in {key} -out plain.key");
+            let convert = Remedy::step("convert the key to PKCS#8 in PEM format:", key_file.conversion());
             key_file.unusable(format!("cannot be used with {}: {error}", self.path)).with_remedy(convert)
         })
+    }
+
+    /// Returns the command that writes this key without a passphrase, as PKCS#8 in PEM format.
+    fn conversion(&self) -> ShellCommand {
+        ShellCommand::new("openssl pkey -in").value(self.path).words("-out plain.key")
     }
 
     fn read(&self) -> Result<Vec<u8>> {

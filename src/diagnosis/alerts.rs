@@ -9,6 +9,7 @@ use std::time::Duration;
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
 use crate::error::item;
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::outbox::{AlertFacts, Strays, Wait};
 use crate::shell;
 use crate::source::Survey;
@@ -77,10 +78,10 @@ pub(crate) fn of_late_rows(survey: &Survey, late_after: Duration, table: &TableN
     }
     let text =
         format!("source {} has rows that have been pending for over {}", survey.name, text::age(late_after));
-    let remedy = format!(
+    let remedy = Remedy::step(
         "is a relay running, and does its configuration have this source? If so, the relay is too slow, a \
-         transaction has locked a row, or the setting time_zone is wrong; see: {}",
-        shell::outboxd("status", table)
+         transaction has locked a row, or the setting time_zone is wrong; see:",
+        shell::outboxd("status", table),
     );
     Some(alert(SOURCE_LATE, text, remedy))
 }
@@ -107,48 +108,43 @@ pub(super) fn switched_off(settings: &Settings) -> Option<Finding> {
 
 /// Replaces the advice of the alerts that suspect the relay. Call it if a server is not usable.
 pub(crate) fn blame_the_outage(alerts: &mut [Finding], table: &TableName) {
-    let check = shell::outboxd("check", table);
+    let remedy = Remedy::step(
+        "a server is not usable, which also stops a relay with the same settings; see:",
+        shell::outboxd("check", table),
+    );
     for alert in alerts.iter_mut().filter(|alert| [DUE, SOURCE_LATE].contains(&alert.item)) {
-        alert.remedy = Some(format!(
-            "a server is not usable, which also stops a relay with the same settings; see: {check}"
-        ));
+        *alert = alert.clone().with_remedy(remedy.clone());
     }
 }
 
 /// Turns a finding of another module into an alert, and adds the command that explains it.
 pub(crate) fn pointing_to_check(item: &'static str, finding: Finding, table: &TableName) -> Finding {
-    let advice = finding.remedy.map(|remedy| remedy + "; ").unwrap_or_default();
-    alert(item, finding.text, format!("{advice}see: {}", shell::outboxd("check", table)))
+    alert(item, finding.text, finding.steps.then_step("see:", shell::outboxd("check", table)))
 }
 
-fn alert(item: &'static str, text: String, remedy: String) -> Finding {
+fn alert(item: &'static str, text: String, remedy: Remedy) -> Finding {
     Finding::warning(item, text, remedy).fatal_if(true)
 }
 
-fn show(row: i64, table: &TableName) -> String {
-    shell::outboxd(&format!("show row:{row}"), table)
+fn show(row: i64, table: &TableName) -> ShellCommand {
+    shell::outboxd("show", table).value(shell::row(row))
 }
 
 fn due(wait: Wait, table: &TableName) -> Finding {
     let text = format!("the oldest due event has been due for {}", text::age(wait.time));
-    let remedy = format!(
-        "is a relay running? If so, a route's exchange may be missing; see: {}; if no exchange is missing, \
-         {OTHER_CAUSES}; see: {}",
+    let remedy = Remedy::step(
+        "is a relay running? If so, a route's exchange may be missing; see:",
         shell::outboxd("check", table),
-        show(wait.row, table)
-    );
+    )
+    .then_step(format!("if no exchange is missing, {OTHER_CAUSES}; see:"), show(wait.row, table));
     alert(DUE, text, remedy)
 }
 
 /// This is the only alert that reveals a full queue, because rejected events back off and so are never due for long.
 fn refused(wait: Wait, table: &TableName) -> Finding {
-    let Finding { text, remedy, .. } = refused_since(wait.time, false, table);
+    let Finding { text, steps, .. } = refused_since(wait.time, false, table);
     // An event that is never confirmed stays WAITING, so only `show` is sure to explain this alert.
-    alert(
-        REFUSED,
-        text,
-        format!("{}; for the oldest, see: {}", remedy.unwrap_or_default(), show(wait.row, table)),
-    )
+    alert(REFUSED, text, steps.then_step("for the oldest, see:", show(wait.row, table)))
 }
 
 /// Returns the warning that events were refused, the oldest of which has this `age`.
@@ -157,18 +153,24 @@ pub(super) fn refused_since(age: Duration, is_lower_bound: bool, table: &TableNa
     let text = format!("events were refused and will be tried again; the oldest is {age} old");
     let list = shell::outboxd("list --status failed", table);
     let retry = shell::outboxd(RETRY_FAILED, table);
-    Finding::warning(REFUSED, text, format!("see: {list}; to try those again now, run: {retry}"))
+    Finding::warning(
+        REFUSED,
+        text,
+        Remedy::step("see:", list).then_step("to try those again now, run:", retry),
+    )
 }
 
 fn dead(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let events = counted(facts.dead, "dead event waits", "dead events wait")?;
     let [list, retry, skip] =
-        ["list", "retry", "skip"].map(|command| shell::outboxd(&format!("{command} --status dead"), table));
+        ["list", "retry", "skip"].map(|command| shell::outboxd(command, table).words("--status dead"));
     let text = format!("{}{events} for a person", at_least(facts.more_dead));
     Some(alert(
         DEAD,
         text,
-        format!("see: {list}; fix the cause, then run: {retry}; or to give up all dead events, run: {skip}"),
+        Remedy::step("see:", list)
+            .then_step("fix the cause, then run:", retry)
+            .then_step("or to give up all dead events, run:", skip),
     ))
 }
 
@@ -177,7 +179,11 @@ fn held_back(wait: Wait, table: &TableName) -> Finding {
         "an event has been held back for {} by a dead or scheduled event with the same ordering key",
         text::age(wait.time)
     );
-    alert("held_back", text, format!("for the command that releases the key, see: {}", show(wait.row, table)))
+    alert(
+        "held_back",
+        text,
+        Remedy::step("for the command that releases the key, see:", show(wait.row, table)),
+    )
 }
 
 /// An event with a short deadline expires before it is late or DEAD, so no other alert shows that its queue is gone.
@@ -188,10 +194,10 @@ fn expired_after_refusal(facts: &AlertFacts, table: &TableName) -> Option<Findin
     }
     let text =
         format!("{count} events have expired within the last hour, after a failed attempt to send them");
-    let remedy = format!(
+    let remedy = Remedy::step(
         "the relay's log says why the attempts failed; this alert ends within an hour of the last such expiry; if \
-         events expire on purpose, add expired to the setting alert_ignore; see: {}",
-        shell::outboxd("list --status expired --newest", table)
+         events expire on purpose, add expired to the setting alert_ignore; see:",
+        shell::outboxd("list --status expired --newest", table),
     );
     Some(alert("expired", text, remedy))
 }
@@ -203,11 +209,11 @@ fn expired(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
         return None;
     }
     let text = format!("{expired} of the last {recent} events have expired unsent");
-    let remedy = format!(
+    let remedy = Remedy::step(
         "an outage has outlasted their deadline or max_age, or the application sets a wrong deadline; this alert ends \
          an hour after the last expiry, once a later event is published; if events expire on purpose, add expired to \
-         the setting alert_ignore; see: {}",
-        shell::outboxd("list --status expired --newest", table)
+         the setting alert_ignore; see:",
+        shell::outboxd("list --status expired --newest", table),
     );
     Some(alert("expired", text, remedy))
 }
@@ -216,9 +222,9 @@ fn without_status(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let Strays { count, first } = facts.without_status;
     let first = first?;
     let text = format!("events that are never sent, because their status is null or unknown: {count}");
-    let remedy = format!(
-        "set their status to WAITING, or to SKIPPED if they are not to be sent; see: {}",
-        show(first, table)
+    let remedy = Remedy::step(
+        "set their status to WAITING, or to SKIPPED if they are not to be sent; see:",
+        show(first, table),
     );
     Some(alert("unknown_status", text, remedy))
 }
@@ -226,9 +232,9 @@ fn without_status(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
 fn future(facts: &AlertFacts, table: &TableName) -> Option<Finding> {
     let Strays { count, first } = facts.future;
     let first = first?;
-    let remedy = format!(
-        "check the clocks of the application and the database, and the setting time_zone; see: {}",
-        show(first, table)
+    let remedy = Remedy::step(
+        "check the clocks of the application and the database, and the setting time_zone; see:",
+        show(first, table),
     );
     Some(alert("future", format!("events dated in the future: {count}"), remedy))
 }

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::config::Settings;
 use crate::diagnosis::split;
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Kind, Result, Server};
 use crate::event::Reason;
 use crate::outbox::Inspector;
@@ -99,8 +100,10 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
         Finding::ok("broker_node", text)
     });
     let bad = failed.iter().map(|(node, error)| {
-        let remedy =
-            error.remedy().unwrap_or("see that node's log; meanwhile the relay uses the other nodes");
+        let remedy = match error.remedy() {
+            Some(_) => error.steps().clone(),
+            None => "see that node's log; meanwhile the relay uses the other nodes".into(),
+        };
         Finding::warning("broker_node", format!("{node} {}", error.what()), remedy)
     });
     let mut findings: Vec<_> = good.chain(bad).collect();
@@ -225,7 +228,8 @@ fn targets(session: &mut Session, routing: &RouteTable, routes: &mut [Routed]) -
             // A busy queue gets time to answer, but the waits for many silent queues must not add up.
             limit = MISSING_QUEUE_LIMIT;
             let text = format!("it is not known whether queue {queue:?} works: it has not answered in time");
-            let remedy = "look at the queue's state with: rabbitmqctl list_queues";
+            let remedy =
+                Remedy::step("look at the queue's state with:", ShellCommand::new("rabbitmqctl list_queues"));
             let finding = Finding::error("route", Kind::Unavailable(Server::Broker), text);
             findings.push((None, finding.with_remedy(remedy)));
             continue;
@@ -348,12 +352,12 @@ impl Silence {
             _ => format!("a queue behind exchange {exchange:?} and routing key {routing_key:?}"),
         };
         let (cause, others, first_step) = if self.is_queue_at_fault {
-            (queue, "other events are still sent", "")
+            (queue, "other events are still sent", Remedy::default())
         } else {
             (
                 format!("either the broker node or {queue}"),
                 "the relay keeps trying new connections",
-                "check the nodes with: rabbitmqctl cluster_status; ",
+                Remedy::step("check the nodes with:", ShellCommand::new("rabbitmqctl cluster_status")),
             )
         };
         let waiting = if self.is_group {
@@ -364,10 +368,12 @@ impl Silence {
         Finding::warning(
             "destination",
             format!("{cause} confirms nothing that the relay sends, so {waiting}; {others}"),
-            format!(
-                "{first_step}check the queue with: rabbitmqctl list_queues name state; for a quorum \
-                 queue, also run: rabbitmq-queues quorum_status QUEUE"
-            ),
+            first_step
+                .then_step("check the queue with:", ShellCommand::new("rabbitmqctl list_queues name state"))
+                .then_step(
+                    "for a quorum queue, also run:",
+                    ShellCommand::new("rabbitmq-queues quorum_status QUEUE"),
+                ),
         )
     }
 }
@@ -442,10 +448,11 @@ fn hidden(item: &'static str, kind: &str, name: &str) -> Finding {
             "it is not known whether {kind} {name:?} exists: the broker's user has no permission to check \
              that (403)"
         ),
-        format!(
-            "look for the {kind} with: rabbitmqctl list_{kind}s; or run check as a user with the configure \
-             permission on the {kind}"
-        ),
+        Remedy::step(
+            format!("look for the {kind} with:"),
+            ShellCommand::new("rabbitmqctl").value(format!("list_{kind}s")),
+        )
+        .then(format!("or run check as a user with the configure permission on the {kind}")),
     )
 }
 

@@ -2,6 +2,7 @@
 //! is already published. This file does no I/O.
 
 use crate::error::finding::Finding;
+use crate::error::remedy::{Command, Remedy};
 use crate::outbox::Durability;
 use crate::outbox::sql::{self, render};
 
@@ -51,9 +52,8 @@ fn unlogged(tables: &[String]) -> Option<Finding> {
     Some(Finding::warning(
         ITEM,
         format!("{subject} UNLOGGED, so a crash or a failover loses the committed events that wait there"),
-        format!(
-            "choose a quiet time, because readers and writers wait while a table is rewritten, and run: \
-             {statements}"
+        statements.after(
+            "choose a quiet time, because readers and writers wait while a table is rewritten, and run:",
         ),
     ))
 }
@@ -63,7 +63,7 @@ fn asynchronous_defaults(targets: &[String]) -> Option<Finding> {
         return None;
     }
     let statements = statements(targets, |target| format!("alter {target} set synchronous_commit = on"));
-    Some(asynchronous(&listed(targets), &format!("run this and let the writers reconnect: {statements}")))
+    Some(asynchronous(&listed(targets), statements.after("run this and let the writers reconnect:")))
 }
 
 /// Returns what our own session shows about the `synchronous_commit` of the writers' sessions.
@@ -91,14 +91,15 @@ fn own_session(durability: &Durability) -> Option<Finding> {
     }
 }
 
-fn asynchronous(scope: &str, fix: &str) -> Finding {
+fn asynchronous(scope: &str, fix: impl Into<Remedy>) -> Finding {
     Finding::warning(
         ITEM,
         format!(
             "synchronous_commit is off for {scope}, so the relay can publish an event before its commit is on \
              disk, and after a crash consumers know of a change that the database has lost"
         ),
-        format!("let each transaction that writes an event run set local synchronous_commit = on, or {fix}"),
+        fix.into()
+            .after("let each transaction that writes an event run set local synchronous_commit = on, or "),
     )
 }
 
@@ -112,7 +113,6 @@ fn listed(names: &[String]) -> String {
 }
 
 /// Returns a statement for each of the names that [`listed`] shows.
-fn statements(names: &[String], statement: impl Fn(&String) -> String) -> String {
-    let statements: Vec<_> = names.iter().take(NAMED_MAX).map(statement).collect();
-    statements.join("; ")
+fn statements(names: &[String], statement: impl Fn(&String) -> String) -> Remedy {
+    names.iter().take(NAMED_MAX).map(statement).map(Command::Sql).collect()
 }

@@ -8,6 +8,7 @@ use crate::config::Settings;
 use crate::config::TableName;
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
+use crate::error::remedy::Remedy;
 use crate::outbox::{
     AlertFacts, Backlog, BacklogSample, BlockedKeys, Outbox, backoff_end, has_finished_before, sample_backlog,
 };
@@ -89,9 +90,9 @@ pub(crate) fn outlived_retention(outbox: &mut Outbox, settings: &Settings) -> Op
         text::in_words(retention)
     );
     let purge =
-        shell::outboxd(&format!("purge --older-than {}", in_one_unit(retention)), &settings.database.table);
+        shell::outboxd("purge", &settings.database.table).flag("--older-than", in_one_unit(retention));
     let remedy =
-        format!("only outboxd run deletes old events; with outboxd once, run this each night: {purge}");
+        Remedy::step("only outboxd run deletes old events; with outboxd once, run this each night:", purge);
     Some(Finding::warning("retention", text, remedy))
 }
 
@@ -112,8 +113,8 @@ pub(super) fn short_retention(settings: &Settings) -> Option<Finding> {
 }
 
 /// Returns a warning whose remedy is the command `outboxd {arguments}`, which shows the details.
-pub(crate) fn see(text: String, arguments: &str, table: &TableName) -> Finding {
-    Finding::warning(ITEM, text, format!("see: {}", shell::outboxd(arguments, table)))
+pub(crate) fn see(text: String, arguments: &'static str, table: &TableName) -> Finding {
+    Finding::warning(ITEM, text, Remedy::step("see:", shell::outboxd(arguments, table)))
 }
 
 pub(crate) fn blocked(keys: &BlockedKeys, table: &TableName) -> Option<Finding> {
@@ -134,13 +135,13 @@ pub(crate) fn refused(sample: &BacklogSample, table: &TableName) -> Option<Findi
 /// Returns the text to append to a count of events that back off: when the next one is due, and the command that ends
 /// the wait. The text is empty if no event backs off. It is also empty if the query fails, because the note is
 /// optional.
-pub(crate) fn backoff_note(outbox: &mut Outbox, backlog: &Backlog) -> String {
-    let Ok(Some(end)) = backoff_end(outbox, backlog) else { return String::new() };
-    let mut note = format!(", the next is due {}", end.first);
-    if end.has_failed {
-        note += &format!(": to retry now, run {}", shell::outboxd(RETRY_FAILED, outbox.table()));
+pub(crate) fn backoff_note(outbox: &mut Outbox, backlog: &Backlog) -> Remedy {
+    let Ok(Some(end)) = backoff_end(outbox, backlog) else { return Remedy::default() };
+    let next = format!(", the next is due {}", end.first);
+    if !end.has_failed {
+        return next.into();
     }
-    note
+    Remedy::step(format!("{next}: to retry now, run"), shell::outboxd(RETRY_FAILED, outbox.table()))
 }
 
 /// Returns a warning if events have been due for several polls, which suggests that no relay is running. Call it only

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use crate::config::Settings;
 use crate::error::Result;
+use crate::error::remedy::Remedy;
 use crate::outbox::Listener;
 use crate::shell;
 use crate::text;
@@ -30,9 +31,9 @@ pub(super) fn check(Settings { database, listen_url, sources, .. }: &Settings) -
             "trigger",
             "the table has no NOTIFY trigger: events wait for the next poll, unless the application sends \
              a NOTIFY itself",
-            format!(
-                "unless the application uses two-phase commit, create the trigger with: {}",
-                shell::outboxd("init --notify", &database.table)
+            Remedy::step(
+                "unless the application uses two-phase commit, create the trigger with:",
+                shell::outboxd("init --notify", &database.table),
             ),
         )
     };

@@ -4,8 +4,8 @@
 use super::Alert;
 use crate::config::Settings;
 use crate::error::finding::Finding;
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::publisher::{self, QueueCounts, QueueState, Session};
-use crate::shell;
 
 /// The item of the findings of `check`, and of the alert about a queue whose counts are not known.
 const ITEM: &str = "queue";
@@ -53,28 +53,29 @@ fn read_states<'a>(
 
 /// Returns the numbers of the queue's ready messages and consumers, or the warning that says why they are not known.
 fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<QueueCounts, Finding> {
-    let list = rabbitmqctl("list_queues", "name state", settings);
+    let list = rabbitmqctl("list_queues", settings).words("name state");
     let (text, remedy) = match state {
         QueueState::Counted(counts) => return Ok(counts),
         QueueState::Missing(why) => (
             format!("is missing ({why})"),
-            format!(
+            Remedy::step(
                 "if it held messages, follow docs/incident.md before you declare it; otherwise declare it, \
-                 or correct the setting alert_queues; see: {list}"
+                 or correct the setting alert_queues; see:",
+                list,
             ),
         ),
         QueueState::Forbidden => (
             "cannot be counted, because the broker's user has no permission on it".into(),
-            format!(
+            Remedy::step(
                 "add the queue to the user's write permission, or on RabbitMQ 4.2.6 and 4.3.0 to its \
-                 configure permission; see: {}",
-                rabbitmqctl("list_permissions", "", settings)
+                 configure permission; see:",
+                rabbitmqctl("list_permissions", settings),
             ),
         ),
         QueueState::Silent => {
-            ("does not answer".into(), format!("bring the nodes that hold the queue back; see: {list}"))
+            ("does not answer".into(), Remedy::step("bring the nodes that hold the queue back; see:", list))
         }
-        QueueState::Failed(why) => (format!("cannot be counted ({why})"), format!("see: {list}")),
+        QueueState::Failed(why) => (format!("cannot be counted ({why})"), Remedy::step("see:", list)),
     };
     Err(Finding::warning(ITEM, format!("queue {queue:?} {text}"), remedy))
 }
@@ -82,12 +83,13 @@ fn counts(queue: &str, state: QueueState, settings: &Settings) -> Result<QueueCo
 /// Returns the alert about messages that nobody takes, or that are too many. An empty queue needs no consumer.
 fn backlog(queue: &str, counts: QueueCounts, settings: &Settings) -> Option<Finding> {
     let text = described(queue, counts);
-    let list = rabbitmqctl("list_queues", "name messages_ready consumers", settings);
+    let list = rabbitmqctl("list_queues", settings).words("name messages_ready consumers");
     // A site that has switched off the first alert still wants the second one for such a queue.
     if counts.ready > 0 && counts.consumers == 0 && !settings.ignores_alert(NO_CONSUMER) {
-        let remedy = format!(
+        let remedy = Remedy::step(
             "start its consumer; if it is a dead-letter queue, fix the cause, and move the messages back \
-             or delete them (docs/consumers.md); see: {list}"
+             or delete them (docs/consumers.md); see:",
+            list,
         );
         return Some(Finding::warning(NO_CONSUMER, text, remedy));
     }
@@ -96,7 +98,8 @@ fn backlog(queue: &str, counts: QueueCounts, settings: &Settings) -> Option<Find
     if counts.ready <= max || settings.ignores_alert(QUEUE_LENGTH) {
         return None;
     }
-    let remedy = format!("restart its consumers if they hang, or add more if they are too slow; see: {list}");
+    let remedy =
+        Remedy::step("restart its consumers if they hang, or add more if they are too slow; see:", list);
     Some(Finding::warning(QUEUE_LENGTH, format!("{text}, and alert_queue_max is {max}"), remedy))
 }
 
@@ -110,9 +113,8 @@ fn described(queue: &str, QueueCounts { ready, consumers }: QueueCounts) -> Stri
     format!("queue {queue:?} has {ready} ready {messages} and {consumers}")
 }
 
-fn rabbitmqctl(command: &str, columns: &str, settings: &Settings) -> String {
-    let vhost = shell::word(&publisher::vhost(settings.amqp_url.expose()));
-    format!("rabbitmqctl {command} -p {vhost} {columns}").trim_end().into()
+fn rabbitmqctl(command: &'static str, settings: &Settings) -> ShellCommand {
+    ShellCommand::new("rabbitmqctl").words(command).flag("-p", publisher::vhost(settings.amqp_url.expose()))
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 
 use crate::config::TableName;
 use crate::error::finding::Finding;
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Kind, Server};
 use crate::publisher::State;
 use crate::shell;
@@ -39,14 +40,15 @@ impl ServerState {
     pub(crate) fn finding(&self, server: Server, table: &TableName) -> Option<Finding> {
         let (text, see) = match self {
             Self::Unknown | Self::Usable => return None,
-            Self::Blocked(reason) => {
-                (format!("the broker blocks publishers ({reason})"), "rabbitmq-diagnostics alarms".into())
-            }
+            Self::Blocked(reason) => (
+                format!("the broker blocks publishers ({reason})"),
+                ShellCommand::new("rabbitmq-diagnostics alarms"),
+            ),
             Self::Unusable(reason) => {
                 (format!("the {server} is not usable: {reason}"), shell::outboxd("status", table))
             }
         };
-        let remedy = format!("the relay resumes by itself; see: {see}");
+        let remedy = Remedy::step("the relay resumes by itself; see:", see);
         Some(Finding::error("server", Kind::Unavailable(server), text).with_remedy(remedy))
     }
 }

@@ -13,6 +13,7 @@ use std::time::Duration;
 use serde_json::{Value, json};
 
 use crate::error::finding::Finding;
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind};
 use crate::outbox::{Likeness, Peer, Peers, RelayFacts, StandBy};
 use crate::publisher::ConnectedNode;
@@ -26,9 +27,6 @@ pub(crate) const STAND_BY: &str = "stand_by";
 
 const ONE_BROKER: &str = "correct DATABASE_URL or AMQP_URL; to move to a new broker, first stop all relays of the \
     old one; to publish to two brokers, see docs/scaling.md";
-const NAME_IT: &str = "if these are nodes of one cluster, give the cluster a name with: rabbitmqctl \
-    set_cluster_name NAME; then restart the relays; otherwise stop the relay that has the wrong DATABASE_URL or \
-    AMQP_URL";
 const ONE_CONFIGURATION: &str = "if you have just changed the routes, restart the other relays; otherwise put all \
     sources and routes into one configuration, or give each relay its own outbox with the setting table";
 
@@ -99,9 +97,15 @@ impl OtherBroker {
         format!("{}: {}", self.text, self.remedy())
     }
 
-    fn remedy(&self) -> &'static str {
-        if self.is_certain { ONE_BROKER } else { NAME_IT }
+    fn remedy(&self) -> Remedy {
+        if self.is_certain { ONE_BROKER.into() } else { name_the_cluster() }
     }
+}
+
+fn name_the_cluster() -> Remedy {
+    let command = ShellCommand::new("rabbitmqctl set_cluster_name NAME");
+    Remedy::step("if these are nodes of one cluster, give the cluster a name with:", command)
+        .then("then restart the relays; otherwise stop the relay that has the wrong DATABASE_URL or AMQP_URL")
 }
 
 /// The ways in which the brokers of two relays can differ, from the least serious one.
@@ -168,7 +172,7 @@ fn about_stand_by(stand_by: &StandBy, does: &str) -> Finding {
          takes over if that relay stops",
         stand_by.session
     );
-    Finding::warning(STAND_BY, text, NAME_IT)
+    Finding::warning(STAND_BY, text, name_the_cluster())
 }
 
 /// Returns a warning if another relay has different routes. It is no error, because each rollout of a route causes it

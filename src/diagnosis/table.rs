@@ -1,6 +1,7 @@
 //! Checks the outbox table: privileges, columns, constraints, indexes, the claim query's plan, and unreadable rows.
 
 use crate::config::{Settings, Source, TableName};
+use crate::error::remedy::{Command, Remedy};
 use crate::error::{Kind, Result, Server, item};
 use crate::outbox::{EventKind, Grants, Inspector, Onlooker, Plan, Sees};
 use crate::{shell, source, text};
@@ -145,20 +146,23 @@ fn unread_outboxes(settings: &Settings, inspector: &mut Inspector) -> Result<Opt
 }
 
 fn rights(grants: &Grants, names: &[String], role: &str, purges: bool) -> Vec<Finding> {
-    let lacks = |right: &str, remedy: &String| {
+    let lacks = |right: &str, remedy: Remedy| {
         Finding::error(item::GRANTS, Kind::Denied(Server::Database), format!("role {role} lacks {right}"))
             .with_remedy(remedy)
     };
-    let mut findings: Vec<_> =
-        names.iter().zip(&grants.missing).map(|(right, grant)| lacks(right, grant)).collect();
+    let mut findings: Vec<_> = names
+        .iter()
+        .zip(&grants.missing)
+        .map(|(right, grant)| lacks(right, Command::Sql(grant.clone()).into()))
+        .collect();
     if purges {
         if let Some(grant) = &grants.missing_to_purge {
             // People on call run `check` with the relay's configuration, but with a role that must not delete events.
-            let remedy = format!(
-                "only the relay's role needs this privilege for retention; if the relay logs in as this role, \
-                 run: {grant}"
+            let remedy = Remedy::step(
+                "only the relay's role needs this privilege for retention; if the relay logs in as this role, run:",
+                Command::Sql(grant.clone()),
             );
-            findings.push(lacks("delete on the table", &remedy));
+            findings.push(lacks("delete on the table", remedy));
         }
     }
     if findings.is_empty() {
@@ -229,7 +233,7 @@ fn unreadable_sequence(name: &str, role: &str) -> Finding {
         format!(
             "not checked: role {role} may not read {name}, so it is not known whether it is ahead of all ids"
         ),
-        format!("grant select on sequence {name} to {}", text::quote_identifier(role)),
+        Command::Sql(format!("grant select on sequence {name} to {}", text::quote_identifier(role))),
     )
 }
 
@@ -237,12 +241,13 @@ fn unreadable(table: &TableName, inspector: &mut Inspector) -> Result<Vec<Findin
     let found = inspector.unreadable()?;
     let named = |(row, event_id): &(i64, Option<String>)| {
         let event = event_id.as_ref().map(|id| format!(" (event {id:?})")).unwrap_or_default();
-        let show = shell::outboxd(&format!("show row:{row}"), table);
+        let show = shell::outboxd("show", table).value(shell::row(*row));
         Finding::warning(
             "rows",
             format!("row {row}{event} cannot be read, so it is not sent"),
-            format!(
-                "overwrite the unreadable value and retry the event, or skip or delete the event; see: {show}"
+            Remedy::step(
+                "overwrite the unreadable value and retry the event, or skip or delete the event; see:",
+                show,
             ),
         )
     };
@@ -303,7 +308,7 @@ fn planned(table: &TableName, plan: &Plan, bytes: u64) -> Finding {
                 "the claim query does not use the index {index}, and may read all {mebibytes} MiB of the \
                  table"
             ),
-            format!("to create the index if it is missing, run: {}", shell::outboxd("init", table)),
+            Remedy::step("to create the index if it is missing, run:", shell::outboxd("init", table)),
         )
     }
 }
@@ -337,9 +342,9 @@ mod tests {
         let found = rights(&grants, &[], "r", true);
         assert_eq!(found.len(), 1);
         assert_eq!(found[0].text, "role r lacks delete on the table");
-        let steps = crate::error::remedy::steps(found[0].remedy.as_deref().unwrap());
-        let [step] = steps.as_slice() else { panic!("{steps:?}") };
-        assert!(step.words.starts_with("only the relay's role needs this privilege"), "{step:?}");
-        assert_eq!(step.command.as_ref().unwrap().text(), "grant delete on \"app\".\"t\" to \"r\";");
+        let steps = found[0].steps.steps();
+        let [step] = steps else { panic!("{steps:?}") };
+        assert!(step.introduction().starts_with("only the relay's role needs this privilege"), "{step:?}");
+        assert_eq!(step.command.as_ref().unwrap().for_pasting(), "grant delete on \"app\".\"t\" to \"r\";");
     }
 }

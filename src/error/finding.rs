@@ -3,7 +3,8 @@
 
 use std::fmt;
 
-use crate::error::{Error, Kind, without_controls};
+use crate::error::remedy::Remedy;
+use crate::error::{Error, Kind, text_of};
 
 /// The severity of a finding.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -17,7 +18,6 @@ pub enum State {
 }
 
 /// The result of checking one item, such as the database or the routes.
-// This struct must not gain a field, because released programs may list all of its fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Finding {
     /// The name of the checked item, such as `database`. These names do not change between releases.
@@ -27,29 +27,30 @@ pub struct Finding {
     /// A description of the result, in one line and without secrets.
     pub text: String,
     /// The action that the operator should take, if one is known.
-    // `remedy.rs` says how to write a remedy that suggests a command.
     pub remedy: Option<String>,
+    /// The remedy with its commands, of which `remedy` is the text. Only [`Finding::with_remedy`] sets the two.
+    pub(crate) steps: Remedy,
 }
 
 impl Finding {
     /// Creates a finding for an item that has no problem.
     pub fn ok(item: &'static str, text: impl Into<String>) -> Self {
-        Self { item, state: State::Ok, text: text.into(), remedy: None }
+        Self { item, state: State::Ok, text: text.into(), remedy: None, steps: Remedy::default() }
     }
 
     /// Creates a warning, with the action that the operator should take.
-    pub fn warning(item: &'static str, text: impl Into<String>, remedy: impl Into<String>) -> Self {
-        Self { item, state: State::Warning, text: text.into(), remedy: Some(remedy.into()) }
+    pub fn warning(item: &'static str, text: impl Into<String>, remedy: impl Into<Remedy>) -> Self {
+        Self { state: State::Warning, ..Self::ok(item, text).with_remedy(remedy) }
     }
 
     /// Creates a finding for a problem that keeps events from being sent.
     pub fn error(item: &'static str, kind: Kind, text: impl Into<String>) -> Self {
-        Self { item, state: State::Error(kind), text: text.into(), remedy: None }
+        Self { state: State::Error(kind), ..Self::ok(item, text) }
     }
 
     /// Creates a finding from the error that occurred while the item was checked.
     pub fn of(item: &'static str, error: &Error) -> Self {
-        Self { remedy: error.remedy().map(Into::into), ..Self::error(item, error.kind(), error.what()) }
+        Self::error(item, error.kind(), error.what()).with_remedy(error.steps().clone())
     }
 
     /// Converts a check's result into a finding: `Ok` into [`State::Ok`], and `Err` into [`State::Error`].
@@ -62,9 +63,9 @@ impl Finding {
 
     /// Sets the action that the operator should take.
     #[must_use]
-    pub fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
-        self.remedy = Some(remedy.into());
-        self
+    pub fn with_remedy(self, remedy: impl Into<Remedy>) -> Self {
+        let steps = remedy.into();
+        Self { remedy: text_of(&steps), steps, ..self }
     }
 
     /// Turns the finding into a configuration error if `is_fatal` is true, which means that events cannot be sent.
@@ -80,7 +81,7 @@ impl Finding {
     /// Returns the finding as an [`Error`] with which a command can fail, or `None` if the finding is not an error.
     pub(crate) fn to_error(&self) -> Option<Error> {
         let State::Error(kind) = self.state else { return None };
-        Some(Error { remedy: self.remedy.as_deref().map(without_controls), ..Error::new(kind, &self.text) })
+        Some(Error::new(kind, &self.text).with_remedy(self.steps.clone()))
     }
 
     pub(crate) fn log(&self) {

@@ -13,6 +13,7 @@ pub(crate) mod remedy;
 use std::fmt;
 
 use crate::text::escaped;
+use remedy::Remedy;
 
 /// The category of an error's cause. It determines the exit code of the `outboxd` program.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -60,7 +61,9 @@ impl fmt::Display for Server {
 pub struct Error {
     kind: Kind,
     what: String,
+    /// The text of `steps`, which [`Error::remedy`] lends out.
     remedy: Option<String>,
+    steps: Remedy,
     /// The server that this error makes unusable. That is the database unless the kind or the publisher names the
     /// broker.
     server: Server,
@@ -92,6 +95,7 @@ impl Error {
             kind,
             what,
             remedy: None,
+            steps: Remedy::default(),
             server,
             sqlstate: None,
             lacks_free_connection: false,
@@ -117,14 +121,14 @@ impl Error {
     }
 
     /// Sets the action that the operator should take.
-    pub(crate) fn with_remedy(mut self, remedy: impl Into<String>) -> Self {
-        self.remedy = Some(remedy.into());
-        self
+    pub(crate) fn with_remedy(self, remedy: impl Into<Remedy>) -> Self {
+        let steps = remedy.into();
+        Self { remedy: text_of(&steps), steps, ..self }
     }
 
     /// Replaces the error's description, and removes its remedy. Everything else stays, such as the SQLSTATE.
     pub(crate) fn reworded(self, what: &str) -> Self {
-        Self { what: without_controls(what), remedy: None, ..self }
+        Self { what: without_controls(what), ..self.with_remedy("") }
     }
 
     /// Puts `words` and a colon in front of the error's description.
@@ -178,6 +182,11 @@ impl Error {
         self.remedy.as_deref()
     }
 
+    /// Returns the remedy with its commands. It is empty if none is known.
+    pub(crate) fn steps(&self) -> &Remedy {
+        &self.steps
+    }
+
     /// Returns the SQLSTATE, if the error was reported by PostgreSQL or by a pooler. For example, `40P01` is a
     /// deadlock, `40001` a serialization failure, and `23505` a duplicate value, such as an event id.
     ///
@@ -192,6 +201,11 @@ impl Error {
     pub fn is_transient(&self) -> bool {
         matches!(self.kind, Kind::Unavailable(_) | Kind::Conflict)
     }
+}
+
+/// Returns a remedy as one line, or `None` if it is empty.
+fn text_of(remedy: &Remedy) -> Option<String> {
+    (!remedy.is_empty()).then(|| without_controls(&remedy.to_string()))
 }
 
 fn without_controls(text: &str) -> String {

@@ -1,224 +1,278 @@
-//! Finds the commands in a remedy, so that the terminal and the status page can set them apart for copying. This file
-//! does no I/O.
+//! Defines a remedy, which is a list of steps, each of them words or a command. This file does no I/O.
 //!
-//! Code that writes a remedy must keep to three rules:
-//! * A command stands at the remedy's beginning, or after one of the [`INTRODUCTIONS`].
-//! * A command ends the remedy, or is followed by a semicolon and a space.
-//! * A value that somebody else has chosen, such as an event's type or id, is quoted. In a sentence, use `{:?}` or
-//!   `shell::word`. In a command, use `shell::word`, `quote_identifier` or `quote_literal`.
-//!
-//! Nothing within quotes can begin or end a command. Search only remedies, and never the text of a finding or an error,
-//! which may repeat a writer's words without quotes.
+//! The terminal and the status page set a remedy's commands apart for copying. Only a [`Command`] counts as one, and
+//! nothing searches a text for commands. So no type, key, id or error from a table can become a command.
 
-/// This text joins the steps of a remedy.
+use std::fmt;
+
+use crate::text::shell_word;
+
+/// This text joins the steps of a remedy on one line.
 const SEPARATOR: &str = "; ";
 
-/// A command may begin after each of these texts.
-const INTRODUCTIONS: [&str; 4] = [SEPARATOR, ": ", "run ", "see "];
-
-/// These are the commands of `outboxd` that remedies suggest. Any other word after `outboxd` continues a sentence.
-const SUGGESTED: [&str; 10] =
-    ["adopt", "check", "init", "list", "purge", "replay", "retry", "show", "skip", "status"];
+/// What an operator should do. A text converts to a remedy of only words, and the default remedy is empty.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Remedy {
+    steps: Vec<Step>,
+}
 
 /// A part of a remedy: some words, and the command that they lead to.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Step {
-    /// The words end with a colon if a command follows. They are empty if the command follows another one directly, or
-    /// begins the remedy.
-    pub(crate) words: String,
+    /// The words are empty if the command follows another one directly, or begins the remedy.
+    words: String,
     /// Only the last step of a remedy can lack a command.
     pub(crate) command: Option<Command>,
 }
 
-/// A suggested command, as it is to be pasted.
+/// A command that a remedy suggests.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Command {
-    Shell(String),
-    /// The statement ends with a semicolon, without which `psql` would not run it.
+    Shell(ShellCommand),
+    /// One statement without its semicolon. Its names are quoted already, because most of them come from the catalog in
+    /// that form.
     Sql(String),
 }
 
+/// A program with its arguments. The values are quoted when the command is printed, and not before.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct ShellCommand {
+    pub(crate) variables: Vec<Variable>,
+    /// The program's name, and the arguments that say what it is to do.
+    pub(crate) arguments: Vec<Argument>,
+    /// The flags that choose the outbox and the servers. They stand last, because they matter least to a reader.
+    pub(crate) settings: Vec<Argument>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Argument {
+    /// One or more words of our own, which need no quotes. The lifetime keeps other people's text out.
+    Words(&'static str),
+    Value(String),
+    Flag {
+        name: String,
+        value: String,
+    },
+}
+
+/// An environment variable that is set for one command.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct Variable {
+    pub(crate) name: String,
+    /// This is `None` if the value must not be shown. A shell that lacks the variable then says so, and does not run
+    /// the command.
+    pub(crate) value: Option<String>,
+}
+
+impl Remedy {
+    /// Returns a remedy whose `words` lead to a command, as in `create it with:` and `outboxd init`.
+    pub(crate) fn step(words: impl Into<String>, command: impl Into<Command>) -> Self {
+        Self { steps: vec![Step { words: words.into(), command: Some(command.into()) }] }
+    }
+
+    /// Appends the steps of another remedy.
+    pub(crate) fn then(mut self, next: impl Into<Self>) -> Self {
+        for step in next.into().steps {
+            match self.steps.last_mut() {
+                Some(last) if last.command.is_none() => {
+                    last.words = format!("{}{SEPARATOR}{}", last.words, step.words);
+                    last.command = step.command;
+                }
+                _ => self.steps.push(step),
+            }
+        }
+        self
+    }
+
+    /// Appends `words` and the command that they lead to.
+    pub(crate) fn then_step(self, words: impl Into<String>, command: impl Into<Command>) -> Self {
+        self.then(Self::step(words, command))
+    }
+
+    /// Begins the remedy's first sentence with `words`, which include any space that should follow them.
+    pub(crate) fn after(mut self, words: &str) -> Self {
+        match self.steps.first_mut() {
+            Some(first) => first.words.insert_str(0, words),
+            None => return words.into(),
+        }
+        self
+    }
+
+    pub(crate) fn steps(&self) -> &[Step] {
+        &self.steps
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.steps.is_empty()
+    }
+}
+
+impl Step {
+    /// Returns the words for a layout that shows the command below them, where they end with a colon.
+    pub(crate) fn introduction(&self) -> String {
+        let words = self.words.trim_end().trim_end_matches([':', ';']);
+        match self.command {
+            None => self.words.clone(),
+            Some(_) if words.is_empty() => String::new(),
+            Some(_) => format!("{words}:"),
+        }
+    }
+}
+
 impl Command {
-    /// Returns the command that `text` is, or `None` if the text is a sentence.
-    fn parse(text: &str) -> Option<Self> {
-        let words: Vec<_> = words(text).into_iter().skip_while(|word| is_assignment(word)).collect();
-        let shell = || Some(Self::Shell(text.into()));
-        let sql = || Some(Self::Sql(format!("{text};")));
-        match words.as_slice() {
-            ["outboxd", name, ..] if SUGGESTED.contains(name) => shell(),
-            ["rabbitmqctl" | "rabbitmq-diagnostics" | "rabbitmq-queues" | "openssl", _, ..] => shell(),
-            ["alter", "table" | "type" | "sequence" | "role" | "database", ..] => sql(),
-            ["create", "index" | "unique" | "policy", ..] | ["drop", "index", ..] => sql(),
-            ["insert", "into", ..] | ["revoke", "all", "on", ..] => sql(),
-            ["select", call] if call.ends_with(')') => sql(),
-            // A GRANT statement ends with one word, the role's name. Advice such as "grant ... to the role" does not.
-            ["grant", .., "to", _] => sql(),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn text(&self) -> &str {
+    /// Returns the command as it is to be pasted. Without the semicolon, `psql` would not run a statement.
+    pub(crate) fn for_pasting(&self) -> String {
         match self {
-            Self::Shell(text) | Self::Sql(text) => text,
+            Self::Shell(command) => command.to_string(),
+            Self::Sql(statement) => format!("{statement};"),
         }
     }
 }
 
-/// Splits a remedy after each of its commands.
-pub(crate) fn steps(remedy: &str) -> Vec<Step> {
-    let mut steps = Vec::new();
-    let mut rest = remedy;
-    while let Some((before, command, after)) = first_command(rest) {
-        let words = before.trim_end().trim_end_matches([':', ';']);
-        let words = if words.is_empty() { String::new() } else { format!("{words}:") };
-        steps.push(Step { words, command: Some(command) });
-        rest = after;
+impl ShellCommand {
+    /// Begins a command with the program's name and its first arguments.
+    pub(crate) fn new(words: &'static str) -> Self {
+        Self::default().words(words)
     }
-    if !rest.is_empty() {
-        steps.push(Step { words: rest.into(), command: None });
+
+    pub(crate) fn words(mut self, words: &'static str) -> Self {
+        self.arguments.push(Argument::Words(words));
+        self
     }
-    steps
-}
 
-/// Returns the first command in `text`, with the text before it and the text after it.
-fn first_command(text: &str) -> Option<(&str, Command, &str)> {
-    unquoted_splits(text, Syntax::Sentence).find_map(|(before, rest)| {
-        if !before.is_empty() && !INTRODUCTIONS.iter().any(|words| before.ends_with(words)) {
-            return None;
-        }
-        let (candidate, after) = split_unquoted(rest, SEPARATOR).unwrap_or((rest, ""));
-        Some((before, Command::parse(candidate)?, after))
-    })
-}
-
-/// Splits a command into its words. A quoted value is one word, even if it has spaces.
-fn words(command: &str) -> Vec<&str> {
-    let mut words = Vec::new();
-    let mut rest = command;
-    while let Some((word, after)) = split_unquoted(rest, " ") {
-        words.push(word);
-        rest = after;
+    pub(crate) fn value(mut self, value: impl fmt::Display) -> Self {
+        self.arguments.push(Argument::Value(value.to_string()));
+        self
     }
-    words.push(rest);
-    words
+
+    pub(crate) fn flag(mut self, name: &'static str, value: impl fmt::Display) -> Self {
+        self.arguments.push(Argument::flag(name, value));
+        self
+    }
 }
 
-/// Returns whether a word sets an environment variable for a command, as `PGHOST=db` does.
-fn is_assignment(word: &str) -> bool {
-    word.split_once('=').is_some_and(|(name, _)| name.chars().all(|c| c.is_ascii_uppercase() || c == '_'))
+impl Argument {
+    pub(crate) fn flag(name: impl Into<String>, value: impl fmt::Display) -> Self {
+        Self::Flag { name: name.into(), value: value.to_string() }
+    }
 }
 
-/// Splits a command at the first `separator` that is not within quotes.
-fn split_unquoted<'a>(command: &'a str, separator: &str) -> Option<(&'a str, &'a str)> {
-    unquoted_splits(command, Syntax::Command)
-        .find_map(|(before, rest)| Some((before, rest.strip_prefix(separator)?)))
+impl From<String> for Remedy {
+    fn from(words: String) -> Self {
+        if words.is_empty() { Self::default() } else { Self { steps: vec![Step { words, command: None }] } }
+    }
 }
 
-/// The rules by which a text is quoted.
-#[derive(Clone, Copy, PartialEq)]
-enum Syntax {
-    /// A single quote after a letter is an apostrophe. Within double quotes, a backslash escapes the next character.
-    Sentence,
-    /// Every quote counts. Within quotes, a backslash is an ordinary character, as it is for a shell and in SQL.
-    Command,
+impl From<&str> for Remedy {
+    fn from(words: &str) -> Self {
+        words.to_owned().into()
+    }
 }
 
-/// Splits `text` in two before each character that is neither within quotes nor escaped.
-fn unquoted_splits(text: &str, syntax: Syntax) -> impl Iterator<Item = (&str, &str)> {
-    let mut open_quote = None;
-    let mut is_escaped = false;
-    text.char_indices().filter_map(move |(at, c)| {
-        let (before, rest) = text.split_at(at);
-        if is_escaped {
-            is_escaped = false;
-            return None;
+impl From<&String> for Remedy {
+    fn from(words: &String) -> Self {
+        words.clone().into()
+    }
+}
+
+impl From<Command> for Remedy {
+    fn from(command: Command) -> Self {
+        Self::step("", command)
+    }
+}
+
+impl From<ShellCommand> for Command {
+    fn from(command: ShellCommand) -> Self {
+        Self::Shell(command)
+    }
+}
+
+impl<T: Into<Remedy>> FromIterator<T> for Remedy {
+    fn from_iter<I: IntoIterator<Item = T>>(remedies: I) -> Self {
+        remedies.into_iter().fold(Self::default(), Self::then)
+    }
+}
+
+impl fmt::Display for Remedy {
+    /// Writes the remedy as one sentence, for a pipe, JSON or the log.
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for (index, Step { words, command }) in self.steps.iter().enumerate() {
+            let separator = if index == 0 { "" } else { SEPARATOR };
+            write!(f, "{separator}{words}")?;
+
+            let space = if words.is_empty() || words.ends_with(' ') { "" } else { " " };
+            match command {
+                Some(Command::Shell(command)) => write!(f, "{space}{command}")?,
+                Some(Command::Sql(statement)) => write!(f, "{space}{statement}")?,
+                None => {}
+            }
         }
+        Ok(())
+    }
+}
 
-        let is_outside = open_quote.is_none();
-        let is_sentence = syntax == Syntax::Sentence;
-        match (open_quote, c) {
-            (None, '\\') => is_escaped = true,
-            (Some('"'), '\\') if is_sentence => is_escaped = true,
-            (None, '\'') if is_sentence && before.ends_with(char::is_alphanumeric) => {}
-            (None, '\'' | '"') => open_quote = Some(c),
-            (Some(quote), _) if c == quote => open_quote = None,
-            _ => {}
+impl fmt::Display for ShellCommand {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let variables = self.variables.iter().map(Variable::to_string);
+        let arguments = self.arguments.iter().chain(&self.settings).map(Argument::to_string);
+        f.write_str(&variables.chain(arguments).collect::<Vec<_>>().join(" "))
+    }
+}
+
+impl fmt::Display for Argument {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Words(words) => f.write_str(words),
+            Self::Value(value) => f.write_str(&shell_word(value)),
+            // As a word of its own, this value would be taken for another flag.
+            Self::Flag { name, value } if value.starts_with('-') => write!(f, "{name}={}", shell_word(value)),
+            Self::Flag { name, value } => write!(f, "{name} {}", shell_word(value)),
         }
-        is_outside.then_some((before, rest))
-    })
+    }
+}
+
+impl fmt::Display for Variable {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let name = &self.name;
+        match &self.value {
+            Some(value) => write!(f, "{name}={}", shell_word(value)),
+            None => write!(f, "{name}=${{{name}:?}}"),
+        }
+    }
 }
 
 #[cfg(test)]
 mod tests {
-    use proptest::prelude::*;
-
     use super::*;
-    use crate::testing::remedies::{commands, hostile_text};
-    use crate::text::{quote_identifier, quote_literal, shell_word};
 
     #[test]
-    fn a_remedy_is_split_after_each_command() {
-        let step = |words: &str, command| Step { words: words.into(), command };
-        let shell = |text: &str| Some(Command::Shell(text.into()));
-        let sql = |text: &str| Some(Command::Sql(text.into()));
+    fn words_join_the_step_of_the_command_that_they_lead_to() {
+        let remedy = Remedy::from("is it running?")
+            .then_step("see:", ShellCommand::new("outboxd list"))
+            .then_step("then run", ShellCommand::new("outboxd init"))
+            .then(Command::Sql("drop index i".into()))
+            .then("")
+            .then("that is all");
         assert_eq!(
-            steps("is it running? If so, wait; see: outboxd list; then run outboxd init; that is all"),
-            [
-                step("is it running? If so, wait; see:", shell("outboxd list")),
-                step("then run:", shell("outboxd init")),
-                step("that is all", None),
-            ]
+            remedy.to_string(),
+            "is it running?; see: outboxd list; then run outboxd init; drop index i; that is all"
         );
+        let introductions: Vec<_> = remedy.steps().iter().map(Step::introduction).collect();
+        assert_eq!(introductions, ["is it running?; see:", "then run:", "", "that is all"]);
+    }
+
+    #[test]
+    fn a_command_quotes_its_values_and_shows_no_secret_variable() {
+        let variable =
+            |name: &str, value: Option<&str>| Variable { name: name.into(), value: value.map(Into::into) };
+        let command = ShellCommand {
+            variables: vec![variable("PGHOST", Some("a b")), variable("URL", None)],
+            settings: vec![Argument::flag("--table", "t")],
+            ..ShellCommand::new("outboxd retry")
+        };
         assert_eq!(
-            steps("grant select on t to r; alter role r bypassrls"),
-            [step("", sql("grant select on t to r;")), step("", sql("alter role r bypassrls;"))]
+            command.flag("--key", "it's; x").flag("--type", "--all").value("").to_string(),
+            r"PGHOST='a b' URL=${URL:?} outboxd retry --key 'it'\''s; x' --type='--all' '' --table t"
         );
-        assert_eq!(steps(""), []);
-    }
-
-    #[test]
-    fn commands_for_a_shell_and_for_psql_are_found() {
-        for (remedy, expected) in [
-            ("free some space; see rabbitmq-diagnostics alarms", "rabbitmq-diagnostics alarms"),
-            ("check the user's role; see: rabbitmqctl list_queues -p /", "rabbitmqctl list_queues -p /"),
-            ("see: PGHOST='a b' URL=${URL:?} outboxd status", "PGHOST='a b' URL=${URL:?} outboxd status"),
-            (r"see: outboxd show 'event:it'\''s; x'; or wait", r"outboxd show 'event:it'\''s; x'"),
-            ("convert it with: openssl pkey -in a.key", "openssl pkey -in a.key"),
-            ("end it with: select pg_terminate_backend(7)", "select pg_terminate_backend(7);"),
-            (r#"grant update (a, b) on "t" to "my role""#, r#"grant update (a, b) on "t" to "my role";"#),
-            ("grant select on t to the relay's role, or drop the index: drop index i", "drop index i;"),
-            ("with outboxd once, run this each night: outboxd purge", "outboxd purge"),
-        ] {
-            assert_eq!(commands(remedy), [expected], "{remedy}");
-        }
-    }
-
-    #[test]
-    fn a_sentence_that_begins_like_a_command_is_no_command() {
-        for remedy in [
-            "outboxd is tested on RabbitMQ 4.3",
-            "no password is checked: run outboxd as the system user",
-            "grant the relay's role the privilege",
-            "grant pg_read_all_stats to the role, to see how long the snapshot has been held",
-            "the role needs these privileges: grant select, delete on the table",
-            "drop only partitions without WAITING events",
-            "create it yourself",
-            "select the events with --type",
-        ] {
-            assert_eq!(steps(remedy), [Step { words: remedy.into(), command: None }]);
-        }
-    }
-
-    proptest! {
-        #[test]
-        fn no_quoted_value_adds_changes_or_ends_a_command(
-            [name, id, key, table, label] in prop::array::uniform5(hostile_text()),
-        ) {
-            let shell = format!("outboxd retry --key {} --json", shell_word(&key));
-            let sql = format!("insert into {} values ({})", quote_identifier(&table), quote_literal(&label));
-            let id = shell_word(&id);
-            let remedy = format!("check the relay's queue {name:?}, or use {id}; run: {shell}; {sql}; or wait");
-            prop_assert_eq!(commands(&remedy), [shell, sql + ";"]);
-        }
     }
 }

@@ -7,6 +7,7 @@ use crate::config::TableName;
 use crate::diagnosis::{alerts, events};
 use crate::error::Server;
 use crate::error::finding::Finding;
+use crate::error::remedy::Remedy;
 use crate::relay::subject;
 use crate::shell;
 
@@ -96,7 +97,7 @@ pub(super) fn findings(numbers: &Numbers, table: &TableName) -> Vec<Finding> {
         for alert in alerts.iter().cloned() {
             all.push(match alert.item {
                 // The usual advice asks whether a relay is running.
-                alerts::DUE => alert.with_remedy(format!("see: {}", shell::outboxd("status", table))),
+                alerts::DUE => alert.with_remedy(Remedy::step("see:", shell::outboxd("status", table))),
                 alerts::DEAD => with_cause(alert, numbers.dead_cause.as_deref()),
                 _ => alert,
             });

@@ -15,7 +15,7 @@ use super::numbers::{Numbers, ServerRecord};
 use crate::config::{Database, Secret, Settings, TableName};
 use crate::diagnosis::ServerState;
 use crate::error::finding::{Finding, State};
-use crate::error::remedy::{Command, Step, steps};
+use crate::error::remedy::{Command, ShellCommand};
 use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX, Refusals, with_new_causes};
 use crate::publisher;
 use crate::shell;
@@ -51,11 +51,11 @@ impl Deployment {
             silence_max: health::silence_max(config.database.open_timeout),
         }
     }
+}
 
-    /// Renders an `outboxd` command line for this relay's table, for the operator to copy.
-    fn command(&self, arguments: &str) -> Markup {
-        html! { code.command { (shell::outboxd(arguments, &self.table)) } }
-    }
+/// Renders a command for the operator to copy.
+fn command_box(command: &ShellCommand) -> Markup {
+    html! { code.command { (command) } }
 }
 
 /// Renders the status page from the current numbers.
@@ -256,7 +256,7 @@ impl Page<'_> {
                 }
                 p.faint { (group.reason()) }
                 div.commands {
-                    (self.deployment.command(&group.retry_arguments()))
+                    (command_box(&group.retry_command(&self.deployment.table)))
                     @if let Some(note) = group.deadline_note() { span.faint { (note) } }
                 }
             } } }
@@ -283,8 +283,9 @@ impl Page<'_> {
         let class = if head.status == "DEAD" { "bad" } else { "warn" };
         // The commands name the event by row id. With `--key --head`, a command copied from an outdated page could hit
         // the key's next event instead.
-        let action = |verb: &str, effect: &str| {
-            let command = self.deployment.command(&format!("{verb} --id row:{}", head.id));
+        let action = |verb, effect: &str| {
+            let command =
+                command_box(&shell::outboxd(verb, &self.deployment.table).flag("--id", shell::row(head.id)));
             html! { div.commands { (command) span.faint { (effect) } } }
         };
         html! { li {
@@ -332,7 +333,7 @@ impl Page<'_> {
             h2 { "Last failures " span { "as this relay saw them" } }
             @if rows.is_empty() { p.faint { "None since the start." } } @else {
                 ul.rows { @for row in rows { li { (row) } } }
-                (self.deployment.command("list --status failed,dead"))
+                (command_box(&shell::outboxd("list --status failed,dead", &self.deployment.table)))
             }
         }
     }
@@ -390,7 +391,7 @@ fn title(findings: &[Finding]) -> &'static str {
 }
 
 /// Renders a finding for the top of the page. The part of its text before the first colon becomes the headline.
-fn banner(Finding { state, text, remedy, .. }: &Finding) -> Markup {
+fn banner(Finding { state, text, steps, .. }: &Finding) -> Markup {
     let (headline, cause) = text.split_once(": ").unwrap_or((text, ""));
     let (first, rest) = headline.split_at_checked(1).unwrap_or(("", headline));
     let class = match state {
@@ -401,11 +402,11 @@ fn banner(Finding { state, text, remedy, .. }: &Finding) -> Markup {
     html! { section.verdict.(class) {
         b { (first.to_uppercase()) (rest) }
         @if !cause.is_empty() { p { (cause) } }
-        @for Step { words, command } in steps(remedy.as_deref().unwrap_or_default()) { div.commands {
-            (words)
-            @match command {
-                Some(Command::Shell(line)) => code.command { (line) },
-                Some(Command::Sql(statement)) => code.command.sql { (statement) },
+        @for step in steps.steps() { div.commands {
+            (step.introduction())
+            @match &step.command {
+                Some(Command::Shell(command)) => (command_box(command)),
+                Some(statement) => code.command.sql { (statement.for_pasting()) },
                 None => {}
             }
         } }

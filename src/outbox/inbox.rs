@@ -33,6 +33,7 @@ use postgres::error::SqlState;
 use postgres::{Client, Transaction};
 
 use crate::config::{Database, Settings, TableName};
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result};
 use crate::message::SHORT_STRING_MAX;
 
@@ -44,7 +45,6 @@ use super::sql::{self, ClientExt, bigint, schema, values};
 use super::table::{QueryResult, protect};
 
 const PURGING: &str = "purging event_inbox";
-const INIT: &str = "create it with: outboxd init --inbox";
 
 /// The default remedy for a missing privilege is written for a relay's role, but the inbox uses the consumer's role.
 const PRIVILEGES: &str = "docs/privileges.md lists the privileges that a consumer's role needs";
@@ -110,7 +110,7 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
     let written =
         transaction.changed(sql::inbox::FIRST_TIME, values![consumer, event_id]).map_err(|error| {
             let ours = failure_needing("recording the event in event_inbox", &error, PRIVILEGES);
-            with_inbox_remedy(of_application(ours), &error, INIT)
+            with_inbox_remedy(of_application(ours), &error, create_it())
         })?;
     Ok(written == 1)
 }
@@ -134,7 +134,8 @@ pub fn first_time(transaction: &mut Transaction<'_>, consumer: &str, event_id: &
 /// Fails if the database returns an error. The rows that were deleted before the error stay deleted.
 pub fn purge(client: &mut Client, older_than: Duration, limit: u64) -> Result<u64> {
     let purged = record_purge(client, older_than).and_then(|before| delete_old(client, before, limit));
-    purged.map_err(|error| with_inbox_remedy(failure_needing(PURGING, &error, PRIVILEGES), &error, INIT))
+    purged
+        .map_err(|error| with_inbox_remedy(failure_needing(PURGING, &error, PRIVILEGES), &error, create_it()))
 }
 
 fn delete_old(client: &mut Client, before: SystemTime, limit: u64) -> QueryResult<u64> {
@@ -239,9 +240,13 @@ pub(crate) fn check_name(what: &str, text: &str) -> Result<()> {
 
 /// Sets `remedy` on the error `ours` if `error` says that a table does not exist. The default remedy is written for a
 /// missing outbox, not a missing inbox.
-pub(crate) fn with_inbox_remedy(ours: Error, error: &postgres::Error, remedy: &str) -> Error {
+pub(crate) fn with_inbox_remedy(ours: Error, error: &postgres::Error, remedy: Remedy) -> Error {
     match error.code() {
         Some(&SqlState::UNDEFINED_TABLE) => ours.with_remedy(remedy),
         _ => ours,
     }
+}
+
+fn create_it() -> Remedy {
+    Remedy::step("create it with:", ShellCommand::new("outboxd init --inbox"))
 }

@@ -217,7 +217,7 @@ impl Nodes {
         let decisive = failures.iter().map(|(_, error)| error).min_by_key(|error| !error.is_transient());
         let kind = decisive.map_or(Kind::Internal, Error::kind);
         let error = Error::new(kind, format!("connecting to broker {broker} {what}"));
-        decisive.and_then(Error::remedy).into_iter().fold(error, Error::with_remedy)
+        error.with_remedy(decisive.map(Error::steps).cloned().unwrap_or_default())
     }
 }
 

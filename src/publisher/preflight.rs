@@ -189,7 +189,7 @@ impl Session {
             self.request_about(exchange, missing, |client| client.declare_exchange_passively(exchange));
         let mut lookup = self.lookup_result(answer)?;
         if let LookupResult::Unusable(Reason::NoExchange, why) = &mut lookup {
-            why.remedy = Some(format!("declare exchange \"{exchange}\", or correct its name"));
+            *why = why.clone().with_remedy(format!("declare exchange {exchange:?}, or correct its name"));
         }
         self.exchanges.known.insert(exchange.into(), lookup.clone());
         Ok(lookup)

@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use crossbeam_channel::TryRecvError;
 
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result, Server};
 use crate::event::last_error::ALARM;
 use crate::event::{Attempt, Outcome, Reason};
@@ -54,8 +55,10 @@ pub enum Alarms {
 
 /// Returns the error to report when the broker blocks publishers because of an alarm.
 pub fn blocked(reason: &str) -> Error {
-    Error::new(Kind::Unavailable(Server::Broker), format!("{ALARM} ({reason})"))
-        .with_remedy("free memory or disk space on the broker; see rabbitmq-diagnostics alarms")
+    Error::new(Kind::Unavailable(Server::Broker), format!("{ALARM} ({reason})")).with_remedy(Remedy::step(
+        "free memory or disk space on the broker; see",
+        ShellCommand::new("rabbitmq-diagnostics alarms"),
+    ))
 }
 
 /// Returns the error to report when the connection to the broker has been lost.

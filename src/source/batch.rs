@@ -17,6 +17,7 @@ use super::table::SourceTable;
 use super::transaction::{self, Access};
 use crate::config::TableName;
 use crate::error::Error;
+use crate::error::remedy::Remedy;
 use crate::event::last_error::RESENT;
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{ClientExt, Step, columns, source, values};
@@ -201,7 +202,8 @@ pub(super) fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) 
         Some("long_key") => stuck("ordering_key has more than 1024 bytes", FIX_ROW),
         Some("long_id") => stuck("event_id has more than 255 bytes", FIX_ROW),
         Some("narrow_id") => {
-            stuck("event_id is too long for the outbox", &widen_event_id(&table.config.database.table))
+            let widen = widen_event_id(&table.config.database.table);
+            RowOutcome::Stuck(Some(problem("event_id is too long for the outbox", widen)))
         }
         Some(FAR_TIME) => stuck(
             "created_at or available_at is more than 100 years ahead",
@@ -216,15 +218,15 @@ pub(super) fn outcome(state: Option<&str>, event_id: &str, table: &SourceTable) 
 /// Returns the outcome of a row whose event id belongs to a different event. The remedy deletes that event only if it
 /// is published, because the outbox may have the only copy of an unsent one.
 fn id_taken(event_id: &str, is_published: bool, outbox: &TableName) -> RowOutcome {
-    let event = shell::word(&format!("event:{event_id}"));
-    let (advice, introduction, arguments) = if is_published {
+    let event = format!("event:{event_id}");
+    let (advice, introduction, command) = if is_published {
         (
             "if it corrects the published event, send it with the same id by deleting that event",
             ":",
-            format!("purge --id {event} --status published --older-than 0s"),
+            shell::outboxd("purge", outbox).flag("--id", event).words("--status published --older-than 0s"),
         )
     } else {
-        ("the event in the outbox is not PUBLISHED", ", see:", format!("show {event}"))
+        ("the event in the outbox is not PUBLISHED", ", see:", shell::outboxd("show", outbox).value(event))
     };
     // A control character is printed as an escape, so a pasted command would name another event.
     let of_event = if event_id.contains(is_hidden) {
@@ -237,15 +239,16 @@ fn id_taken(event_id: &str, is_published: bool, outbox: &TableName) -> RowOutcom
             "{advice}; its event_id has a control character, so find the event with outboxd list, and give \
              the number in its column ID to {step}"
         )
+        .into()
     } else {
-        format!("{advice}{introduction} {}", shell::outboxd(&arguments, outbox))
+        Remedy::step(format!("{advice}{introduction}"), command)
     };
     RowOutcome::Stuck(Some(problem(
         format!("the outbox has a different event with event_id {event_id:?}"),
-        format!(
-            "if the row is a new event, give it an id of its own, or leave event_id out of the [[source]]; \
-             {of_event}"
-        ),
+        Remedy::from(
+            "if the row is a new event, give it an id of its own, or leave event_id out of the [[source]]",
+        )
+        .then(of_event),
     )))
 }
 
@@ -267,7 +270,7 @@ fn outbox_fault(client: &mut Client, table: &SourceTable, error: postgres::Error
         if db.constraint().is_some() && client.value(source::IS_ON_ID, index.or(&table.names()))? {
             let what = "the outbox's sequence returns ids that are already in use, as happens after \
                 logical replication or copying the table";
-            return outage(what, format!("run {}", init_command(&table.config.database.table)));
+            return outage(what, Remedy::step("run", init_command(&table.config.database.table)));
         }
     }
     Ok(match Fault::from(error) {
@@ -334,7 +337,7 @@ mod tests {
                 let RowOutcome::Stuck(Some(error)) = id_taken(&id, is_published, &outbox) else {
                     panic!("the row must be stuck");
                 };
-                let printed = commands(&one_line(error.remedy().unwrap()));
+                let printed = commands(error.steps());
                 let can_be_pasted = one_line(&id) == id;
                 prop_assert_eq!(printed, Vec::from_iter(can_be_pasted.then_some(expected)));
             }

@@ -164,7 +164,7 @@ fn error_on_row(table: &SourceTable, key: &str, code: &str) -> Error {
     if key != "payload" || code != SqlState::CHARACTER_NOT_IN_REPERTOIRE.code() {
         return problem(format!("`{key}` fails: {} (SQLSTATE {code})", words::value(code)), FIX_ROW);
     }
-    problem("payload is not UTF-8 text", format!("to allow binary payloads, {}", take_bytes(table)))
+    problem("payload is not UTF-8 text", take_bytes(table).after("to allow binary payloads, "))
 }
 
 #[cfg(test)]

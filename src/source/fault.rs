@@ -3,6 +3,7 @@
 
 use postgres::error::{ErrorPosition, SqlState};
 
+use crate::error::remedy::Remedy;
 use crate::error::{Error, Kind};
 use crate::outbox::connect::cause::Cause;
 use crate::outbox::connect::failure::{failure, function_frame, waited_for_table};
@@ -87,6 +88,6 @@ pub(super) const FIX_ROW: &str =
     "fix the row or the [[source]], or mark the row as done so that it is never sent";
 
 /// Returns an error that lasts until the operator fixes it, by changing the `[[source]]`, the table or a row.
-pub(super) fn problem(what: impl Into<String>, remedy: impl Into<String>) -> Error {
+pub(super) fn problem(what: impl Into<String>, remedy: impl Into<Remedy>) -> Error {
     Error::new(Kind::Configuration, what).with_remedy(remedy)
 }

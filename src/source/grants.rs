@@ -7,6 +7,7 @@ use super::group::grouped;
 use super::table::{outage_of, tables};
 use crate::config::{Settings, Source, TableName};
 use crate::error::finding::Finding;
+use crate::error::remedy::{Command, Remedy};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::session::SessionOpener;
 use crate::outbox::sql::{ClientExt, quoted_table, survey, values, with_parts};
@@ -29,9 +30,10 @@ pub(super) fn missing(
         deletes = source.deletes(),
         has_ids = source.get("event_id").is_some(),
     ];
-    let grants: Option<String> = client.value(&with_parts(survey::GRANTS), values)?;
+    let grants: Option<Vec<String>> = client.value(&with_parts(survey::GRANTS), values)?;
     let Some(grants) = grants else { return Ok(None) };
-    Ok(Some(problem("the role lacks privileges", grants).of_kind(Kind::Denied(Server::Database))))
+    let remedy = Remedy::from_iter(grants.into_iter().map(Command::Sql));
+    Ok(Some(problem("the role lacks privileges", remedy).of_kind(Kind::Denied(Server::Database))))
 }
 
 /// Returns the findings of [`missing`] for all sources. Unlike a survey, this works for a role that may not read the

@@ -5,11 +5,12 @@ use std::collections::HashMap;
 
 use crate::config::TableName;
 use crate::error::finding::Finding;
+use crate::error::remedy::Remedy;
 
 /// Findings are merged only if the tables of more than this many schemas have the problem.
 const SEPARATE_MAX: usize = 3;
 
-/// A finding about one table of a source. `Finding` is a released type, and cannot gain these fields.
+/// A finding about one table of a source.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct TableFinding {
     pub(crate) finding: Finding,
@@ -42,8 +43,7 @@ fn merged(group: &[&TableFinding]) -> Vec<Finding> {
     };
 
     let text = format!("{} (the first of {tables} tables with this problem)", first.text);
-    let mut remedies: Vec<_> = group.iter().filter_map(|member| member.finding.remedy.as_deref()).collect();
+    let mut remedies: Vec<_> = group.iter().map(|member| member.finding.steps.clone()).collect();
     remedies.dedup();
-    let remedy = if remedies.is_empty() { None } else { Some(remedies.join("; ")) };
-    vec![Finding { text, remedy, ..*first }]
+    vec![Finding { text, ..first.clone() }.with_remedy(Remedy::from_iter(remedies))]
 }

@@ -8,6 +8,7 @@ use super::fault::{Fault, SourceResult, problem};
 use super::table::SourceTable;
 use super::transaction::{self, Access};
 use super::zone;
+use crate::error::remedy::{Command, Remedy};
 use crate::outbox::pool::PooledSession;
 use crate::outbox::sql::{Step, source};
 use crate::outbox::table::init_command;
@@ -23,7 +24,7 @@ pub(super) fn ensure_safe(pooled: &mut PooledSession, table: &DescribedTable) ->
         let outbox = &table.config.database.table;
         return Err(Fault::Table(problem(
             format!("the outbox {outbox} has no index, as during a restore, so no row is moved into it"),
-            format!("wait for the restore to end; if none is running, run {}", init_command(outbox)),
+            Remedy::step("wait for the restore to end; if none is running, run", init_command(outbox)),
         )));
     }
 
@@ -51,10 +52,11 @@ pub(super) fn ensure_safe(pooled: &mut PooledSession, table: &DescribedTable) ->
 }
 
 /// Returns the steps that let the outbox store any bytes as a payload.
-pub(super) fn take_bytes(table: &SourceTable) -> String {
+pub(super) fn take_bytes(table: &SourceTable) -> Remedy {
     let alter = table.sql(source::TAKE_BYTES);
     let init = init_command(&table.config.database.table);
-    format!("change the outbox's payload column to bytea: {alter}; then run: {init}")
+    Remedy::step("change the outbox's payload column to bytea:", Command::Sql(alter))
+        .then_step("then run:", init)
 }
 
 fn type_of<'a>(types: Option<&'a SimpleQueryRow>, key: &str) -> Option<&'a str> {

@@ -2,11 +2,11 @@
 
 use proptest::prelude::*;
 
-use crate::error::remedy::steps;
+use crate::error::remedy::Remedy;
 
 /// Returns the commands of a remedy, as they are to be pasted.
-pub(crate) fn commands(remedy: &str) -> Vec<String> {
-    steps(remedy).iter().filter_map(|step| Some(step.command.as_ref()?.text().into())).collect()
+pub(crate) fn commands(remedy: &Remedy) -> Vec<String> {
+    remedy.steps().iter().filter_map(|step| Some(step.command.as_ref()?.for_pasting())).collect()
 }
 
 /// Generates what a hostile writer could store as a type, a key, an id or an error.

@@ -13,7 +13,8 @@ use super::ignored_file;
 use super::installed::{Service, may_exist};
 use crate::config::url::may_be_secret;
 use crate::config::{Given, SETTINGS, Setting};
-use crate::shell::{Invocation, word};
+use crate::error::remedy::Argument;
+use crate::shell::Invocation;
 
 /// These settings are repeated in addition to the table and the servers, because they change which events a command
 /// finds or how it updates them.
@@ -89,20 +90,20 @@ impl Process<'_> {
 
     /// Returns the flag that repeats a setting. A URL from the environment is not repeated. A flag whose value may be
     /// secret gets a placeholder, because without the flag the suggested command could reach another server.
-    fn repeat(&self, setting: &Setting) -> Option<String> {
+    fn repeat(&self, setting: &Setting) -> Option<Argument> {
         let value = match self.flag(setting.name) {
             Some(value) => value,
             None if setting.secret => return None,
             None => self.variable(&setting.variable())?,
         };
         let is_shown = if setting.secret { is_plain_url(value) } else { !may_be_secret(value) };
-        Some(format!(" {} {}", setting.flag(), word(if is_shown { value } else { setting.placeholder })))
+        Some(Argument::flag(setting.flag(), if is_shown { value } else { setting.placeholder }))
     }
 }
 
 pub(super) fn of(program: &Command, process: &Process<'_>) -> Invocation {
-    let table = Setting::named("table").and_then(|setting| process.repeat(setting)).unwrap_or_default();
-    let mut invocation = Invocation { table, flags: Default::default(), variables: Default::default() };
+    let table = Setting::named("table").and_then(|setting| process.repeat(setting));
+    let mut invocation = Invocation { table, ..Invocation::default() };
     for command in program.get_subcommands() {
         let is_taken = |setting: &&Setting| command.get_arguments().any(|flag| flag.get_id() == setting.name);
         let urls: Vec<_> = SETTINGS.iter().filter(|setting| setting.is_url()).filter(is_taken).collect();
@@ -110,7 +111,7 @@ pub(super) fn of(program: &Command, process: &Process<'_>) -> Invocation {
         let names_server = !variables.is_empty() || urls.iter().any(|url| process.flag(url.name).is_some());
 
         let file = process.config_to_name(names_server);
-        let file = file.map(|path| format!(" --config {}", word(&path.to_string_lossy())));
+        let file = file.map(|path| Argument::flag("--config", path.display()));
         let settings = SETTINGS
             .iter()
             .filter(|setting| setting.secret || REPEATED.contains(&setting.name))
@@ -157,16 +158,13 @@ mod tests {
         ] {
             let matches = program.clone().get_matches_from(format!("outboxd run {line}").split(' '));
             let matches = matches.subcommand().unwrap().1;
-            let flags = of(
-                &program,
-                &Process { etc: Path::new(ETC), matches, environment: &[], given: &[], uses_package: true },
-            )
-            .flags;
+            let process =
+                Process { etc: Path::new(ETC), matches, environment: &[], given: &[], uses_package: true };
+            let suggested = of(&program, &process).command(command, None).to_string();
             // The package's file is named only beside a URL, with which a command would not look for it.
             let of_package =
                 if expected.contains("-url") { " --config /etc/outboxd/outboxd.toml" } else { "" };
-            let flags = flags[command].strip_prefix(of_package).unwrap();
-            assert_eq!(flags.replace('\'', ""), expected);
+            assert_eq!(suggested.replace('\'', ""), format!("outboxd {command}{of_package}{expected}"));
         }
     }
 
@@ -188,8 +186,8 @@ mod tests {
                 given: &[],
                 uses_package: false,
             };
-            let invocation = of(&program, &process);
-            assert_eq!([&invocation.variables["list"], &invocation.flags["list"]], ["", expected]);
+            let suggested = of(&program, &process).command("list", None);
+            assert_eq!(suggested.to_string(), format!("outboxd list{expected}"));
         }
     }
 }

@@ -8,7 +8,7 @@ use crate::cli::installed::{STORE, Service, may_exist};
 use crate::config::settings::given::effective;
 use crate::config::url::may_be_secret;
 use crate::config::{Origin, Setting};
-use crate::shell::word;
+use crate::error::remedy::Variable;
 
 /// These variables decide which server, database or schema a URL leads to, if the URL leaves that open.
 const LIBPQ_VARIABLES: [&str; 5] = ["PGHOST", "PGPORT", "PGDATABASE", "PGUSER", "PGOPTIONS"];
@@ -25,8 +25,8 @@ enum UrlLocation {
     Libpq,
 }
 
-/// Returns the assignments for a command that takes these `urls`. Each assignment ends with a space.
-pub(super) fn assignments(process: &Process<'_>, urls: &[&Setting]) -> String {
+/// Returns the assignments for a command that takes these `urls`.
+pub(super) fn assignments(process: &Process<'_>, urls: &[&Setting]) -> Vec<Variable> {
     let locations: Vec<_> = urls.iter().filter_map(|url| Some((*url, location_of(process, url)?))).collect();
     let finds_other_url = locations.iter().any(|(url, location)| finds_other_url(process, url, location));
 
@@ -38,7 +38,7 @@ pub(super) fn assignments(process: &Process<'_>, urls: &[&Setting]) -> String {
     if finds_other_url || has_lasting_database_url(process) {
         assignments.extend(LIBPQ_VARIABLES.iter().filter_map(|name| libpq_assignment(process, name)));
     }
-    assignments.concat()
+    assignments
 }
 
 fn location_of(process: &Process<'_>, url: &Setting) -> Option<UrlLocation> {
@@ -87,7 +87,7 @@ fn has_lasting_database_url(process: &Process<'_>) -> bool {
         .is_some_and(|given| matches!(given.origin, Origin::Flag | Origin::File { .. }))
 }
 
-fn url_assignment(process: &Process<'_>, url: &Setting, location: &UrlLocation) -> Option<String> {
+fn url_assignment(process: &Process<'_>, url: &Setting, location: &UrlLocation) -> Option<Variable> {
     // A path that is no regular file may be a pipe, which cannot be read again, or a URL that was put there by mistake.
     // A unit's user may not look into the credential store.
     let can_be_shown = |path: &Path| {
@@ -104,16 +104,16 @@ fn url_assignment(process: &Process<'_>, url: &Setting, location: &UrlLocation) 
     }
 }
 
-fn libpq_assignment(process: &Process<'_>, name: &str) -> Option<String> {
+fn libpq_assignment(process: &Process<'_>, name: &str) -> Option<Variable> {
     let value = process.variable(name)?;
     Some(if name == "PGOPTIONS" || may_be_secret(value) { required(name) } else { assigned(name, value) })
 }
 
-fn assigned(name: &str, value: &str) -> String {
-    format!("{name}={} ", word(value))
+fn assigned(name: &str, value: &str) -> Variable {
+    Variable { name: name.into(), value: Some(value.into()) }
 }
 
 /// Returns an assignment that shows no value. A shell that lacks the variable says so, and does not run the command.
-fn required(name: &str) -> String {
-    format!("{name}=${{{name}:?}} ")
+fn required(name: &str) -> Variable {
+    Variable { name: name.into(), value: None }
 }

@@ -10,7 +10,7 @@ use std::fmt::Display;
 
 use crate::error::Error;
 use crate::error::finding::Finding;
-use crate::error::remedy::{self, Step};
+use crate::error::remedy::{Remedy, Step};
 use crate::text::one_line;
 use style::Styled;
 
@@ -63,8 +63,8 @@ impl Line {
         Self::default().toned(Tone::Bold, text).after_gap()
     }
 
-    /// Appends text. The text is never searched for commands, so it may come from the table. A terminal shows all text
-    /// above the remedy, even if it was appended later.
+    /// Appends text, which may come from the table. A terminal shows all text above the remedy, even if it was appended
+    /// later.
     pub(super) fn text(self, text: impl Display) -> Self {
         self.toned(Tone::Plain, text)
     }
@@ -98,27 +98,29 @@ impl Line {
         Self { preferred_break: Some(self.text.len()), ..self }.text(" ")
     }
 
-    /// Ends the line with a sentence that may suggest commands, by the rules of [`remedy`].
-    pub(super) fn advice(mut self, advice: &str) -> Self {
-        self.plain += advice;
-        self.steps = remedy::steps(advice);
-        let first_words = self.steps.first_mut().map(|step| std::mem::take(&mut step.words));
+    /// Ends the line with a sentence that may suggest commands.
+    pub(super) fn advice(mut self, advice: &Remedy) -> Self {
+        self.plain += &advice.to_string();
+        self.steps = advice.steps().to_vec();
+        let first_words = self.steps.first().map(Step::introduction);
         self.in_terminal(Tone::Plain, first_words.unwrap_or_default())
     }
 
     /// Appends a remedy. In a pipe, the remedy follows a colon. In a terminal, it begins a new row, after an arrow.
-    pub(super) fn remedy(mut self, remedy: Option<&str>) -> Self {
-        let Some(remedy) = remedy else { return self };
+    pub(super) fn remedy(mut self, remedy: &Remedy) -> Self {
+        if remedy.is_empty() {
+            return self;
+        }
         self.plain += &format!(": {remedy}");
-        Self { steps: remedy::steps(remedy), has_arrow: true, ..self }
+        Self { steps: remedy.steps().to_vec(), has_arrow: true, ..self }
     }
 
     pub(super) fn finding(self, finding: &Finding) -> Self {
-        self.text(&finding.text).remedy(finding.remedy.as_deref())
+        self.text(&finding.text).remedy(&finding.steps)
     }
 
     pub(super) fn error(self, error: &Error) -> Self {
-        self.text(error.what()).remedy(error.remedy())
+        self.text(error.what()).remedy(error.steps())
     }
 
     /// Puts an empty line before this line.
@@ -163,20 +165,24 @@ impl Line {
         let indent = self.indent();
         let mut rows = Vec::new();
         let words_indent = if self.has_arrow { indent + INDENT + ARROW.len() } else { indent };
-        for (index, Step { words, command }) in self.steps.iter().enumerate() {
-            let row = if index == 0 && self.has_arrow {
+        for (index, step) in self.steps.iter().enumerate() {
+            let words = step.introduction();
+            let row = match index {
                 // A remedy that begins with its command has no words for the arrow to point at.
-                format!("{ARROW:>words_indent$}{}", if words.is_empty() { "run:" } else { words })
-            } else {
-                format!("{:words_indent$}{words}", "")
+                0 if self.has_arrow => {
+                    format!("{ARROW:>words_indent$}{}", if words.is_empty() { "run:" } else { &words })
+                }
+                // Without an arrow, the first words are the end of the line's text.
+                0 => String::new(),
+                _ => format!("{:words_indent$}{words}", ""),
             };
             if !row.trim().is_empty() {
                 rows.extend(style::wrap(&style::styled(Tone::Plain, &row), words_indent, columns));
             }
-            if let Some(command) = command {
+            if let Some(command) = &step.command {
                 // A command is not wrapped, because a shell would take each of its rows for a command.
                 rows.push(
-                    [style::spaces(words_indent + INDENT), style::styled(Tone::Bold, command.text())]
+                    [style::spaces(words_indent + INDENT), style::styled(Tone::Bold, &command.for_pasting())]
                         .concat(),
                 );
             }

@@ -5,6 +5,7 @@ use std::ffi::OsStr;
 use proptest::prelude::*;
 
 use super::*;
+use crate::error::remedy::{Command, ShellCommand};
 use crate::testing::remedies::hostile_text;
 use crate::text::shell_word;
 
@@ -85,11 +86,12 @@ fn a_line_that_is_too_long_breaks_first_at_its_preferred_place() {
 #[test]
 fn a_command_is_bold_and_whole_on_a_row_of_its_own() {
     let retry = "outboxd retry --status dead --type order.paid --config shop.toml";
-    let remedy =
-        format!("see: outboxd list; fix the cause, which may take some time, then run: {retry}; wait");
+    let remedy = Remedy::step("see:", ShellCommand::new("outboxd list"))
+        .then_step("fix the cause, which may take some time, then run:", ShellCommand::new(retry))
+        .then("wait");
     for (line, in_pipe, in_terminal) in [
         (
-            Line::new("3 are dead").remedy(Some(&remedy)),
+            Line::new("3 are dead").remedy(&remedy),
             format!("3 are dead: {remedy}\n"),
             format!(
                 "3 are dead
@@ -103,16 +105,23 @@ fn a_command_is_bold_and_whole_on_a_row_of_its_own() {
             ),
         ),
         (
-            Line::new("no privilege").remedy(Some("grant select on t to r")).text(" (since noon)"),
+            Line::new("no privilege")
+                .remedy(&Command::Sql("grant select on t to r".into()).into())
+                .text(" (since noon)"),
             "no privilege: grant select on t to r (since noon)\n".into(),
             "no privilege (since noon)\n  -> run:\n       <bold>grant select on t to r;</>\n".into(),
         ),
         (
-            Line::new("it is DEAD").advice("; see: outboxd show 7"),
+            Line::new("it is DEAD")
+                .advice(&Remedy::step("; see:", ShellCommand::new("outboxd show").value(7))),
             "it is DEAD; see: outboxd show 7\n".into(),
             "it is DEAD; see:\n  <bold>outboxd show 7</>\n".into(),
         ),
-        (Line::new("  ").advice(retry), format!("  {retry}\n"), format!("    <bold>{retry}</>\n")),
+        (
+            Line::new("  ").advice(&Remedy::step("", ShellCommand::new(retry))),
+            format!("  {retry}\n"),
+            format!("    <bold>{retry}</>\n"),
+        ),
     ] {
         assert_eq!(piped([line.clone()]), in_pipe);
         assert_eq!(shown([line]), in_terminal);
@@ -207,8 +216,8 @@ proptest! {
         [event_type, key, id, error] in prop::array::uniform4(hostile_text()),
     ) {
         let command = format!("outboxd show {}", shell_word(&id));
-        let remedy = format!("declare the queue {event_type:?}; see: {command}");
-        let line = Line::new(format!("{key}: {error}")).remedy(Some(&remedy));
+        let remedy = Remedy::step(format!("declare the queue {event_type}; see:"), ShellCommand::new("outboxd show").value(&id));
+        let line = Line::new(format!("{key}: {error}")).remedy(&remedy);
 
         let shown = shown([line]);
         let bold: Vec<_> = shown.lines().filter(|row| row.contains("<bold>")).map(str::trim_start).collect();

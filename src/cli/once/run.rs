@@ -186,7 +186,7 @@ fn read_backlog(
     if !options.json {
         if let Ok(sample) = &backlog {
             let note = events::backoff_note(outbox, &sample.backlog);
-            lock(run).backoff_note = note;
+            lock(run).backoff_note = note.to_string();
         }
     }
     Some(backlog)

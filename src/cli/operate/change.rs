@@ -17,6 +17,7 @@ use crate::cli::print;
 use crate::cli::progress::{self, Progress, WorkTotal};
 use crate::config::TableName;
 use crate::error::Result;
+use crate::error::remedy::Remedy;
 use crate::outbox::operate::PURGE_GRANT;
 use crate::outbox::{
     ChangeReport, ChangeScope, Changes, Filter, Listed, Outbox, Reference, ShouldContinue, Status, listed,
@@ -196,8 +197,8 @@ impl Performed<'_> {
             match Status::parse(&event.status).and_then(&why_left) {
                 Some(why) => line.text(format_args!(": {why}")),
                 None => {
-                    let show = shell::outboxd(&format!("show row:{}", event.id), &self.table);
-                    line.advice(&format!("; see: {show}"))
+                    let show = shell::outboxd("show", &self.table).value(shell::row(event.id));
+                    line.advice(&Remedy::step("; see:", show))
                 }
             }
         };
@@ -264,7 +265,9 @@ impl Performed<'_> {
         lines.extend(self.hints.iter().map(Line::new));
         if self.is_filtered_out {
             let status = shell::outboxd("status", &self.table);
-            lines.push(Line::default().advice(&format!("to see which events the outbox has, run: {status}")));
+            lines.push(
+                Line::default().advice(&Remedy::step("to see which events the outbox has, run:", status)),
+            );
         }
         if dry_run && !changes.examples.is_empty() {
             lines.push(Line::default());

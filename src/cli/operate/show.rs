@@ -13,6 +13,7 @@ use crate::cli::layout::{Line, Tone};
 use crate::cli::preview::{Printable, text_or_base64};
 use crate::cli::print;
 use crate::error::Error;
+use crate::error::remedy::Remedy;
 use crate::event::Headers;
 use crate::message::{Message, parse_exactly};
 use crate::outbox::{self, Outbox, Reference, Shown, Standing, Status};
@@ -96,12 +97,10 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatch
         _ => None,
     };
 
-    let mut why = shown.standing.sentence(&shell::flags("retry", Some(outbox.table())));
+    let mut why = shown.standing.explanation(Some(outbox.table()));
     if let Some(id) = retryable_backoff(&shown) {
-        why += &format!(
-            "; to retry now, run {}",
-            shell::outboxd(&format!("retry --id row:{id}"), outbox.table())
-        );
+        let retry = shell::outboxd("retry", outbox.table()).flag("--id", shell::row(id));
+        why = why.then_step("to retry now, run", retry);
     }
 
     let details = Details { shown, rows, unreadable, message, envelope, why };
@@ -133,7 +132,7 @@ struct Details {
     /// The message's headers and body as JSON. This is `None` unless the route sets `headers` or `body`.
     envelope: Option<Value>,
     /// A sentence that explains why the event is or is not due.
-    why: String,
+    why: Remedy,
 }
 
 fn envelope_json(message: &Message, with_body: bool) -> Value {
@@ -168,7 +167,7 @@ fn document(details: Details, payload: bool) -> Value {
         "payload_bytes": shown.payload_length,
         "route": route,
         "message": envelope,
-        "due": { "state": shown.standing.name(), "why": why },
+        "due": { "state": shown.standing.name(), "why": why.to_string() },
         "rows": rows,
         "unreadable": unreadable.into_iter().collect::<Value>(),
     });

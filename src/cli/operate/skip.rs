@@ -11,7 +11,6 @@ use crate::cli::layout::Line;
 use crate::cli::print;
 use crate::error::Error;
 use crate::outbox::{self, Changes, Outbox, SKIPPABLE};
-use crate::shell;
 
 const RELAYS_GO_ON: &str = "Relays go on sending while skip runs. Stop them first if no selected event may be sent.\n\
      A running relay can even send one after an earlier event of its ordering key was skipped.";
@@ -103,7 +102,7 @@ fn about_head(outbox: &mut Outbox, key: String, changes: &Changes) -> Option<Lin
             line.text(format_args!("is blocked by event {id}, which was not skipped"))
         }
         Some((id, standing)) => {
-            let why = standing.sentence(&shell::flags("retry", Some(outbox.table())));
+            let why = standing.explanation(Some(outbox.table()));
             line.text(format_args!("is not blocked: its first event, {id}, is ")).advice(&why)
         }
         None => line.text("is not blocked: it has no unfinished event"),

@@ -5,6 +5,7 @@ use super::*;
 use crate::config::Settings;
 use crate::config::TableName;
 use crate::diagnosis::alerts;
+use crate::error::remedy::Remedy;
 use crate::event::Event;
 use crate::outbox::{AlertFacts, Backlog, BacklogSample, BlockedKeys, Unfinished, Wait};
 use crate::policy::Settlement;
@@ -253,12 +254,11 @@ fn command_boxes(html: &str) -> Vec<String> {
 
 #[test]
 fn a_banner_has_a_box_for_each_command_of_any_kind() {
-    let remedy = "see: PGHOST=db outboxd status; or see: rabbitmqctl list_queues; then run: drop index i";
+    let remedy = Remedy::step("see:", ShellCommand::new("outboxd status"))
+        .then_step("or see:", ShellCommand::new("rabbitmqctl list_queues"))
+        .then_step("then run:", Command::Sql("drop index i".into()));
     let html = banner(&Finding::warning("x", "y", remedy)).into_string();
-    assert_eq!(
-        command_boxes(&html),
-        ["PGHOST=db outboxd status", "rabbitmqctl list_queues", "drop index i;"]
-    );
+    assert_eq!(command_boxes(&html), ["outboxd status", "rabbitmqctl list_queues", "drop index i;"]);
     assert_eq!(html.matches("command sql").count(), 1, "only SQL goes without the shell's prompt");
 }
 
@@ -266,7 +266,7 @@ proptest::proptest! {
     #[test]
     fn no_event_id_or_error_changes_the_commands_of_a_banner(id in hostile_text(), error in hostile_text()) {
         let purge = format!("outboxd purge --id {}", shell::word(&format!("event:{id}")));
-        let finding = Finding::warning("source", error, format!("give the row another id; or run: {purge}"));
+        let finding = Finding::warning("source", error, Remedy::step(format!("give {id} another id; or run:"), ShellCommand::new("outboxd purge").flag("--id", format!("event:{id}"))));
         proptest::prop_assert_eq!(command_boxes(&banner(&finding).into_string()), [purge]);
     }
 }

@@ -10,6 +10,7 @@ use postgres::Transaction;
 use postgres::error::SqlState;
 
 use crate::config::{Database, TableName};
+use crate::error::remedy::Remedy;
 use crate::error::{Error, Kind, Result};
 use crate::shell::DEFAULT_TABLE;
 
@@ -207,8 +208,8 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         }
         _ if function == Function::AppendBytes && code == Some(&SqlState::UNDEFINED_FUNCTION) => {
             let what = format!("table {table} does not accept binary payloads");
-            ours.reworded(&what).with_remedy(format!(
-                "change the type of the table's payload column to bytea, then run: {init}"
+            ours.reworded(&what).with_remedy(Remedy::step(
+                "change the type of the table's payload column to bytea, then run:", init
             ))
         }
         // The default remedy is written for a relay's role, but an append runs with the application's role. A policy
@@ -221,9 +222,9 @@ fn refused(table: &TableName, function: Function, error: &postgres::Error) -> Er
         ),
         // Any other error of class 42 means that the append function is out of date, or that a trigger on the table
         // fails.
-        Some("42") if ours.remedy().is_none() => ours.with_remedy(format!(
+        Some("42") if ours.remedy().is_none() => ours.with_remedy(Remedy::step(
             "if a trigger on the table fails, correct that trigger; otherwise, to update the table and its \
-                 append function, run: {init}"
+                 append function, run:", init
         )),
         _ if code == Some(&SqlState::IN_FAILED_SQL_TRANSACTION) => {
             ours.with_remedy("an earlier statement of the transaction failed; roll it back")

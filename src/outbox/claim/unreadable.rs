@@ -20,6 +20,9 @@ use crate::outbox::connect::words::words;
 use crate::outbox::sql::{self, values};
 use crate::outbox::table::ids::RENUMBER;
 
+/// This advice is stored in a row, so it has none of this process's flags.
+const ADVANCE: &str = "run outboxd init, which advances the sequence";
+
 use super::batch::{Batch, ClaimScope, Left, LeftEvent};
 use super::fetch::lossy;
 use super::order::{Locked, UnfinishedRow};
@@ -149,7 +152,7 @@ impl ClaimQueries for BisectingQueries<'_> {
         bad.extend(
             duplicate_ids
                 .iter()
-                .map(|id| (*id, format!("another unfinished row has the same id: {RENUMBER}"))),
+                .map(|id| (*id, format!("another unfinished row has the same id: {ADVANCE}; {RENUMBER}"))),
         );
 
         // Treat an unreadable row as having no ordering key, so that the claim always takes it and can mark it as DEAD.

@@ -9,6 +9,7 @@ use postgres::error::SqlState;
 use super::published::Span;
 use super::query::{Query, if_denied};
 use crate::config::TableName;
+use crate::error::remedy::Remedy;
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::Outbox;
 use crate::outbox::connect::failure::failure;
@@ -130,13 +131,14 @@ impl CheckpointStore {
     fn create_table(&mut self) -> Result<()> {
         let what = "creating the table for checkpoints";
         let print = shell::outboxd("replay --print-schema", self.outbox.table());
-        let remedy = format!("have the outbox's owner run, in the outbox's database, the SQL from: {print}");
+        let remedy =
+            Remedy::step("have the outbox's owner run, in the outbox's database, the SQL from:", print);
         if self.lock.is_some() {
             Query::new(what, schema!("0011_replays"), values![])
                 .writing()
                 .after(sql::replay::TABLE_LOCK)
                 .rows(&mut self.outbox)
-                .map_err(|error| if_denied(error, Some(&remedy)))?;
+                .map_err(|error| if_denied(error, Some(remedy)))?;
         } else {
             let schema = values![schema = self.outbox.table().schema.clone()];
             let query = Query::new(what, sql::replay::MAY_CREATE_TABLE, schema);

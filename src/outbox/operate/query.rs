@@ -7,6 +7,7 @@ use postgres::Row;
 use postgres::error::SqlState;
 use postgres::types::FromSql;
 
+use crate::error::remedy::Remedy;
 use crate::error::{Error, Kind, Result};
 use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;
@@ -151,7 +152,7 @@ pub(crate) fn read_rows<T>(
 
 /// Replaces the remedy of a "permission denied" error with `remedy`, because the default remedy is written for a
 /// relay's role.
-pub(super) fn if_denied(error: Error, remedy: Option<&str>) -> Error {
+pub(super) fn if_denied(error: Error, remedy: Option<impl Into<Remedy>>) -> Error {
     match (error.kind(), remedy) {
         (Kind::Denied(_), Some(remedy)) => error.with_remedy(remedy),
         _ => error,

@@ -9,12 +9,14 @@ use std::collections::BTreeMap;
 
 use super::filter::Status;
 use super::query::{Fields, Query};
+use crate::config::TableName;
 use crate::error::Result;
+use crate::error::remedy::ShellCommand;
 use crate::event::last_error::{self, RESENT, RETRIED};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, bigint, values};
 use crate::route::Pattern;
-use crate::text::{self, shell_word};
+use crate::{shell, text};
 
 /// At most this many events are read, the oldest first.
 const EVENTS_MAX: u64 = 50_000;
@@ -155,17 +157,16 @@ impl RefusalGroup {
         })
     }
 
-    /// Returns the arguments of the command that retries the group, quoted for a shell.
-    pub(crate) fn retry_arguments(&self) -> String {
-        let mut arguments = format!("retry --status {}", self.status().name().to_lowercase());
+    /// Returns the command that retries the group's events.
+    pub(crate) fn retry_command(&self, table: &TableName) -> ShellCommand {
+        let mut command =
+            shell::outboxd("retry", table).flag("--status", self.status().name().to_lowercase());
         for (flag, value) in [("--type", &self.filter.event_type), ("--error", &self.filter.cause)] {
-            // After a space, a value that begins with a hyphen would be read as a flag.
-            let separator = if value.starts_with('-') { '=' } else { ' ' };
             if !value.is_empty() {
-                arguments += &format!(" {flag}{separator}{}", shell_word(value));
+                command = command.flag(flag, value);
             }
         }
-        arguments
+        command
     }
 }
 

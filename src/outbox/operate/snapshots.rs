@@ -8,6 +8,7 @@ use postgres::{Client, Row};
 use super::blocked::age;
 use crate::error::Result;
 use crate::error::finding::Finding;
+use crate::error::remedy::{Command, Remedy};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, ClientExt, bigint, from_row, seconds, values};
 
@@ -50,7 +51,7 @@ impl SnapshotHolder {
     pub(crate) fn finding(&self) -> Finding {
         let Self { snapshot, is_certain, .. } = self;
         if *is_certain {
-            return Finding::warning("snapshots", snapshot.to_string(), snapshot.remedy());
+            return Finding::warning("snapshots", snapshot.to_string(), snapshot.steps());
         }
         let text = format!(
             "{} is a possible cause of vacuum failing to remove dead rows: its snapshot is {} \
@@ -109,17 +110,24 @@ impl OldSnapshot {
 
     /// Returns advice for the operator, with the SQL statement that releases the snapshot, if there is one.
     pub fn remedy(&self) -> String {
+        self.steps().to_string()
+    }
+
+    fn steps(&self) -> Remedy {
         let name = &self.name;
         match self.kind.as_str() {
-            SESSION => format!(
-                "wait until its transaction ends, or if its work may be lost, end the session with: \
-                 select pg_terminate_backend({name})"
+            SESSION => Remedy::step(
+                "wait until its transaction ends, or if its work may be lost, end the session with:",
+                Command::Sql(format!("select pg_terminate_backend({name})")),
             ),
             // Ending the WAL sender would cut the replication, and the standby would come back with the same snapshot.
             "standby" => END_ON_STANDBY.into(),
-            "replication slot" => format!(
-                "{END_ON_STANDBY}; if the slot is no longer needed, drop it with: \
-                 select pg_drop_replication_slot('{name}')"
+            "replication slot" => Remedy::from(END_ON_STANDBY).then_step(
+                "if the slot is no longer needed, drop it with:",
+                Command::Sql(format!(
+                    "select pg_drop_replication_slot({})",
+                    crate::text::quote_literal(name)
+                )),
             ),
             // The other participants may have committed already, so only the manager knows how the transaction must
             // end.

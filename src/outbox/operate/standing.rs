@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use super::filter::Status;
 use super::list::Listed;
-use crate::config::OnDead;
-use crate::text;
+use crate::config::{OnDead, TableName};
+use crate::error::remedy::Remedy;
+use crate::{shell, text};
 
 /// The reason why an event can or cannot be sent now.
 #[derive(Debug, Clone, PartialEq)]
@@ -113,61 +114,54 @@ impl Standing {
         }
     }
 
-    /// Returns the explanation for an operator. `at_table` is the `--table` flag from [`crate::shell::at`], and is
-    /// appended to each command that the explanation suggests.
-    #[doc(hidden)]
-    pub fn sentence(&self, at_table: &str) -> String {
-        let outboxd = crate::shell::program("retry");
+    /// Explains the standing, with the commands that change it. They act on `table`, or else on this process's table.
+    pub(crate) fn explanation(&self, table: Option<&TableName>) -> Remedy {
+        let on_row = |command, id: &i64| shell::command(command, table).flag("--id", shell::row(*id));
         match self {
             Self::Due => "due now: a running relay will send it at its next poll; beside many events that \
                 cannot be sent, it may wait for the relay's slow sweep over the table"
                 .into(),
             Self::Sending => "locked by another session, which may be a relay that is sending it".into(),
-            Self::Young(moment) => format!("not due: younger than min_age, due {moment}"),
+            Self::Young(moment) => format!("not due: younger than min_age, due {moment}").into(),
             Self::BackingOff(moment) => {
-                format!("not due: waiting to be retried after a failed attempt, due {moment}")
+                format!("not due: waiting to be retried after a failed attempt, due {moment}").into()
             }
-            Self::Scheduled(moment) => format!("not due: its available_at is in the future, due {moment}"),
+            Self::Scheduled(moment) => {
+                format!("not due: its available_at is in the future, due {moment}").into()
+            }
             Self::HeldBack { id, status, because } => {
-                let mut sentence = format!(
+                let held_back = because.explanation(table).after(&format!(
                     "held back by an earlier event with the same ordering key (row {id}, {status}); that \
-                     event is {}",
-                    because.sentence(at_table)
-                );
-                // A FAILED event that counts as scheduled was spread out by `retry --rate`, and needs nobody.
-                if matches!(**because, Self::Scheduled(_)) && status == Status::Waiting.name() {
-                    let head = format!("--id row:{id}{at_table}");
-                    sentence += &format!(
-                        "; to release the key, give that event up with: {outboxd} skip {head}; to send it at \
-                         once afterwards, run: {outboxd} retry {head}"
-                    );
+                     event is "
+                ));
+                if !matches!(**because, Self::Scheduled(_)) || status != Status::Waiting.name() {
+                    return held_back;
                 }
-                sentence
+                held_back
+                    .then_step("to release the key, give that event up with:", on_row("skip", id))
+                    .then_step("to send it at once afterwards, run:", on_row("retry", id))
             }
             Self::Ending { status, because } => {
-                format!("will not be sent: {because}; the next poll marks it {status}")
+                format!("will not be sent: {because}; the next poll marks it {status}").into()
             }
             Self::Dead { id, blocks_key } => {
                 let blocks =
                     if *blocks_key { " and blocks all later events with its ordering key" } else { "" };
-                let event = format!("--id row:{id}{at_table}");
-                format!(
-                    "dead{blocks}: fix the cause, then run: {outboxd} retry {event}; or to give it up, run: \
-                     {outboxd} skip {event}"
-                )
+                Remedy::step(format!("dead{blocks}: fix the cause, then run:"), on_row("retry", id))
+                    .then_step("or to give it up, run:", on_row("skip", id))
             }
-            Self::Finished(status) => format!("finished: {status}"),
+            Self::Finished(status) => format!("finished: {status}").into(),
             Self::Foreign(status) if status.is_empty() => {
                 "ignored: it has no status; set its status to WAITING to have it sent".into()
             }
-            Self::Foreign(status) => format!("ignored: its status {status:?} is unknown to outboxd"),
+            Self::Foreign(status) => format!("ignored: its status {status:?} is unknown to outboxd").into(),
         }
     }
 }
 
 impl fmt::Display for Standing {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(&self.sentence(""))
+        self.explanation(None).fmt(f)
     }
 }
 
@@ -209,7 +203,9 @@ mod tests {
             ("waiting", "due", "is unknown to outboxd"),
             ("", "due", "it has no status"),
         ] {
-            let sentence = standing(status, state, None, OnDead::Block).sentence(" --table t");
+            let sentence = standing(status, state, None, OnDead::Block)
+                .explanation(TableName::parse("t").as_ref())
+                .to_string();
             assert!(sentence.contains(expected), "{status} {state}: {sentence}");
         }
         assert!(standing("DEAD", "due", Some("k"), OnDead::Block).blocks_key());

@@ -12,6 +12,7 @@ use super::definition::{Column, OURS, Relation, TableDefinition, column_names};
 use super::{QueryResult, attempt, elsewhere, ids, init_command, no_outbox};
 use crate::config::TableName;
 use crate::error::finding::{Finding, State};
+use crate::error::remedy::{Command, Remedy};
 use crate::error::{Error, Kind, Result, item};
 use crate::outbox::connect::cause::lacks_replica_identity;
 use crate::outbox::connect::failure::failure;
@@ -51,7 +52,7 @@ pub(crate) fn complete(client: &mut Client, begin: &str, table: &TableName) -> R
         Kind::Configuration,
         format!("table {table} lacks {}", definition.lacking(OURS).join(", ")),
     )
-    .with_remedy(format!("add what is missing with: {}", init_command(table))))
+    .with_remedy(Remedy::step("add what is missing with:", init_command(table))))
 }
 
 /// Fails if the table rejects the writes that the relay needs with any value of `max_failures`.
@@ -65,9 +66,12 @@ pub(super) fn try_writes(client: &mut Client, begin: &str, definition: &TableDef
 /// Fails with one combined error if any of `findings` is an error.
 pub(super) fn refuse(table: &TableName, findings: impl IntoIterator<Item = Finding>) -> Result<()> {
     let errors = findings.into_iter().filter(Finding::is_error);
-    let (texts, remedies): (Vec<_>, Vec<_>) =
-        errors.map(|error| (error.text, error.remedy.unwrap_or_default())).unzip();
-    if texts.is_empty() { Ok(()) } else { Err(no_outbox(table, &texts.join("; "), &remedies.join("; "))) }
+    let (texts, remedies): (Vec<_>, Vec<_>) = errors.map(|error| (error.text, error.steps)).unzip();
+    if texts.is_empty() {
+        Ok(())
+    } else {
+        Err(no_outbox(table, &texts.join("; "), Remedy::from_iter(remedies)))
+    }
 }
 
 /// The part of outboxd that needs a write to succeed. The variants are ordered from most to least important.
@@ -184,7 +188,7 @@ pub(super) fn findings(
                 "column last_error holds fewer than {LAST_ERROR_MIN} characters, so the relay's note that \
                 an event is a possible duplicate may be cut off"
             ),
-            format!("fix it with: alter table {table} alter last_error type text"),
+            fix_with([format!("alter table {table} alter last_error type text")]),
         ));
     }
 
@@ -194,9 +198,7 @@ pub(super) fn findings(
         let what = "the table is in a publication but has no usable replica identity, so PostgreSQL rejects \
             every update";
         let error = failure(what, &error);
-        findings.push(
-            Finding::warning(item::REPLICA_IDENTITY, what, error.remedy().unwrap_or_default()).fatal_if(true),
-        );
+        findings.push(Finding::warning(item::REPLICA_IDENTITY, what, error.steps().clone()).fatal_if(true));
     }
     Ok(findings)
 }
@@ -218,7 +220,7 @@ pub(super) fn status_default(
         format!(
             "table {table}: column status defaults to {status:?}, and rows with that status are never sent"
         ),
-        format!("fix it with: alter table {} alter status set default 'WAITING'", quoted_table(table)),
+        fix_with([format!("alter table {} alter status set default 'WAITING'", quoted_table(table))]),
     )))
 }
 
@@ -238,7 +240,7 @@ fn of_column(
     let Column { name, declared, .. } = column;
     let table = quoted_table(&relation.table);
     let alter =
-        |change: &str| format!("fix it with: alter table {table} alter {} {change}", quote_identifier(name));
+        |change: &str| fix_with([format!("alter table {table} alter {} {change}", quote_identifier(name))]);
     let mut findings = Vec::new();
     for (obstacle, writes) in refused {
         let (cause, fix) = match obstacle {
@@ -252,10 +254,7 @@ fn of_column(
             Obstacle::Length => (format!("its type {declared} is too short"), alter("type text")),
             Obstacle::Enum => (
                 format!("enum {declared} has no such label"),
-                format!(
-                    "fix it with: alter type {declared} add value '{}'",
-                    statuses(&writes, String::from).join(&format!("'; alter type {declared} add value '"))
-                ),
+                fix_with(statuses(&writes, |status| format!("alter type {declared} add value '{status}'"))),
             ),
             Obstacle::Domain => (
                 format!("domain {declared} forbids the value"),
@@ -269,7 +268,7 @@ fn of_column(
             findings.push(Finding::warning(item::APPEND, what, fix));
         } else {
             let may_pass = obstacle == Obstacle::NotNull && relation.rewrites_updates;
-            findings.extend(refusal(name, &writes, &cause, &fix, may_pass));
+            findings.extend(refusal(name, &writes, &cause, fix, may_pass));
         }
     }
     Ok(findings)
@@ -338,20 +337,20 @@ fn of_constraints(
 
         let name: &str = row.try_get("name")?;
         let child: Option<&str> = row.try_get("child")?;
-        let drop = format!("fix it with: alter table {} drop constraint {name}", child.unwrap_or(&table));
+        let drop = format!("alter table {} drop constraint {name}", child.unwrap_or(&table));
         let more = |between| statuses(&refused, quote_literal).join(between);
         // If the constraint covers only `status`, the remedy extends it to more statuses instead of dropping it.
         // The server writes some conditions on several lines. Those would be printed as escapes, which psql rejects.
         let is_one_line = !condition.contains(char::is_control);
         let fix = match row.try_get::<_, Option<&str>>("referenced")? {
             _ if !is_one_line || names != ["status"] || !row.try_get::<_, bool>("has_one_column")? => {
-                format!("change constraint {name} so that it accepts these rows")
+                format!("change constraint {name} so that it accepts these rows").into()
             }
-            Some(referenced) => format!("fix it with: insert into {referenced} values ({})", more("), (")),
-            None => format!(
+            Some(referenced) => fix_with([format!("insert into {referenced} values ({})", more("), ("))]),
+            None => fix_with([format!(
                 "{drop}, add constraint {name} check ({condition} or status in ({})) not valid",
                 more(", ")
-            ),
+            )]),
         };
 
         if names.is_empty() {
@@ -361,7 +360,7 @@ fn of_constraints(
         let cause = format!("constraint {name} rejects the row that outboxd writes{location}");
         let may_pass =
             relation.rewrites_updates || names.iter().any(|column| !column_names().contains(column));
-        let Some(mut finding) = refusal(&names.join(", "), &refused, &cause, &fix, may_pass) else {
+        let Some(mut finding) = refusal(&names.join(", "), &refused, &cause, fix, may_pass) else {
             continue;
         };
         // A child table may be an archive whose rows the relay never writes, so its constraints cause only a warning.
@@ -373,6 +372,10 @@ fn of_constraints(
     Ok(findings)
 }
 
+fn fix_with(statements: impl IntoIterator<Item = String>) -> Remedy {
+    Remedy::from_iter(statements.into_iter().map(Command::Sql)).after("fix it with:")
+}
+
 fn statuses(writes: &[&Write], written: impl Fn(&'static str) -> String) -> Vec<String> {
     let mut statuses: Vec<_> = writes.iter().map(|write| write.status).collect();
     statuses.dedup();
@@ -381,7 +384,7 @@ fn statuses(writes: &[&Write], written: impl Fn(&'static str) -> String) -> Vec<
 
 /// Builds the finding for the rejected `writes`, or returns `None` if there are none. `may_pass` is true if a trigger,
 /// or the application through its own columns, could still make the row valid.
-fn refusal(columns: &str, writes: &[&Write], cause: &str, remedy: &str, may_pass: bool) -> Option<Finding> {
+fn refusal(columns: &str, writes: &[&Write], cause: &str, remedy: Remedy, may_pass: bool) -> Option<Finding> {
     let need = writes.iter().map(|write| write.need).min()?;
     let list = statuses(writes, String::from).join(", ");
     if columns == "status" {

@@ -11,6 +11,7 @@ use super::{QueryResult, no_outbox};
 use crate::config::TableName;
 use crate::error::Result;
 use crate::error::finding::Finding;
+use crate::error::remedy::Remedy;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, Capabilities, ChangedRows, ClientExt, from_row, quoted_table, values};
 use crate::shell;
@@ -194,8 +195,7 @@ impl TableDefinition {
         if !definition.exists() || reasons.is_empty() {
             return Ok(definition);
         }
-        let remedy = format!("name another table with --table{}", or_adopt(table));
-        Err(no_outbox(table, &reasons.join("; "), &remedy))
+        Err(no_outbox(table, &reasons.join("; "), another_or_adopt(table)))
     }
 
     pub(crate) fn exists(&self) -> bool {
@@ -308,12 +308,10 @@ impl Relation {
     }
 }
 
-fn or_adopt(table: &TableName) -> String {
-    // `--table` is removed from the flags, because `outboxd adopt` would read it as the name of the relay's own outbox.
-    let flags = shell::flags("adopt", None).replacen(&shell::at(table), "", 1);
-    format!(
-        ", or relay from this table without changing it: {} adopt {}{flags}",
-        shell::program("adopt"),
-        shell::word(&table.to_string())
-    )
+/// Returns the remedy for a table that is no outbox.
+fn another_or_adopt(table: &TableName) -> Remedy {
+    let mut adopt = shell::command("adopt", None).value(table);
+    // For `adopt`, the flag `--table` names the outbox, which must be another table than the source.
+    adopt.settings.retain(|flag| Some(flag) != shell::table_flag(table).as_ref());
+    Remedy::step("name another table with --table, or relay from this table without changing it:", adopt)
 }

@@ -6,6 +6,7 @@ use postgres::Client;
 use super::{init_command, missing};
 use crate::config::TableName;
 use crate::error::Error;
+use crate::error::remedy::Remedy;
 use crate::outbox::connect::session::within_limits;
 use crate::outbox::sql::{self, ClientExt, values};
 use crate::shell;
@@ -13,8 +14,9 @@ use crate::shell;
 /// Returns the error for a table that does not exist. It names the outbox that may have been meant, if there is one.
 pub(super) fn not_found(client: &mut Client, begin: &str, table: &TableName) -> Error {
     match advice(client, begin, table) {
-        Some(advice) => missing(table)
-            .with_remedy(format!("{advice}; only for a separate outbox, run: {}", init_command(table))),
+        Some(advice) => missing(table).with_remedy(
+            Remedy::from(advice).then_step("only for a separate outbox, run:", init_command(table)),
+        ),
         None => missing(table),
     }
 }
@@ -41,7 +43,7 @@ fn advice(client: &mut Client, begin: &str, table: &TableName) -> Option<String>
     let more = if others.is_empty() { String::new() } else { format!(" (and {} more)", others.len()) };
     Some(format!(
         "there is an outbox {found}{more} outside the search path, or in a schema that the role may not \
-         use; if your application writes there, name it in the setting table, or with{}",
-        shell::at(&found)
+         use; if your application writes there, name it in the setting table, or with {}",
+        shell::table_flag(&found)?
     ))
 }

@@ -8,12 +8,12 @@ use super::{QueryResult, attempt};
 use crate::config::TableName;
 use crate::error::Kind;
 use crate::error::finding::{Finding, State};
+use crate::error::remedy::{Command, Remedy};
 use crate::outbox::sql::{self, quoted_table, render, values};
 
-/// The remedy for unfinished rows that share an id.
-pub(crate) const RENUMBER: &str = "run outboxd init, which advances the sequence; in one transaction, \
-    give new ids (set id = default) to the newer row and then to the later events of its ordering key; \
-    then retry the DEAD events";
+/// The steps that separate two rows with one id, after `init` has advanced the sequence.
+pub(crate) const RENUMBER: &str = "in one transaction, give new ids (set id = default) to the newer row and then \
+    to the later events of its ordering key; then retry the DEAD events";
 
 /// The remedy for an `id` without a default. It is no command, because the catalog does not show where an ORM gets its
 /// ids.
@@ -26,9 +26,10 @@ pub(super) fn finding(definition: &TableDefinition) -> Option<Finding> {
     let table = quoted_table(&definition.table);
     let (cause, fix) = match &id.child {
         _ if !id.is_unique => {
-            ("id alone".into(), format!(", or fix it with: create unique index concurrently on {table} (id)"))
+            let create = Command::Sql(format!("create unique index concurrently on {table} (id)"));
+            ("id alone".into(), Remedy::step(", or fix it with:", create))
         }
-        Some(child) => (format!("the ids of child table {child}"), String::new()),
+        Some(child) => (format!("the ids of child table {child}"), Remedy::default()),
         None => return None,
     };
     let what = format!(
@@ -36,7 +37,7 @@ pub(super) fn finding(definition: &TableDefinition) -> Option<Finding> {
          share an id become DEAD",
         definition.table
     );
-    Some(Finding::warning("columns", what, format!("make sure that no id is used twice{fix}")))
+    Some(Finding::warning("columns", what, fix.after("make sure that no id is used twice")))
 }
 
 /// Returns an error if ids repeat, and a warning about rows with a null id.
@@ -84,7 +85,7 @@ pub(super) fn unfinished_rows(
             None => (
                 "with a null id".into(),
                 State::Warning,
-                format!("give each of these rows an id; {ONE_SEQUENCE}"),
+                format!("give each of these rows an id; {ONE_SEQUENCE}").into(),
             ),
         };
         let count: i64 = row.try_get("count")?;
@@ -94,11 +95,9 @@ pub(super) fn unfinished_rows(
     Ok(findings)
 }
 
-/// Returns [`RENUMBER`] with the full `outboxd init` command line, for a message to the operator. The constant itself
-/// is stored in rows, and therefore has no flags that could name a file.
-pub(crate) fn renumber(table: Option<&TableName>) -> String {
-    let init = format!("to advance the sequence, run: {}", crate::shell::command("init", table));
-    RENUMBER.replace("run outboxd init, which advances the sequence", &init)
+/// Returns the remedy for rows that share an id.
+pub(crate) fn renumber(table: Option<&TableName>) -> Remedy {
+    Remedy::step("to advance the sequence, run:", crate::shell::command("init", table)).then(RENUMBER)
 }
 
 #[cfg(test)]

@@ -8,6 +8,7 @@ use super::{QueryResult, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::item;
+use crate::error::remedy::{Command, Remedy};
 use crate::outbox::sql::{self, ChangedRows, ClientExt, quoted_table, values};
 
 /// The state of one of outboxd's indexes in the database, which is looked up by its name.
@@ -74,7 +75,7 @@ pub(super) fn findings(
     let mut findings = Vec::new();
     for &index in indexes {
         let name = quoted_index(table, index);
-        let run = format!("run {}", init_command(table));
+        let run = Remedy::step("run", init_command(table));
         let lacks = format!("table {table} lacks the index {name}");
         let (what, remedy) = match state(client, table, index)? {
             IndexState::Usable => continue,
@@ -88,7 +89,7 @@ pub(super) fn findings(
             }
             IndexState::Different | IndexState::Foreign => (
                 format!("{name} exists, but is not the index that outboxd needs under that name"),
-                format!("rename it, then {run}"),
+                run.after("rename it, then "),
             ),
         };
         findings.push(Finding::warning(item::INDEXES, what, remedy));
@@ -110,10 +111,10 @@ pub(super) fn unguarded(client: &mut Client, definition: &TableDefinition) -> Qu
         let (reads, remedy) = if goes_by_status && is_spread {
             ("each update may read all of it, because any partition or child table may hold the row", drop)
         } else if goes_by_status {
-            let grant = format!("grant select (ctid) on {table} to the relay's role");
+            let grant = format!("grant select (ctid) on {table} to the relay's role, or ");
             (
                 "each update may read all of it, because the role may not read the table's ctid",
-                format!("{grant}, or {drop}"),
+                drop.after(&grant),
             )
         } else if row.try_get("is_by_deadline")? {
             ("while many events are scheduled, each claim may read all expired events in it", drop)
@@ -141,8 +142,11 @@ pub(super) fn unguarded(client: &mut Client, definition: &TableDefinition) -> Qu
     Ok(findings)
 }
 
-fn drop_index(name: &str) -> String {
-    format!("drop the index, unless another program needs it: drop index {name}")
+fn drop_index(name: &str) -> Remedy {
+    Remedy::step(
+        "drop the index, unless another program needs it:",
+        Command::Sql(format!("drop index {name}")),
+    )
 }
 
 /// Returns the fragments that the definition of a partial index must contain, or `None` for any other index.

@@ -8,6 +8,7 @@ use super::function::{FINGERPRINTS, Function};
 use super::{QueryResult, attempt, init_command, zones};
 use crate::error::finding::Finding;
 use crate::error::item;
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, values, with_parts};
 
 /// How the body of a function in the database relates to the one that `init` would create.
@@ -92,11 +93,12 @@ impl Installed {
     }
 
     /// Returns a warning if the function is not as `init` would leave it. `init` is the command line to suggest.
-    pub(super) fn finding(&self, definition: &TableDefinition, init: &str) -> Option<Finding> {
+    pub(super) fn finding(&self, definition: &TableDefinition, init: &ShellCommand) -> Option<Finding> {
         const LOSES_ORDER: &str = "does not lock an event's ordering key, so the events of one key can be \
             published in the wrong order";
         let table = &definition.table;
-        let as_owner = format!("as the table's owner, run: {init}");
+        let run_init = |words| Remedy::step(words, init.clone());
+        let as_owner = run_init("as the table's owner, run:");
         let (what, remedy) = match (&self.body, &self.lacking_zone) {
             (Body::Missing, _) => ("is missing, so an application that calls it fails".into(), as_owner),
             (Body::OfTable(other), _) => (
@@ -105,13 +107,12 @@ impl Installed {
             ),
             (Body::Foreign, _) => (
                 format!("is not outboxd's function for table {table}"),
-                format!("rename that function, then run: {init}"),
+                run_init("rename that function, then run:"),
             ),
             (Body::Edited, _) if self.loses_order => (
                 format!("{LOSES_ORDER}; init does not replace it, because it has been edited"),
-                format!(
-                    "save your edit and the function's grants, drop the function, and run: {init}; then repeat both"
-                ),
+                run_init("save your edit and the function's grants, drop the function, and run:")
+                    .then("then repeat both"),
             ),
             (Body::Outdated, _) if self.loses_order => {
                 (format!("is from an earlier outboxd, and {LOSES_ORDER}"), as_owner)
@@ -119,11 +120,11 @@ impl Installed {
             (Body::Outdated, _) => ("was created for another table name or payload type".into(), as_owner),
             (Body::Current | Body::Edited, Some(zone)) => (
                 format!("does not write its times in the zone {zone}, in which the relay reads them"),
-                format!("as the table's owner and with the same time_zone, run: {init}"),
+                run_init("as the table's owner and with the same time_zone, run:"),
             ),
             (Body::Edited, None) => (
                 "has been edited, so init does not update it".into(),
-                format!("to undo the edit, drop the function, and run: {init}"),
+                run_init("to undo the edit, drop the function, and run:"),
             ),
             (Body::Current, None) => return None,
         };

@@ -20,6 +20,7 @@ pub(super) mod zones;
 use postgres::{Client, Row};
 
 use crate::config::TableName;
+use crate::error::remedy::{Command, Remedy, ShellCommand};
 use crate::error::{Error, Kind};
 use crate::outbox::connect::cause::Cause;
 use crate::outbox::sql::{self, ClientExt, Values};
@@ -47,25 +48,23 @@ pub(crate) fn attempt(
     }
 }
 
-/// Returns the command line that creates or completes the table.
-pub(crate) fn init_command(table: &TableName) -> String {
+/// Returns the command that creates or completes the table.
+pub(crate) fn init_command(table: &TableName) -> ShellCommand {
     shell::outboxd("init", table)
 }
 
 /// Returns the error for a table that does not exist.
 pub(super) fn missing(table: &TableName) -> Error {
     Error::new(Kind::Configuration, format!("table {table} does not exist"))
-        .with_remedy(format!("create it with: {}", init_command(table)))
+        .with_remedy(Remedy::step("create it with:", init_command(table)))
 }
 
 /// Returns the remedy for an event id that is too long for its column.
-pub(crate) fn widen_event_id(table: &TableName) -> String {
-    format!(
-        "to allow longer event ids, run: alter table {} alter event_id type text",
-        sql::quoted_table(table)
-    )
+pub(crate) fn widen_event_id(table: &TableName) -> Remedy {
+    let alter = format!("alter table {} alter event_id type text", sql::quoted_table(table));
+    Remedy::step("to allow longer event ids, run:", Command::Sql(alter))
 }
 
-fn no_outbox(table: &TableName, why: &str, remedy: &str) -> Error {
+fn no_outbox(table: &TableName, why: &str, remedy: Remedy) -> Error {
     Error::new(Kind::Configuration, format!("table {table} is not an outbox: {why}")).with_remedy(remedy)
 }

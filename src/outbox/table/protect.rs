@@ -7,6 +7,7 @@ use super::{QueryResult, ddl, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
 use crate::error::item;
+use crate::error::remedy::{Command, Remedy};
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, schema, values, with_parts};
 
 const ABOUT_CLOSING: &str = "\
@@ -51,7 +52,7 @@ pub(super) fn findings(
         findings.push(Finding::warning(
             "table",
             format!("nothing keeps a generated migration from dropping table {table} with its unsent events"),
-            format!("as the table's owner, run: {}", init_command(table)),
+            Remedy::step("as the table's owner, run:", init_command(table)),
         ));
     }
     Ok(findings)
@@ -77,6 +78,7 @@ fn exposed(client: &mut Client, table: &TableName) -> QueryResult<Option<Finding
         "table {table} is open to {roles}: anyone who can reach the database, directly or through a web API, \
          may be able to {can} events"
     );
-    let remedy = format!("{first}: revoke all on {tables} from {roles}");
+    let remedy =
+        Remedy::step(format!("{first}:"), Command::Sql(format!("revoke all on {tables} from {roles}")));
     Ok(Some(Finding::warning(item::GRANTS, text, remedy).fatal_if(is_open)))
 }

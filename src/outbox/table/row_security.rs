@@ -6,6 +6,7 @@ use postgres::{Client, Row};
 use super::{QueryResult, attempt};
 use crate::config::{Settings, TableName};
 use crate::error::finding::Finding;
+use crate::error::remedy::Command;
 use crate::error::{Kind, Server, item};
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, values};
 
@@ -38,7 +39,7 @@ pub(crate) fn hidden_from(
     let quoted = quoted_table(table);
     let Some(policies) = filtering(client, &quoted, commands)? else { return Ok(None) };
     let role: &str = policies.try_get("role")?;
-    let fix: &str = policies.try_get("fix")?;
+    let fix = Command::Sql(policies.try_get("fix")?);
     let hides_all = render(sql::row_security::HIDES_ALL, &[("table", &quoted)]);
     let text = |hides| {
         format!(

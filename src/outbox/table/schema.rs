@@ -20,6 +20,7 @@ use super::zones::{self, Age};
 use super::{QueryResult, check, elsewhere, ids, partition, protect, sequence};
 use crate::config::{Database, Settings, TableName};
 use crate::error::finding::Finding;
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind, Result, Server};
 use crate::outbox::connect::failure::failure_needing;
 use crate::outbox::connect::session::{SessionOpener, within_limits};
@@ -285,9 +286,12 @@ impl Init<'_> {
         // A transaction pooler would pass the session's lock and time limits on to other clients. No pooler reveals its
         // mode, so `init` rejects all poolers.
         if !self.retry_on_lock_timeout(|client| client.value::<bool>(sql::session::DIRECT, values![]))? {
-            let print = self.command(" --print");
+            let print = self.command("init --print");
             return Err(Error::new(Kind::Configuration, "init cannot run through a connection pooler")
-                .with_remedy(format!("connect to the server directly, or apply the output of: {print}")));
+                .with_remedy(Remedy::step(
+                    "connect to the server directly, or apply the output of:",
+                    print,
+                )));
         }
         self.retry_on_lock_timeout(|client| client.batch_execute(sql::init::BEGIN))?;
 
@@ -365,7 +369,7 @@ impl Init<'_> {
             let installed = self.retry_on_lock_timeout(|client| {
                 Installed::read(client, function, definition, relation, time_zone)
             })?;
-            let finding = installed.finding(definition, &self.command(""));
+            let finding = installed.finding(definition, &self.command("init"));
             let may_change = is_command || installed.body == Body::Missing;
             // The function of another outbox stops an application too, whose events would go into the wrong table.
             let refuses =
@@ -398,14 +402,14 @@ impl Init<'_> {
         Ok(changes)
     }
 
-    fn command(&self, flag: &str) -> String {
-        let notify = if self.notifies { " --notify" } else { "" };
-        shell::outboxd(&["init", flag, notify].concat(), self.table)
+    fn command(&self, arguments: &'static str) -> ShellCommand {
+        let command = shell::outboxd(arguments, self.table);
+        if self.notifies { command.words("--notify") } else { command }
     }
 
     fn name_taken(&self, what: &str) -> Error {
         Error::new(Kind::Configuration, format!("{what} table {}", self.table))
-            .with_remedy(format!("rename that object, then run: {}", self.command("")))
+            .with_remedy(Remedy::step("rename that object, then run:", self.command("init")))
     }
 
     /// Runs `work`. After a lock timeout or a deadlock, waits for the transactions that use the table and tries again,

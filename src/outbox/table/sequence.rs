@@ -6,6 +6,7 @@ use postgres::Client;
 use super::{QueryResult, init_command};
 use crate::config::TableName;
 use crate::error::finding::Finding;
+use crate::error::remedy::{Command, Remedy};
 use crate::outbox::sql::{self, ClientExt, quoted_table, render, values};
 
 /// The state of the sequence that generates the table's row ids.
@@ -53,11 +54,12 @@ impl Sequence {
                      that is already in use, or be sent before older events"
                 ),
                 match advance {
-                    Some(_) => format!("run {init}"),
-                    None => format!(
+                    Some(_) => Remedy::step("run", init),
+                    None => Remedy::step(
                         "advancing the sequence past that id would leave hardly any ids; either renumber \
                          the row with that id, or change the outbox's id column and its sequence to bigint; \
-                         then run {init}"
+                         then run",
+                        init,
                     ),
                 },
             ),
@@ -66,7 +68,7 @@ impl Sequence {
                     "sequence {name} has a cache of {cache} ids for each session, so new events can \
                      overtake older ones with the same ordering key"
                 ),
-                format!("alter sequence {name} cache 1"),
+                Command::Sql(format!("alter sequence {name} cache 1")).into(),
             ),
             _ => return None,
         };

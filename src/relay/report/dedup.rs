@@ -144,7 +144,7 @@ impl RepeatGroup {
             .with("count", self.count)
             .with("first_id", first)
             .with("last_id", last)
-            .with("see", self.kind.command().map(|arguments| shell::command(arguments, table)));
+            .with("see", self.kind.command().map(|arguments| shell::command(arguments, table).to_string()));
 
         self.count = 0;
         self.rows = None;

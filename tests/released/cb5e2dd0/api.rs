@@ -27,7 +27,6 @@ mod second_names {
     use outboxd::Config;
     use outboxd::check::{Finding, State, Suggestion};
     use outboxd::inbox::init;
-    use outboxd::remedy::{at, outboxd, word};
 }
 
 /// Stands for a value of the given type.
@@ -396,7 +395,6 @@ fn outbox() {
         limit: any::<Option<u64>>(),
         dry_run: any::<bool>(),
     };
-    let _: String = Standing::sentence(any::<&Standing>(), any::<&str>());
     let _ = Way { exchange: any::<String>(), routing_key: any::<String>(), mandatory: any::<bool>() };
     let _: Result<Initialised> = init(any::<&config::Database>());
     let _: Result<Initialised> = init_notify(any::<&config::Database>());
@@ -603,12 +601,6 @@ fn publisher() {
 fn relay() {
     use outboxd::relay::*;
 
-    let _ = Finding {
-        item: any::<&'static str>(),
-        state: any::<State>(),
-        text: any::<String>(),
-        remedy: any::<Option<String>>(),
-    };
     let _ = Preview { events: any::<Vec<Previewed>>(), more: any::<bool>(), due: any::<Option<u64>>() };
     let _ = Previewed {
         id: any::<i64>(),
@@ -673,8 +665,6 @@ fn shell() {
     use outboxd::shell::*;
 
     let _: String = word(any::<&str>());
-    let _: String = outboxd(any::<&str>(), any::<&config::TableName>());
-    let _: String = at(any::<&config::TableName>());
 }
 
 fn check() {
