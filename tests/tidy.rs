@@ -148,15 +148,19 @@ fn only_modules_that_parse_external_text_search_strings_for_literal_words() {
     assert!(found.is_empty(), "{found:#?}");
 }
 
+/// A statement that a remedy suggests is a part of that message, and outboxd never runs it.
 #[test]
 fn rust_sources_contain_no_sql_statements() {
-    let found: Vec<String> = sources()
-        .iter()
-        .flat_map(|source| {
-            let statements = source.strings.iter().filter(|text| is_statement(text));
-            statements.map(|text| format!("{}: {text}", source.path))
-        })
-        .collect();
+    let mut found = Vec::new();
+    for source in sources() {
+        for (before, text) in source.code.split("\"\"").zip(&source.strings) {
+            let is_suggested =
+                before.split_whitespace().collect::<String>().ends_with("Command::Sql(format!(");
+            if is_statement(text) && !is_suggested {
+                found.push(format!("{}: {text}", source.path));
+            }
+        }
+    }
     assert_eq!(found, Vec::<String>::new());
 }
 

@@ -188,7 +188,7 @@ pub(super) fn findings(
                 "column last_error holds fewer than {LAST_ERROR_MIN} characters, so the relay's note that \
                 an event is a possible duplicate may be cut off"
             ),
-            fix_with([format!("alter table {table} alter last_error type text")]),
+            fix_with(Command::Sql(format!("alter table {table} alter last_error type text"))),
         ));
     }
 
@@ -220,7 +220,10 @@ pub(super) fn status_default(
         format!(
             "table {table}: column status defaults to {status:?}, and rows with that status are never sent"
         ),
-        fix_with([format!("alter table {} alter status set default 'WAITING'", quoted_table(table))]),
+        fix_with(Command::Sql(format!(
+            "alter table {} alter status set default 'WAITING'",
+            quoted_table(table)
+        ))),
     )))
 }
 
@@ -239,8 +242,9 @@ fn of_column(
 
     let Column { name, declared, .. } = column;
     let table = quoted_table(&relation.table);
-    let alter =
-        |change: &str| fix_with([format!("alter table {table} alter {} {change}", quote_identifier(name))]);
+    let alter = |change: &str| {
+        fix_with(Command::Sql(format!("alter table {table} alter {} {change}", quote_identifier(name))))
+    };
     let mut findings = Vec::new();
     for (obstacle, writes) in refused {
         let (cause, fix) = match obstacle {
@@ -254,7 +258,11 @@ fn of_column(
             Obstacle::Length => (format!("its type {declared} is too short"), alter("type text")),
             Obstacle::Enum => (
                 format!("enum {declared} has no such label"),
-                fix_with(statuses(&writes, |status| format!("alter type {declared} add value '{status}'"))),
+                fix_with(Remedy::from_iter(
+                    statuses(&writes, quote_literal)
+                        .iter()
+                        .map(|status| Command::Sql(format!("alter type {declared} add value {status}"))),
+                )),
             ),
             Obstacle::Domain => (
                 format!("domain {declared} forbids the value"),
@@ -337,7 +345,7 @@ fn of_constraints(
 
         let name: &str = row.try_get("name")?;
         let child: Option<&str> = row.try_get("child")?;
-        let drop = format!("alter table {} drop constraint {name}", child.unwrap_or(&table));
+        let owner = child.unwrap_or(&table);
         let more = |between| statuses(&refused, quote_literal).join(between);
         // If the constraint covers only `status`, the remedy extends it to more statuses instead of dropping it.
         // The server writes some conditions on several lines. Those would be printed as escapes, which psql rejects.
@@ -346,11 +354,14 @@ fn of_constraints(
             _ if !is_one_line || names != ["status"] || !row.try_get::<_, bool>("has_one_column")? => {
                 format!("change constraint {name} so that it accepts these rows").into()
             }
-            Some(referenced) => fix_with([format!("insert into {referenced} values ({})", more("), ("))]),
-            None => fix_with([format!(
-                "{drop}, add constraint {name} check ({condition} or status in ({})) not valid",
+            Some(referenced) => {
+                fix_with(Command::Sql(format!("insert into {referenced} values ({})", more("), ("))))
+            }
+            None => fix_with(Command::Sql(format!(
+                "alter table {owner} drop constraint {name}, \
+                 add constraint {name} check ({condition} or status in ({})) not valid",
                 more(", ")
-            )]),
+            ))),
         };
 
         if names.is_empty() {
@@ -372,8 +383,8 @@ fn of_constraints(
     Ok(findings)
 }
 
-fn fix_with(statements: impl IntoIterator<Item = String>) -> Remedy {
-    Remedy::from_iter(statements.into_iter().map(Command::Sql)).after("fix it with:")
+fn fix_with(statements: impl Into<Remedy>) -> Remedy {
+    statements.into().after("fix it with:")
 }
 
 fn statuses(writes: &[&Write], written: impl Fn(&'static str) -> String) -> Vec<String> {

@@ -61,8 +61,8 @@ pub(super) fn missing(table: &TableName) -> Error {
 
 /// Returns the remedy for an event id that is too long for its column.
 pub(crate) fn widen_event_id(table: &TableName) -> Remedy {
-    let alter = format!("alter table {} alter event_id type text", sql::quoted_table(table));
-    Remedy::step("to allow longer event ids, run:", Command::Sql(alter))
+    let alter = Command::Sql(format!("alter table {} alter event_id type text", sql::quoted_table(table)));
+    Remedy::step("to allow longer event ids, run:", alter)
 }
 
 fn no_outbox(table: &TableName, why: &str, remedy: Remedy) -> Error {
