@@ -22,6 +22,7 @@ pub mod rotation;
 mod sessions;
 mod slow;
 mod status;
+mod suggested;
 mod terminal;
 mod unusable;
 
