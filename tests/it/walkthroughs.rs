@@ -90,7 +90,10 @@ fn the_dry_run_example_in_the_routes_manual_prints_the_documented_output() {
 
 #[test]
 fn the_purge_example_prints_the_documented_output() {
-    follow(&World::new(), include_str!("../../docs/retention.md"));
+    let page = include_str!("../../docs/retention.md");
+    let world = World::new();
+    world.configure(manual::block(page, "toml"));
+    follow(&world, page);
 }
 
 #[test]

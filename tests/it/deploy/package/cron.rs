@@ -3,6 +3,7 @@
 use std::fs;
 
 use crate::harness::manual;
+use crate::world::{World, run_in_shell};
 
 const DEPLOY: &str = include_str!("../../../../docs/deploy.md");
 
@@ -45,6 +46,28 @@ fn the_manual_and_the_example_file_have_the_same_recipe() {
     assert_eq!(Recipe::of_example(&example), Recipe::of_manual());
 }
 
+#[test]
+fn the_nightly_purge_goes_by_the_retention() {
+    let mut world = World::new();
+    world.configure("retention = '365d'");
+    let [_, recent] = ["2 years", "2 months"].map(|age| {
+        world.insert_with(
+            "t",
+            "{}",
+            "status, published_at",
+            &format!("'PUBLISHED', now() - interval '{age}'"),
+        )
+    });
+    let job = Recipe::of_manual().crontab.into_iter().find(|line| line.contains("purge")).unwrap();
+    let (_, command) = job.split_once("/usr/bin/").unwrap();
+    let output = run_in_shell(
+        command,
+        &[("DATABASE_URL", &world.database.url), ("OUTBOXD_CONFIG", world.config_path())],
+    );
+    assert_eq!((output.code, world.published()), (Some(0), 1), "{output:?}");
+    assert_eq!(world.row(recent).status, "PUBLISHED");
+}
+
 /// This test builds the package, which takes several seconds.
 mod slow {
     use std::os::unix::fs::PermissionsExt;
@@ -55,7 +78,7 @@ mod slow {
     use crate::check::grants::grant_as_documented;
     use crate::deploy::package::{CONFIGURATION, Package, output, succeeds};
     use crate::harness::{ExchangeType, Postgres, PostgresOptions, Servers, coverage_variable, unique};
-    use crate::world::{World, init};
+    use crate::world::init;
 
     /// Returns the user id and group id that stand for `app`. Only root can become another user. Anyone else runs the
     /// jobs as the files' owner, and so does not test the group's access.
