@@ -112,16 +112,19 @@ from (table outboxd_oldest union all table outboxd_newest) as both_ends
 -- Index: primary key. Locks: none.
 -- $rows_max int8: how many of the newest rows to read
 -- $in_doubt text[]: last_error begins with one of these texts after an attempt that has not raised fail_count
+-- $retention float8: in seconds, or null. Expired events outlast a short retention, so only the events within it are compared
 select
-    count(*) as recent,
-    count(*) filter (where has_expired) as expired,
+    count(*) filter (where is_retained) as recent,
+    count(*) filter (where is_retained and has_expired) as expired,
     count(*) filter (where was_refused and finished_at > statement_timestamp() - interval '1 hour') as refused,
     (
         max(finished_at) filter (where has_expired) < statement_timestamp() - interval '1 hour'
         and max(finished_at) filter (where has_expired) < max(finished_at) filter (where not has_expired)
     ) is true as has_ended
 from (
-    select has_expired, was_refused, finished_at, row_number() over (order by id desc) as place
+    select
+        has_expired, was_refused, finished_at, row_number() over (order by id desc) as place,
+        coalesce(finished_at > statement_timestamp() - make_interval(secs => $retention), true) as is_retained
     from (
         select
             id,

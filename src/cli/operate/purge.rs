@@ -11,7 +11,9 @@ use super::filter;
 use crate::cli::exit::Exit;
 use crate::cli::flags::examples;
 use crate::cli::layout::Line;
+use crate::config::settings::form::ambiguous_age;
 use crate::error::{Error, Kind};
+use crate::outbox::operate::purge_by_retention;
 use crate::outbox::{self, Outbox, PURGEABLE, Status};
 use crate::text;
 
@@ -34,6 +36,7 @@ pub(super) fn purge(
     matches: &ArgMatches,
 ) -> Result<Exit, Error> {
     let mut filter = filter::read(matches);
+    let is_by_retention = filter.older_than.is_none();
     // For `purge`, `--older-than` counts from when the event was finished, not from when it was created.
     let Some(finished_before) = filter.older_than.take().or(retention) else {
         return Err(Error::new(
@@ -48,6 +51,9 @@ pub(super) fn purge(
     let why_left = |status| match status {
         Status::Waiting | Status::Failed => Some("unfinished events are never purged"),
         Status::Dead if !takes_dead => Some("add --status dead"),
+        Status::Expired if is_by_retention => {
+            Some("the retention keeps it for a day at least; give --older-than")
+        }
         _ => None,
     };
     let verb = Verb::Purge;
@@ -55,7 +61,11 @@ pub(super) fn purge(
     let purged =
         change::perform(outbox, verb, matches, filter, |outbox, filter, scope, dry_run, should_continue| {
             let purge = outbox::Purge { filter, finished_before, limit, after: None, dry_run };
-            outbox::purge(outbox, &purge, scope, should_continue)
+            if is_by_retention {
+                purge_by_retention(outbox, &purge, scope, should_continue)
+            } else {
+                outbox::purge(outbox, &purge, scope, should_continue)
+            }
         })?;
 
     if let Some(why) = &purged.result.why_kept {

@@ -82,7 +82,8 @@ impl AlertFacts {
         let mut facts = Self::read(outbox)?;
         // Without an index on id, a search for the newest rows would read the whole table.
         if capabilities(outbox)?.has_id_index {
-            let parameters = values![rows_max = HISTORY_ROWS, in_doubt = IN_DOUBT_MARKS.to_vec()];
+            let retention = outbox.config.retention.map(sql::seconds);
+            let parameters = values![rows_max = HISTORY_ROWS, in_doubt = IN_DOUBT_MARKS.to_vec(), retention];
             let row = Query::new("counting expired events", sql::alerts::EXPIRED, parameters).row(outbox)?;
             facts.recent = row.count("recent")?;
             facts.expired = row.count("expired")?;

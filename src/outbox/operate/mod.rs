@@ -42,7 +42,7 @@ pub(crate) use {
     change::{ChangeReport, ChangeScope, RETRY_STATUSES},
     edit::ShouldContinue,
     list::listed,
-    purge::{PURGE_GRANT, purge},
+    purge::{PURGE_GRANT, purge, purge_by_retention},
     retry::retry,
     skip::skip,
 };

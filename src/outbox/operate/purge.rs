@@ -17,6 +17,27 @@ pub(crate) fn purge(
     scope: ChangeScope,
     should_continue: ShouldContinue<'_>,
 ) -> Result<ChangeReport> {
+    delete(outbox, purge, "{finished_before}", scope, should_continue)
+}
+
+/// Works like [`purge`] for an age that comes from the setting `retention`, which keeps EXPIRED events for a day at least.
+pub(crate) fn purge_by_retention(
+    outbox: &mut Outbox,
+    purge: &Purge,
+    scope: ChangeScope,
+    should_continue: ShouldContinue<'_>,
+) -> Result<ChangeReport> {
+    delete(outbox, purge, "{past_retention}", scope, should_continue)
+}
+
+/// Deletes the selected rows that meet the SQL condition `is_old`.
+fn delete(
+    outbox: &mut Outbox,
+    purge: &Purge,
+    is_old: &'static str,
+    scope: ChangeScope,
+    should_continue: ShouldContinue<'_>,
+) -> Result<ChangeReport> {
     let report = ChangeReport::default();
     let usual = [Status::Published, Status::Expired, Status::Skipped];
     let Some(filter) = purge.filter.within(&PURGEABLE, &usual) else { return Ok(report) };
@@ -27,7 +48,7 @@ pub(crate) fn purge(
         after: purge.after,
         last: Some(scope.last),
         limit: purge.limit,
-        applies: Some("{finished_before}"),
+        applies: Some(is_old),
         ends: Some("{recent}"),
         own: values![age = seconds(purge.finished_before), began = scope.began],
         ..Selection::default()

@@ -7,7 +7,8 @@ use log::Level;
 
 use crate::clock::Throttle;
 use crate::error::Error;
-use crate::outbox::{self, ChangeReport, ChangeScope, Changes, Filter, Outbox, Purge};
+use crate::outbox::operate::purge_by_retention;
+use crate::outbox::{ChangeReport, ChangeScope, Changes, Filter, Outbox, Purge};
 
 use crate::relay::Stop;
 use crate::relay::report::line::LogLine;
@@ -85,7 +86,7 @@ impl Retention {
         };
         let work = move |outbox: &mut Outbox| {
             let scope = ChangeScope { cause: None, began: outbox.now()?, last: i64::MAX };
-            outbox::purge(outbox, &purge, scope, &mut should_continue)
+            purge_by_retention(outbox, &purge, scope, &mut should_continue)
         };
         let Some(result) = outbox.lend_pool_and_wait(work, is_cancelled) else { return };
 

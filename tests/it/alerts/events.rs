@@ -253,6 +253,23 @@ fn an_unconfirmed_event_counts_as_refused_during_and_after_its_back_off() {
 }
 
 #[test]
+fn a_purge_by_a_retention_of_zero_leaves_the_alert_about_refused_events() {
+    let mut world = World::new();
+    write(&mut world, 5, "status, available_at, fail_count", "'EXPIRED', now(), 1");
+    write(&mut world, 1, "status", "'SKIPPED'");
+    assert!(world.outboxd(&["purge", "--retention", "0s"]).stdout.starts_with("purged 1 event"));
+    assert_alerts(&world, &["--retention", "0s"], 75, &["expired"]);
+}
+
+#[test]
+fn expired_events_that_outlast_a_short_retention_are_not_taken_for_a_majority() {
+    let mut world = World::new();
+    write(&mut world, 5, "status, available_at", "'EXPIRED', now() - interval '30 minutes'");
+    assert_quiet(&world, &["--retention", "20min"]);
+    assert_alerts(&world, &["--retention", "50min"], 75, &["expired"]);
+}
+
+#[test]
 fn a_minority_of_expired_events_raises_an_alert_only_if_they_were_refused() {
     // The broker returns an event for a missing queue, and nacks one for a full queue.
     for refusal in ["1, '312 NO_ROUTE'", "0, 'nacked by the broker'"] {

@@ -26,7 +26,7 @@ fn statuses(world: &mut World) -> Vec<String> {
 }
 
 #[test]
-fn zero_retention_deletes_only_published_and_expired_events() {
+fn zero_retention_deletes_only_published_events_and_those_that_expired_a_day_ago() {
     let (mut world, queue) = deleting(100);
     world.insert(&unique("nowhere"), "{}");
     world.insert(&"x".repeat(300), "{}");
@@ -35,8 +35,9 @@ fn zero_retention_deletes_only_published_and_expired_events() {
     let output = world.once(&[], 75);
     assert!(output.stdout.starts_with("claimed 103: published 100, "), "{output:?}");
     assert_eq!(statuses(&mut world), ["FAILED", "DEAD", "EXPIRED", "WAITING"]);
+    world.insert_with(&queue, "{}", "status, created_at", "'EXPIRED', '2020-01-01'");
     world.start(&RUN).wait_for_line("retention: purged", DEADLINE);
-    assert_eq!(statuses(&mut world), ["FAILED", "DEAD", "WAITING"]);
+    assert_eq!(statuses(&mut world), ["FAILED", "DEAD", "EXPIRED", "WAITING"]);
     assert_eq!(world.arrivals(&queue).len(), 100);
 }
 

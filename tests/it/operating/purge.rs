@@ -121,6 +121,21 @@ fn purge_obeys_filters_a_limit_and_the_retention_setting() {
 }
 
 #[test]
+fn a_purge_by_a_short_retention_keeps_expired_events_for_a_day() {
+    let mut world = World::new();
+    write(
+        &mut world,
+        ("status, created_at, available_at", "'EXPIRED', '2020-01-01', now() - interval '25 hours'"),
+    );
+    for kind in [PUBLISHED, EXPIRED, SKIPPED] {
+        write(&mut world, kind);
+    }
+    assert_eq!(purges(&world, &["purge", "--retention", "1h"]), "purged 3 events\n");
+    assert_eq!(statuses(&mut world), ["EXPIRED"]);
+    assert_eq!(purges(&world, &["purge", "--older-than", "1h"]), "purged 1 event\n");
+}
+
+#[test]
 fn purge_finds_old_rows_behind_young_ones_and_keeps_the_young() {
     let mut world = World::new();
     let old = |world: &mut World, count| {

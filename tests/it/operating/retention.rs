@@ -10,8 +10,9 @@ use crate::world::{DEADLINE, World};
 fn run_purges_finished_events_older_than_retention_and_keeps_publishing() {
     let mut world = World::new();
     let queue = world.queue();
-    let kept = [DEAD, FAILED, SCHEDULED].map(|kind| write(&mut world, kind));
-    let gone = [PUBLISHED, EXPIRED, SKIPPED].map(|kind| write(&mut world, kind));
+    let kept = [DEAD, FAILED, SCHEDULED, EXPIRED].map(|kind| write(&mut world, kind));
+    let expired_yesterday = (EXPIRED.0, "'EXPIRED', '2020-01-01', '2020-01-02', now() - interval '25 hours'");
+    let gone = [PUBLISHED, expired_yesterday, SKIPPED].map(|kind| write(&mut world, kind));
     let young = world.insert_with("x", "{}", "status, published_at", "'PUBLISHED', now()");
     let mut relay = world.start(&["--retention", "1h", "--interval", "100ms"]);
     relay.wait_for_line("msg=\"retention: purged\" events=3", DEADLINE);
