@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 pub(super) type Environment = [(OsString, OsString)];
 
 /// Returns the value of an environment variable. An empty variable counts as unset, because unit files and containers
-/// unset a variable by making it empty.
+/// unset a variable by making it empty. `empty_variables` refuses the cases in which that could lead to another outbox.
 pub(super) fn variable<'a>(environment: &'a Environment, name: &str) -> Option<&'a OsStr> {
     environment
         .iter()

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 
 use clap::{ArgMatches, Command};
 
+use super::empty_variables;
 use super::environment::{Environment, variable};
 use super::ignored_file;
 use super::installed::{self, ETC, Service};
@@ -139,6 +140,9 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
         gathered.problems.extend(mangled::find(&gathered.input));
     }
     gathered.problems.extend(secrets::add(command, environment, &mut gathered.input.given));
+    let empty =
+        empty_variables::find(command, matches, environment, &gathered.input.given, &gathered.installed);
+    gathered.problems.extend(empty);
 
     // The log format can be set only here, because any of the inputs above may contain it.
     logging::use_format(LogFormat::from_given(&gathered.input.given));
@@ -319,7 +323,7 @@ impl Gathered {
 pub(super) const CONFIG: &str = "config";
 
 /// The variable that names the configuration file.
-const FILE_VARIABLE: &str = "OUTBOXD_CONFIG";
+pub(super) const FILE_VARIABLE: &str = "OUTBOXD_CONFIG";
 
 /// The variable that names the password file.
 const PASSWORD_FILE_VARIABLE: &str = "PGPASSFILE";

@@ -4,9 +4,10 @@ use super::Folder;
 use crate::harness::{Output, Proc};
 use crate::world::{DEADLINE, OUTBOXD, World};
 
-/// Runs the binary in `folder`, with `config` as `OUTBOXD_CONFIG`. `arguments` are separated by spaces.
+/// Runs the binary in `folder`, with `config` as `OUTBOXD_CONFIG` unless it is empty. `arguments` are separated by spaces.
 fn run_in(folder: &Folder, world: &World, arguments: &str, config: &str) -> Output {
-    let script = format!(r#"cd "$1" && exec "$0" {arguments}"#);
+    let script =
+        format!(r#"[ "$OUTBOXD_CONFIG" ] || unset OUTBOXD_CONFIG; cd "$1" && exec "$0" {arguments}"#);
     let environment = [&world.env()[..], &[("OUTBOXD_CONFIG", config), ("OUTBOXD_MIN_AGE", "0s")]].concat();
     Proc::spawn("/bin/sh", &["-c", &script, OUTBOXD, &folder.path("")], &environment).wait(DEADLINE)
 }

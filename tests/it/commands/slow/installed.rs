@@ -13,6 +13,7 @@ const MONITORING: &str = include_str!("../../../../docs/monitoring.md");
 /// This script also hides the units of an installed package. It drops all capabilities, so that file modes also apply
 /// to root.
 const WITH_OWN_ETC: &str = r#"
+    [ "$OUTBOXD_CONFIG" ] || unset OUTBOXD_CONFIG
     mount -t tmpfs none /usr/lib/systemd/system &&
     mount --bind "$0" /etc &&
     exec setpriv --bounding-set=-all --inh-caps=-all "$@""#;
@@ -54,7 +55,7 @@ fn commands_without_settings_use_the_packaged_files_and_name_them() {
     let world = World::new();
     let (etc, queue) = (install(&world.database.url, &world.amqp_url), world.queue());
     for command in [&["init"][..], &["enqueue", &queue], &["list"], &["once"], &["check"], &["status"]] {
-        let told = ends(&etc, 0, command, &[("PGHOST", ""), ("PGDATA", "/x")]).stderr;
+        let told = ends(&etc, 0, command, &[("PGPASSWORD", ""), ("PGDATA", "/x")]).stderr;
         assert!(told.contains("/etc/outboxd/outboxd.toml, /etc/credstore/outboxd.database_url"), "{told}");
     }
     assert_eq!(world.arrivals(&queue).len(), 1);
@@ -80,6 +81,27 @@ fn commands_without_settings_use_the_packaged_files_and_name_them() {
         told.contains("also gets AMQP_URL from /etc/default/outboxd") && !told.contains("credstore"),
         "{told}"
     );
+}
+
+#[test]
+fn an_empty_variable_never_leads_to_the_packaged_outbox() {
+    let mut world = World::new();
+    let etc = install(&world.database.url, &world.amqp_url);
+    etc.write(FILE, "");
+    world.insert("t", "{}");
+    for name in ["OUTBOXD_CONFIG", "DATABASE_URL_FILE", "AMQP_URL_FILE", "PGHOST", "PGDATABASE"] {
+        for command in ["skip --all", "once", "alerts"] {
+            let told = line_ends(&etc, 78, &format!("{name}= outboxd {command}")).stderr;
+            assert!(
+                told.contains(&format!("{name}: is empty")) && told.contains("packaged service"),
+                "{told}"
+            );
+        }
+    }
+    line_ends(&etc, 78, "DATABASE_URL_FILE= outboxd skip --all --config /etc/outboxd/outboxd.toml");
+    assert_eq!(world.count("WAITING"), 1);
+    line_ends(&etc, 0, "outboxd skip --all");
+    assert_eq!(world.count("SKIPPED"), 1);
 }
 
 #[test]

@@ -13,8 +13,9 @@ use crate::harness::{
 use crate::world::{DEADLINE, OUTBOXD};
 
 /// This script runs a command line as root, with the machine's own `/etc`. It also hides the units of an installed package.
-const AS_ROOT: &str =
-    r#"mount -t tmpfs none /usr/lib/systemd/system && mount --bind "$0" /etc && exec sh -ec "$1""#;
+const AS_ROOT: &str = r#"
+    [ "$OUTBOXD_CONFIG" ] || unset OUTBOXD_CONFIG
+    mount -t tmpfs none /usr/lib/systemd/system && mount --bind "$0" /etc && exec sh -ec "$1""#;
 
 /// The pages show the output of a terminal with this width.
 const COLUMNS: u16 = 80;
