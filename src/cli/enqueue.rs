@@ -8,11 +8,11 @@ use clap::{Arg, ArgMatches, Command, value_parser};
 use serde_json::{Value, json};
 
 use super::exit::Exit;
-use super::flags::{examples, settings, switch, valued};
+use super::flags::{duration_in, examples, settings, switch, valued};
 use super::print;
 use crate::config::read::Input;
 use crate::config::settings::part;
-use crate::config::{Database, Problems, parse_duration};
+use crate::config::{Database, Problems};
 use crate::event::NewEvent;
 use crate::message::parse_exactly;
 use crate::message::properties::{CONTENT_ENCODING, CONTENT_TYPE, CORRELATION_ID, PRIORITY, REPLY_TO};
@@ -41,10 +41,8 @@ impl EnqueueSettings {
 /// The maximum of `--delay` and `--expires-in`, which is ten years.
 const EVENT_TIME_MAX: Duration = Duration::from_secs(3650 * 24 * 60 * 60);
 
-fn event_time(text: &str) -> Result<Duration, &'static str> {
-    parse_duration(text)
-        .filter(|time| *time <= EVENT_TIME_MAX)
-        .ok_or("expected a duration up to 3650d, such as 30s, 5m or 1h 30m")
+fn event_time(text: &str) -> Result<Duration, String> {
+    duration_in(text, ..=EVENT_TIME_MAX, "expected a duration up to 3650d, such as 30s, 5m or 1h 30m")
 }
 
 /// Returns the definition of the `enqueue` command and its flags.

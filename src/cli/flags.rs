@@ -1,11 +1,13 @@
 //! Helpers with which the commands define their flags. The flags for settings are generated from `SETTINGS`.
 
+use std::ops::RangeBounds;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::builder::{PathBufValueParser, TypedValueParser};
 use clap::{Arg, ArgAction, Command};
 
+use crate::config::settings::form::ambiguous_duration;
 use crate::config::url::{PATH_EXPECTED, is_file_content};
 use crate::config::{Group, SETTINGS, Setting, parse_duration};
 
@@ -20,8 +22,20 @@ pub(super) fn valued(id: &'static str, long: &'static str, value: &'static str) 
 }
 
 /// Parses the value of a flag that takes a duration above zero.
-pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
-    parse_duration(text).filter(|time| !time.is_zero()).ok_or("expected a duration, such as 50s or 10m")
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
+    duration_in(text, Duration::from_nanos(1).., "expected a duration, such as 50s or 10m")
+}
+
+/// Parses the value of a flag that takes a duration within `range`. `expected` is the error for any other text.
+pub(super) fn duration_in(
+    text: &str,
+    range: impl RangeBounds<Duration>,
+    expected: &str,
+) -> Result<Duration, String> {
+    match parse_duration(text) {
+        Some(time) if range.contains(&time) => Ok(time),
+        _ => Err(ambiguous_duration(text).unwrap_or_else(|| expected.into())),
+    }
 }
 
 /// Returns the parser for a flag that takes a path. It rejects a file's content, which later errors would quote.

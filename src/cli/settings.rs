@@ -14,9 +14,8 @@ use super::installed::{self, ETC, Service};
 use super::invocation::{self, Process};
 use super::logging;
 use super::mangled;
-use super::print;
 use super::secrets::{self, why};
-use crate::config::read::{Input, months};
+use crate::config::read::Input;
 use crate::config::{
     Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
     is_libpq_variable, read_text, suggests_own_database,
@@ -55,28 +54,6 @@ pub(super) fn exposed_passwords(matches: &ArgMatches) -> Vec<Finding> {
         )
     };
     exposed_flags(&flags(matches)).into_iter().map(warning).collect()
-}
-
-/// Warns of a duration such as `5M` in one of the command's own flags. Months are usual for `purge`, and the settings
-/// have their own warnings.
-fn warn_of_months(command: &Command, matches: &ArgMatches) {
-    if command.get_name() == "purge" {
-        return;
-    }
-    for flag in command.get_arguments() {
-        let id = flag.get_id().as_str();
-        let is_time = flag.get_value_names().is_some_and(|names| names == ["TIME"]);
-        if !is_time || Setting::named(id).is_some() {
-            continue;
-        }
-        let name = format!("--{}", flag.get_long().unwrap_or(id));
-        for value in matches.get_raw(id).unwrap_or_default() {
-            if let Some(warning) = months::warning(&name, &value.to_string_lossy()) {
-                // The warning is not logged, because `alerts` logs only errors.
-                print::warning(warning);
-            }
-        }
-    }
 }
 
 /// The values collected from flags, environment variables and files, before they are validated.
@@ -147,7 +124,6 @@ fn collect(etc: &Path, command: &str, matches: &ArgMatches, environment: &Enviro
     // The log format can be set only here, because any of the inputs above may contain it.
     logging::use_format(LogFormat::from_given(&gathered.input.given));
     gathered.log_service(environment);
-    warn_of_months(command, matches);
     for name in names().filter(|name| is_ignored_variable(name)) {
         log::warn!(variable = name; "{name} is set, and outboxd ignores it");
     }

@@ -1,16 +1,18 @@
 //! Defines and parses the flags that select events, such as `--type` and `--status`. The operator's commands share
 //! them.
 
+use std::collections::BTreeSet;
 use std::time::{Duration, UNIX_EPOCH};
 
+use chrono::{DateTime, FixedOffset};
 use clap::{Arg, ArgAction, ArgMatches, Command, value_parser};
 
 use super::report::refuse_if;
-use crate::cli::flags::{settings, switch, valued};
+use crate::cli::flags::{duration_in, settings, switch, valued};
 use crate::cli::print;
-use crate::config::parse_duration;
+use crate::error::{Error, Kind};
 use crate::event::{Reason, last_error};
-use crate::outbox::{Filter, List, Outbox, Reference, Status, When};
+use crate::outbox::{Filter, List, Outbox, Reference, Status, When, listed};
 use crate::route::Pattern;
 
 /// Adds the flags for the database settings, and for the settings named in `extra`.
@@ -186,16 +188,21 @@ pub(super) fn many<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &
 /// The longest duration that a flag accepts: a hundred years.
 const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 
-pub(super) fn duration(text: &str) -> Result<Duration, &'static str> {
-    parse_duration(text).filter(|time| *time <= TIME_MAX).ok_or("expected a duration, such as 30s, 5m or 7d")
+pub(super) fn duration(text: &str) -> Result<Duration, String> {
+    duration_in(text, ..=TIME_MAX, "expected a duration, such as 30s, 5m or 7d")
 }
 
 /// Parses the value of `--since` or `--until`: either a duration before now, or an RFC 3339 timestamp.
-fn when(text: &str) -> Result<When, &'static str> {
-    let moment = || humantime::parse_rfc3339(text).ok().map(When::At);
-    let ago = duration(text).ok().map(When::Ago);
-    ago.or_else(moment)
-        .ok_or("expected a duration, such as 2h, or a time in UTC, such as 2026-01-31T12:00:00Z")
+fn when(text: &str) -> Result<When, String> {
+    match text.parse::<DateTime<FixedOffset>>() {
+        // An earlier time is a program's value for a time that was never set, such as the year 1.
+        Ok(time) if time.timestamp() >= 0 => Ok(When::At(time.into())),
+        _ => {
+            let expected = "expected a duration, such as 2h, or a time with its zone, such as \
+                2026-01-31T12:00:00Z or 2026-01-31T13:00:00+01:00";
+            duration_in(text, ..=TIME_MAX, expected).map(When::Ago)
+        }
+    }
 }
 
 fn row(text: &str) -> Result<i64, &'static str> {
@@ -227,4 +234,32 @@ pub(super) fn refuse(filter: &Filter, taken: &[Status], why: &str) -> crate::err
         refuse_if(!taken.contains(status), &refusal)?;
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_needs_a_zone_and_may_have_any_offset() {
+        let noon = UNIX_EPOCH + Duration::from_secs(1_769_860_800);
+        for (text, expected) in [
+            ("2026-01-31T12:00:00Z", Some(When::At(noon))),
+            ("2026-01-31T12:00:00+00:00", Some(When::At(noon))),
+            ("2026-01-31T13:00:00+01:00", Some(When::At(noon))),
+            ("2026-01-31T06:30:00-05:30", Some(When::At(noon))),
+            ("2026-01-31 13:00:00+0100", Some(When::At(noon))),
+            ("2026-01-31T12:00:00.250000000000Z", Some(When::At(noon + Duration::from_millis(250)))),
+            ("2026-01-31T11:59:60Z", Some(When::At(noon))),
+            ("1970-01-01T00:00:00Z", Some(When::At(UNIX_EPOCH))),
+            ("2h", Some(When::Ago(Duration::from_secs(7200)))),
+            ("2026-01-31T12:00:00", None),
+            ("2026-01-31", None),
+            ("26-01-31T12:00:00Z", None),
+            ("0001-01-01T00:00:00Z", None),
+            ("", None),
+        ] {
+            assert_eq!(when(text).ok(), expected, "{text}");
+        }
+    }
 }

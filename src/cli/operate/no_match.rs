@@ -37,7 +37,7 @@ pub(super) fn hints_for_replay(filter: &Filter) -> Vec<&'static str> {
         hints.push(EXACT_KEY);
     }
     if [filter.published_since, filter.published_until].iter().any(|time| matches!(time, Some(When::At(_)))) {
-        hints.push("--since and --until take times in UTC");
+        hints.push("a time that ends with Z is in UTC; for a local time, write its offset, such as +01:00");
     }
     hints
 }

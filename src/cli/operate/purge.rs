@@ -20,14 +20,23 @@ use crate::text;
 pub(super) fn command() -> Command {
     let command = Command::new("purge")
         .about("Delete old PUBLISHED, EXPIRED and SKIPPED events; DEAD ones only with --status dead");
-    let command = filter::flags_except(command, &["newer-than", "since", "until"])
-        .mut_arg("filter_older_than", |arg| {
-            arg.help("only events finished at least this long ago; overrides --retention")
-        });
+    let command = filter::flags_except(command, &["newer-than", "since", "until"]).mut_arg(
+        "filter_older_than",
+        |arg| {
+            arg.value_parser(age).help("only events finished at least this long ago; overrides --retention")
+        },
+    );
     filter::with_settings(change::flags(command), &["retention"]).after_help(examples(
         "outboxd purge --older-than 30d",
         "outboxd purge --older-than 90d --status dead --limit 10000 --dry-run",
     ))
+}
+
+fn age(text: &str) -> Result<Duration, String> {
+    match ambiguous_age(text) {
+        Some(why) => Err(why),
+        None => filter::duration(text),
+    }
 }
 
 pub(super) fn purge(
@@ -75,8 +84,7 @@ pub(super) fn purge(
     Ok(purged.report(why_left, vec![Line::new(cutoff)], Value::Null))
 }
 
-/// Returns a sentence that states the cutoff in words and as a timestamp, because a user may have meant `6m` as months
-/// rather than minutes. `now` is in seconds since 1970.
+/// Returns a sentence that states the cutoff in words and as a timestamp. `now` is in seconds since 1970.
 fn cutoff(now: f64, age: Duration) -> String {
     let moment = DateTime::from_timestamp((now - age.as_secs_f64()) as i64, 0);
     let moment = moment.map(|moment| format!(", at {}", moment.to_rfc3339_opts(SecondsFormat::Secs, true)));

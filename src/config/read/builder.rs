@@ -7,6 +7,7 @@ use humantime::format_duration;
 
 use super::Input;
 use crate::config::OnDead;
+use crate::config::settings::form::with_unit;
 use crate::config::settings::{Given, NewRoute, Origin, Problems, Settings, Source};
 
 /// Builds [`Settings`]. Get one from [`Settings::builder`].
@@ -126,9 +127,10 @@ impl Builder {
 
     /// Sets the age at which PUBLISHED, EXPIRED and SKIPPED events are deleted. By default they are kept. Only
     /// [`Relay::run`](crate::Relay::run) and [`Relay::spawn`](crate::Relay::spawn) delete old events; `tick` and
-    /// `drain` do not. With zero, an event is deleted as soon as it is confirmed, however the relay runs.
+    /// `drain` do not. With zero, an event is deleted as soon as it is confirmed, however the relay runs. An EXPIRED event
+    /// is kept for a day at least.
     pub fn retention(self, retention: Duration) -> Self {
-        self.set("retention", format_duration(retention))
+        self.set("retention", with_unit(&format_duration(retention).to_string(), "m", "min"))
     }
 
     /// Sets the time that a relay may take to stop. The default is 10 s.

@@ -48,14 +48,14 @@ impl<T> Form<T> {
 macro_rules! duration {
     ($min:literal to $max:literal, like $like:literal) => {
         Form::new("TIME", concat!("a duration from ", $min, " to ", $max, ", such as ", $like), |text, _| {
-            parse_in_range(text, $min, $max, parse_duration)
+            parse_duration_in_range(text, $min, $max)
         })
     };
     (none or $min:literal to $max:literal, like $like:literal) => {
         Form::new(
             "TIME",
             concat!("none, or a duration from ", $min, " to ", $max, ", such as ", $like),
-            |text, _| or_none(text, |text| parse_in_range(text, $min, $max, parse_duration)),
+            |text, _| or_none(text, |text| parse_duration_in_range(text, $min, $max)),
         )
     };
 }
@@ -127,6 +127,14 @@ pub(crate) const TABLE: Form<TableName> = Form::new(
 pub(crate) const TIME_ZONE: Form<Option<String>> =
     Form::new("ZONE", "none, or a time zone as PostgreSQL names it, such as Asia/Tokyo", |text, _| {
         or_none(text, |text| parse_bare(text, time_zone))
+    });
+
+pub(crate) const RETENTION: Form<Option<Duration>> =
+    Form::new("TIME", "none, or a duration from 0s to 3650d, such as 30d", |text, _| {
+        match ambiguous_age(text) {
+            Some(why) => Err(Some(why)),
+            None => or_none(text, |text| parse_duration_in_range(text, "0s", "3650d")),
+        }
     });
 
 pub(crate) const SWITCH: Form<bool> = Form::new("on|off", "on or off", |text, _| {
@@ -218,8 +226,12 @@ const PARTS_MAX: usize = 32;
 const ZONE_MAX: usize = 63;
 
 /// Parses a duration such as `30s`, `500ms`, `1h 30m` or `1.5h`. The unit is required. Returns `None` for any other
-/// text.
+/// text, and for the unit `M`, which means minutes in Java's `PT5M` and months in other programs.
 pub fn parse_duration(text: &str) -> Option<Duration> {
+    if text.contains('M') { None } else { parse_with_any_unit(text) }
+}
+
+fn parse_with_any_unit(text: &str) -> Option<Duration> {
     let text = text.trim();
     let digits = text.bytes().filter(u8::is_ascii_digit).count();
     let parts = || text.split(|c: char| !c.is_ascii_digit()).filter(|part| !part.is_empty());
@@ -229,6 +241,46 @@ pub fn parse_duration(text: &str) -> Option<Duration> {
         return None;
     }
     humantime::parse_duration(text).ok()
+}
+
+/// Returns both readings of a duration that has the unit `M`, or `None` for any other text.
+pub(crate) fn ambiguous_duration(text: &str) -> Option<String> {
+    minutes_or_months(text, "M")
+}
+
+/// Works like [`ambiguous_duration`] for the age at which events are deleted. People state that age in months, so the unit
+/// `m` is in doubt too, unless it stands beside hours or seconds.
+pub(crate) fn ambiguous_age(text: &str) -> Option<String> {
+    let has_hours_or_seconds = words(text).any(|word| word.starts_with(['h', 's']));
+    ambiguous_duration(text)
+        .or_else(|| if has_hours_or_seconds { None } else { minutes_or_months(text, "m") })
+}
+
+fn minutes_or_months(text: &str, unit: &str) -> Option<String> {
+    if words(text).all(|word| word != unit) || parse_with_any_unit(text).is_none() {
+        return None;
+    }
+    let [minutes, months] = ["min", "months"].map(|name| with_unit(text.trim(), unit, name));
+    Some(format!("the unit {unit} can mean minutes or months; write {minutes:?} or {months:?}"))
+}
+
+/// Returns a duration in which `name` replaces `unit`.
+pub(crate) fn with_unit(text: &str, unit: &str, name: &str) -> String {
+    words(text).map(|word| if word == unit { name } else { word }).collect()
+}
+
+/// Splits a duration into its units, and the numbers and spaces between them.
+fn words(text: &str) -> impl Iterator<Item = &str> {
+    let is_in_unit = |byte: &u8| byte.is_ascii_alphabetic();
+    let chunks = text.as_bytes().chunk_by(move |one, next| is_in_unit(one) == is_in_unit(next));
+    chunks.filter_map(|chunk| std::str::from_utf8(chunk).ok())
+}
+
+pub(crate) fn parse_duration_in_range(text: &str, min: &str, max: &str) -> Parsed<Duration> {
+    match ambiguous_duration(text) {
+        Some(why) => Err(Some(why)),
+        None => parse_in_range(text, min, max, parse_duration),
+    }
 }
 
 /// Parses a value, and checks that it lies between `min` and `max`, both included.
@@ -337,6 +389,29 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_unit_that_can_mean_minutes_or_months_is_refused_with_both_spellings() {
+        // Each case has a text, whether it is in doubt as any duration and as an age, and its two spellings.
+        for (text, as_duration, as_age, spellings) in [
+            ("5M", true, true, r#""5min" or "5months""#),
+            (" 1y 6 M", true, true, r#""1y 6 min" or "1y 6 months""#),
+            ("6m", false, true, r#""6min" or "6months""#),
+            ("1y6m", false, true, r#""1y6min" or "1y6months""#),
+            ("6m 15days 5ms", false, true, r#""6min 15days 5ms" or "6months 15days 5ms""#),
+            ("1h 30m", false, false, ""),
+            ("5m30s", false, false, ""),
+            ("5min", false, false, ""),
+            ("6months", false, false, ""),
+            ("500ms", false, false, ""),
+            ("PT5M", false, false, ""),
+            ("M", false, false, ""),
+        ] {
+            let whys = [ambiguous_duration(text), ambiguous_age(text)];
+            assert_eq!(whys.each_ref().map(Option::is_some), [as_duration, as_age], "{text}");
+            assert!(whys.iter().flatten().all(|why| why.ends_with(spellings)), "{whys:?}");
+        }
+    }
+
+    #[test]
     fn a_duration_is_parsed_only_with_a_valid_unit() {
         let cases = [
             ("30s", Some(30_000)),
@@ -359,6 +434,8 @@ mod tests {
             ("+5s", None),
             ("30 parsecs", None),
             ("30S", None),
+            ("5M", None),
+            ("1y 6M", None),
             ("1,5h", None),
             ("1e3s", None),
             ("٣٠s", None),

@@ -112,7 +112,7 @@ settings! {
         backoff_max: Duration = "10m", "max. delay before any retry",
             duration!("1ms" to "24h", like "10m");
         retention: Option<Duration> = "none", "age at which finished events are purged",
-            duration!(none or "0s" to "3650d", like "30d");
+            RETENTION;
     }
     Log {
         log_format: LogFormat = "text", "log format: text or json",

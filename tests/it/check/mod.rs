@@ -120,11 +120,6 @@ fn check_reports_every_item_as_ok_and_exits_with_0_on_a_healthy_setup() {
 }
 
 #[test]
-fn check_spells_out_the_unit_of_a_short_retention() {
-    Told::of(&World::new(), &["--retention", "6m"]).ends(0).is("retention", "ok", &["after 6 minutes"]);
-}
-
-#[test]
 fn check_warns_of_an_unexpanded_variable_in_the_config_file_except_in_a_password() {
     let world = World::new();
     let url = world.database.url.replace("postgres@", &format!("postgres:${{A}}{PASSWORD}@"));

@@ -191,21 +191,24 @@ fn the_debug_output_of_a_relay_has_no_header_of_a_route() {
 }
 
 #[test]
-fn a_capital_m_gets_a_warning_except_where_months_are_usual() {
+fn a_unit_that_can_mean_minutes_or_months_is_refused_in_each_flag_and_setting() {
     let world = World::new();
-    for (line, warnings) in [
-        ("alerts --max-wait 5M", 1),
-        ("skip --newer-than 5M", 1),
-        ("once --max-age 5M", 1),
-        ("check --max-age 5M", 1),
-        ("alerts --max-wait 5m", 0),
-        ("list --since 5months --key 5M", 0),
-        ("check --retention 5M", 0),
-        ("purge --older-than 5M", 0),
+    for (line, code) in [
+        ("alerts --max-wait 5M", 64),
+        ("enqueue t --delay 5M", 64),
+        ("list --since 5M", 64),
+        ("once --grace 5M", 78),
+        ("once --max-age 5M", 78),
+        ("check --retention 5M", 78),
+        ("check --retention 5m", 78),
+        ("alerts --retention 5m", 78),
+        ("purge --retention 5m", 78),
+        ("alerts --max-wait 5m --max-age 5m --retention 5min", 0),
+        ("list --since 5months --older-than 5m --key 5M", 0),
     ] {
         let output = world.outboxd(&line.split(' ').collect::<Vec<_>>());
-        assert_eq!(output.code, Some(0), "{line}: {output:?}");
+        assert_eq!(output.code, Some(code), "{line}: {output:?}");
         let said = output.stdout + &output.stderr;
-        assert_eq!(said.matches("M means months").count(), warnings, "{line}: {said}");
+        assert_eq!(said.contains(r#"write "5min" or "5months""#), code != 0, "{line}: {said}");
     }
 }

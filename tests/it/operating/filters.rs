@@ -61,6 +61,18 @@ fn each_list_filter_selects_exactly_the_matching_events() {
 }
 
 #[test]
+fn since_and_until_take_a_time_with_an_offset() {
+    let mut world = World::new();
+    let [early, late] = ["09:40", "10:20"].map(|time| {
+        world.insert_with("t", "{}", "status, published_at", &format!("'PUBLISHED', '2020-01-31 {time}Z'"))
+    });
+    for time in ["2020-01-31T10:00:00Z", "2020-01-31T11:00:00+01:00", "2020-01-31T04:30:00-05:30"] {
+        assert_eq!(listed(&world, &["--since", time]), [late], "{time}");
+        assert_eq!(listed(&world, &["--until", time]), [early], "{time}");
+    }
+}
+
+#[test]
 fn a_command_that_finds_no_event_explains_a_flag_that_is_easily_misread() {
     let mut world = World::new();
     write_keyed(&mut world, "order-1", DEAD);

@@ -24,22 +24,22 @@ fn purge_deletes_old_finished_events_and_dead_ones_only_on_request() {
         write(&mut world, kind);
     }
     let before = contents(&mut world);
-    let text = says(&world, &["purge", "--older-than", "30m", "--dry-run"]);
+    let text = says(&world, &["purge", "--older-than", "30min", "--dry-run"]);
     let cutoff = text.strip_prefix("would have purged 3 events\nthe cutoff was 30 minutes ago, at ");
     let cutoff = cutoff.and_then(|rest| rest.lines().next()).unwrap_or_else(|| panic!("{text}"));
     assert!(
         holds(&mut world, 1, &format!("now() - '{cutoff}'::timestamptz between '30 min' and '40 min'")),
         "{text}"
     );
-    assert_eq!(json(&world, &["purge", "--older-than", "30m", "--dry-run"])["matched"], 3);
+    assert_eq!(json(&world, &["purge", "--older-than", "30min", "--dry-run"])["matched"], 3);
     assert_eq!(purges(&world, &["purge", "--older-than", "3h"]), "purged 0 events\n");
     assert_eq!(contents(&mut world), before);
 
-    let document = json(&world, &["purge", "--older-than", "30m"]);
+    let document = json(&world, &["purge", "--older-than", "30min"]);
     assert_eq!((&document["changed"], &document["matched"]), (&json!(3), &json!(3)));
     assert_eq!(statuses(&mut world), ["WAITING", "FAILED", "WAITING", "DEAD"]);
-    assert_eq!(purges(&world, &["purge", "--older-than", "55m", "--status", "dead"]), "purged 0 events\n");
-    assert_eq!(purges(&world, &["purge", "--older-than", "45m", "--status", "dead"]), "purged 1 event\n");
+    assert_eq!(purges(&world, &["purge", "--older-than", "55min", "--status", "dead"]), "purged 0 events\n");
+    assert_eq!(purges(&world, &["purge", "--older-than", "45min", "--status", "dead"]), "purged 1 event\n");
     assert_eq!(statuses(&mut world), ["WAITING", "FAILED", "WAITING"]);
 }
 

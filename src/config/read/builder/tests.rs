@@ -27,6 +27,7 @@ fn each_typed_setter_has_the_effect_of_its_key_in_the_file() {
         (builder().backoff_max(seconds(90)), "backoff_max = '90s'"),
         (builder().on_dead(OnDead::Skip), "on_dead = 'skip'"),
         (builder().max_age(seconds(3600)), "max_age = '1h'"),
+        (builder().retention(seconds(30 * 60)), "retention = '30min'"),
         (builder().retention(seconds(400 * 86_400)), "retention = '400d'"),
         (builder().grace(seconds(4)), "grace = '4s'"),
     ] {
