@@ -45,7 +45,7 @@ pub(super) fn flags_except(command: Command, unwanted: &[&str]) -> Command {
             .value_parser(reason)
             .help("only events that failed for exactly this reason, such as unroutable"),
         flag("filter_error", "error", "TEXT")
-            .help("only events whose last error has this text or reason; --cause is exact"),
+            .help("only events whose last error has this text; for a reason, use --cause"),
         flag("filter_limit", "limit", "N")
             .value_parser(value_parser!(u64).range(1..))
             .help("stop after N events"),
@@ -91,8 +91,38 @@ pub(super) struct Resolved {
     pub(super) numeric_event_ids: Vec<String>,
 }
 
-/// Looks up the ids that the user typed, and adds the matching row ids to `filter.events`.
+/// Works like [`look_up`], for a command that changes the events. It refuses a number that could be another event's id.
 pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> crate::error::Result<Resolved> {
+    let numbers: BTreeSet<i64> = filter.events.iter().filter_map(|id| id.to_string().parse().ok()).collect();
+    let resolved = look_up(outbox, filter)?;
+    if numbers.is_empty() {
+        return Ok(resolved);
+    }
+
+    let rows =
+        filter.events.iter().filter_map(|id| if let Reference::Row(row) = id { Some(*row) } else { None });
+    for event in listed(outbox, &Vec::from_iter(rows))? {
+        let Ok(event_id) = event.event_id.parse() else { continue };
+        let Some(number) = [event.id, event_id].into_iter().find(|id| numbers.contains(id)) else { continue };
+        if are_confusable(event.id, event_id) {
+            let why = format!(
+                "{number} can mean a row id or an event id, because this outbox has similar numbers for both; \
+                 write row:{number} or event:{number}"
+            );
+            return Err(Error::new(Kind::Invalid, why));
+        }
+    }
+    Ok(resolved)
+}
+
+/// Returns whether an event's two ids differ, but by less than a factor of ten. Either number is then probably the other
+/// id of another event too. The table cannot show that if the other event has been deleted.
+fn are_confusable(row: i64, event_id: i64) -> bool {
+    row != event_id && row.max(event_id) / 10 < row.min(event_id)
+}
+
+/// Looks up the ids that the user typed, and adds the matching row ids to `filter.events`.
+pub(super) fn look_up(outbox: &mut Outbox, filter: &mut Filter) -> crate::error::Result<Resolved> {
     let names: Vec<String> = filter.events.iter().map(ToString::to_string).collect();
     let rows = outbox.named(&names)?;
     // The typed ids stay in the filter, for two reasons: they distinguish rows that share a row id, and a filter with

@@ -29,7 +29,7 @@ pub(super) fn command() -> Command {
 pub(super) fn list(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Error> {
     outbox.report_hidden_rows(&["select"])?;
     let mut filter = filter::read(matches);
-    let missing = filter::resolve(outbox, &mut filter)?.missing;
+    let missing = filter::look_up(outbox, &mut filter)?.missing;
     let _errors = print::Last::new(|| {
         for message in missing {
             print::error(message);

@@ -3,6 +3,7 @@
 
 mod audit;
 mod change;
+mod doubt;
 mod filter;
 mod list;
 mod no_match;
@@ -47,6 +48,9 @@ pub(super) fn perform(name: &str, matches: &ArgMatches, environment: &Environmen
         _ => {}
     }
     let config = settings::gather(name, matches, environment).read(Input::for_operator)?;
+    if let Err(error) = doubt::refuse(name, matches) {
+        return Ok(ended(Err(error)));
+    }
     let outbox = &mut Outbox::with(&config);
     let result = match name {
         "show" => show::show(outbox, &config.routing, matches),

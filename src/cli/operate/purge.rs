@@ -53,7 +53,6 @@ pub(super) fn purge(
             "purge: say how old the events must be, with --older-than TIME or the setting retention",
         ));
     };
-    filter::refuse_blank_error(&filter)?;
     filter::refuse(&filter, &PURGEABLE, "unfinished events are never purged")?;
 
     let takes_dead = filter.statuses.contains(&Status::Dead);

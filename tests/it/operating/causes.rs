@@ -39,7 +39,7 @@ fn fail_events(world: &mut World) -> BTreeMap<&'static str, i64> {
     events
 }
 
-/// `purge --status dead --error route` also deletes unroutable events, because their advice has the word "route".
+/// `--error route` also finds unroutable events, because their advice has the word "route".
 #[test]
 fn each_command_takes_only_the_events_with_the_given_cause() {
     let mut world = World::new();

@@ -37,9 +37,9 @@ fn a_flag_with_an_empty_value_makes_a_command_change_nothing() {
             }
         }
     }
-    // A retry loses no event. Neither a reason nor a password selects any.
+    // Neither a reason nor a password selects any.
     changing.retain(|line| !line.ends_with("--database-password-command"));
-    assert_eq!(changing, ["retry --error", "skip --reason"]);
+    assert_eq!(changing, ["skip --reason"]);
 }
 
 #[test]

@@ -3,6 +3,7 @@
 mod advice;
 mod anywhere;
 mod causes;
+mod doubt;
 mod empty_values;
 mod faq;
 mod filters;

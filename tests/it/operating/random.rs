@@ -86,7 +86,7 @@ prop_compose! {
         ids in sometimes(collection::vec(1..=ROWS, 40)),
         type_prefix in sometimes(select(&["a", "a_"][..])),
         key in sometimes(Just("k")),
-        error_flag in sometimes(select(&["--error=Queue", "--error=unroutable", "--cause=unroutable"][..])),
+        error_flag in sometimes(select(&["--error=Queue", "--cause=unroutable"][..])),
         older_than in sometimes(select(&[2, 4][..])),
         newer_than in sometimes(Just(6)),
         deadline_flag in sometimes(select(&["--no-deadline", "--expires-in=1h"][..])),

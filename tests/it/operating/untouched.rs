@@ -25,12 +25,11 @@ const RECENT: &str = "now() - interval '1 minute'";
 const OLD: &str = "now() - interval '3 hours'";
 
 /// These filters are the same for the three commands.
-const COMMON: [Filter; 6] = [
+const COMMON: [Filter; 5] = [
     filter("--id event:wanted", "event_id", "'wanted'", "'other'"),
     filter("--type *.paid", "event_type", "'order.paid'", "'order.created'"),
     filter("--key order-7", "ordering_key", "'order-7'", "'order-70'"),
     filter("--error queue", "last_error", UNROUTABLE, "'too large'"),
-    filter("--error unroutable", "last_error", UNROUTABLE, "'too large'"),
     filter("--cause unroutable", "last_error", UNROUTABLE, "'too large'"),
 ];
 

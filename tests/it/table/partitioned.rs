@@ -290,7 +290,7 @@ mod slow {
     #[test]
     fn a_claim_and_a_command_try_again_when_a_row_changes_partition() {
         for (arguments, status, count) in
-            [(&["once"][..], "PUBLISHED", 5), (&["skip", "--type", "*"], "SKIPPED", 2)]
+            [(&["once"][..], "PUBLISHED", 5), (&["skip", "--all"], "SKIPPED", 2)]
         {
             let mut world = beside_moving_rows(|database, broker, _| {
                 let output = Proc::run(OUTBOXD, arguments, &servers_env(database, broker), DEADLINE);
