@@ -49,8 +49,8 @@ pub(super) fn find(
     problems
 }
 
-/// Returns the place from which the command takes `url`, if the variable that names the URL's file would have overridden
-/// that place.
+/// Returns the place from which the command takes `url`, if the variable that names the URL's file would have
+/// overridden that place.
 fn other_url(command: &Command, url: &Setting, environment: &Environment, given: &[Given]) -> Option<String> {
     if command.get_arguments().all(|flag| flag.get_id() != url.name) {
         return None;

@@ -27,8 +27,8 @@ pub(super) fn refuse(command: &str, matches: &ArgMatches) -> Result<()> {
          give the id, or name that event as row:ID",
     )?;
 
-    // The pattern "$PREFIX*" matches every event if its variable is empty. `retry` takes it, because `status` suggests it
-    // for a type that cannot be printed.
+    // The pattern "$PREFIX*" matches every event if its variable is empty. `retry` takes it, because `status` suggests
+    // it for a type that cannot be printed.
     let is_any_type = filter.event_types.iter().any(|type_| type_.to_string().trim_matches('*').is_empty());
     let instead = if command == "skip" { "write --all instead" } else { "leave the flag out" };
     refuse_if(

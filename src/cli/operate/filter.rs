@@ -115,8 +115,8 @@ pub(super) fn resolve(outbox: &mut Outbox, filter: &mut Filter) -> crate::error:
     Ok(resolved)
 }
 
-/// Returns whether an event's two ids differ, but by less than a factor of ten. Either number is then probably the other
-/// id of another event too. The table cannot show that if the other event has been deleted.
+/// Returns whether an event's two ids differ, but by less than a factor of ten. Either number is then probably the
+/// other id of another event too. The table cannot show that if the other event has been deleted.
 fn are_confusable(row: i64, event_id: i64) -> bool {
     row != event_id && row.max(event_id) / 10 < row.min(event_id)
 }

@@ -127,8 +127,8 @@ impl Builder {
 
     /// Sets the age at which PUBLISHED, EXPIRED and SKIPPED events are deleted. By default they are kept. Only
     /// [`Relay::run`](crate::Relay::run) and [`Relay::spawn`](crate::Relay::spawn) delete old events; `tick` and
-    /// `drain` do not. With zero, an event is deleted as soon as it is confirmed, however the relay runs. An EXPIRED event
-    /// is kept for a day at least.
+    /// `drain` do not. With zero, an event is deleted as soon as it is confirmed, however the relay runs. An EXPIRED
+    /// event is kept for a day at least.
     pub fn retention(self, retention: Duration) -> Self {
         self.set("retention", with_unit(&format_duration(retention).to_string(), "m", "min"))
     }

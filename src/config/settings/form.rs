@@ -248,8 +248,8 @@ pub(crate) fn ambiguous_duration(text: &str) -> Option<String> {
     minutes_or_months(text, "M")
 }
 
-/// Works like [`ambiguous_duration`] for the age at which events are deleted. People state that age in months, so the unit
-/// `m` is in doubt too, unless it stands beside hours or seconds.
+/// Works like [`ambiguous_duration`] for the age at which events are deleted. People state that age in months, so the
+/// unit `m` is in doubt too, unless it stands beside hours or seconds.
 pub(crate) fn ambiguous_age(text: &str) -> Option<String> {
     let has_hours_or_seconds = words(text).any(|word| word.starts_with(['h', 's']));
     ambiguous_duration(text)

@@ -20,7 +20,8 @@ pub(crate) fn purge(
     delete(outbox, purge, "{finished_before}", scope, should_continue)
 }
 
-/// Works like [`purge`] for an age that comes from the setting `retention`, which keeps EXPIRED events for a day at least.
+/// Works like [`purge`] for an age that comes from the setting `retention`, which keeps EXPIRED events for a day at
+/// least.
 pub(crate) fn purge_by_retention(
     outbox: &mut Outbox,
     purge: &Purge,
