@@ -55,8 +55,8 @@ impl Outboxd {
         // A shell would take the quotes away.
         let line = line.replace('\'', "");
         let arguments: Vec<_> = line.split(' ').collect();
-        let no_color = env::var("NO_COLOR").unwrap_or_default();
-        let mut environment = vec![("NO_COLOR", no_color.as_str())];
+        let colours = ["NO_COLOR", "CLICOLOR"].map(|name| (name, env::var(name).unwrap_or_default()));
+        let mut environment = Vec::from_iter(colours.iter().map(|(name, value)| (*name, value.as_str())));
         environment.extend(self.environment.iter().map(|(name, value)| (*name, value.as_str())));
         match columns {
             Some(columns) => Proc::spawn_on_terminal(columns, &self.binary, &arguments, &environment),

@@ -47,7 +47,7 @@ pub(super) fn start(command_line: &[OsString], environment: &Environment) {
     }
     let terminal = |stream: BorrowedFd<'_>| {
         let columns = rustix::termios::tcgetwinsize(stream).ok()?.ws_col;
-        Terminal::new(columns.into(), variable(environment, "TERM"), variable(environment, "NO_COLOR"))
+        Terminal::new(columns.into(), |name| variable(environment, name))
     };
     let _ =
         TERMINALS.set(Terminals { output: terminal(stdout().as_fd()), errors: terminal(stderr().as_fd()) });

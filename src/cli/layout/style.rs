@@ -3,16 +3,13 @@
 use std::ffi::OsStr;
 
 use anstyle::{AnsiColor, Style};
+use unicode_width::UnicodeWidthChar;
 
 use crate::outbox::Status;
 use crate::text::one_line;
 
 /// A narrower terminal gets no layout. Some CI services report a width of 0 or 40 for a terminal that is only a log.
 const COLUMNS_MIN: usize = 50;
-
-/// This character and all later ones count as two columns, which covers nearly all wide characters, such as Chinese
-/// ones. Counting a narrow character as wide only makes its row a little shorter.
-const FIRST_WIDE: char = '\u{2300}';
 
 /// A terminal that a person reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,11 +33,12 @@ pub(crate) enum Tone {
 pub(super) type Styled = Vec<(char, Tone)>;
 
 impl Terminal {
-    /// Returns `None` if the terminal is too narrow or is dumb, and so gets no layout. `term` and `no_color` are the
-    /// values of the variables `TERM` and `NO_COLOR`.
-    pub(crate) fn new(columns: usize, term: Option<&OsStr>, no_color: Option<&OsStr>) -> Option<Self> {
-        let is_dumb = term.is_some_and(|name| name == "dumb");
-        let has_colour = no_color.is_none_or(OsStr::is_empty);
+    /// Returns `None` if the terminal is too narrow or is dumb, and so gets no layout. `variable` returns the value of
+    /// an environment variable.
+    pub(crate) fn new<'a>(columns: usize, variable: impl Fn(&str) -> Option<&'a OsStr>) -> Option<Self> {
+        let is_dumb = variable("TERM").is_some_and(|name| name == "dumb");
+        let has_colour = variable("NO_COLOR").is_none_or(OsStr::is_empty)
+            && variable("CLICOLOR").is_none_or(|value| value != "0");
         (columns >= COLUMNS_MIN && !is_dumb).then_some(Self { columns, has_colour })
     }
 
@@ -93,7 +91,7 @@ pub(super) fn spaces(count: usize) -> Styled {
 
 /// Returns the number of columns that a text takes.
 pub(super) fn width(text: &[(char, Tone)]) -> usize {
-    text.iter().map(|(c, _)| if *c >= FIRST_WIDE { 2 } else { 1 }).sum()
+    text.iter().map(|(c, _)| c.width().unwrap_or(0)).sum()
 }
 
 /// Breaks a text between its words into rows of at most `columns`. A word that is too long for a row stays whole.

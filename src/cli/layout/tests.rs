@@ -29,21 +29,20 @@ fn piped(lines: impl Into<Vec<Line>>) -> String {
 
 #[test]
 fn only_a_terminal_that_is_wide_enough_and_not_dumb_gets_a_layout() {
-    for (columns, term, no_color, has_colour) in [
-        (80, Some("xterm"), None, Some(true)),
-        (50, None, None, Some(true)),
-        (80, Some("xterm"), Some("1"), Some(false)),
-        (80, Some("xterm"), Some(""), Some(true)),
-        (80, Some("dumb"), None, None),
-        (49, Some("xterm"), None, None),
-        (0, Some("xterm"), None, None),
+    for (columns, variable, has_colour) in [
+        (80, ("TERM", "xterm"), Some(true)),
+        (50, ("OTHER", ""), Some(true)),
+        (80, ("NO_COLOR", "1"), Some(false)),
+        (80, ("NO_COLOR", ""), Some(true)),
+        (80, ("CLICOLOR", "0"), Some(false)),
+        (80, ("CLICOLOR", "1"), Some(true)),
+        (80, ("CLICOLOR", ""), Some(true)),
+        (80, ("TERM", "dumb"), None),
+        (49, ("TERM", "xterm"), None),
+        (0, ("TERM", "xterm"), None),
     ] {
-        let terminal = Terminal::new(columns, term.map(OsStr::new), no_color.map(OsStr::new));
-        assert_eq!(
-            terminal.map(|terminal| terminal.has_colour),
-            has_colour,
-            "{columns} {term:?} {no_color:?}"
-        );
+        let terminal = Terminal::new(columns, |name| (name == variable.0).then_some(OsStr::new(variable.1)));
+        assert_eq!(terminal.map(|terminal| terminal.has_colour), has_colour, "{columns} {variable:?}");
     }
 }
 
@@ -195,6 +194,16 @@ fn a_table_moves_only_the_columns_that_do_not_fit() {
     ] {
         let shown = shown(table(&rows, Some(TERMINAL)));
         assert_eq!(shown.replace("<bold>", "").replace("</>", ""), expected);
+    }
+}
+
+#[test]
+fn a_terminals_columns_are_aligned_by_the_width_of_each_character() {
+    for (key, width) in [("注文", 4), ("ที่นี่", 2), ("कुंजी", 3), ("cafe\u{301}", 4), ("ｶﾞｽ", 3), ("✓", 1)]
+    {
+        let shown = shown(table(&[["1", "order", "a"], ["2", key, "b"]], Some(TERMINAL)));
+        let padding = " ".repeat("order".len() - width);
+        assert!(shown.ends_with(&format!("1   order  a\n2   {key}{padding}  b\n")), "{shown}");
     }
 }
 
