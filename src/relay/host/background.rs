@@ -7,14 +7,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use crate::config::Config;
-use crate::error::Result;
+use crate::error::{Result, Server};
 use crate::event::Tally;
 
 use super::flush::flush;
 use super::progress::{Shared, Status};
 use super::thread::Thread;
 use crate::policy::Settlement;
-use crate::relay::{Happening, Relay};
+use crate::publisher;
+use crate::relay::{Contact, Happening, Relay};
 
 /// Dropping a handle waits at most this long for the relay's thread, or for `grace` if that is shorter.
 const DROP_MAX: Duration = Duration::from_secs(2);
@@ -85,12 +86,19 @@ impl Relay {
     }
 }
 
-fn work(mut relay: Relay, shared: &Shared) {
-    let has_published = Arc::clone(&shared.has_published);
-    relay.add_observer(move |happening| {
-        if let Happening::Decided { settlement: Settlement::Published(_), .. } = happening {
-            has_published.store(true, Ordering::SeqCst);
+fn work(mut relay: Relay, shared: &Arc<Shared>) {
+    let of_observer = Arc::clone(shared);
+    relay.add_observer(move |happening| match happening {
+        Happening::Decided { settlement: Settlement::Published(_), .. } => {
+            of_observer.has_published.store(true, Ordering::SeqCst);
         }
+        Happening::Contact { server: Server::Broker, contact } => {
+            of_observer.progress().alarm = match contact {
+                Contact::Blocked(reason) => Some(publisher::blocked(reason)),
+                _ => None,
+            };
+        }
+        _ => {}
     });
     relay.run_reporting(&shared.stop, |relay, tick| shared.record(relay, tick));
     relay.close();
@@ -131,8 +139,9 @@ impl RelayHandle {
     /// The error says what the call last saw left in the outbox, and why. No event is lost, and the event may be
     /// another writer's, so an error is no reason to repeat your transaction. If events were refused, are too young, or
     /// were not reached in time, its kind is [`Unpublished`](crate::error::Kind::Unpublished). Otherwise it has the
-    /// kind of the relay's outage. The call waits for an unavailable server, but not after a rejected login. It also
-    /// fails at once if the broker's connection is lost between sending an event and its confirm.
+    /// kind of the relay's outage, and names that outage. A memory or disk alarm of the broker counts as one. The call
+    /// waits for an unavailable server, but not after a rejected login. It also fails at once if the broker's
+    /// connection is lost between sending an event and its confirm.
     pub fn flush(&self, limit: Duration) -> Result<()> {
         flush(self.used(), limit)
     }

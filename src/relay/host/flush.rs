@@ -113,7 +113,7 @@ impl Flush<'_> {
     fn explained(&self, reason: Error) -> Error {
         let progress = self.relay.progress();
         let outage = progress.status.trouble.as_ref().map(|trouble| trouble.error.clone());
-        match outage.or_else(|| progress.obstacle.clone()) {
+        match progress.alarm.clone().or(outage).or_else(|| progress.obstacle.clone()) {
             Some(error) if reason.kind() == Kind::Unpublished => error.after(reason.what()),
             _ => reason,
         }

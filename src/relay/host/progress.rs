@@ -47,6 +47,9 @@ pub(super) struct Progress {
     pub(super) moved_all_before: Option<Instant>,
     /// A problem that keeps events waiting without an outage, such as a missing exchange or a silent queue.
     pub(super) obstacle: Option<Error>,
+    /// The broker's alarm, while it lasts. It is set in the middle of a tick, because that tick waits for the alarm to
+    /// end, and so has no outage to report for as long as `publish_timeout`.
+    pub(super) alarm: Option<Error>,
 }
 
 impl Shared {

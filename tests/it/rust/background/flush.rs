@@ -9,7 +9,7 @@ use outboxd::relay::RelayHandle;
 use outboxd::{Error, Relay, Settings};
 
 use super::{NEVER, has_ticked};
-use crate::harness::{unique, wait_until};
+use crate::harness::{breakable, unique, wait_until};
 use crate::world::{DEADLINE, World};
 
 /// The error of a flush that has waited for its whole limit has these words.
@@ -321,4 +321,32 @@ fn a_flush_does_not_count_a_poll_that_read_the_source_before_the_call() {
         world.release_settles();
         assert!(flush.join().unwrap().is_err());
     });
+}
+
+mod slow {
+    use super::*;
+
+    /// The relay waits for the confirm all the time, so no tick ends that could report the alarm.
+    #[test]
+    fn a_flush_names_the_brokers_alarm_only_while_it_lasts() {
+        let rabbit = breakable();
+        let mut world = World::with_broker(&rabbit.url());
+        let (queue, relay) = (world.queue(), start(builder(&world).publish_timeout(4 * DEADLINE)));
+        let short_flush = || relay.flush(Duration::from_millis(100)).unwrap_err();
+
+        rabbit.memory_alarm(true);
+        world.insert(&queue, "{}");
+        let error = wait_until("a flush names the alarm", DEADLINE, || {
+            Some(short_flush()).filter(|error| error.what().contains("blocks publishers (low on memory)"))
+        });
+        assert_eq!(error.kind(), Kind::Unavailable(Server::Broker), "{error}");
+        rabbit.memory_alarm(false);
+        relay.flush(DEADLINE).unwrap();
+
+        world.hold_settles();
+        world.insert(&queue, "{}");
+        let error = short_flush();
+        world.release_settles();
+        assert_eq!(error.kind(), Kind::Unpublished, "{error}");
+    }
 }
