@@ -23,6 +23,7 @@ const EXPIRED_MIN: u64 = 5;
 
 pub(crate) const DEAD: &str = "dead";
 pub(crate) const DUE: &str = "due";
+pub(crate) const HELD_BACK: &str = "held_back";
 pub(crate) const REFUSED: &str = "refused";
 const SOURCE_LATE: &str = "source_late";
 
@@ -179,11 +180,7 @@ fn held_back(wait: Wait, table: &TableName) -> Finding {
         "an event has been held back for {} by a dead or scheduled event with the same ordering key",
         text::age(wait.time)
     );
-    alert(
-        "held_back",
-        text,
-        Remedy::step("for the command that releases the key, see:", show(wait.row, table)),
-    )
+    alert(HELD_BACK, text, Remedy::step("for the command that releases the key, see:", show(wait.row, table)))
 }
 
 /// An event with a short deadline expires before it is late or DEAD, so no other alert shows that its queue is gone.

@@ -1,17 +1,20 @@
 //! Checks the events in the table: whether any need an operator's attention, and whether a relay is sending the due
 //! ones.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use super::alerts::{self, OTHER_CAUSES, RETRY_FAILED, refused_since};
-use crate::config::Settings;
-use crate::config::TableName;
+use super::split::OtherRoutes;
+use crate::config::{Secret, Settings, TableName};
 use crate::error::Result;
 use crate::error::finding::{Finding, State};
-use crate::error::remedy::Remedy;
+use crate::error::remedy::{Remedy, ShellCommand};
 use crate::outbox::{
-    AlertFacts, Backlog, BacklogSample, BlockedKeys, Outbox, backoff_end, has_finished_before, sample_backlog,
+    AlertFacts, Backlog, BacklogSample, BlockedKeys, Outbox, Refusals, backoff_end, has_finished_before,
+    sample_backlog,
 };
+use crate::publisher;
 use crate::shell;
 use crate::text::{self, at_least, counted};
 
@@ -37,6 +40,7 @@ pub(super) fn check(settings: &Settings, could_send: bool) -> Vec<Finding> {
 
 fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Result<Vec<Finding>> {
     let table = &settings.database.table;
+    compare_with_relays(outbox)?;
     let sample = sample_backlog(outbox)?;
     let keys = outbox.blocked_keys()?;
     // `check` runs seldom, so it can afford an exact count and a longer search.
@@ -69,6 +73,19 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
         findings.extend(overdue.into_iter().next().or_else(|| unattended(&sample.backlog, settings)));
     }
     Ok(findings)
+}
+
+/// Compares a command's routes with those of the running relays. Call it before the command judges any event.
+///
+/// If the command lacks the relay's configuration, `outbox` stops applying `max_failures`. The relay makes an event DEAD
+/// at its own limit, so a FAILED event above the default limit is only waiting for its next attempt.
+pub(crate) fn compare_with_relays(outbox: &mut Outbox) -> Result<Option<OtherRoutes>> {
+    let peers = outbox.peers(OtherRoutes::facts(&outbox.config.routing))?;
+    let other_routes = OtherRoutes::of(&outbox.config.routing, &peers);
+    if other_routes.as_ref().is_some_and(|other| other.are_unknown) {
+        Arc::make_mut(&mut outbox.config).max_failures = u32::MAX;
+    }
+    Ok(other_routes)
 }
 
 /// Returns a warning if finished events are much older than the retention. A purge that runs each night causes none.
@@ -130,6 +147,17 @@ pub(crate) fn unmarked(count: u64, table: &TableName) -> Option<Finding> {
 /// Returns a warning if events were refused, for however short a time.
 pub(crate) fn refused(sample: &BacklogSample, table: &TableName) -> Option<Finding> {
     sample.backlog.oldest_refused.map(|age| refused_since(age, sample.more, table))
+}
+
+/// Returns a warning if events wait after a nack. A nack does not say which queue has sent it.
+pub(crate) fn full_queue(refusals: &Refusals, amqp_url: &Secret) -> Option<Finding> {
+    let events = counted(refusals.nacked, "event", "events")?;
+    let text =
+        format!("a queue is full or not available: the broker nacked {}{events}", at_least(refusals.more));
+    let list = ShellCommand::new("rabbitmqctl list_queues").flag("-p", publisher::vhost(amqp_url.expose()));
+    let list = list.words("name messages consumers state");
+    let remedy = Remedy::step("a retry helps only once the queue has room, so look at its consumers:", list);
+    Some(Finding::warning(ITEM, text, remedy))
 }
 
 /// Returns the text to append to a count of events that back off: when the next one is due, and the command that ends

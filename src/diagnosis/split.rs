@@ -12,6 +12,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::error::remedy::{Remedy, ShellCommand};
 use crate::error::{Error, Kind};
@@ -186,6 +187,35 @@ pub(crate) fn other_routes(peers: &Peers) -> Option<Finding> {
     Some(Finding::warning(OTHER_ROUTES, text, ONE_CONFIGURATION))
 }
 
+/// Says that a command's routes are not those of a running relay.
+pub(crate) struct OtherRoutes {
+    pub(crate) warning: Finding,
+    /// This is true if the command has only the default route, which no running relay has. That route then says nothing
+    /// about any event. Routes that the command was given may be meant for the next relay, and are worth a look.
+    pub(crate) are_unknown: bool,
+}
+
+impl OtherRoutes {
+    /// Returns the facts with which a command finds the `peers` for [`OtherRoutes::of`]. They need no broker.
+    pub(crate) fn facts(routing: &RouteTable) -> Vec<String> {
+        RelayFacts { routes: Some(routes_fact(routing)), ..RelayFacts::default() }.into_list()
+    }
+
+    pub(crate) fn of(routing: &RouteTable, peers: &Peers) -> Option<Self> {
+        let warning = Finding { item: "routes", ..other_routes(peers)? };
+        let is_default = routes_fact(routing) == routes_fact(&Settings::defaults().routing);
+        if !is_default || peers.working.iter().any(|peer| peer.same_routes == Some(true)) {
+            return Some(Self { warning, are_unknown: false });
+        }
+
+        let text = "a running relay has different routes than this command, which was given none, so the events' \
+            destinations are not known; other settings, such as min_age, may differ too";
+        let remedy = "name the relay's configuration with --config; if the relay has its settings in code, \
+            write them into such a file";
+        Some(Self { warning: Finding::warning("routes", text, remedy), are_unknown: true })
+    }
+}
+
 /// Returns the urgent problems of a table's relays. `connected_to` is `None` if the broker cannot be reached. A
 /// stand-by and different routes are part of a rollout, so they count only after `late_after`.
 pub(crate) fn alerts(
@@ -227,7 +257,6 @@ fn lasting_routes(working: &[Peer], late_after: Duration) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::config::Settings;
 
     #[test]
     fn the_routes_are_shown_in_the_form_that_other_versions_expect() {

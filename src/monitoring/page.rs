@@ -13,7 +13,7 @@ use super::failures::{FailureGroup, LastOutcome};
 use super::health;
 use super::numbers::{Numbers, ServerRecord};
 use crate::config::{Database, Secret, Settings, TableName};
-use crate::diagnosis::ServerState;
+use crate::diagnosis::{ServerState, events};
 use crate::error::finding::{Finding, State};
 use crate::error::remedy::{Command, ShellCommand};
 use crate::outbox::{self, Backlog, BlockedKey, DEPTH_MAX, Refusals, with_new_causes};
@@ -68,6 +68,7 @@ pub(super) fn html(deployment: &Deployment, numbers: &Numbers) -> String {
         findings.push(stuck.fatal_if(true));
     }
     findings.extend(health::findings(numbers, &deployment.table));
+    findings.extend(events::full_queue(&numbers.refusals, &deployment.amqp_url));
     if findings.is_empty() {
         let text = if numbers.last_tick.is_some() {
             "the relay is running"
@@ -245,7 +246,7 @@ impl Page<'_> {
     }
 
     fn refusals(&self) -> Markup {
-        let Refusals { groups, others, more } = &self.numbers.refusals;
+        let Refusals { groups, others, more, .. } = &self.numbers.refusals;
         html! { @if !groups.is_empty() {
             h2 { "Dead and refused events" }
             ul.rows { @for group in groups { li {

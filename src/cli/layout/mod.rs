@@ -28,6 +28,9 @@ pub(super) enum Severity {
     #[default]
     Information,
     Warning,
+    /// An alert about events that have failed. It stands above their cause, which says what to repair.
+    Symptom,
+    Cause,
     Alert,
     Error,
 }
@@ -202,8 +205,11 @@ pub(super) fn render(mut lines: Vec<Line>, terminal: Option<Terminal>) -> String
     lines.sort_by_key(|line| line.severity);
     let mut text = String::new();
     for line in &lines {
-        // Each problem stands apart from the lines above it.
-        let has_gap = if line.severity == Severity::Information { line.has_gap } else { !text.is_empty() };
+        let has_gap = match line.severity {
+            Severity::Information | Severity::Cause => line.has_gap,
+            // Each problem stands apart from the lines above it.
+            _ => !text.is_empty(),
+        };
         if has_gap {
             text.push('\n');
         }

@@ -21,6 +21,15 @@ fn deployment() -> Deployment {
     Deployment::of(&config)
 }
 
+#[test]
+fn the_page_says_that_a_queue_is_full_only_while_nacked_events_wait() {
+    let mut numbers = Numbers::new();
+    assert!(!html(&deployment(), &numbers).contains("queue is full"));
+    numbers.refusals.nacked = 3;
+    let page = html(&deployment(), &numbers);
+    assert!(page.contains("A queue is full") && page.contains("rabbitmqctl list_queues -p shop "), "{page}");
+}
+
 fn waited(seconds: u64) -> Option<Wait> {
     Some(Wait { time: Duration::from_secs(seconds), row: 7 })
 }

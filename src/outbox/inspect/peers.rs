@@ -16,6 +16,7 @@ use crate::outbox::{Outbox, PooledSession};
 pub(super) const WHAT: &str = "looking for other relays";
 
 /// The facts that a relay announces to the other relays on its table.
+#[derive(Default)]
 pub(crate) struct RelayFacts {
     /// The relay's random id.
     pub(crate) relay: String,

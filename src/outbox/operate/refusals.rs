@@ -2,7 +2,7 @@
 //!
 //! A group consists of the events that its filter matches, so `retry` with that filter selects exactly the group.
 //! `--type` is a pattern and `--error` a substring, so one group's filter may match all events of another group. Two
-//! such groups are merged into one.
+//! such groups are merged into one. The command has `--cause` instead of `--error` if both select the same events.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,7 +12,8 @@ use super::query::{Fields, Query};
 use crate::config::TableName;
 use crate::error::Result;
 use crate::error::remedy::ShellCommand;
-use crate::event::last_error::{self, RESENT, RETRIED};
+use crate::event::Reason;
+use crate::event::last_error::{self, RESENT, RETRIED, UNCONFIRMED};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, bigint, values};
 use crate::route::Pattern;
@@ -36,12 +37,16 @@ pub(crate) struct Refusals {
     pub(crate) others: u64,
     /// This is true if the query reached `EVENTS_MAX`, so each count is only a lower bound.
     pub(crate) more: bool,
+    /// The number of FAILED events whose last attempt the broker has nacked, whether or not they are in a group.
+    pub(crate) nacked: u64,
 }
 
 /// A group of DEAD or FAILED events that one `retry` command selects.
 #[derive(Debug, Clone, PartialEq)]
 pub(crate) struct RefusalGroup {
     pub(crate) filter: GroupFilter,
+    /// The reason with which `--cause` selects the same events as the filter's text, if there is such a reason.
+    exact_reason: Option<Reason>,
     pub(crate) count: u64,
     /// The number of events whose deadline has passed. `retry` skips these events unless it changes their deadline.
     pub(crate) past_deadline: u64,
@@ -87,8 +92,9 @@ fn grouped(rows: &[Counted]) -> Refusals {
     filters.sort_by_key(|(_, size)| Reverse(*size));
     filters.truncate(GROUPS_MAX);
 
+    let more = rows.iter().map(|row| row.events).sum::<u64>() >= EVENTS_MAX;
     let mut candidates: Vec<_> =
-        filters.into_iter().map(|(filter, _)| RefusalGroup::of(filter, rows)).collect();
+        filters.into_iter().map(|(filter, _)| RefusalGroup::of(filter, rows, more)).collect();
     candidates.sort_by_key(|group| Reverse(group.count));
     let mut groups = Vec::new();
     let mut ungrouped: Vec<_> = rows.iter().collect();
@@ -100,8 +106,13 @@ fn grouped(rows: &[Counted]) -> Refusals {
         }
     }
 
-    let read: u64 = rows.iter().map(|row| row.events).sum();
-    Refusals { groups, others: ungrouped.iter().map(|row| row.events).sum(), more: read >= EVENTS_MAX }
+    let nacked = rows.iter().filter(|row| !row.is_dead && row.reason() == Some(Reason::Nacked));
+    Refusals {
+        groups,
+        others: ungrouped.iter().map(|row| row.events).sum(),
+        more,
+        nacked: nacked.map(|row| row.events).sum(),
+    }
 }
 
 impl Counted {
@@ -117,13 +128,27 @@ impl Counted {
             past_deadline: row.count("past_deadline")?,
         })
     }
+
+    /// Returns the reason of the last error. The result must agree with the SQL part `has_cause`.
+    fn reason(&self) -> Option<Reason> {
+        let text = self.last_error.as_deref()?;
+        let reason = last_error::reason(text);
+        Some(if text.contains(UNCONFIRMED) && reason != Reason::Connection {
+            Reason::NoConfirm
+        } else {
+            reason
+        })
+    }
 }
 
 impl RefusalGroup {
-    fn of(filter: GroupFilter, rows: &[Counted]) -> Self {
+    /// Returns the group of the `rows` that match `filter`. `more` is true if the table has further refused events.
+    fn of(filter: GroupFilter, rows: &[Counted], more: bool) -> Self {
         let members: Vec<_> = rows.iter().filter(|row| filter.matches(row)).collect();
         let last_error = members.first().and_then(|row| row.last_error.clone());
         Self {
+            // The events that were not read may have the same reason, but another cause.
+            exact_reason: if more { None } else { filter.exact_reason(rows) },
             filter,
             count: members.iter().map(|row| row.events).sum(),
             past_deadline: members.iter().map(|row| row.past_deadline).sum(),
@@ -161,12 +186,14 @@ impl RefusalGroup {
     pub(crate) fn retry_command(&self, table: &TableName) -> ShellCommand {
         let mut command =
             shell::outboxd("retry", table).flag("--status", self.status().name().to_lowercase());
-        for (flag, value) in [("--type", &self.filter.event_type), ("--error", &self.filter.cause)] {
-            if !value.is_empty() {
-                command = command.flag(flag, value);
-            }
+        if !self.filter.event_type.is_empty() {
+            command = command.flag("--type", &self.filter.event_type);
         }
-        command
+        match self.exact_reason {
+            _ if self.filter.cause.is_empty() => command,
+            Some(reason) => command.flag("--cause", reason.as_str()),
+            None => command.flag("--error", &self.filter.cause),
+        }
     }
 }
 
@@ -178,25 +205,67 @@ impl GroupFilter {
             event_type.push('*');
         }
         let pieces = last_error::cause(row.last_error.as_deref().unwrap_or_default()).split(is_unprintable);
-        let cause = pieces.max_by_key(|piece| piece.len()).unwrap_or_default().into();
-        Self { is_dead: row.is_dead, event_type, cause }
+        let mut cause = pieces.max_by_key(|piece| piece.len()).unwrap_or_default().trim();
+        // `retry` refuses the name of a reason as `--error`.
+        if last_error::reason_named(cause).is_some() {
+            cause = "";
+        }
+        Self { is_dead: row.is_dead, event_type, cause: cause.into() }
     }
 
     /// Returns true if the events in `row` match this filter. The result must agree with `sql::operate::PAGE`.
     fn matches(&self, row: &Counted) -> bool {
+        self.has_status_and_type_of(row) && self.has_cause_of(row)
+    }
+
+    fn has_status_and_type_of(&self, row: &Counted) -> bool {
         let has_type = || match Pattern::parse(&self.event_type) {
             Ok(pattern) => row.event_type.as_deref().is_some_and(|stored| pattern.matches(stored)),
             Err(_) => true,
         };
-        let has_cause = || match &row.last_error {
+        self.is_dead == row.is_dead && has_type()
+    }
+
+    fn has_cause_of(&self, row: &Counted) -> bool {
+        match &row.last_error {
             Some(text) => last_error::matches(text, &self.cause),
             None => self.cause.is_empty(),
+        }
+    }
+
+    /// Returns the reason that selects the same `rows` as this filter's text. `Other` does not count, because the text
+    /// tells a reader more.
+    fn exact_reason(&self, rows: &[Counted]) -> Option<Reason> {
+        let reason = rows.iter().find(|row| self.matches(row))?.reason()?;
+        let agrees = |row: &Counted| {
+            // Whether an event with the mark of a retry has a reason depends on columns that were not read.
+            let is_certain = !last_error::was_retried(row.last_error.as_deref());
+            is_certain && self.has_cause_of(row) == (row.reason() == Some(reason))
         };
-        self.is_dead == row.is_dead && has_type() && has_cause()
+        let is_exact = rows.iter().filter(|row| self.has_status_and_type_of(row)).all(agrees);
+        (is_exact && reason != Reason::Other).then_some(reason)
     }
 }
 
 /// Returns true if `c` would be printed as an escape sequence, or replaces bytes that are not UTF-8.
 fn is_unprintable(c: char) -> bool {
     text::is_hidden(c) || c == char::REPLACEMENT_CHARACTER
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn exact_reason(last_error: &str, events: u64) -> Option<Reason> {
+        let (event_type, last_error) = (Some("t".into()), Some(last_error.into()));
+        let row = Counted { is_dead: true, event_type, last_error, events, past_deadline: 0 };
+        grouped(&[row]).groups.remove(0).exact_reason
+    }
+
+    #[test]
+    fn no_reason_stands_for_a_group_if_events_were_not_read_or_have_the_mark_of_a_retry() {
+        assert_eq!(exact_reason("NO_ROUTE", EVENTS_MAX - 1), Some(Reason::Unroutable));
+        assert_eq!(exact_reason("NO_ROUTE", EVENTS_MAX), None);
+        assert_eq!(exact_reason("retried by hand: NO_ROUTE", 1), None);
+    }
 }

@@ -89,9 +89,11 @@ fn trouble_has_a_colour_and_no_color_keeps_the_layout() {
     {
         let coloured = screen(&world, line);
         assert!(coloured.contains(&format!("{RED}{word}{RESET}")), "{coloured}");
-        let plain = on_terminal(&world, 80, line, &[("NO_COLOR", "1")]).stdout;
-        assert!(!plain.contains("\x1b[3"), "{plain}");
-        assert_eq!(commands(&plain), commands(&coloured));
+        for variable in [("NO_COLOR", "1"), ("CLICOLOR", "0")] {
+            let plain = on_terminal(&world, 80, line, &[variable]).stdout;
+            assert!(!plain.contains("\x1b[3"), "{plain}");
+            assert_eq!(commands(&plain), commands(&coloured));
+        }
     }
 
     let healthy = World::new();
@@ -114,6 +116,73 @@ fn problems_stand_beside_the_prompt_with_errors_after_warnings() {
 
     let list = without_styles(&screen(&world, "list --id 1 --id 99"));
     assert!(list.starts_with("ID ") && list.contains("\noutboxd: there is no event 99 "), "{list}");
+}
+
+/// Returns what remains of `status` above the prompt in a terminal of 80 by 24, as one row.
+fn last_screen_of_status(world: &World) -> String {
+    let text = without_styles(&screen(world, "status"));
+    let mut rows = Vec::new();
+    for line in text.lines() {
+        // The terminal folds a long command, and an empty line takes a row too.
+        rows.push(format!(" {}", line.get(..80).unwrap_or(line).trim_start()));
+        rows.extend(
+            line.as_bytes().chunks(80).skip(1).map(|rest| String::from_utf8_lossy(rest).into_owned()),
+        );
+    }
+    rows[rows.len().saturating_sub(23)..].concat()
+}
+
+/// Blocks `count` keys for an hour, each by an event with this status, type and error.
+fn block_keys(world: &mut World, count: i32, status: &str, event_type: &str, error: &str) {
+    let sql = "insert into event_outbox
+            (event_id, event_type, payload, ordering_key, status, fail_count, last_error, created_at, available_at)
+        select left(gen_random_uuid()::text, 26), $3, '{}', gen_random_uuid(), $2, 1, $4, now() - interval '1 hour',
+            now() + interval '1 hour'
+        from generate_series(1, $1)";
+    world.client.execute(sql, &[&count, &status, &event_type, &error]).unwrap();
+}
+
+#[test]
+fn each_cause_and_its_repair_stay_on_the_screen_beside_many_blocked_keys_and_their_alerts() {
+    let mut world = World::new();
+    for event_type in ["order.created", "order.paid", "order.shipped"] {
+        let unbound = format!(
+            "NO_ROUTE (312): no queue is bound to exchange \"orders\" for routing key {event_type:?}; bind a queue"
+        );
+        block_keys(&mut world, 30, "FAILED", event_type, &unbound);
+        block_keys(&mut world, 20, "DEAD", event_type, &unbound);
+    }
+    block_keys(&mut world, 2, "DEAD", "invoice.made", "payload has 12 bytes, payload_max is 10");
+    block_keys(
+        &mut world,
+        1,
+        "FAILED",
+        "mail.reset",
+        "nacked by the broker: a queue is full or not available",
+    );
+
+    let last = last_screen_of_status(&world);
+    for part in [
+        "no queue is bound",
+        "outboxd retry --status failed --type order.created --cause unroutable",
+        "payload_max is 10",
+        "outboxd retry --status dead --type invoice.made --cause too_large",
+        "warning: a queue is full",
+        "outboxd retry --status failed --type mail.reset --cause nacked",
+    ] {
+        assert!(last.contains(part), "{part:?} is not in {last}");
+    }
+}
+
+#[test]
+fn old_dead_events_do_not_push_the_alert_about_a_stopped_relay_off_the_screen() {
+    let mut world = World::new();
+    for number in 0..10 {
+        block_keys(&mut world, 3, "DEAD", &format!("type.{number}"), &format!("cause {number}"));
+    }
+    world.insert_with("late", "{}", "created_at", "now() - interval '1 hour'");
+    let last = last_screen_of_status(&world);
+    assert!(last.contains("alert: the oldest due event"), "{last}");
 }
 
 #[test]

@@ -94,6 +94,53 @@ fn errors_that_no_filter_can_separate_share_one_group() {
 }
 
 #[test]
+fn a_retry_command_names_the_reason_only_if_that_selects_the_same_events() {
+    let (unbound, missing) = ("NO_ROUTE (312): no queue is bound", "NO_ROUTE (312): there is no queue");
+    let cases: [(&[&str], &[&str]); 7] = [
+        (&[unbound, unbound], &["--cause unroutable"]),
+        (&[unbound, "payload_max is 9"], &["--cause too_large", "--cause unroutable"]),
+        (&["unconfirmed x1: the broker blocks publishers"], &["--cause no_confirm"]),
+        (&["unconfirmed x2: connection lost: reset"], &["--cause connection"]),
+        (&[unbound, missing], &[&format!("--error '{unbound}'"), &format!("--error '{missing}'")]),
+        (&["set by hand"], &["--error 'set by hand'"]),
+        // `retry` refuses the name of a reason as `--error`.
+        (&["Denied"], &[""]),
+    ];
+    for (errors, expected) in cases {
+        let mut world = World::new();
+        let ids = refused(&mut world, "DEAD", "t", &Vec::from_iter(errors.iter().copied().map(Some)));
+        let status = json(&world, &["status"]);
+        let groups = status["refusals"]["groups"].as_array().unwrap();
+        let commands = groups.iter().map(|group| group["retry"].as_str().unwrap());
+        let filters =
+            commands.map(|command| command.strip_prefix("outboxd retry --status dead --type t").unwrap());
+        let mut filters = Vec::from_iter(filters.map(str::trim_start));
+        filters.sort_unstable();
+        assert_eq!(filters, expected, "{errors:?}");
+        assert_eq!(retried_by_printed_commands(&mut world).concat(), ids, "{errors:?}");
+    }
+}
+
+#[test]
+fn status_says_that_a_queue_is_full_only_while_nacked_events_wait() {
+    let mut world = World::new();
+    let warnings = |world: &World| json(world, &["status"])["warnings"].to_string();
+    refused(&mut world, "FAILED", "a", &[Some("NO_ROUTE (312): there is no queue")]);
+    assert_eq!(warnings(&world), "[]");
+
+    let nacked = Some("nacked by the broker: a queue is full or not available");
+    refused(&mut world, "FAILED", "b", &[nacked, nacked]);
+    let text = says(&world, &["status"]);
+    for part in ["\nwarning: a queue is full or not available", "2 events", "rabbitmqctl list_queues -p "] {
+        assert!(text.contains(part), "{part:?} is not in {text}");
+    }
+    assert!(warnings(&world).contains("a queue is full"));
+
+    says(&world, &["retry", "--status", "failed"]);
+    assert_eq!(warnings(&world), "[]");
+}
+
+#[test]
 fn status_json_gives_each_group_of_failures_with_its_counts_and_retry_command() {
     let mut world = World::new();
     let [retried, late, _] = [DEAD; 3].map(|kind| write(&mut world, kind));
@@ -105,7 +152,7 @@ fn status_json_gives_each_group_of_failures_with_its_counts_and_retry_command() 
         "last_error": "312 NO_ROUTE",
         "count": 2,
         "past_deadline": 1,
-        "retry": "outboxd retry --status dead --type some.type --error '312 NO_ROUTE'",
+        "retry": "outboxd retry --status dead --type some.type --cause unroutable",
     });
     assert_eq!(
         json(&world, &["status"])["refusals"],

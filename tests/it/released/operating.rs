@@ -51,7 +51,8 @@ impl Scene<'_> {
         }
     }
 
-    /// Expects that `--error` finds each frozen text under the same reasons, and that `status` gives it the same cause.
+    /// Expects that `--error` finds each frozen text under the same reasons, and that `status` offers the same
+    /// command, or one whose `--cause` finds the event.
     pub fn classifies_last_errors(&mut self) {
         let rows = stored_rows();
         self.store(&rows);
@@ -67,8 +68,16 @@ impl Scene<'_> {
             self.store(some_rows);
             self.world.sql("update event_outbox set status = 'DEAD'");
             let status = self.json(&["status"], 0);
-            let expected = some_rows.iter().map(|row| &*row.retry);
-            assert_eq!(texts(&status["refusals"]["groups"], "retry"), expected.collect());
+            let groups = status["refusals"]["groups"].as_array().unwrap();
+            for row in some_rows {
+                let group = groups.iter().find(|group| group["event_type"] == row.name).expect(&row.name);
+                let offered = group["retry"].as_str().unwrap();
+                if offered != row.retry {
+                    let (_, cause) = offered.split_once(" --cause ").expect(offered);
+                    let listed = self.json(&["list", "--type", &row.name, "--cause", cause], 0);
+                    assert_eq!(texts(&listed["events"], "event_id"), [&*row.name].into(), "{offered}");
+                }
+            }
         }
     }
 

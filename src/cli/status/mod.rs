@@ -1,0 +1,245 @@
+//! `outboxd status`: prints the event counts and the backlog, and whether both servers are reachable.
+//!
+//! This file reads the servers. `lines.rs` describes the result for people, and `json.rs` for programs.
+
+mod json;
+mod lines;
+
+use std::collections::BTreeMap;
+
+use super::exit::Exit;
+use super::print::{self, Format};
+use crate::config::{Settings, TableName};
+use crate::diagnosis::{self, alerts, events};
+use crate::error::finding::Finding;
+use crate::error::remedy::Remedy;
+use crate::error::{Error, Result};
+use crate::outbox::{
+    self, AlertFacts, BacklogSample, BlockedKey, BlockedKeys, Outbox, Refusals, ServerInfo, SnapshotHolder,
+    Status, StatusCount, Unfinished,
+};
+use crate::publisher::{self, Alarms, BrokerInfo, CLOSE_MAX, ConnectedNode, Session};
+use crate::source::{Counting, Survey};
+
+/// The known statuses, in the order in which they are printed. Any other status in the table is printed after them.
+const STATUSES: [&str; 6] = ["WAITING", "FAILED", "DEAD", "PUBLISHED", "EXPIRED", "SKIPPED"];
+
+/// Says whether `status` reads the finished events, which may be many.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum History {
+    Counted,
+    Skipped,
+}
+
+struct Overview {
+    table: TableName,
+    database_address: String,
+    database: Result<DatabaseView>,
+    broker_address: String,
+    broker: Result<BrokerView>,
+}
+
+struct BrokerView {
+    info: BrokerInfo,
+    /// The broker node that answered. It is set only if the URL names several nodes.
+    node: Option<String>,
+    connected_to: ConnectedNode,
+    /// The result of probing for alarms. It is an error if the broker blocks publishers.
+    alarms: Result<Alarms>,
+}
+
+struct DatabaseView {
+    server: ServerInfo,
+    /// The number of events in each status, or `None` for a status that was not counted.
+    counts: Vec<(String, Option<u64>)>,
+    sample: BacklogSample,
+    /// A note that says when the next event's back-off ends. It is empty if no event backs off.
+    backoff_note: Remedy,
+    refusals: Result<Refusals>,
+    blocked: Result<BlockedKeys>,
+    snapshots: Result<Vec<SnapshotHolder>>,
+    findings: Result<Vec<Finding>>,
+    sources: Result<Vec<Survey>>,
+    /// The warning that events have been due for a few polls. It is not printed if an alert says more.
+    unattended: Option<Finding>,
+    full_queue: Option<Finding>,
+    /// The alerts about the events, the late rows of sources, and the relays.
+    alerts: Result<Vec<Finding>>,
+}
+
+struct Counts {
+    /// The number of events in each status, or `None` for a status that was not counted.
+    by_status: Vec<(String, Option<u64>)>,
+    /// The warning that a count has failed.
+    warning: Option<Finding>,
+}
+
+/// Prints the status. The exit code comes from the first outage found, in this order: database, broker, sources.
+pub(crate) fn status(config: Settings, format: Format, history: History) -> Exit {
+    let min_age = humantime::format_duration(config.min_age).to_string();
+    let status = read_overview(&config, history);
+    match format {
+        Format::Text => print::lines(status.lines(&min_age)),
+        Format::Json => print::line(status.json()),
+    }
+    status.first_outage().map_or(Exit::Done, |error| error.kind().into())
+}
+
+fn read_overview(config: &Settings, history: History) -> Overview {
+    let broker = Session::with(config).map(|mut session| {
+        let connected_to = session.connected_to.clone();
+        let seen = BrokerView {
+            info: session.broker(),
+            node: session.node(),
+            connected_to,
+            alarms: session.probe(),
+        };
+        session.close(CLOSE_MAX);
+        seen
+    });
+    let database = read_database(config, broker.as_ref().ok(), history);
+    Overview {
+        table: config.database.table.clone(),
+        database_address: outbox::describe(&config.database),
+        database,
+        broker_address: publisher::describe_url(config.amqp_url.expose()),
+        broker,
+    }
+}
+
+fn read_database(config: &Settings, broker: Option<&BrokerView>, history: History) -> Result<DatabaseView> {
+    let mut outbox = Outbox::with(config);
+    let server = outbox.server()?;
+    let mut findings = outbox.findings();
+    // Stop if a finding is an error. For example, the counts would be wrong if row-level security hid rows from this
+    // role.
+    if let Some(error) = findings.iter().flatten().find_map(Finding::to_error) {
+        return Err(error);
+    }
+
+    // No figure depends on the routes, so they matter only if they show that the relay's configuration is missing.
+    let other_routes = events::compare_with_relays(&mut outbox)?.filter(|other| other.are_unknown);
+    let counts = count(&mut outbox, history);
+    let sample = outbox::sample_backlog(&mut outbox)?;
+    let refusals = outbox::refusals(&mut outbox);
+    let full_queue =
+        refusals.as_ref().ok().and_then(|refusals| events::full_queue(refusals, &config.amqp_url));
+    let blocked = outbox.blocked_keys();
+    if let Ok(findings) = &mut findings {
+        findings.extend(counts.warning);
+        if history == History::Counted {
+            findings.extend(events::outlived_retention(&mut outbox, config));
+        }
+        findings.extend(other_routes.map(|other| other.warning));
+    }
+
+    let could_send = broker.is_some_and(|broker| broker.alarms.is_ok()) && !server.read_only;
+    let unattended = if could_send { events::unattended(&sample.backlog, config) } else { None };
+    let snapshots = outbox.snapshot_holders(outbox::SNAPSHOT_AGE, outbox::SNAPSHOT_TRANSACTIONS);
+
+    let late_after = alerts::usually_late_after(config);
+    let sources = diagnosis::sources::survey(&mut outbox, Counting::PendingAndLate(late_after));
+    let read_facts = match history {
+        History::Counted => AlertFacts::read_with_history,
+        History::Skipped => AlertFacts::read,
+    };
+    let alerts = read_facts(&mut outbox).and_then(|facts| {
+        let late = |survey| alerts::of_late_rows(survey, late_after, &config.database.table);
+        let mut all = alerts::of_events(&facts.corrected_by(&sample), late_after, config);
+        all.extend(sources.iter().flatten().filter_map(late));
+        if !could_send {
+            alerts::blame_the_outage(&mut all, &config.database.table);
+        }
+        all.extend(diagnosis::relay_alerts(
+            &mut outbox,
+            broker.map(|broker| &broker.connected_to),
+            late_after,
+        )?);
+        Ok(all)
+    });
+
+    let backoff_note = events::backoff_note(&mut outbox, &sample.backlog);
+    Ok(DatabaseView {
+        server,
+        counts: counts.by_status,
+        sample,
+        backoff_note,
+        refusals,
+        blocked,
+        snapshots,
+        findings,
+        sources,
+        unattended,
+        full_queue,
+        alerts,
+    })
+}
+
+/// Counts the events by status. If the history is not counted, or is too long to be counted in time, the counts of the
+/// WAITING, FAILED and DEAD events come from their indexes.
+fn count(outbox: &mut Outbox, history: History) -> Counts {
+    let mut history_error = None;
+    if history == History::Counted {
+        match outbox.counts() {
+            Ok(counts) => return Counts { by_status: ordered(&counts), warning: None },
+            Err(error) => history_error = Some(error),
+        }
+    }
+
+    let (known, warning) = match outbox.unfinished() {
+        Ok(Unfinished { waiting, failed, dead }) => {
+            let remedy = "add --no-history";
+            let warn = |error| {
+                Finding::warning("counts", format!("the finished events are not counted: {error}"), remedy)
+            };
+            let known = BTreeMap::from([
+                (Status::Waiting.name(), waiting),
+                (Status::Failed.name(), failed),
+                (Status::Dead.name(), dead),
+            ]);
+            (known, history_error.map(warn))
+        }
+        Err(error) => {
+            let text = format!("no events are counted: {error}");
+            (BTreeMap::new(), Some(Finding::warning("counts", text, "try again")))
+        }
+    };
+    let counts = STATUSES.map(|status| (status.to_string(), known.get(status).copied()));
+    Counts { by_status: counts.into(), warning }
+}
+
+impl Overview {
+    fn first_outage(&self) -> Option<Error> {
+        let database = match &self.database {
+            Ok(database) => database,
+            Err(error) => return Some(error.clone()),
+        };
+        if let Err(error) | Ok(BrokerView { alarms: Err(error), .. }) = &self.broker {
+            return Some(error.clone());
+        }
+        match &database.sources {
+            Ok(sources) => sources.iter().find_map(Survey::error),
+            Err(error) => Some(error.clone()),
+        }
+    }
+}
+
+/// Returns the count of each known status, even if it is zero, followed by the counts of any other statuses in the
+/// table.
+fn ordered(counts: &[StatusCount]) -> Vec<(String, Option<u64>)> {
+    let count = |status: &str| counts.iter().find(|row| row.status == status).map_or(0, |row| row.count);
+    let others = counts.iter().filter(|row| !STATUSES.contains(&row.status.as_str()));
+    STATUSES
+        .iter()
+        .map(|status| ((*status).to_string(), Some(count(status))))
+        .chain(others.map(|row| (row.status.clone(), Some(row.count))))
+        .collect()
+}
+
+fn blocking_reason(head: &BlockedKey) -> &str {
+    match &head.last_error {
+        Some(error) => error,
+        None if head.status == "WAITING" => "scheduled",
+        None => "no reason given",
+    }
+}
