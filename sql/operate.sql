@@ -44,7 +44,7 @@ outboxd_matched as materialized (
         and ($types is null or (event_type::text collate "C") like any($types))
         and ($key is null or (ordering_key collate "C") = $key)
         and ($statuses is null or status::text = any($statuses))
-        and ($older_than is null or created_at between {first_real_time} and to_timestamp($began) - make_interval(secs => $older_than))
+        and ($older_than is null or {aged_from} <= to_timestamp($began) - make_interval(secs => $older_than))
         and ($newer_than is null or created_at >= to_timestamp($began) - make_interval(secs => $newer_than))
         and ($published_since is null or {published} >= to_timestamp($published_since))
         -- Times are printed in whole milliseconds, and a printed time must select its own event.
@@ -63,23 +63,35 @@ select
     array(select note from outboxd_matched order by id {direction}) as notes
 from outboxd_page
 
+-- part: aged_from
+-- Yields the time from which an event counts as old, or null if created_at is unset. As for max_age, an event that was
+-- scheduled for later begins to age when it becomes due.
+case
+    when created_at < {first_real_time} or created_at is null then null
+    when status = 'WAITING' and available_at > created_at and {keeps_schedule} then available_at::timestamptz
+    else created_at::timestamptz
+end
+
 -- part: has_error
 -- True if last_error matches an operator's search text. `last_error::matches` applies the same rule in Rust.
+-- The note of a retry quotes the earlier error after a colon. That error is over, so it is not searched.
 -- $error text
 -- $error_reason text: the reason that $error names, or null
 case
     when last_error is null then false
+    when status = 'FAILED' and {just_retried} then
+        strpos(lower(split_part(last_error collate "C", ': ', 1)), lower($error collate "C")) > 0
     when $error_reason is null then strpos(lower(last_error collate "C"), lower($error collate "C")) > 0
     else strpos(last_error collate "C", $error) > 0 or strpos(last_error collate "C", $error_reason) > 0 or $error_reason = {marked_reason}
 end
 
 -- part: has_cause
 -- True if the reason of last_error is $cause. As in `Reason::of`, an attempt without a confirm has one of two reasons,
--- even if its text quotes an alarm or another error.
+-- even if its text quotes an alarm or another error. An event that was just retried has no reason.
 -- $cause text: the name of a reason
 -- $unconfirmed text: the mark of an attempt without a confirm
 case
-    when last_error is null then false
+    when last_error is null or (status = 'FAILED' and {just_retried}) then false
     when strpos(last_error collate "C", $unconfirmed) = 0 then $cause = {marked_reason}
     when {marked_reason} = 'connection' then $cause = 'connection'
     else $cause = 'no_confirm'
@@ -138,10 +150,11 @@ order by id
 )
 
 -- name: retry
--- Makes events due again. They become FAILED, because min_age and max_age apply only to WAITING events.
+-- Makes events due again. They become FAILED, because min_age and max_age apply only to WAITING events. A skipped event
+-- whose time is still to come is WAITING again, as if it had never been skipped.
 -- Index: primary key, or the partial index on the ids of unfinished rows or of FAILED and DEAD rows.
 -- Locks: the rows. A row that a relay is sending is skipped.
--- Due times grow with the id, so no event of a key is due before its predecessor.
+-- The due times of a rate grow with the id, so that no event of a key is due before its predecessor.
 -- The new last_error says whether the event may have been delivered before. That is assumed for every SKIPPED event,
 -- because `skip` has overwritten the old last_error, which would have shown an earlier send.
 -- $statuses text[]: a row is changed only if it still has one of these statuses
@@ -164,7 +177,8 @@ outboxd_spread as materialized (
 ),
 outboxd_changed as (
     update {table} as outbox
-    set status = 'FAILED',
+    -- The first branch gives the result the type of the column, which may be an enum.
+    set status = case when false then outbox.status when {is_still_scheduled} then 'WAITING' else 'FAILED' end,
         fail_count = 0,
         available_at = {new_due_time},
         published_at = null,
@@ -184,6 +198,8 @@ outboxd_changed as (
                 ' at ' || {time outbox.published_at},
                 case when $reads_last_error then ': ' || outbox.last_error end
             ) as whole
+            -- With a last_error, a WAITING event would count as backing off.
+            where not {is_still_scheduled}
         )
     from outboxd_spread
     where {is_free}
@@ -191,7 +207,12 @@ outboxd_changed as (
         and not {ambiguous}
     returning outbox.id
 )
-select (select count(*) from outboxd_free) as free, (select count(*) from outboxd_changed) as changed
+{changes}
+
+-- part: changes
+-- Ends the statement of a retry, skip or purge. Returns how many rows it has locked, and the ids of those that it has
+-- changed.
+select (select count(*) from outboxd_free) as free, array(select id::bigint from outboxd_changed) as changed
 
 -- part: spread_time
 -- Yields a row's due time at the rate of a retry, or null without a rate.
@@ -208,7 +229,24 @@ from (select expired_at, {spread_time} as due_at from {table} where id = any($id
 
 -- part: new_due_time
 -- Yields the due time that `retry` gives to a row of `outbox`. It is not joined, for the reason given at the part `entry`.
-outboxd_spread.due_times[array_position(outboxd_spread.row_ids, outbox.id)]
+greatest(outboxd_spread.due_times[array_position(outboxd_spread.row_ids, outbox.id)], {kept_schedule})
+
+-- part: kept_schedule
+-- Yields the available_at of a skipped row of `outbox` that has never failed, and otherwise null. If that time is in the
+-- future, it is the event's schedule.
+case when outbox.status::text = 'SKIPPED' and coalesce(outbox.fail_count, 0) = 0 then outbox.available_at end
+
+-- part: is_still_scheduled
+-- True if a row of `outbox` was skipped before its time, which is still to come. The extra second allows for a column
+-- that has rounded up the time of a skip. An application may have cancelled an event during the back-off of an
+-- unconfirmed send, and that event must keep its mark.
+-- $reads_last_error bool
+-- $in_doubt text[]
+case
+    when ({kept_schedule} > statement_timestamp() + interval '1 second') is not true then false
+    when $reads_last_error then ((outbox.last_error::text collate "C") ^@ any($in_doubt)) is not true
+    else true
+end
 
 -- part: is_free
 -- True if the statement has locked a row of `outbox`. IS TRUE keeps the planner from making a join of this.
@@ -220,10 +258,13 @@ outboxd_spread.due_times[array_position(outboxd_spread.row_ids, outbox.id)]
 -- True if `retry` applies to a row. Repeating a retry must change nothing, and in particular must not undo its rate.
 -- $also_due bool: whether `retry` also applies to FAILED rows that are due already
 -- $also_scheduled bool: whether `retry` also applies to rows that an earlier retry has scheduled
+-- $drops_deadline bool
 case
     when status <> 'FAILED' then true
     when available_at > statement_timestamp() then $also_scheduled or not {just_retried}
-    else $also_due and not {just_retried}
+    when not $also_due then false
+    -- An earlier retry has not done the job if the deadline has passed, or is to be removed.
+    else not {just_retried} or coalesce({is_overdue}, false) or ($drops_deadline and expired_at is not null)
 end
 
 -- part: just_retried
@@ -249,18 +290,17 @@ case
 end
 
 -- part: skip_note
--- Marks a row that holds back the later events of its ordering key, because it is DEAD or not due. A row that is due after
--- an attempt gets another mark, because it holds them back if it fails again.
--- $began float8: when the command began, so that both passes of a skip judge a row alike
-case
-    when ordering_key is null or status not in ({holding}) then null
-    when status = 'DEAD' or available_at > to_timestamp($began) then 'blocking'
-    when fail_count > 0 or last_retried_at is not null then 'attempted'
-end
+-- Marks a row for which the later events of its ordering key wait.
+case when ordering_key is not null and status in ({holding}) then 'ordered' end
+
+-- part: awaits_schedule
+-- True if a row of `outbox` is scheduled for a time that is still to come. The end of a back-off is no schedule, and neither
+-- is the due time that a retry's rate has given.
+(outbox.status::text = 'WAITING' and outbox.available_at > statement_timestamp() and {keeps_schedule})
 
 -- name: skip
--- Marks events as SKIPPED. The current time goes into available_at, because no column is meant for the time of a skip.
--- The retention counts from that time.
+-- Marks events as SKIPPED. No column is meant for the time of a skip, from which the retention counts. That time goes into
+-- available_at. If that column has a schedule, which a retry will need, the time goes into last_retried_at.
 -- Index: primary key, or the partial index on the ids of unfinished rows or of FAILED and DEAD rows.
 -- Locks: the rows. A row that a relay is sending is skipped.
 -- $statuses text[]: a row is changed only if it still has one of these statuses
@@ -276,7 +316,8 @@ with outboxd_free as materialized (
 outboxd_changed as (
     update {table} as outbox
     set status = 'SKIPPED',
-        available_at = clock_timestamp(),
+        available_at = case when {awaits_schedule} then outbox.available_at else clock_timestamp() end,
+        last_retried_at = case when {awaits_schedule} then clock_timestamp() else outbox.last_retried_at end,
         last_error = (
             select {fitted whole}
             from coalesce(
@@ -288,7 +329,11 @@ outboxd_changed as (
         and not {ambiguous}
     returning outbox.id
 )
-select (select count(*) from outboxd_free) as free, (select count(*) from outboxd_changed) as changed
+{changes}
+
+-- name: undo
+-- Rolls a statement's changes back, and leaves a transaction open for the commit that follows.
+rollback and chain
 
 -- name: check_at_once
 -- Checks deferred foreign keys at once, so that a violation fails the DELETE and not the commit.
@@ -316,7 +361,7 @@ outboxd_changed as (
         and not ({ambiguous} and status::text = 'DEAD')
     returning outbox.id
 )
-select (select count(*) from outboxd_free) as free, (select count(*) from outboxd_changed) as changed
+{changes}
 
 -- part: finished_before
 -- True if a row became finished or DEAD at least $age seconds before $began. Unless it is PUBLISHED, no

@@ -3,6 +3,7 @@
 use std::error::Error;
 use std::time::Duration;
 
+use outboxd::error::Kind;
 use outboxd::outbox::{Deadline, Filter, Reference, Retry, Status};
 use outboxd::postgres::Client;
 use outboxd::relay::Answer;
@@ -22,14 +23,15 @@ pub(crate) fn send(client: &mut Client, settings: &Settings, event_type: &str) -
     let stage1 = Stage1::start_with(settings.clone())?;
     published(&stage1, &ids)?;
     // This makes the events due again, as `outboxd retry --status published` does. It may take several tries, because
-    // stage 1 answers before it has unlocked the rows, and `retry` skips a locked row.
+    // stage 1 answers before it has unlocked the rows, and `retry` fails if it has to leave a locked row.
     let events: Vec<_> = ids.iter().cloned().map(Reference::Event).collect();
     let filter = Filter { events, statuses: vec![Status::Published], ..Filter::default() };
     let again = Retry { filter, deadline: Deadline::Keep, rate: None, limit: None, dry_run: false };
     let mut outbox = Outbox::with(settings);
-    let mut due_again = 0;
-    while due_again < 3 {
-        due_again += outbox.retry(&again, |_| true)?.changed;
+    while let Err(error) = outbox.retry(&again, |_| true) {
+        if error.kind() != Kind::Unchanged {
+            return Err(error.into());
+        }
     }
     published(&stage1, &ids)
 }

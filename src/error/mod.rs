@@ -36,6 +36,8 @@ pub enum Kind {
     /// PostgreSQL has aborted the application's transaction because of another transaction, with a deadlock (SQLSTATE
     /// 40P01) or a serialization failure (40001). Roll the transaction back, and run it again from its start.
     Conflict,
+    /// A [retry](crate::Outbox::retry) or a [skip](crate::Outbox::skip) has left some of the selected events unchanged.
+    Unchanged,
 }
 
 /// One of the two servers that a relay connects to.
@@ -87,9 +89,12 @@ impl Error {
         let what = without_controls(&what.into());
         let server = match kind {
             Kind::Unavailable(server) | Kind::Denied(server) => server,
-            Kind::Configuration | Kind::Invalid | Kind::Internal | Kind::Unpublished | Kind::Conflict => {
-                Server::Database
-            }
+            Kind::Configuration
+            | Kind::Invalid
+            | Kind::Internal
+            | Kind::Unpublished
+            | Kind::Conflict
+            | Kind::Unchanged => Server::Database,
         };
         Self {
             kind,

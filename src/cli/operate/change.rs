@@ -20,7 +20,8 @@ use crate::error::Result;
 use crate::error::remedy::Remedy;
 use crate::outbox::operate::PURGE_GRANT;
 use crate::outbox::{
-    ChangeReport, ChangeScope, Changes, Filter, Listed, Outbox, Reference, ShouldContinue, Status, listed,
+    ChangeReport, ChangeScope, Changes, Filter, Listed, Outbox, Reference, Retry, ShouldContinue, Skip,
+    Status,
 };
 use crate::shell;
 
@@ -52,6 +53,15 @@ impl Verb {
         }
     }
 
+    /// Returns true if a named event is already as the command would have made it.
+    fn is_done(self, filter: &Filter, event: &Listed) -> bool {
+        match self {
+            Self::Retry => Retry::is_done(filter, event),
+            Self::Skip => Skip::is_done(event),
+            Self::Purge => false,
+        }
+    }
+
     /// Returns the privileges on the table that the command uses.
     fn privileges(self) -> &'static [&'static str] {
         match self {
@@ -76,8 +86,12 @@ pub(super) struct Performed<'a> {
     table: TableName,
     pub(super) scope: ChangeScope,
     pub(super) result: ChangeReport,
-    /// The events that the user named by id, but that the command did not apply to.
-    pub(super) left: Vec<Listed>,
+    /// The events that the user named by id, and that the command should have changed but has not.
+    left: Vec<Listed>,
+    /// The named events for which nothing was left to do.
+    done: Vec<Listed>,
+    /// True if more events match than `--limit` has allowed.
+    is_cut_short: bool,
     names: Resolved,
     /// If no event matched, these sentences say how the flags match.
     hints: Vec<&'static str>,
@@ -102,13 +116,12 @@ pub(super) fn perform<'a>(
     outbox.report_hidden_rows(verb.privileges())?;
     let scope =
         ChangeScope { cause: filter::cause(matches), ..ChangeScope::begin(outbox, &filter, verb.grant())? };
-    let names = filter::resolve(outbox, &mut filter)?;
+    let mut names = filter::resolve(outbox, &mut filter)?;
     let rows: BTreeSet<i64> = filter
         .events
         .iter()
         .filter_map(|event| if let Reference::Row(id) = event { Some(*id) } else { None })
         .collect();
-    let mut left = listed(outbox, &Vec::from_iter(rows))?;
 
     let dry_run = matches.get_flag("dry-run");
     let done = verb.past_tense();
@@ -131,13 +144,17 @@ pub(super) fn perform<'a>(
     if result.is_err() && changed > 0 {
         print::error(format_args!("{done} at least {} before the command failed", events(changed)));
     }
-    let result = result?;
+    let mut result = result?;
+
+    let named = result.named_left(outbox, &rows, |event| verb.is_done(&filter, event))?;
+    let mut is_cut_short = false;
+    if !matches!(verb, Verb::Purge) {
+        // A row that has vanished while the command ran may have been published and deleted.
+        names.missing.extend(named.missing.iter().map(|row| report::missing(outbox, &row.to_string())));
+        is_cut_short = result.is_cut_short(outbox)?;
+    }
 
     let changes = &result.changes;
-    // `examples` lists only the first few affected events. If more matched, a named event that is absent from it may
-    // still have been changed, so no event is reported as left.
-    let is_known = changes.matched <= changes.overdue + changes.examples.len() as u64;
-    left.retain(|event| is_known && changes.examples.iter().all(|example| example.id != event.id));
     let has_no_match = changes.matched + result.scheduled == 0;
     let has_flags = !filter.is_empty() || scope.cause.is_some();
     let is_filtered_out = has_no_match && has_flags && filter.events.is_empty();
@@ -148,7 +165,9 @@ pub(super) fn perform<'a>(
         table: outbox.table().clone(),
         scope,
         result,
-        left,
+        left: named.undone,
+        done: named.done,
+        is_cut_short,
         names,
         hints,
         is_filtered_out,
@@ -196,10 +215,7 @@ impl Performed<'_> {
             let line = line.text(format_args!("it is {}", event.status));
             match Status::parse(&event.status).and_then(&why_left) {
                 Some(why) => line.text(format_args!(": {why}")),
-                None => {
-                    let show = shell::outboxd("show", &self.table).value(shell::row(event.id));
-                    line.advice(&Remedy::step("; see:", show))
-                }
+                None => line.advice(&self.see(event)),
             }
         };
         if self.matches.get_flag("json") {
@@ -213,7 +229,19 @@ impl Performed<'_> {
         for message in &self.names.missing {
             print::error(message);
         }
-        if self.names.missing.is_empty() { Exit::Done } else { Exit::Missing }
+        if !self.names.missing.is_empty() {
+            return Exit::Missing;
+        }
+        let is_incomplete = self.result.is_incomplete(self.matches.get_flag("dry-run"));
+        if is_incomplete || self.is_cut_short || !self.left.is_empty() {
+            Exit::Incomplete
+        } else {
+            Exit::Done
+        }
+    }
+
+    fn see(&self, event: &Listed) -> Remedy {
+        Remedy::step("; see:", shell::outboxd("show", &self.table).value(shell::row(event.id)))
     }
 
     fn json(&self, why_left: impl Fn(Line, &Listed) -> Line) -> Value {
@@ -234,6 +262,7 @@ impl Performed<'_> {
             "stopped_at": changes.stopped_at,
             "examples": changes.examples.iter().map(report::event).collect::<Value>(),
             "left": left.collect::<Value>(),
+            "unchanged": self.result.unchanged_rows,
         })
     }
 
@@ -250,7 +279,7 @@ impl Performed<'_> {
         };
         let kept = "the table rejected or ignored the change; look for a foreign key, a trigger, a rule, a \
             damaged value, or a duplicate id";
-        let blocking = "still needed to hold back a later event of the same key, which could not be skipped";
+        let blocking = "a later event of the same key could not be skipped, and must not arrive alone";
         let being_sent = changes.being_sent().saturating_sub(self.result.blocking);
         for (count, why) in [(being_sent, locked), (changes.kept, kept), (self.result.blocking, blocking)] {
             if count > 0 && !dry_run {
@@ -260,8 +289,23 @@ impl Performed<'_> {
         for event in &self.left {
             lines.push(why_left(report::left(format_args!("event {}", event.id)), event));
         }
+        for event in &self.done {
+            let name = self.verb.name();
+            let line = Line::new(format_args!("event {} needs no {name}: it is {}", event.id, event.status));
+            // A user who retries a WAITING event wants to know what it waits for.
+            let is_waiting = Status::parse(&event.status) == Some(Status::Waiting);
+            lines.push(if is_waiting { line.advice(&self.see(event)) } else { line });
+        }
+        if self.is_cut_short {
+            lines.push(report::left("further events").text("--limit was reached"));
+        }
 
         lines.extend(sentences);
+        let unchanged = &self.result.unchanged_rows;
+        if self.left.is_empty() && !unchanged.is_empty() && !matches!(self.verb, Verb::Purge) {
+            let rows = Vec::from_iter(unchanged.iter().map(|row| format!("row:{row}")));
+            lines.push(Line::new(format_args!("the events that were left include {}", rows.join(" "))));
+        }
         lines.extend(self.hints.iter().map(Line::new));
         if self.is_filtered_out {
             let status = shell::outboxd("status", &self.table);

@@ -17,9 +17,9 @@ use crate::outbox::{self, ChangeReport, Deadline, Filter, Outbox, RETRY_STATUSES
 use crate::text;
 
 const ABOUT_SKIPPED: &str = "\
-    To retry a skipped event, give its id or --status skipped. The event is due at once, even if\n\
-    it was scheduled, and is sent as a possible duplicate. It arrives out of order if later events\n\
-    of its key were published meanwhile.";
+    To retry a skipped event, give its id or --status skipped. An event that is scheduled for later\n\
+    keeps its time. Any other is sent as a possible duplicate, and arrives out of order if later\n\
+    events of its key were published meanwhile.";
 
 const ABOUT_PUBLISHED: &str = "\
     With --status published, give the events' ids, or both --since and --until. If you give no\n\
@@ -114,9 +114,9 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
     let undoes_skip =
         changes.examples.iter().any(|event| Status::parse(&event.status) == Some(Status::Skipped));
     if undoes_skip {
-        let caveat = "a skipped event is due at once, even if it was scheduled, \
-            and may arrive after later events of its key";
-        sentences.push(Line::new(caveat));
+        sentences.push(Line::new(
+            "a skipped event keeps a future schedule, and may arrive after later events of its key",
+        ));
     }
 
     let why_left = |status| match status {

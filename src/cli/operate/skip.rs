@@ -9,14 +9,13 @@ use crate::cli::exit::Exit;
 use crate::cli::flags::{examples, switch, valued};
 use crate::cli::layout::Line;
 use crate::cli::print;
+use crate::diagnosis;
 use crate::error::Error;
-use crate::outbox::{self, Changes, Outbox, SKIPPABLE};
+use crate::outbox::{self, Changes, Filter, Outbox, SKIPPABLE, Status};
+use crate::source::Counting;
 
-const RELAYS_GO_ON: &str = "Relays go on sending while skip runs. Stop them first if no selected event may be sent.\n\
-     A running relay can even send one after an earlier event of its ordering key was skipped.";
-
-const LEAVES_SOURCES: &str =
-    "skip leaves the rows that are still pending in a source, and a relay will send those";
+const RELAYS_GO_ON: &str =
+    "Relays go on sending while skip runs. Stop them first if no selected event may be sent.";
 
 pub(super) fn command() -> Command {
     let command =
@@ -54,7 +53,6 @@ pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
         is_unfiltered,
         "skip: say which events to skip, or use --all for every WAITING, FAILED and DEAD event",
     )?;
-    filter::refuse_blank_error(&filter)?;
     filter::refuse(&filter, &SKIPPABLE, "events of this status are finished and cannot be skipped")?;
 
     let verb = Verb::Skip;
@@ -73,38 +71,78 @@ pub(super) fn skip(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, Er
     )?;
 
     let mut head = None;
-    if head_only {
-        if let Some(key) = filter.ordering_key {
-            skipped.left.clear();
-            skipped.is_filtered_out = false;
-            head = about_head(outbox, key, &skipped.result.changes);
+    if let (true, Some(key)) = (head_only, &filter.ordering_key) {
+        skipped.is_filtered_out = false;
+        head = Some(about_head(outbox, key, &skipped.result.changes)?);
+    }
+    let mut leaves_work = head.as_ref().is_some_and(|head| head.is_left);
+    let why_left = |status| (!SKIPPABLE.contains(&status)).then_some("finished events cannot be skipped");
+    let exit = skipped.report(why_left, Vec::from_iter(head.map(|head| head.line)), Value::Null);
+
+    if !head_only && filter::cause(matches).is_none() {
+        for sentence in rows_in_sources(outbox, &filter)? {
+            print::error(sentence);
+            leaves_work = true;
         }
     }
-    let why_left = |status| (!SKIPPABLE.contains(&status)).then_some("finished events cannot be skipped");
-    let exit = skipped.report(why_left, Vec::from_iter(head), Value::Null);
-    let is_by_filter = filter.events.is_empty() && !head_only;
-    if is_by_filter && !outbox.config.sources.is_empty() {
-        print::note(LEAVES_SOURCES);
-    }
-    Ok(exit)
+    Ok(if exit == Exit::Done && leaves_work { Exit::Incomplete } else { exit })
 }
 
-/// Returns a sentence that says which event `--head` skipped, or why it skipped none.
-fn about_head(outbox: &mut Outbox, key: String, changes: &Changes) -> Option<Line> {
+/// What `--head` has done.
+struct AboutHead {
+    /// This sentence says which event was skipped, or why none was.
+    line: Line,
+    /// True if the key's first event was not skipped, although it blocks the key or may do so again.
+    is_left: bool,
+}
+
+fn about_head(outbox: &mut Outbox, key: &str, changes: &Changes) -> Result<AboutHead, Error> {
     if let Some(head) = changes.examples.first() {
-        return Some(Line::new(format_args!("event {}: {}", head.id, head.event_id)));
+        let line = Line::new(format_args!("event {}: {}", head.id, head.event_id));
+        return Ok(AboutHead { line, is_left: false });
     }
     let line = Line::new(format_args!("key {key} "));
-    // This query only serves the explanation, so its error is ignored and does not fail the command.
-    let head = outbox.head(key).ok()?;
-    Some(match head.map(|head| (head.listed.id, head.standing)) {
-        Some((id, standing)) if standing.blocks_key() => {
-            line.text(format_args!("is blocked by event {id}, which was not skipped"))
-        }
-        Some((id, standing)) => {
-            let why = standing.explanation(Some(outbox.table()));
-            line.text(format_args!("is not blocked: its first event, {id}, is ")).advice(&why)
-        }
-        None => line.text("is not blocked: it has no unfinished event"),
-    })
+    let Some(head) = outbox.head(key.into())? else {
+        return Ok(AboutHead {
+            line: line.text("is not blocked: it has no unfinished event"),
+            is_left: false,
+        });
+    };
+
+    let id = head.listed.id;
+    if head.standing.blocks_key() {
+        let line = line.text(format_args!("is blocked by event {id}, which was not skipped"));
+        return Ok(AboutHead { line, is_left: true });
+    }
+    let why = head.standing.explanation(Some(outbox.table()));
+    let line = line.text(format_args!("is not blocked: its first event, {id}, is ")).advice(&why);
+    // An event that has failed is between two back-offs, and is probably the one that the user meant.
+    Ok(AboutHead { line, is_left: head.listed.fail_count > 0 })
+}
+
+/// Returns a sentence for each source with pending rows that the filter may select once they are in the outbox.
+fn rows_in_sources(outbox: &mut Outbox, filter: &Filter) -> Result<Vec<String>, Error> {
+    let takes_waiting = filter.statuses.is_empty() || filter.statuses.contains(&Status::Waiting);
+    if outbox.config.sources.is_empty()
+        || !takes_waiting
+        || !filter.events.is_empty()
+        || filter.error.is_some()
+    {
+        return Ok(Vec::new());
+    }
+
+    let counting = filter.older_than.map_or(Counting::Pending, Counting::PendingAndLate);
+    let mut sentences = Vec::new();
+    for survey in diagnosis::sources::survey(outbox, counting)? {
+        let rows = match survey.pending {
+            _ if filter.older_than.is_some() && survey.late == Some(0) => continue,
+            Some(0) => continue,
+            Some(count) => format!("the pending rows of source {} ({count})", survey.name),
+            None => format!("any pending rows of source {}, which could not be counted", survey.name),
+        };
+        sentences.push(format!(
+            "skip has left {rows}; a relay will send them, unless you mark them as done in that table"
+        ));
+    }
+    Ok(sentences)
 }

@@ -1,11 +1,13 @@
 //! The public methods with which an application finds and changes the events of an [`Outbox`]. Most methods only call
 //! the file that does the work.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::backlog::{self, Backlog, ServerInfo, StatusCount, Unfinished};
-use super::change::{ChangeScope, Changes, Purge, Retry, Skip};
-use super::list::{self, List, Listing};
+use super::change::{ChangeReport, ChangeScope, Changes, NamedLeft, Purge, Retry, Skip};
+use super::filter::Filter;
+use super::list::{self, List, Listed, Listing};
 use super::query::read_fact;
 use super::show::{self, Show, Shown};
 use super::{BlockedKeys, OldSnapshot, PURGE_GRANT, SnapshotHolder, blocked, named};
@@ -74,7 +76,8 @@ impl Outbox {
 impl Outbox {
     /// Makes events due again, at once or spread over time. The events become FAILED with a `fail_count` of 0, so
     /// `min_age` and `max_age` do not apply to them. `last_error` records their previous status. An event that may
-    /// already have been delivered is sent as a possible duplicate.
+    /// already have been delivered is sent as a possible duplicate. A SKIPPED event whose schedule is still in the
+    /// future becomes WAITING instead, and keeps that time.
     ///
     /// A second call leaves the retried events alone until a relay has tried them again, except that a call by id and
     /// without a rate makes them due at once. To exclude those that were published again in the meantime, set
@@ -84,34 +87,73 @@ impl Outbox {
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
+    ///
+    /// Fails with [`Kind::Unchanged`](crate::error::Kind::Unchanged), after it has retried the others, if it has left a
+    /// selected event. Such an event is locked, kept by the table or past its deadline, or was named and is missing or
+    /// does not match. The same error reports events that the rate makes due only after their deadline. A dry run never
+    /// fails in this way, and a stop at the limit or by the callback shows only in [`Changes::stopped_at`].
     pub fn retry(
         &mut self,
         retry: &Retry,
         mut should_continue: impl FnMut(&Changes) -> bool,
     ) -> Result<Changes> {
-        let scope = ChangeScope::begin(self, &retry.filter, None)?;
-        Ok(super::retry(self, retry, scope, &mut should_continue)?.changes)
+        let is_done = |event: &Listed| Retry::is_done(&retry.filter, event);
+        self.change_all("retried", &retry.filter, retry.dry_run, is_done, |outbox, scope| {
+            super::retry(outbox, retry, scope, &mut should_continue)
+        })
     }
 
     /// Marks WAITING, FAILED or DEAD events as SKIPPED. A SKIPPED event is not sent unless it is retried, and does not
-    /// block its ordering key. The time of the skip is stored in `available_at`.
+    /// block its ordering key. The time of the skip is stored in `available_at`, or in `last_retried_at` if the event
+    /// is scheduled for later.
     ///
     /// A message that was sent and never confirmed may still reach the consumer, even after its event is skipped.
     ///
-    /// The oldest events are skipped first. Those that block an ordering key come last, so that no relay sends a
-    /// selected event because its key was unblocked. An event that is already SKIPPED is not changed again.
+    /// The events of an ordering key are skipped from the newest to the oldest. So a running relay may still send the
+    /// first of them, but none after one that was skipped. An event that is already SKIPPED is not changed again.
     ///
     /// After each batch, `should_continue` is called with the changes so far. If it returns false, the work stops.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
+    ///
+    /// Fails with [`Kind::Unchanged`](crate::error::Kind::Unchanged), after it has skipped the others, if it has left a
+    /// selected event. Such an event is being sent or is kept by the table, or was named and is missing, published or
+    /// does not match. A dry run never fails in this way, and a stop at the limit or by the callback shows only in
+    /// [`Changes::stopped_at`].
     pub fn skip(
         &mut self,
         skip: &Skip,
         mut should_continue: impl FnMut(&Changes) -> bool,
     ) -> Result<Changes> {
-        let scope = ChangeScope::begin(self, &skip.filter, None)?;
-        Ok(super::skip(self, skip, scope, &mut should_continue)?.changes)
+        self.change_all("skipped", &skip.filter, skip.dry_run, Skip::is_done, |outbox, scope| {
+            super::skip(outbox, skip, scope, &mut should_continue)
+        })
+    }
+
+    /// Runs a retry or a skip with `change`, and fails if that leaves a selected event.
+    fn change_all(
+        &mut self,
+        verb: &str,
+        filter: &Filter,
+        dry_run: bool,
+        is_done: impl Fn(&Listed) -> bool,
+        change: impl FnOnce(&mut Self, ChangeScope) -> Result<ChangeReport>,
+    ) -> Result<Changes> {
+        let scope = ChangeScope::begin(self, filter, None)?;
+        let rows = named::rows_of(self, &filter.events)?;
+        let report = change(self, scope)?;
+        if dry_run {
+            return Ok(report.changes);
+        }
+
+        let mut left = NamedLeft::default();
+        if report.changes.stopped_at.is_none() {
+            left = report.named_left(self, &BTreeSet::from_iter(rows.concat()), is_done)?;
+        }
+        let unknown = filter.events.iter().zip(&rows).filter(|(_, rows)| rows.is_empty());
+        left.missing.extend(unknown.map(|(event, _)| event.clone()));
+        report.into_complete(verb, &left)
     }
 
     /// Deletes the events that were finished at least [`Purge::finished_before`] ago, the lowest ids first.

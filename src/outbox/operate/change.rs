@@ -1,14 +1,22 @@
 //! The arguments and the results of retry, skip and purge.
 
+mod left;
+
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::filter::{Filter, Status};
 use super::list::Listed;
 use super::published::id_range;
 use super::query::if_denied;
+use super::walk::FilterCursor;
 use crate::error::{Error, Result};
 use crate::event::Reason;
 use crate::outbox::Outbox;
+pub(super) use left::NamedLeft;
+
+/// A report gives at most this many events as examples.
+pub(super) const EXAMPLES: usize = 10;
 
 /// The statuses of the events that can be retried. SKIPPED events can be retried too, but are not listed, because the
 /// array's length is part of the public API.
@@ -116,8 +124,8 @@ pub struct Changes {
 
 impl Changes {
     /// Returns the number of matching events that were not changed because a relay is sending them, or another
-    /// session has just changed them. It includes the events that a skip has left in order to keep a key blocked. The
-    /// number has no meaning after a dry run.
+    /// session has just changed them. It includes the events that a skip has left because it could not skip a later
+    /// one of their key. The number has no meaning after a dry run.
     pub fn being_sent(&self) -> u64 {
         self.matched.saturating_sub(self.changed).saturating_sub(self.overdue).saturating_sub(self.kept)
     }
@@ -150,7 +158,7 @@ impl ChangeScope {
 }
 
 /// A command's [`Changes`], together with the results that this released struct lacks.
-#[derive(Debug, Default)]
+#[derive(Default)]
 pub(crate) struct ChangeReport {
     pub(crate) changes: Changes,
     /// The number of kept rows on which the change failed with an error.
@@ -161,6 +169,20 @@ pub(crate) struct ChangeReport {
     pub(crate) scheduled: u64,
     /// The number of events that a retry's rate makes due only after their deadline.
     pub(crate) due_too_late: u64,
-    /// The number of events that a skip has left, because they hold back an event that it could not skip.
+    /// The number of events that a skip has left, because it could not skip a later one of their key.
     pub(crate) blocking: u64,
+    /// The first few matching rows that the command has left.
+    pub(crate) unchanged_rows: Vec<i64>,
+    /// The rows that were changed, or that a dry run would change. They are recorded only if the filter names events.
+    pub(super) changed_rows: BTreeSet<i64>,
+    /// The search, if the command's limit has ended it.
+    pub(super) rest: Option<FilterCursor>,
+}
+
+impl ChangeReport {
+    pub(super) fn add_unchanged(&mut self, rows: &[i64]) {
+        self.unchanged_rows.extend(rows);
+        self.unchanged_rows.sort_unstable();
+        self.unchanged_rows.truncate(EXAMPLES);
+    }
 }

@@ -1,18 +1,20 @@
 //! Applies the statement of a retry, skip or purge to batches of rows, and counts the results. Each batch is a
 //! transaction of its own.
 
-use super::change::{ChangeReport, Changes};
+mod unskipped;
+
+use std::collections::HashSet;
+
+use super::change::{ChangeReport, Changes, EXAMPLES};
 use super::filter::{Reference, Status};
 use super::list::listed;
-use super::query::{Query, if_denied};
+use super::query::{Fields, Query, if_denied};
 use super::walk::{FilterCursor, Match, Selection};
 use crate::error::{Error, Result};
 use crate::outbox::Outbox;
 use crate::outbox::bisect::Bisect;
 use crate::outbox::sql::{self, Values, values};
-
-/// [`Changes::examples`] holds at most this many events.
-const EXAMPLES: usize = 10;
+pub(super) use unskipped::Unskipped;
 
 /// A callback that receives the changes so far after each batch, and returns whether the command should continue.
 pub(crate) type ShouldContinue<'a> = &'a mut dyn FnMut(&Changes) -> bool;
@@ -33,6 +35,24 @@ pub(super) struct Edit<'a> {
     pub(super) dry_run: bool,
     pub(super) should_continue: ShouldContinue<'a>,
     pub(super) report: ChangeReport,
+}
+
+/// The result of the statement for one batch.
+struct Applied {
+    /// The number of rows that the statement has locked.
+    locked: u64,
+    changed: Vec<i64>,
+}
+
+impl Applied {
+    fn read(result_rows: &[Fields]) -> Result<Self> {
+        let mut applied = Self { locked: 0, changed: Vec::new() };
+        for fields in result_rows {
+            applied.locked += fields.count("free")?;
+            applied.changed.extend(fields.get::<Vec<i64>>("changed")?);
+        }
+        Ok(applied)
+    }
 }
 
 impl Edit<'_> {
@@ -62,6 +82,7 @@ impl Edit<'_> {
             let should_continue = (self.should_continue)(&self.report.changes);
             if (!should_continue && !cursor.is_done()) || cursor.left == 0 {
                 self.report.changes.stopped_at = cursor.after;
+                self.report.rest = (cursor.left == 0).then_some(cursor);
                 break;
             }
         }
@@ -90,11 +111,71 @@ impl Edit<'_> {
     /// Changes `rows`, unless this is a dry run. `extra` returns the statement's parameters that depend on the
     /// changes so far.
     pub(super) fn change(&mut self, rows: &[i64], extra: impl Fn(&Changes) -> Values<'static>) -> Result<()> {
+        self.bisect(rows, |edit, part| {
+            let extra = extra(&edit.report.changes);
+            let answer = edit.apply(part, &extra, |query| query)?;
+            Ok(answer.map(|applied| edit.record(part, applied)).err())
+        })
+    }
+
+    /// Skips `rows`, whose ids descend, except for those that precede an event of their key which cannot be skipped.
+    pub(super) fn skip_without_gaps(&mut self, rows: &[i64], unskipped: &mut Unskipped) -> Result<()> {
+        self.bisect(rows, |edit, part| {
+            let error = edit.attempt_without_gaps(part, unskipped)?;
+            if error.is_some() && part.len() == 1 {
+                unskipped.add(edit.outbox, part)?;
+            }
+            Ok(error)
+        })
+    }
+
+    /// Only the statement shows which rows are locked or kept. So if it leaves a row unexpectedly, it is rolled back, and
+    /// runs again without that row's predecessors. Each repetition expects at least one more row of `part` to be left.
+    fn attempt_without_gaps(&mut self, part: &[i64], unskipped: &mut Unskipped) -> Result<Option<Error>> {
+        let mut may_be_left = Vec::new();
+        loop {
+            let predecessors = unskipped.predecessors(self.outbox, part)?;
+            let rows = without(part, &predecessors);
+            let required = without(&rows, &may_be_left);
+            let to_test = required.clone();
+            let leaves_required = move |result_rows: &[Fields]| {
+                !Applied::read(result_rows)
+                    .is_ok_and(|applied| without(&to_test, &applied.changed).is_empty())
+            };
+            let applied =
+                match self.apply(&rows, &values![], |query| query.undone_if(leaves_required.clone()))? {
+                    Ok(applied) => applied,
+                    Err(error) => return Ok(Some(error)),
+                };
+
+            let unexpected = without(&required, &applied.changed);
+            if unexpected.is_empty() {
+                self.report.blocking += (part.len() - rows.len()) as u64;
+                self.record(part, applied);
+                return Ok(None);
+            }
+            unskipped.add(self.outbox, &unexpected)?;
+            may_be_left.extend(unexpected);
+        }
+    }
+
+    /// Calls `attempt` on `rows`, and on both halves of each part for which it returns the error of a row.
+    fn bisect(
+        &mut self,
+        rows: &[i64],
+        mut attempt: impl FnMut(&mut Self, &[i64]) -> Result<Option<Error>>,
+    ) -> Result<()> {
         self.report.changes.matched += rows.len() as u64;
-        let mut parts = Bisect::new(if self.dry_run { &[] } else { rows });
+        if self.dry_run {
+            self.record_named(rows);
+            return Ok(());
+        }
+
+        let mut parts = Bisect::new(rows);
         while let Some(part) = parts.next() {
-            let Some(error) = self.attempt(part, &extra(&self.report.changes))? else { continue };
+            let Some(error) = attempt(self, part)? else { continue };
             let Some(&row) = parts.split(part) else { continue };
+            self.report.add_unchanged(part);
             self.report.why_kept.get_or_insert(error.after(&format!("row {row} was left unchanged")));
             self.report.rejected += 1;
             let changes = &mut self.report.changes;
@@ -111,24 +192,37 @@ impl Edit<'_> {
         Ok(())
     }
 
-    /// Runs the statement and counts its changes. Returns `Ok(Some(error))` if one of the rows makes it fail.
-    fn attempt(&mut self, rows: &[i64], extra: &Values<'static>) -> Result<Option<Error>> {
-        let mut answer = self.query(rows, true, extra).attempt(self.outbox)?;
+    /// Runs the statement, in the form that `adapt` gives it. The inner error means that one of the rows makes it fail.
+    fn apply(
+        &mut self,
+        rows: &[i64],
+        extra: &Values<'static>,
+        adapt: impl Fn(Query) -> Query,
+    ) -> Result<Result<Applied>> {
+        let mut answer = adapt(self.query(rows, true, extra)).attempt(self.outbox)?;
         if answer.is_err() && rows.len() == 1 && self.action != Action::Purge {
             // The damaged value may be the old `last_error`. That column is overwritten anyway, so the statement is
             // tried again without reading it.
-            answer = self.query(rows, false, extra).attempt(self.outbox)?;
+            answer = adapt(self.query(rows, false, extra)).attempt(self.outbox)?;
         }
-        let result_rows = match answer {
-            Ok(result_rows) => result_rows,
-            Err(bad) => return Ok(Some(bad.error)),
-        };
-        for counts in result_rows {
-            let changed = counts.count("changed")?;
-            self.report.changes.changed += changed;
-            self.report.changes.kept += counts.count("free")?.saturating_sub(changed);
+        match answer {
+            Ok(result_rows) => Applied::read(&result_rows).map(Ok),
+            Err(bad) => Ok(Err(bad.error)),
         }
-        Ok(None)
+    }
+
+    /// Counts what a committed statement has done to `rows`.
+    fn record(&mut self, rows: &[i64], Applied { locked, changed }: Applied) {
+        self.report.changes.changed += changed.len() as u64;
+        self.report.changes.kept += locked.saturating_sub(changed.len() as u64);
+        self.report.add_unchanged(&without(rows, &changed));
+        self.record_named(&changed);
+    }
+
+    fn record_named(&mut self, changed: &[i64]) {
+        if !self.selection.filter.events.is_empty() {
+            self.report.changed_rows.extend(changed);
+        }
     }
 
     fn query(&self, rows: &[i64], reads_last_error: bool, extra: &Values<'static>) -> Query {
@@ -154,4 +248,10 @@ impl Edit<'_> {
         let query = Query::new(what, statement, parameters).writing();
         if self.action == Action::Purge { query.deleting() } else { query }
     }
+}
+
+/// Returns the ids of `rows` that are not among `others`.
+fn without(rows: &[i64], others: &[i64]) -> Vec<i64> {
+    let others: HashSet<&i64> = others.iter().collect();
+    rows.iter().copied().filter(|row| !others.contains(row)).collect()
 }

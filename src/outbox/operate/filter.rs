@@ -4,7 +4,7 @@ use std::fmt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use crate::event::Reason;
-use crate::event::last_error::{MARKS, UNCONFIRMED, reason_named};
+use crate::event::last_error::{MARKS, RESENT, RETRIED, UNCONFIRMED, reason_named};
 use crate::route::Pattern;
 
 use crate::outbox::sql::{Values, seconds, values};
@@ -139,7 +139,8 @@ pub struct Filter {
     /// The event must have one of these statuses. An empty list allows any status, except that [`Retry`](super::Retry),
     /// [`Skip`](super::Skip) and [`Purge`](super::Purge) then use their own defaults.
     pub statuses: Vec<Status>,
-    /// The event must have been created at least this long ago, by the database's clock.
+    /// The event must have been created at least this long ago, by the database's clock. The age of a WAITING event
+    /// that was scheduled for later counts from its due time.
     pub older_than: Option<Duration>,
     /// The event must have been created at most this long ago, by the database's clock.
     pub newer_than: Option<Duration>,
@@ -150,7 +151,7 @@ pub struct Filter {
     /// The event's `last_error` must contain this text, ignoring the case of ASCII letters. If the text is the name of
     /// a [`Reason`], such as `unroutable`, the events that failed for that reason match too. A name is also searched as
     /// a text, but with its case, so `route` matches an unroutable event whose error says "route the type to an
-    /// exchange".
+    /// exchange". The earlier error that the note of a retry quotes is not searched.
     pub error: Option<String>,
 }
 
@@ -203,6 +204,8 @@ impl Filter {
             error_reason = self.error.as_deref().and_then(reason_named).map(|reason| reason.as_str()),
             cause = cause.map(Reason::as_str),
             unconfirmed = UNCONFIRMED,
+            retried = RETRIED,
+            resent = RESENT,
             marks = MARKS.map(|(mark, _)| mark).to_vec(),
             mark_reasons = MARKS.map(|(_, reason)| reason.as_str()).to_vec()
         ]

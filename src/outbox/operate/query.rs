@@ -1,6 +1,7 @@
 //! Runs a statement of an operator's command in a transaction of its own. A failure that is caused by one row is
 //! reported separately from other failures, so that the caller can find that row and continue with the others.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use postgres::Row;
@@ -24,7 +25,10 @@ pub(crate) struct Query {
     setup: Vec<&'static str>,
     keeps_to_index: bool,
     deletes: bool,
+    undone_if: Option<Arc<ResultTest>>,
 }
+
+type ResultTest = dyn Fn(&[Fields]) -> bool + Send + Sync;
 
 /// One row of a result, whose columns are read by name.
 pub(crate) struct Fields(pub(crate) Row);
@@ -40,7 +44,15 @@ impl Query {
     /// Creates a query that keeps to its index, as `sql/indexes.sql` describes. `what` names the operation in error
     /// messages.
     pub(crate) fn new(what: &'static str, text: impl Into<String>, parameters: Values<'static>) -> Self {
-        Self { what, text: text.into(), parameters, setup: Vec::new(), keeps_to_index: true, deletes: false }
+        Self {
+            what,
+            text: text.into(),
+            parameters,
+            setup: Vec::new(),
+            keeps_to_index: true,
+            deletes: false,
+            undone_if: None,
+        }
     }
 
     /// Makes `setup` run before the query, in the same transaction.
@@ -63,6 +75,11 @@ impl Query {
     /// [`BadValue`].
     pub(super) fn deleting(self) -> Self {
         Self { deletes: true, ..self.after(sql::operate::CHECK_AT_ONCE) }
+    }
+
+    /// Makes the query roll its changes back if `test` is true of its result. The result is returned all the same.
+    pub(super) fn undone_if(self, test: impl Fn(&[Fields]) -> bool + Send + Sync + 'static) -> Self {
+        Self { undone_if: Some(Arc::new(test)), ..self }
     }
 
     pub(crate) fn rows(self, outbox: &mut Outbox) -> Result<Vec<Fields>> {
@@ -91,10 +108,17 @@ impl Query {
             let text = pooled.statements.with(&self.text, &[("over_max_age", "false")]);
             let setup = setup.join(";\n");
             let parameters = parameters.clone();
+            let undone_if = self.undone_if.clone();
             pooled.session.within_limits(what, move |client| {
                 client.batch_execute(&setup)?;
                 match client.rows(&text, parameters) {
-                    Ok(rows) => Ok(Ok(rows.into_iter().map(Fields).collect())),
+                    Ok(rows) => {
+                        let rows: Vec<_> = rows.into_iter().map(Fields).collect();
+                        if undone_if.is_some_and(|test| test(&rows)) {
+                            client.batch_execute(sql::operate::UNDO)?;
+                        }
+                        Ok(Ok(rows))
+                    }
                     // The COMMIT that follows rolls the failed transaction back.
                     Err(error) => match BadValue::of(what, &error, deletes) {
                         Some(bad) => Ok(Err(bad)),

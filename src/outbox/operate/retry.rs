@@ -2,16 +2,30 @@
 
 use super::change::{ChangeReport, ChangeScope, Deadline, RETRY_STATUSES, Retry};
 use super::edit::{Action, Edit, ShouldContinue};
-use super::filter::Status;
+use super::filter::{Filter, Status};
+use super::list::Listed;
 use super::query::Query;
 use super::walk::{FilterCursor, Note, Selection, ids_with};
 use crate::error::Result;
-use crate::event::last_error::{IN_DOUBT_MARKS, RESENT, RETRIED};
+use crate::event::last_error::{IN_DOUBT_MARKS, RESENT, RETRIED, was_retried};
 use crate::outbox::Outbox;
 use crate::outbox::sql::{self, seconds, values};
 
 const WHAT: &str = "making events due again";
 const GRANT: &str = "to retry, the role needs another privilege: grant update (expired_at) on the table";
+
+impl Retry {
+    /// Returns true if a retry that names this event in `filter` has nothing left to do for it. That is so after an
+    /// earlier retry, and for an event that only waits for its turn, as a skipped reminder does after its retry.
+    pub(crate) fn is_done(filter: &Filter, event: &Listed) -> bool {
+        let takes_skipped = filter.statuses.is_empty() || filter.statuses.contains(&Status::Skipped);
+        match Status::parse(&event.status) {
+            Some(Status::Failed) => event.fail_count == 0 && was_retried(event.last_error.as_deref()),
+            Some(Status::Waiting) => takes_skipped && event.last_error.as_deref().is_none_or(str::is_empty),
+            _ => false,
+        }
+    }
+}
 
 pub(crate) fn retry(
     outbox: &mut Outbox,
@@ -29,10 +43,18 @@ pub(crate) fn retry(
 
     let mut next_due = scope.began;
     edit.walk(cursor, |edit, matches| {
-        let overdue = ids_with(Some(Note::Overdue), matches).len() as u64;
-        edit.report.changes.matched += overdue;
-        edit.report.changes.overdue += overdue;
-        edit.report.scheduled += ids_with(Some(Note::Scheduled), matches).len() as u64;
+        let overdue = ids_with(Some(Note::Overdue), matches);
+        edit.report.changes.matched += overdue.len() as u64;
+        edit.report.changes.overdue += overdue.len() as u64;
+        edit.report.add_unchanged(&overdue);
+
+        let scheduled = ids_with(Some(Note::Scheduled), matches);
+        edit.report.scheduled += scheduled.len() as u64;
+        // A retry with a rate may be the repetition of the one that has scheduled these events.
+        if retry.rate.is_none() {
+            edit.report.add_unchanged(&scheduled);
+        }
+
         let rows = ids_with(None, matches);
         match retry.rate {
             Some(rate) if !rows.is_empty() => spread(edit, &rows, rate, retry.deadline, &mut next_due),

@@ -1,15 +1,13 @@
 //! Marks events as SKIPPED, in two passes.
 //!
-//! The first pass takes the events that block no ordering key, the oldest first, because a relay sends those next. The
-//! second takes the blocking events, the newest first, because skipping one lets a relay send its key's later events.
-//! If the process dies, the events that remain are blocked as they were.
-
-use std::collections::HashMap;
+//! The first pass takes the events without an ordering key, the oldest first, because a relay sends those next. The
+//! second takes the others, the newest first. So at any moment, the selected events that remain of a key are its first
+//! ones. Neither a running relay nor the death of this process can then leave a gap in a key, and no relay has to pause.
 
 use super::change::{ChangeReport, ChangeScope, SKIPPABLE, Skip};
-use super::edit::{Action, Edit, ShouldContinue};
+use super::edit::{Action, Edit, ShouldContinue, Unskipped};
 use super::filter::{Filter, Reference, Status};
-use super::list::{Listed, listed};
+use super::list::Listed;
 use super::named::rows_of;
 use super::walk::{FilterCursor, Match, Note, Selection, ids_with};
 use crate::error::Result;
@@ -17,8 +15,12 @@ use crate::event::last_error::SKIPPED;
 use crate::outbox::Outbox;
 use crate::outbox::sql::values;
 
-/// A skip remembers about this many ordering keys that must stay blocked. Beyond that, it keeps every key blocked.
-const BLOCKED_KEYS_MAX: usize = 100_000;
+impl Skip {
+    /// Returns true if a skip has nothing left to do for this event.
+    pub(crate) fn is_done(event: &Listed) -> bool {
+        Status::parse(&event.status) == Some(Status::Skipped)
+    }
+}
 
 pub(crate) fn skip(
     outbox: &mut Outbox,
@@ -48,29 +50,28 @@ pub(crate) fn skip(
         return Ok(edit.report);
     }
 
-    let mut unskipped = Unskipped::default();
-    let mut blocking = Blocking::default();
+    let mut ordered = Ordered::default();
     edit.walk(oldest, |edit, matches| {
-        blocking.add(matches);
-        unskipped.skip_rows(edit, &ids_with(None, matches))
+        ordered.add(matches);
+        edit.change(&ids_with(None, matches), |_| values![])
     })?;
-    let selected = edit.report.changes.matched + blocking.count - edit.report.rejected;
+    let selected = edit.report.changes.matched + ordered.count - edit.report.rejected;
     let is_interrupted = edit.is_stopped() && Some(selected) != skip.limit;
     if !is_interrupted {
-        blocking.skip(&mut edit, &mut unskipped, scope.began)?;
+        ordered.skip(&mut edit, scope.began)?;
     }
     Ok(edit.report)
 }
 
-/// The selected events that may block a key, which the first pass leaves to the second.
+/// The selected events of ordering keys, which the first pass leaves to the second.
 #[derive(Default)]
-struct Blocking {
+struct Ordered {
     count: u64,
     lowest_id: Option<i64>,
     highest_id: i64,
 }
 
-impl Blocking {
+impl Ordered {
     fn add(&mut self, ascending_matches: &[Match]) {
         for found in ascending_matches.iter().filter(|found| found.note.is_some()) {
             self.count += 1;
@@ -80,7 +81,7 @@ impl Blocking {
     }
 
     /// Runs the second pass.
-    fn skip(self, edit: &mut Edit<'_>, unskipped: &mut Unskipped, began: f64) -> Result<()> {
+    fn skip(self, edit: &mut Edit<'_>, began: f64) -> Result<()> {
         if self.count == 0 {
             return Ok(());
         }
@@ -95,70 +96,22 @@ impl Blocking {
         };
         let cursor = FilterCursor::open(edit.outbox, selection, began)?;
         let end_of_limit = edit.report.changes.stopped_at.take();
+        let rest = edit.report.rest.take();
         let selected = edit.report.changes.matched + self.count;
-        edit.walk(cursor, |edit, matches| unskipped.skip_blocking(edit, matches))?;
+        let mut unskipped = Unskipped::default();
+        edit.walk(cursor, |edit, matches| {
+            edit.skip_without_gaps(&ids_with(Some(Note::Ordered), matches), &mut unskipped)
+        })?;
+        edit.report.rest = rest;
 
         let is_interrupted = edit.is_stopped() && edit.report.changes.matched < selected;
         if !is_interrupted {
             let changes = &mut edit.report.changes;
-            // An event that has become due and was sent since the first pass counts as left.
+            // An event that was sent since the first pass counts as left.
             changes.matched = changes.matched.max(selected);
             changes.stopped_at = end_of_limit;
         }
         Ok(())
-    }
-}
-
-/// For each ordering key, the highest id of a selected event that could not be skipped, because another session had
-/// locked it or the table kept it. The events that hold it back must stay.
-#[derive(Default)]
-struct Unskipped {
-    highest_ids: HashMap<String, i64>,
-}
-
-impl Unskipped {
-    /// Skips the due events among `matches`, and then the blocking ones whose key need not stay blocked.
-    fn skip_blocking(&mut self, edit: &mut Edit<'_>, matches: &[Match]) -> Result<()> {
-        self.skip_rows(edit, &ids_with(Some(Note::Attempted), matches))?;
-        if edit.is_stopped() {
-            return Ok(());
-        }
-        let mut blocking = ids_with(Some(Note::Blocking), matches);
-        if !self.highest_ids.is_empty() {
-            for event in listed(edit.outbox, &blocking)?.iter().filter(|event| self.waits_for(event)) {
-                blocking.retain(|id| *id != event.id);
-                edit.report.changes.matched += 1;
-                edit.report.blocking += 1;
-            }
-        }
-        self.skip_rows(edit, &blocking)
-    }
-
-    /// Skips `rows`, and remembers the keys of those that remain.
-    fn skip_rows(&mut self, edit: &mut Edit<'_>, rows: &[i64]) -> Result<()> {
-        let expected = edit.report.changes.changed + rows.len() as u64;
-        edit.change(rows, |_| values![])?;
-        if edit.report.changes.changed < expected && !self.is_full() {
-            let mut events = listed(edit.outbox, rows)?;
-            events.retain(|event| {
-                Status::parse(&event.status).is_some_and(|status| SKIPPABLE.contains(&status))
-            });
-            for event in events {
-                let Some(key) = event.ordering_key else { continue };
-                let highest = self.highest_ids.entry(key).or_insert(event.id);
-                *highest = event.id.max(*highest);
-            }
-        }
-        Ok(())
-    }
-
-    fn waits_for(&self, event: &Listed) -> bool {
-        self.is_full()
-            || event.ordering_key.as_ref().is_some_and(|key| self.highest_ids.get(key) > Some(&event.id))
-    }
-
-    fn is_full(&self) -> bool {
-        self.highest_ids.len() >= BLOCKED_KEYS_MAX
     }
 }
 

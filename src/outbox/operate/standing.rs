@@ -137,9 +137,7 @@ impl Standing {
                 if !matches!(**because, Self::Scheduled(_)) || status != Status::Waiting.name() {
                     return held_back;
                 }
-                held_back
-                    .then_step("to release the key, give that event up with:", on_row("skip", id))
-                    .then_step("to send it at once afterwards, run:", on_row("retry", id))
+                held_back.then_step("to release the key, give that event up with:", on_row("skip", id))
             }
             Self::Ending { status, because } => {
                 format!("will not be sent: {because}; the next poll marks it {status}").into()

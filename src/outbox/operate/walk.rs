@@ -53,10 +53,8 @@ pub(super) enum Note {
     Overdue,
     /// A retry leaves the row, because an earlier retry has scheduled it.
     Scheduled,
-    /// A skip takes the row last, because it holds back the later events of its ordering key.
-    Blocking,
-    /// A skip leaves the row to its second pass. The row is due, but would block its key if it failed again.
-    Attempted,
+    /// A skip leaves the row to its second pass, because the later events of its ordering key wait for it.
+    Ordered,
 }
 
 impl Match {
@@ -64,8 +62,7 @@ impl Match {
         let note = match note {
             Some("overdue") => Some(Note::Overdue),
             Some("scheduled") => Some(Note::Scheduled),
-            Some("blocking") => Some(Note::Blocking),
-            Some("attempted") => Some(Note::Attempted),
+            Some("ordered") => Some(Note::Ordered),
             _ => None,
         };
         Self { id, note }

@@ -78,13 +78,14 @@ fn the_dry_run_shows_the_routes_without_a_broker_url() {
 fn both_ways_to_cancel_an_event_say_whether_they_came_in_time() {
     let mut world = World::new();
     let queue = world.queue();
-    for (delay, changed) in [("1 hour", 1), ("0", 0)] {
+    for (delay, exit_code, changed) in [("1 hour", 0, 1), ("0", 75, 0)] {
         let append = format!(
             "select outbox_append('{queue}', '{{}}', available_in => '{delay}') from generate_series(1, 2)"
         );
         let ids = texts(&mut world, &append);
         world.once(&["--min-age", "0s"], 0);
-        assert_eq!(json_of(&world, &code("outboxd skip ID").replace("ID", &ids[0]))["changed"], changed);
+        let skip = code("outboxd skip ID").replace("ID", &ids[0]);
+        assert_eq!(run_in_shell(&skip, &[("DATABASE_URL", &world.database.url)]).code, Some(exit_code));
         let update = code("update event_outbox").replace("ID", &ids[1]);
         assert_eq!(world.client.execute(&update, &[]).unwrap(), changed);
     }

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{
-    DEAD, EXPIRED, FAILED, NONE_RETRIED, PUBLISHED, SKIPPED, WAITING, contents, ends, json, listed, says,
-    write, write_keyed,
+    DEAD, EXPIRED, FAILED, NONE_RETRIED, PUBLISHED, SKIPPED, WAITING, contents, ends, json, leaves, listed,
+    says, write, write_keyed,
 };
 use crate::world::World;
 
@@ -173,8 +173,6 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
     let mut world = World::new();
     let [published, expired, skipped, waiting, dead] =
         [PUBLISHED, EXPIRED, SKIPPED, WAITING, DEAD].map(|kind| write(&mut world, kind).to_string());
-    let retried = world.insert_with("x", "{}", "status, last_error", "'FAILED', 'retried by hand; was DEAD'");
-    let retried = retried.to_string();
     let overdue = world.insert_with("x", "{}", "status, expired_at", "'DEAD', now()").to_string();
     let cases: &[(&[&str], &str, &str)] = &[
         (&["retry", "--id"], &published, "it is PUBLISHED: add --status published to send it again"),
@@ -184,8 +182,7 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
             "it is EXPIRED: add --status expired, with --expires-in TIME or --no-deadline",
         ),
         (&["retry", "--status", "dead", "--id"], &skipped, "it is SKIPPED"),
-        (&["retry", "--id"], &waiting, "it is WAITING"),
-        (&["retry", "--id"], &retried, "it is FAILED"),
+        (&["retry", "--status", "dead", "--id"], &waiting, "it is WAITING"),
         (&["retry", "--type", "other", "--id"], &dead, "it is DEAD"),
         (&["skip", "--id"], &published, "it is PUBLISHED: finished events cannot be skipped"),
         (
@@ -200,7 +197,7 @@ fn retry_skip_and_purge_say_why_they_left_a_named_event_unchanged() {
     ];
     for (arguments, id, reason) in cases {
         let line = [arguments, &[*id][..]].concat();
-        let text = says(&world, &line);
+        let text = leaves(&world, &line);
         assert!(text.contains(&format!("\nleft event {id}: {reason}")), "{line:?}: {text}");
         let output = world.outboxd(&[&line[..], &["--json"]].concat());
         let left = serde_json::from_str::<Value>(&output.stdout).unwrap()["left"].clone();

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use outboxd::outbox::{Changes, Deadline, Filter, Purge, Retry, Skip, Status};
+use outboxd::error::Kind;
+use outboxd::outbox::{Changes, Deadline, Filter, Purge, Reference, Retry, Skip, Status};
 use outboxd::route::Pattern;
 use outboxd::{Outbox, Settings};
 
-use super::{DEAD, EXPIRED, FAILED, PUBLISHED, SKIPPED, WAITING, contents, write};
+use super::{DEAD, EXPIRED, FAILED, PUBLISHED, SKIPPED, WAITING, contents, sending, write};
 use crate::world::World;
 
 #[derive(Debug, Clone, Copy)]
@@ -22,10 +23,18 @@ fn open(url: &str) -> Outbox {
 }
 
 fn run(url: &str, command: Command, statuses: &[Status], go_on: impl FnMut(&Changes) -> bool) -> Changes {
+    try_run(url, command, Filter { statuses: statuses.to_vec(), ..Filter::default() }, go_on).unwrap()
+}
+
+fn try_run(
+    url: &str,
+    command: Command,
+    filter: Filter,
+    go_on: impl FnMut(&Changes) -> bool,
+) -> outboxd::error::Result<Changes> {
     let mut outbox = open(url);
-    let filter = Filter { statuses: statuses.to_vec(), ..Filter::default() };
     let (limit, dry_run) = (None, false);
-    let changes = match command {
+    match command {
         Command::Retry => {
             outbox.retry(&Retry { filter, deadline: Deadline::Keep, rate: None, limit, dry_run }, go_on)
         }
@@ -34,8 +43,7 @@ fn run(url: &str, command: Command, statuses: &[Status], go_on: impl FnMut(&Chan
             let finished_before = Duration::from_secs(600);
             outbox.purge(&Purge { filter, finished_before, limit, after: None, dry_run }, go_on)
         }
-    };
-    changes.unwrap()
+    }
 }
 
 #[test]
@@ -76,13 +84,16 @@ fn a_command_leaves_an_event_that_has_changed_since_the_command_found_it() {
                  execute function refuse()",
         ));
         let mut expected = None;
-        let changes = run(&world.database.url.clone(), command, &[], |_| {
+        let mut changes = Changes::default();
+        let result = try_run(&world.database.url.clone(), command, Filter::default(), |so_far| {
+            changes = so_far.clone();
             expected.get_or_insert_with(|| {
                 world.sql(&format!("update event_outbox set {change} where id = {other}"));
                 contents(&mut world)
             });
             true
         });
+        assert_eq!(result.is_ok(), matches!(command, Command::Purge), "{result:?}");
         assert_eq!((changes.matched, changes.changed, changes.kept), (2, 0, 1), "{command:?} after {change}");
         assert_eq!(Some(contents(&mut world)), expected, "{command:?} after {change}");
     }
@@ -132,8 +143,8 @@ fn an_interrupted_skip_has_unblocked_none_of_its_events() {
         );
         let mut outbox = open(&world.database.url);
         let skip = Skip { filter: Filter::default(), head_only: false, reason: None, limit, dry_run: false };
-        let changes = outbox.skip(&skip, |_| false).unwrap();
-        assert_eq!((changes.changed, changes.stopped_at), (950, Some(1_000)));
+        let changes = outbox.skip(&skip, |so_far| so_far.changed == 0).unwrap();
+        assert_eq!((changes.changed, changes.stopped_at.is_some()), (1_000, true));
         world.outboxd(&["once"]);
         assert_eq!((world.published(), world.count("DEAD")), (0, 50));
     }
@@ -208,9 +219,12 @@ fn a_skip_counts_a_blocking_event_that_is_sent_before_its_turn() {
     let skip =
         Skip { filter: Filter::default(), head_only: false, reason: None, limit: None, dry_run: false };
     let send = "update event_outbox set status = 'PUBLISHED' where id = 1";
-    let changes =
-        open(&world.database.url).skip(&skip, |_| world.client.batch_execute(send).is_ok()).unwrap();
-    assert_eq!((changes.changed, changes.being_sent(), changes.stopped_at), (1_499, 1, None));
+    let error =
+        open(&world.database.url).skip(&skip, |_| world.client.batch_execute(send).is_ok()).unwrap_err();
+    assert_eq!(
+        error.what(),
+        "skipped only 1499 of the selected events: 1 locked or changed by another session"
+    );
 }
 
 #[test]
@@ -222,7 +236,51 @@ fn an_interrupted_skip_keeps_a_refused_first_event_whose_back_off_has_ended() {
     world.sql("update event_outbox set ordering_key = 'k'");
     let skip =
         Skip { filter: Filter::default(), head_only: false, reason: None, limit: None, dry_run: false };
-    open(&world.database.url).skip(&skip, |_| false).unwrap();
+    open(&world.database.url).skip(&skip, |so_far| so_far.changed == 0).unwrap();
     world.once(&[], 75);
-    assert_eq!((world.count("SKIPPED"), world.published()), (999, 0));
+    assert_eq!((world.count("SKIPPED"), world.published()), (1_000, 0));
+}
+
+/// The relay runs after the skip's first change, and sends all that it can.
+#[test]
+fn a_relay_that_runs_in_the_middle_of_a_skip_sends_only_the_first_events_of_each_key() {
+    let mut world = World::new();
+    let queue = world.queue();
+    world.insert_many(&queue, 1_200);
+    world.sql("update event_outbox set ordering_key = id % 20");
+    let result = try_run(&world.database.url, Command::Skip, Filter::default(), |so_far| {
+        if so_far.changed > 0 {
+            world.once(&[], 0);
+        }
+        true
+    });
+    let after_a_gap = "select from event_outbox as sent join event_outbox as skipped using (ordering_key)
+        where sent.status = 'PUBLISHED' and skipped.status = 'SKIPPED' and skipped.id < sent.id limit 1";
+    assert_eq!(world.client.execute(after_a_gap, &[]).unwrap(), 0);
+    assert_eq!((world.count("SKIPPED"), world.published()), (1_000, 200));
+    assert!(result.unwrap_err().what().contains("200 locked or changed"));
+}
+
+#[test]
+fn a_retry_or_skip_fails_if_it_leaves_an_event_but_not_if_it_is_repeated() {
+    for command in [Command::Retry, Command::Skip] {
+        let mut world = World::new();
+        let [free, locked, published] = [DEAD, DEAD, PUBLISHED].map(|kind| write(&mut world, kind));
+        let _relay = sending(&world, locked);
+        let run_on = |ids: &[i64]| {
+            let filter =
+                Filter { events: ids.iter().copied().map(Reference::Row).collect(), ..Filter::default() };
+            try_run(&world.database.url, command, filter, |_| true)
+        };
+        assert_eq!([(); 2].map(|()| run_on(&[free]).unwrap().changed), [1, 0], "{command:?}");
+        for (ids, why) in [
+            (&[][..], "1 locked"),
+            (&[locked], "row 2 is DEAD"),
+            (&[free, published], "row 3 is PUBLISHED"),
+            (&[99], "there is no event 99"),
+        ] {
+            let error = run_on(ids).unwrap_err();
+            assert!(error.kind() == Kind::Unchanged && error.what().contains(why), "{command:?}: {error}");
+        }
+    }
 }

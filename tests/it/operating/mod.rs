@@ -54,6 +54,18 @@ pub fn json(world: &World, arguments: &[&str]) -> Value {
     serde_json::from_str(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
 }
 
+/// Runs a command that must leave work, and returns its standard output.
+fn leaves(world: &World, arguments: &[&str]) -> String {
+    let output = world.outboxd(arguments);
+    assert_eq!(output.code, Some(75), "{arguments:?}: {output:?}");
+    output.stdout
+}
+
+/// Works like [`leaves`] with `--json`, and returns the parsed output.
+fn leaves_json(world: &World, arguments: &[&str]) -> Value {
+    serde_json::from_str(&leaves(world, &[arguments, &["--json"]].concat())).unwrap()
+}
+
 /// The ids of the events that `list` finds.
 fn listed(world: &World, arguments: &[&str]) -> Vec<i64> {
     let output = world.outboxd(&[&["list", "--json"], arguments].concat());

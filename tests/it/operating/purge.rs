@@ -6,8 +6,8 @@ use std::thread;
 use serde_json::{Value, json};
 
 use super::{
-    DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, SKIPPED, WAITING, contents, holds, json, purges, says,
-    sending, write,
+    DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, SKIPPED, WAITING, contents, holds, json, leaves, purges,
+    says, sending, write,
 };
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World, outboxd_on};
@@ -159,7 +159,7 @@ fn purge_leaves_a_locked_row_and_reports_it() {
     let mut world = World::new();
     let (held, free) = (write(&mut world, SKIPPED), write(&mut world, SKIPPED));
     let relay = sending(&world, held);
-    let text = says(&world, &["purge", "--older-than", "1h"]);
+    let text = leaves(&world, &["purge", "--older-than", "1h"]);
     assert!(text.starts_with("purged 1 event\nleft 1 event"), "{text}");
     assert!(holds(&mut world, held, "status = 'SKIPPED'"), "{free}");
     drop(relay);

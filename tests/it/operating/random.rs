@@ -104,6 +104,14 @@ prop_compose! {
 }
 
 impl Row {
+    /// Returns when the row began to age, which for a scheduled event is its due time.
+    fn aged_from(&self) -> i32 {
+        let is_back_off = self.fail_count > 0
+            || (self.error.is_some() && self.attempted.is_some() && self.attempted >= self.available);
+        let schedule = self.available.filter(|_| self.status == "WAITING" && !is_back_off);
+        schedule.map_or(self.created, |due| due.min(self.created))
+    }
+
     /// Returns when the row was published, or reached another status that a purge takes.
     fn finished(&self) -> i32 {
         let latest =
@@ -136,14 +144,14 @@ impl Line {
     }
 
     fn selects(&self, id: i64, row: &Row) -> bool {
-        let age = if self.command == "purge" { row.finished() } else { row.created };
+        let age = if self.command == "purge" { row.finished() } else { row.aged_from() };
         self.statuses().contains(&row.status)
             && self.ids.as_ref().is_none_or(|ids| ids.contains(&id))
             && self.type_prefix.is_none_or(|prefix| row.event_type.starts_with(prefix))
             && self.key.is_none_or(|key| row.key == Some(key))
             && (self.error_flag.is_none() || row.error == Some(UNROUTABLE))
             && self.older_than.is_none_or(|hours| age > hours)
-            && self.newer_than.is_none_or(|hours| age < hours)
+            && self.newer_than.is_none_or(|hours| row.created < hours)
             && (!self.has_period || (row.status == "PUBLISHED" && (2..6).contains(&row.finished())))
             && (self.command != "retry" || self.retries(row))
     }
@@ -166,8 +174,10 @@ impl Line {
             return true;
         }
         let was_retried = row.error == Some(RETRIED) && row.fail_count == 0 && row.attempted.is_none();
+        let changes_deadline =
+            row.deadline > Some(0) || (row.deadline.is_some() && self.deadline_flag == Some("--no-deadline"));
         match row.available.is_none_or(|hours| hours > 0) {
-            true => !was_retried && (self.ids.is_some() || !self.statuses.is_empty()),
+            true => (!was_retried || changes_deadline) && (self.ids.is_some() || !self.statuses.is_empty()),
             false => !was_retried || self.ids.is_some(),
         }
     }

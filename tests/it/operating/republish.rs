@@ -1,6 +1,6 @@
 //! `retry --status published` sends published events again, for example after their queue was lost.
 
-use super::{PUBLISHED, contents, ends, holds, json, listed, says, write};
+use super::{PUBLISHED, contents, ends, holds, json, leaves, listed, says, write};
 use crate::harness::AmqpValue;
 use crate::world::World;
 
@@ -100,7 +100,8 @@ fn retry_resends_a_published_event_only_with_status_published_and_an_id_or_time_
     assert!(refused.stderr.contains("--since"), "{refused:?}");
     ends(&world, 64, &["retry", "--status", "published", "--all"]);
     for arguments in [&["--all"][..], &["--since", "1d"], &["--id", &id.to_string()], &["--type", "*"]] {
-        let said = says(&world, &[&["retry"], arguments].concat());
+        let run = if arguments[0] == "--id" { leaves } else { says };
+        let said = run(&world, &[&["retry"], arguments].concat());
         assert!(said.starts_with("retried 0 events"), "{arguments:?}: {said}");
     }
     assert_eq!(contents(&mut world), before);

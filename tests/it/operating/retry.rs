@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use super::{
     DEAD, EXPIRED, FAILED, NONE_RETRIED, PUBLISHED, SCHEDULED, SKIPPED, WAITING, contents, ends, holds, json,
-    says, sending, write,
+    leaves, leaves_json, says, sending, write,
 };
 use crate::world::World;
 
@@ -55,7 +55,10 @@ fn retry_undoes_a_skip_only_by_id_or_with_status_skipped() {
     assert_eq!(world.row(named).last_error.unwrap(), "re-sent by hand; was SKIPPED: a mistake");
     assert_eq!(world.row(other).status, "SKIPPED");
     let said = says(&world, &["retry", "--status", "skipped"]);
-    assert!(said.starts_with("retried 1 event\n") && said.contains("even if it was scheduled"), "{said}");
+    assert!(
+        said.starts_with("retried 1 event\n") && said.contains("may arrive after later events"),
+        "{said}"
+    );
     world.once(&[], 0);
     assert_eq!(world.arrivals(&queue).len(), 2);
 }
@@ -84,7 +87,7 @@ fn retry_stops_at_a_limit_that_spans_several_batches() {
     let first = write(&mut world, DEAD);
     world.insert_many("x", 2_500);
     world.client.execute("update event_outbox set status = 'DEAD'", &[]).unwrap();
-    let document = json(&world, &["retry", "--all", "--limit", "1500"]);
+    let document = leaves_json(&world, &["retry", "--all", "--limit", "1500"]);
     assert_eq!((&document["changed"], &document["stopped_at"]), (&json!(1500), &json!(first + 1499)));
     assert_eq!((world.count("FAILED"), world.count("DEAD")), (1500, 1001));
     assert_eq!(says(&world, &["retry", "--all"]), "retried 1001 events\n");
@@ -117,11 +120,12 @@ fn retry_leaves_a_dead_event_past_its_deadline_unless_the_deadline_is_changed() 
     let columns = "status, fail_count, expired_at";
     let over = world.insert_with("x", "{}", columns, "'DEAD', 3, now() - interval '1 minute'");
     let open = world.insert_with("x", "{}", columns, "'DEAD', 3, now() + interval '1 hour'");
-    let text = says(&world, &["retry", "--status", "dead"]);
+    let text = leaves(&world, &["retry", "--status", "dead"]);
     assert!(text.starts_with("retried 1 event\nleft 1 event: past the deadline"), "{text}");
     assert_eq!((world.row(over).status, world.row(open).status), ("DEAD".into(), "FAILED".into()));
     assert!(holds(&mut world, open, "expired_at > now() + interval '50 minutes'"));
-    assert_eq!(json(&world, &["retry", "--status", "dead"])["past_deadline"], 1);
+    assert_eq!(leaves_json(&world, &["retry", "--status", "dead", "--dry-run"])["past_deadline"], 1);
+    assert_eq!(leaves_json(&world, &["retry", &over.to_string()])["left"][0]["id"], over);
     assert_eq!(says(&world, &["retry", "--status", "dead", "--no-deadline"]), "retried 1 event\n");
     assert!(holds(&mut world, over, FRESH));
 }
@@ -159,10 +163,10 @@ fn retry_leaves_an_event_that_a_relay_is_sending() {
     let (held, free) = (write(&mut world, FAILED), write(&mut world, FAILED));
     let before = contents(&mut world);
     let mut relay = sending(&world, held);
-    let text = says(&world, &["retry", "--all"]);
+    let text = leaves(&world, &["retry", "--all"]);
     assert!(text.starts_with("retried 1 event\nleft 1 event: locked by a relay"), "{text}");
     assert_eq!((&contents(&mut world)[0], holds(&mut world, free, FRESH)), (&before[0], true));
-    assert_eq!(json(&world, &["retry", "--all"])["being_sent"], 1);
+    assert_eq!(leaves_json(&world, &["retry", "--all"])["being_sent"], 1);
     // The relay publishes the event, and a later `retry` does not undo that.
     relay
         .execute("update event_outbox set status = 'PUBLISHED', published_at = now() where id = $1", &[&held])
@@ -234,7 +238,7 @@ fn events_past_their_deadline_do_not_use_up_the_limit() {
     world.insert_many("t", 1_200);
     world.sql("update event_outbox set status = 'DEAD', expired_at = case when id <= 1100 then now() end");
     for stopped_at in [1_150, 1_200] {
-        let report = json(&world, &["retry", "--all", "--limit", "50"]);
+        let report = leaves_json(&world, &["retry", "--all", "--limit", "50"]);
         assert_eq!(
             [&report["changed"], &report["past_deadline"], &report["stopped_at"]],
             [50, 1_100, stopped_at]
@@ -254,6 +258,7 @@ fn retry_warns_only_of_a_rate_that_makes_events_miss_their_deadline() {
     for (flag, expected) in [("--dry-run", "100 events would be due"), ("--json", "100 events will be due")] {
         let output = world.outboxd(&[&slow[..], &[flag]].concat());
         assert!(output.stderr.contains(&format!(" {expected} only after the deadline")), "{output:?}");
+        assert_eq!(output.code, Some(75));
     }
     assert!(holds(&mut world, 1_100, "available_at < expired_at"));
     assert!(holds(&mut world, 1_101, "available_at > expired_at"));
@@ -265,14 +270,74 @@ fn only_a_retry_by_id_and_without_a_rate_overrides_an_earlier_rate() {
     let [_, last] = [DEAD; 2].map(|kind| write(&mut world, kind));
     says(&world, &["retry", "--all", "--rate", "0.001"]);
     let before = contents(&mut world);
-    for line in ["retry --all", "retry --status failed --rate 200", "retry 1 2 --rate 0.001"] {
-        let text = says(&world, &Vec::from_iter(line.split(' ')));
+    for (line, code) in
+        [("retry --all", 75), ("retry --status failed --rate 200", 0), ("retry 1 2 --rate 0.001", 0)]
+    {
+        let output = world.outboxd(&Vec::from_iter(line.split(' ')));
+        assert_eq!(output.code, Some(code), "{line}: {output:?}");
+        let text = output.stdout;
         assert!(text.contains("left 1 event: already scheduled") && text.contains("by its id"), "{text}");
         assert!(!text.contains("is due in"), "{text}");
     }
     assert_eq!(contents(&mut world), before);
-    assert_eq!(json(&world, &["retry", "--all"])["scheduled"], 1);
+    assert_eq!(leaves_json(&world, &["retry", "--all"])["scheduled"], 1);
     assert_eq!(says(&world, &["retry", "2"]), "retried 1 event\n");
     assert!(holds(&mut world, last, FRESH));
     assert_eq!(json(&world, &["retry", "2"])["changed"], 0);
+}
+
+#[test]
+fn a_reminder_keeps_its_time_through_skips_and_retries_and_is_then_sent_as_new() {
+    let mut world = World::new();
+    let queue = world.queue();
+    let id = world.insert_with(&queue, "{}", "available_at", "'2100-01-01 00:00Z'");
+    let before = contents(&mut world);
+    for line in
+        ["skip 1", "retry 1", "retry 1", "skip --all", "retry --status skipped --rate 1", "retry --all"]
+    {
+        says(&world, &Vec::from_iter(line.split(' ')));
+        world.once(&[], 0);
+        assert!(holds(&mut world, id, "available_at = '2100-01-01 00:00Z'"), "{line}");
+    }
+    assert_eq!(contents(&mut world), before);
+}
+
+#[test]
+fn a_retry_after_a_skip_keeps_neither_a_back_off_nor_an_earlier_rate() {
+    let mut world = World::new();
+    let [_, spread] = [DEAD; 2].map(|kind| write(&mut world, kind));
+    says(&world, &["retry", "--all", "--rate", "0.001"]);
+    let backing_off = write(&mut world, FAILED);
+    says(&world, &["skip", "--all"]);
+    says(&world, &["retry", "--status", "skipped"]);
+    assert!(holds(&mut world, spread, FRESH) && holds(&mut world, backing_off, FRESH));
+}
+
+#[test]
+fn an_unconfirmed_event_that_an_application_has_cancelled_is_retried_as_a_possible_duplicate() {
+    let mut world = World::new();
+    let values = "'SKIPPED', now() + interval '1 minute', 'unconfirmed x1: no confirm'";
+    let id = world.insert_with("t", "{}", "status, available_at, last_error", values);
+    says(&world, &["retry", "1"]);
+    assert!(holds(&mut world, id, "status = 'FAILED' and last_error like 're-sent by hand%'"));
+}
+
+#[test]
+fn a_retry_by_id_leaves_work_if_the_event_is_finished_or_its_deadline_has_passed_since_the_last_retry() {
+    let mut world = World::new();
+    for kind in [PUBLISHED, EXPIRED] {
+        let id = write(&mut world, kind);
+        assert_eq!(leaves_json(&world, &["retry", &id.to_string()])["left"][0]["id"], id);
+    }
+
+    let id = write(&mut world, DEAD);
+    let retry = ["retry", &id.to_string()];
+    says(&world, &retry);
+    assert_eq!(says(&world, &retry), format!("retried 0 events\nevent {id} needs no retry: it is FAILED\n"));
+    world.sql("update event_outbox set expired_at = now()");
+    assert_eq!(leaves_json(&world, &retry)["past_deadline"], 1);
+    says(&world, &[&retry[..], &["--expires-in", "1h"]].concat());
+    assert!(holds(&mut world, id, "expired_at > now()"));
+    says(&world, &[&retry[..], &["--no-deadline"]].concat());
+    assert!(holds(&mut world, id, "expired_at is null"));
 }

@@ -3,8 +3,8 @@
 use serde_json::json;
 
 use super::{
-    DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, WAITING, contents, holds, json, says, sending, write,
-    write_keyed,
+    DEAD, EXPIRED, FAILED, PUBLISHED, SCHEDULED, WAITING, contents, holds, json, leaves, leaves_json, says,
+    sending, write, write_keyed,
 };
 use crate::harness::{Proc, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World};
@@ -24,10 +24,11 @@ fn skip_all_changes_waiting_failed_and_dead_events_and_no_others() {
     for id in unfinished {
         let row = world.row(id);
         assert_eq!((row.status.as_str(), row.last_error.as_deref()), ("SKIPPED", Some("cancelled by hand")));
+        let column = if id == unfinished[3] { "last_retried_at" } else { "available_at" };
         assert!(holds(
             &mut world,
             id,
-            "available_at between now() - interval '1 minute' and clock_timestamp()"
+            &format!("{column} between now() - interval '1 minute' and clock_timestamp()")
         ));
     }
     assert_eq!(contents(&mut world)[4..], before[4..], "{finished:?}");
@@ -100,7 +101,7 @@ fn skip_head_leaves_a_first_event_that_does_not_match_the_other_filters() {
         [&["--status", "dead"][..], &["--id", &dead_text], &["--type", "other"], &["--error", "NO_ROUTE"]]
     {
         let line = [&["skip", "--key", "k", "--head"], arguments].concat();
-        let text = says(&world, &line);
+        let text = leaves(&world, &line);
         assert!(
             text.contains(&format!("is blocked by event {head}, which was not skipped")),
             "{line:?}: {text}"
@@ -116,8 +117,11 @@ fn skip_leaves_an_event_that_a_relay_is_sending() {
     let mut world = World::new();
     let id = write_keyed(&mut world, "k", WAITING);
     let mut relay = sending(&world, id);
-    let text = says(&world, &["skip", "--key", "k"]);
+    let text = leaves(&world, &["skip", "--key", "k"]);
     assert!(text.starts_with("skipped 0 events\nleft 1 event: locked by a relay"), "{text}");
+    assert!(text.ends_with(&format!("the events that were left include row:{id}\n")), "{text}");
+    assert_eq!(leaves_json(&world, &["skip", "--key", "k"])["unchanged"], json!([id]));
+    assert_eq!(leaves_json(&world, &["skip", &id.to_string()])["left"][0]["id"], id);
     relay.batch_execute("rollback").unwrap();
     assert_eq!(says(&world, &["skip", "--key", "k"]), "skipped 1 event\n");
 }
@@ -134,12 +138,12 @@ fn commands_report_that_the_table_kept_an_event_if_a_trigger_cancels_their_chang
         (&["retry", "--id", &id], "retried"),
         (&["purge", "--older-than", "0s", "--status", "dead"], "purged"),
     ] {
-        let text = says(&world, command);
+        let text = leaves(&world, command);
         assert!(
             text.starts_with(&format!("{done} 0 events\nleft 1 event: the table rejected or ignored")),
             "{text}"
         );
-        let document = json(&world, command);
+        let document = leaves_json(&world, command);
         assert_eq!((&document["kept"], &document["being_sent"]), (&json!(1), &json!(0)), "{document}");
     }
 }
@@ -172,14 +176,14 @@ fn skip_keeps_a_key_blocked_while_a_selected_event_of_that_key_is_locked() {
         write_keyed(&mut world, "k", SCHEDULED);
         write_keyed(&mut world, "other", WAITING);
         let mut relay = sending(&world, locked);
-        let text = says(&world, &["skip", "--all"]);
+        let text = leaves(&world, &["skip", "--all"]);
         assert!(
-            text.contains("left 1 event: locked") && text.contains("left 3 events: still needed"),
+            text.contains("left 1 event: locked") && text.contains("left 4 events: a later event"),
             "{text}"
         );
         assert_eq!(heads.map(|id| world.row(id).status), ["DEAD", "FAILED", "WAITING"]);
         relay.batch_execute("rollback").unwrap();
-        assert_eq!(says(&world, &["skip", "--all"]), "skipped 4 events\n");
+        assert_eq!(says(&world, &["skip", "--all"]), "skipped 5 events\n");
     }
 }
 
@@ -195,7 +199,8 @@ fn a_row_whose_change_a_trigger_cancels_counts_towards_the_limit() {
              create trigger keeps before update or delete on event_outbox for each row when (old.id = 1)
                  execute function keeps()",
         );
-        let report = json(&world, &[command, "--status", "dead", "--older-than", "0s", "--limit", "2"]);
+        let report =
+            leaves_json(&world, &[command, "--status", "dead", "--older-than", "0s", "--limit", "2"]);
         assert_eq!([&report["changed"], &report["kept"], &report["stopped_at"]], [1, 1, 2], "{report}");
     }
 }
@@ -206,8 +211,8 @@ fn skip_takes_a_dead_event_before_a_locked_one_only_if_dead_events_do_not_block(
     write_keyed(&mut world, "k", ("status", "'DEAD'"));
     let locked = write_keyed(&mut world, "k", ("status, fail_count", "'FAILED', 1"));
     let _relay = sending(&world, locked);
-    assert_eq!(json(&world, &["skip", "--all"])["changed"], 0);
-    assert_eq!(json(&world, &["skip", "--all", "--on-dead", "skip"])["changed"], 1);
+    assert_eq!(leaves_json(&world, &["skip", "--all"])["changed"], 0);
+    assert_eq!(leaves_json(&world, &["skip", "--all", "--on-dead", "skip"])["changed"], 1);
 }
 
 #[test]
@@ -240,8 +245,111 @@ fn skip_takes_the_oldest_events_of_all_statuses_over_several_pages() {
          update event_outbox set ordering_key = 'key-' || id where id % 2 = 0;
          update event_outbox set event_type = 'wanted' where id % 9 = 0",
     );
-    let document = json(&world, &["skip", "--type", "wanted", "--limit", "1500"]);
+    let document = leaves_json(&world, &["skip", "--type", "wanted", "--limit", "1500"]);
     assert_eq!((&document["changed"], &document["matched"]), (&json!(1500), &json!(1500)));
     let sql = "select from event_outbox where (status = 'SKIPPED') <> (id % 9 = 0 and id <= 9 * 1500)";
     assert_eq!(world.client.query(sql, &[]).unwrap().len(), 0);
+}
+
+#[test]
+fn skip_by_age_counts_from_the_schedule_of_an_event_but_not_from_the_end_of_a_back_off() {
+    let mut world = World::new();
+    let columns = "created_at, available_at, last_retried_at, last_error";
+    let rows = [
+        ("null, null, null", "SKIPPED"),
+        ("now() - interval '2 days', null, null", "SKIPPED"),
+        ("now() + interval '1 minute', now(), 'unconfirmed x1: no confirm'", "SKIPPED"),
+        ("now() - interval '1 hour', null, null", "WAITING"),
+        ("now() + interval '30 days', null, null", "WAITING"),
+    ];
+    let ids = rows.map(|(values, _)| {
+        world.insert_with("t", "{}", columns, &format!("now() - interval '7 days', {values}"))
+    });
+    says(&world, &["skip", "--status", "waiting,failed", "--older-than", "1d"]);
+    assert_eq!(ids.map(|id| world.row(id).status), rows.map(|(_, status)| status));
+    assert!(holds(&mut world, ids[2], "available_at <= now()"), "a back-off is no schedule");
+}
+
+#[test]
+fn a_skipped_reminder_is_purged_by_the_time_of_its_skip() {
+    let mut world = World::new();
+    let id = write(&mut world, SCHEDULED);
+    says(&world, &["skip", "--all"]);
+    assert!(holds(&mut world, id, "available_at > now()"));
+    assert_eq!(json(&world, &["purge", "--older-than", "600s"])["changed"], 0);
+    assert_eq!(json(&world, &["purge", "--older-than", "0s"])["changed"], 1);
+}
+
+#[test]
+fn skip_by_cause_or_error_leaves_an_event_that_was_just_retried() {
+    for flags in [["--cause", "unroutable"], ["--error", "312 NO_ROUTE"]] {
+        let mut world = World::new();
+        let [retried, dead] = [DEAD; 2].map(|kind| write(&mut world, kind));
+        says(&world, &["retry", &retried.to_string()]);
+        says(&world, &[&["skip"], &flags[..]].concat());
+        assert_eq!([world.row(retried).status, world.row(dead).status], ["FAILED", "SKIPPED"], "{flags:?}");
+        assert_eq!(says(&world, &["skip", "--error", "retried by hand"]), "skipped 1 event\n");
+    }
+}
+
+#[test]
+fn a_skip_by_id_succeeds_only_if_each_event_is_skipped_afterwards() {
+    let mut world = World::new();
+    world.insert_many("t", 12);
+    let published = write(&mut world, PUBLISHED);
+    let all = Vec::from_iter("skip 1 2 3 4 5 6 7 8 9 10 11 12 13".split(' '));
+    assert_eq!(leaves_json(&world, &[&all[..], &["--dry-run"]].concat())["left"][0]["id"], published);
+    assert!(leaves(&world, &["skip", "1", "--status", "dead"]).contains("left event 1: it is WAITING"));
+
+    let text = leaves(&world, &all);
+    assert_eq!(
+        text,
+        "skipped 12 events\nleft event 13: it is PUBLISHED: finished events cannot be skipped\n"
+    );
+    assert_eq!(says(&world, &["skip", "1"]), "skipped 0 events\nevent 1 needs no skip: it is SKIPPED\n");
+}
+
+#[test]
+fn a_limit_leaves_work_only_if_a_further_event_matches() {
+    for command in ["skip", "retry"] {
+        let mut world = World::new();
+        for kind in [DEAD, DEAD, DEAD, DEAD, WAITING] {
+            write(&mut world, kind);
+        }
+        let line = [command, "--status", "dead", "--limit", "2"];
+        leaves(&world, &[&line[..], &["--dry-run"]].concat());
+        assert!(leaves(&world, &line).contains("left further events: --limit was reached"));
+        says(&world, &line);
+        assert_eq!(world.count("DEAD"), 0);
+    }
+}
+
+#[test]
+fn skip_head_leaves_work_if_the_first_event_has_failed_and_is_due_again() {
+    let mut world = World::new();
+    let head = write_keyed(&mut world, "k", ("status, fail_count", "'FAILED', 1"));
+    leaves(&world, &["skip", "--key", "k", "--head"]);
+    assert_eq!(world.row(head).status, "FAILED");
+}
+
+#[test]
+fn skip_leaves_the_predecessors_of_an_event_that_is_locked_ignored_or_damaged() {
+    for trigger in [None, Some("return null"), Some("raise data_corrupted")] {
+        let mut world = World::new();
+        let ids = ["k", "other", "k", "k", "other"].map(|key| write_keyed(&mut world, key, WAITING));
+        let _relay = trigger.is_none().then(|| sending(&world, ids[2]));
+        if let Some(body) = trigger {
+            world.sql(&format!(
+                "create function keeps() returns trigger language plpgsql as 'begin {body}; end';
+                 create trigger keeps before update on event_outbox for each row when (old.id = {})
+                     execute function keeps()",
+                ids[2]
+            ));
+        }
+        let report = leaves_json(&world, &["skip", "--all"]);
+        let statuses = ids.map(|id| world.row(id).status);
+        assert_eq!(statuses, ["WAITING", "SKIPPED", "WAITING", "SKIPPED", "SKIPPED"], "{trigger:?}");
+        assert_eq!([&report["matched"], &report["changed"]], [5, 3], "{report}");
+        assert_eq!(report["unchanged"], json!([ids[0], ids[2]]));
+    }
 }

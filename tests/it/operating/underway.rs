@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{json, says, write_keyed};
+use super::{json, leaves, leaves_json, write_keyed};
 use crate::harness::Direction::ToClient;
 use crate::harness::{Proc, wait_until};
 use crate::world::{DEADLINE, OUTBOXD, World, database_env};
@@ -31,15 +31,15 @@ fn retry_and_skip_neither_wait_for_nor_change_an_event_in_flight() {
     assert_eq!(held["due"]["state"], "held_back", "{held}");
 
     let before = world.row(id);
-    let retried = json(&world, &["retry", "--id", &text, "--status", "failed"]);
+    let retried = leaves_json(&world, &["retry", "--id", &text, "--status", "failed"]);
     assert_eq!((&retried["changed"], &retried["being_sent"]), (&json!(0), &json!(1)), "{retried}");
-    let skipped = says(&world, &["skip", "--key", "k", "--head"]);
+    let skipped = leaves(&world, &["skip", "--key", "k", "--head"]);
     assert!(skipped.contains(", is locked by another session"), "{skipped}");
     assert_eq!(world.row(id), before);
 
     proxy.heal();
     wait_until("its confirm to be written", DEADLINE, || (world.row(id).status == "PUBLISHED").then_some(()));
-    assert_eq!(json(&world, &["skip", "--id", &text])["matched"], 0);
+    assert_eq!(leaves_json(&world, &["skip", "--id", &text])["matched"], 0);
     relay.signal("TERM");
     assert_eq!(relay.wait(DEADLINE).code, Some(0));
 }

@@ -281,15 +281,22 @@ fn check_warns_that_max_age_does_not_count_the_wait_in_a_source_without_created_
 }
 
 #[test]
-fn a_skip_by_filter_says_that_it_leaves_the_rows_of_a_source() {
+fn a_skip_by_filter_exits_with_75_only_while_a_source_has_pending_rows_that_it_may_mean() {
     let mut app = App::new(&[]);
+    let skip =
+        |app: &App, flags: &[&str]| app.outboxd(&[&["skip", "--config", app.config_path()], flags].concat());
+    let quiet = skip(&app, &["--type", "bad"]);
+    assert_eq!((quiet.code, quiet.stderr.as_str()), (Some(0), ""));
+
     app.insert("bad", "{}");
-    assert_eq!(app.outboxd(&["skip", "1", "--config", app.config_path()]).stderr, "");
-    assert_eq!(app.outboxd(&["skip", "--type", "bad"]).stderr, "");
-    says(
-        &app.outboxd(&["skip", "--type", "bad", "--config", app.config_path()]).stderr,
-        &["pending in a source"],
-    );
+    app.sql("insert into app (body) values ('x')");
+    for flags in [&["1"][..], &["--status", "dead"], &["--cause", "unroutable"]] {
+        let quiet = skip(&app, flags);
+        assert_eq!((quiet.code, quiet.stderr.as_str()), (Some(0), ""), "{flags:?}");
+    }
+    let output = skip(&app, &["--type", "bad"]);
+    assert_eq!(output.code, Some(75), "{output:?}");
+    says(&output.stderr, &["the pending rows of source app (1)"]);
 }
 
 /// These tests take several seconds each.

@@ -71,15 +71,19 @@ fn commands_do_not_change_another_row_with_the_same_id() {
     let rows = "(1, 'a', 'PUBLISHED', null), (1, 'b', 'WAITING', null), (2, 'c', 'PUBLISHED', null),
         (2, 'd', 'DEAD', null), (3, 'e', 'DEAD', null), (3, 'f', 'DEAD', null)";
     write(&mut world, "event_outbox", &queue, rows);
-    for (command, expected) in [
-        ("skip --id a --id event:c --id e", "aP bW cP dD eD fD"),
-        ("retry --id d --id e", "aP bW cP dF eD fD"),
-        ("skip --id d", "aP bW cP dS eD fD"),
-        ("purge --older-than 0s --status dead --id e", "aP bW cP dS eD fD"),
-        ("purge --older-than 1h", "bW dS eD fD"),
+    for (command, code, expected) in [
+        ("skip --id a --id event:c --id e", 75, "aP bW cP dD eD fD"),
+        ("retry --id d --id e", 75, "aP bW cP dF eD fD"),
+        ("skip --id d", 0, "aP bW cP dS eD fD"),
+        ("purge --older-than 0s --status dead --id e", 75, "aP bW cP dS eD fD"),
+        ("purge --older-than 1h", 0, "bW dS eD fD"),
     ] {
         let output = world.outboxd(&Vec::from_iter(command.split(' ')));
-        assert_eq!((output.code, states(&mut world).as_str()), (Some(0), expected), "{command}: {output:?}");
+        assert_eq!(
+            (output.code, states(&mut world).as_str()),
+            (Some(code), expected),
+            "{command}: {output:?}"
+        );
     }
 }
 

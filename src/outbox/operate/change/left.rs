@@ -1,0 +1,83 @@
+//! Finds what a retry, skip or purge has left undone. The binary's exit code and the library's error both follow from
+//! that. This file only reads.
+
+use std::collections::BTreeSet;
+
+use super::{ChangeReport, Changes};
+use crate::error::{Error, Kind, Result};
+use crate::outbox::Outbox;
+use crate::outbox::operate::filter::Reference;
+use crate::outbox::operate::list::{Listed, listed};
+use crate::outbox::operate::walk::Note;
+
+/// The events that a command was given by id, and has not changed.
+#[derive(Default)]
+pub(crate) struct NamedLeft {
+    /// These events are already as the command would have made them.
+    pub(crate) done: Vec<Listed>,
+    pub(crate) undone: Vec<Listed>,
+    /// These rows do not exist.
+    pub(crate) missing: Vec<Reference>,
+}
+
+impl ChangeReport {
+    /// Reads the `named` rows that the command has not changed. They are read afterwards, so that an event which was sent
+    /// while the command ran is reported as such.
+    pub(crate) fn named_left(
+        &self,
+        outbox: &mut Outbox,
+        named: &BTreeSet<i64>,
+        is_done: impl Fn(&Listed) -> bool,
+    ) -> Result<NamedLeft> {
+        let rows = Vec::from_iter(named.difference(&self.changed_rows).copied());
+        let events = listed(outbox, &rows)?;
+        let found: BTreeSet<i64> = events.iter().map(|event| event.id).collect();
+        let missing = rows.into_iter().filter(|row| !found.contains(row)).map(Reference::Row).collect();
+        let (done, undone) = events.into_iter().partition(is_done);
+        Ok(NamedLeft { done, undone, missing })
+    }
+
+    /// Returns true if more events match than the command's limit has allowed. The search ends at the first of them, or
+    /// each run of a loop would read all that remain.
+    pub(crate) fn is_cut_short(&mut self, outbox: &mut Outbox) -> Result<bool> {
+        let Some(mut rest) = self.rest.take() else { return Ok(false) };
+        rest.left = 1;
+        while let Some(matches) = rest.next_matches(outbox)? {
+            if matches.iter().any(|found| found.note != Some(Note::Scheduled)) {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns true if the command has left a matching event, or will have it expire.
+    pub(crate) fn is_incomplete(&self, dry_run: bool) -> bool {
+        let has_lost_events = !dry_run && self.changes.changed < self.changes.matched;
+        has_lost_events || !self.unchanged_rows.is_empty() || self.due_too_late > 0
+    }
+
+    /// Returns the changes of a retry or skip, or an error if it has left work. `verb` is `retried` or `skipped`.
+    pub(in crate::outbox::operate) fn into_complete(self, verb: &str, named: &NamedLeft) -> Result<Changes> {
+        if !self.is_incomplete(false) && named.undone.is_empty() && named.missing.is_empty() {
+            return Ok(self.changes);
+        }
+
+        let counts = [
+            (self.changes.being_sent().saturating_sub(self.blocking), "locked or changed by another session"),
+            (self.changes.kept, "kept by the table"),
+            (self.blocking, "before an event of their key that could not be skipped"),
+            (self.changes.overdue, "past their deadline"),
+            (self.scheduled, "scheduled by an earlier retry"),
+            (self.due_too_late, "due only after their deadline at this rate"),
+        ];
+        let counts = counts.iter().filter(|(count, _)| *count > 0);
+        let mut reasons: Vec<_> = counts.map(|(count, why)| format!("{count} {why}")).collect();
+        let undone = named.undone.iter().map(|event| format!("row {} is {}", event.id, event.status));
+        let missing = named.missing.iter().map(|event| format!("there is no event {event}"));
+        reasons.extend(undone.chain(missing).take(super::EXAMPLES));
+
+        let what =
+            format!("{verb} only {} of the selected events: {}", self.changes.changed, reasons.join("; "));
+        Err(Error::new(Kind::Unchanged, what))
+    }
+}
