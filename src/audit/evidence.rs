@@ -2,7 +2,7 @@
 //! Times are seconds since 1970 on the clock of the outbox's database.
 //!
 //! An event that is wrongly reported as missing would be replayed to a consumer that should not get it. So a doubtful
-//! event counts as "not known".
+//! event counts as "not known" or "other". If only a guess keeps it from counting as missing, it is also undecided.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -20,10 +20,6 @@ pub(super) const KEPT_SECONDS: f64 = 24.0 * 3600.0;
 /// The audit remembers at most this many combinations of event type and destination.
 pub(super) const DESTINATIONS_MAX: usize = 100_000;
 
-/// If a consumer has handled one event type under at least this many routing keys, its queue is probably bound with a
-/// wildcard.
-const MANY_KEYS: usize = 20;
-
 /// Where and when a row was published.
 #[derive(Debug, Default)]
 pub(super) struct Publication {
@@ -32,6 +28,8 @@ pub(super) struct Publication {
     pub(super) destination: Address,
     /// Whether the event's type alone decides its exchange and routing key.
     pub(super) is_routed_by_type: bool,
+    /// Whether the event's row names its exchange.
+    pub(super) has_own_exchange: bool,
     pub(super) created: f64,
     /// When the event was published. This is infinite if the row has no valid time or no event id.
     pub(super) published: f64,
@@ -70,7 +68,6 @@ pub(super) struct Evidence {
     first_of: HashMap<Group, First>,
     /// Each destination is here with and without its type, because a type may occur in a routing key by chance.
     destinations: HashSet<Address>,
-    keys_of_type: HashMap<String, usize>,
 }
 
 impl First {
@@ -108,14 +105,10 @@ impl Evidence {
         let new = First { id: event.id, published: event.published.min(received), received };
         self.first = Some(self.first.map_or(new, |first| first.earlier(new)));
         let group = self.group_of(event);
-        let Group { event_type, destination } = &group;
         if self.destinations.len() < 2 * DESTINATIONS_MAX {
-            self.destinations.extend([destination.clone(), event.destination.clone()]);
+            self.destinations.extend([group.destination.clone(), event.destination.clone()]);
         }
         if self.is_selected(event) {
-            if !self.first_of.contains_key(&group) {
-                *self.keys_of_type.entry(event_type.clone()).or_default() += 1;
-            }
             self.first_of.entry(group).and_modify(|first| *first = first.earlier(new)).or_insert(new);
         }
         self.first_of.len() <= DESTINATIONS_MAX
@@ -160,15 +153,23 @@ impl Evidence {
         }
     }
 
-    /// Returns whether the event may be routed to this consumer although no handled event has its routing key. If, say,
-    /// each order has its own routing key, a lost order's key never appears in the inbox.
-    pub(super) fn may_be_routed_here(&self, event: &Publication) -> bool {
-        self.routing_keys.is_empty()
-            && self.keys_of_type.get(&event.event_type).is_some_and(|keys| *keys >= MANY_KEYS)
-            && self.purged.is_none_or(|purged| event.created >= purged)
-            && (self.kept_since.is_none()
-                || event.published >= self.oldest
-                || self.first.is_some_and(|first| first.precedes(event)))
+    /// Returns whether an unhandled event would be missing if the consumer's queue was bound for it. The inbox cannot
+    /// show that: a type or a routing key whose events were all lost looks like one that is meant for others.
+    pub(super) fn is_missing_if_bound(&self, event: &Publication) -> bool {
+        // No filter selects an exchange that the row names. So an operator who has named the routing keys could do
+        // nothing more about the events of, say, another tenant's exchange.
+        let is_of_others = !self.routing_keys.is_empty() && event.has_own_exchange;
+        !is_of_others && self.follows_purge(event) && (self.kept_since.is_none() || self.follows_start(event))
+    }
+
+    /// Returns whether the event was published after the consumer's first event, or after its first inbox row.
+    fn follows_start(&self, event: &Publication) -> bool {
+        self.first.is_some_and(|first| first.precedes(event)) || event.published >= self.oldest
+    }
+
+    fn follows_purge(&self, event: &Publication) -> bool {
+        // A consumer may handle an event before it is marked PUBLISHED, but not before it is created.
+        self.purged.is_none_or(|purged| event.created.min(event.published) >= purged)
     }
 
     /// Returns whether a handled event of the same type and destination was published before this event, or together
@@ -180,10 +181,10 @@ impl Evidence {
     }
 
     fn was_bound(&self, event: &Publication) -> bool {
-        let follows_first = self.first.is_some_and(|first| first.precedes(event));
         if !self.types.is_empty() || !self.routing_keys.is_empty() {
-            return follows_first || event.published >= self.oldest;
+            return self.follows_start(event);
         }
+        let follows_first = self.first.is_some_and(|first| first.precedes(event));
         // Suppose that the consumer missed a series of events, and retention has deleted all earlier ones from the
         // outbox. The first events that were handled after the gap then count as proof that the queue was bound.
         let ends_gap = match (self.first, self.first_of.get(&self.group_of(event))) {
@@ -196,9 +197,7 @@ impl Evidence {
     /// Returns whether the event was published after the consumer's queue was bound, and after every recorded purge of
     /// the inbox.
     fn reaches(&self, event: &Publication) -> bool {
-        // A consumer may handle an event before it is marked PUBLISHED, but not before it is created.
-        let follows_purge = self.purged.is_none_or(|purged| event.created.min(event.published) >= purged);
-        event.published.is_finite() && follows_purge && (self.kept_since.is_none() || self.was_bound(event))
+        self.follows_purge(event) && (self.kept_since.is_none() || self.was_bound(event))
     }
 
     /// Returns whether the inbox would still have a row for this event if the consumer had handled it.
@@ -338,29 +337,26 @@ mod tests {
     }
 
     #[test]
-    fn an_event_with_a_new_routing_key_may_be_for_a_consumer_that_has_handled_many_keys() {
-        let with_keys = |count| {
-            let mut evidence = filtered(false, false);
-            // The routing key 0 is added twice, to show that the audit counts distinct keys and not events.
-            for key in (0..count).chain([0]) {
-                let destination = Address { exchange: String::new(), routing_key: format!("{key}") };
-                evidence.add(&Publication { destination, ..typed("a", 10, 500.0) }, 500.0);
-            }
+    fn an_event_of_a_new_type_may_be_missing_if_the_inbox_reaches_back_to_it() {
+        let with_handled = |mut evidence: Evidence| {
+            evidence.add(&typed("a", 10, 500.0), 500.0);
             evidence
         };
-        let many = || with_keys(MANY_KEYS);
-        let routing_keys = filtered(false, true).routing_keys;
-        for (case, evidence, published, expected) in [
-            ("many keys", many(), 600.0, true),
-            ("too few keys", with_keys(MANY_KEYS - 1), 600.0, false),
-            ("the operator has named the keys", Evidence { routing_keys, ..many() }, 600.0, false),
-            ("before a purge", Evidence { purged: Some(700.0), ..many() }, 600.0, false),
-            ("after the oldest inbox row", many(), 400.0, true),
-            ("before the oldest inbox row", many(), 200.0, false),
-            ("after the first handled event", Evidence { oldest: 700.0, ..many() }, 600.0, true),
-            ("the operator has named the start", Evidence { kept_since: None, ..many() }, 200.0, true),
+        let plain = || with_handled(filtered(false, false));
+        let by_key = || with_handled(filtered(false, true));
+        let at = |published| typed("b", 5, published);
+        let to_own_exchange = || Publication { has_own_exchange: true, ..at(600.0) };
+        for (case, evidence, event, expected) in [
+            ("before a purge", Evidence { purged: Some(700.0), ..plain() }, at(600.0), false),
+            ("after the oldest inbox row", plain(), at(400.0), true),
+            ("before the oldest inbox row", plain(), at(200.0), false),
+            ("after the first handled event", Evidence { oldest: 700.0, ..plain() }, at(600.0), true),
+            ("the operator has named the start", Evidence { kept_since: None, ..plain() }, at(200.0), true),
+            ("the row names the exchange", plain(), to_own_exchange(), true),
+            ("the operator has named the keys", by_key(), at(600.0), true),
+            ("both", by_key(), to_own_exchange(), false),
         ] {
-            assert_eq!(evidence.may_be_routed_here(&typed("a", 5, published)), expected, "{case}");
+            assert_eq!(evidence.is_missing_if_bound(&event), expected, "{case}");
         }
     }
 

@@ -23,7 +23,7 @@ use reader::{InboxReader, report_hidden};
 
 const WHAT: &str = "auditing events";
 
-/// An audit keeps at most this many examples of the type and routing key of events that it counts as `other`.
+/// An audit keeps at most this many examples of the type and routing key of undecided events.
 const EXAMPLES: usize = 3;
 
 /// The end of the year 9999, in seconds since 1970.
@@ -78,10 +78,12 @@ pub struct Audited {
     /// The number of events that were not checked, because the consumer has handled no event of their type and
     /// destination.
     pub other: u64,
-    /// The number of events in `other` that are probably missing, because the consumer's queue seems to be bound with a
-    /// wildcard.
-    pub(crate) new_keys: u64,
-    pub(crate) other_examples: BTreeSet<String>,
+    /// The number of events in `other` and `not_known` that are missing if the consumer's queue was bound for them.
+    pub(crate) maybe_expected: u64,
+    pub(crate) maybe_expected_examples: BTreeSet<String>,
+    /// The number of events in `not_known` whose id or time cannot be read, and the first of their rows.
+    pub(crate) unreadable: u64,
+    pub(crate) first_unreadable: Option<i64>,
     /// The number of missing events with no earlier handled event of their type and destination. The consumer's queue
     /// may not have been bound yet when they were published.
     pub(crate) unproven: u64,
@@ -158,18 +160,50 @@ impl Audited {
         self.handled + self.missing + self.on_their_way + self.not_known
     }
 
+    /// Returns the number of events in `other` and `not_known` that may be missing. The inbox reaches back to them, but
+    /// their type or routing key was new to the consumer, or they cannot be read, or they are
+    /// [`maybe_missing`](Self::maybe_missing). An audit that names the types and the routing keys needs no guess.
+    pub fn undecided(&self) -> u64 {
+        self.maybe_expected + self.maybe_missing + self.unreadable
+    }
+
+    /// Returns whether the audit has reached its end, and has found no event that is missing or undecided.
+    pub fn is_clean(&self) -> bool {
+        self.next_after.is_none() && self.missing + self.undecided() == 0
+    }
+
+    fn count_unreadable(&mut self, row: i64) {
+        self.not_known += 1;
+        self.unreadable += 1;
+        self.first_unreadable = Some(self.first_unreadable.map_or(row, |first| first.min(row)));
+    }
+
+    /// Counts an event that is left out as undecided, if only a guess about the queue's bindings has left it out.
+    fn count_if_guessed(&mut self, event: &Publication, evidence: &Evidence, grace_began: f64) {
+        if event.published > grace_began || !evidence.is_missing_if_bound(event) {
+            return;
+        }
+        self.maybe_expected += 1;
+        if self.maybe_expected_examples.len() < EXAMPLES {
+            let routing_key = &event.destination.routing_key;
+            self.maybe_expected_examples.insert(format!("{:?} to {routing_key:?}", event.event_type));
+        }
+    }
+
     /// Adds an event that is not in the inbox to the counts, and returns whether it counts as missing.
     fn count_unhandled(&mut self, event: &Publication, evidence: &Evidence, grace_began: f64) -> bool {
-        if !evidence.is_routed_here(event) {
+        if !event.published.is_finite() {
+            self.count_unreadable(event.id);
+        } else if !evidence.is_routed_here(event) {
             self.other += 1;
-            self.new_keys += u64::from(event.published <= grace_began && evidence.may_be_routed_here(event));
-            if self.other_examples.len() < EXAMPLES {
-                let routing_key = &event.destination.routing_key;
-                self.other_examples.insert(format!("{:?} to {:?}", event.event_type, routing_key));
-            }
+            self.count_if_guessed(event, evidence, grace_began);
         } else if !evidence.covers(event) {
             self.not_known += 1;
-            self.maybe_missing += u64::from(evidence.may_predate_inbox(event));
+            if evidence.may_predate_inbox(event) {
+                self.maybe_missing += 1;
+            } else {
+                self.count_if_guessed(event, evidence, grace_began);
+            }
         } else if event.published > grace_began {
             self.on_their_way += 1;
         } else {
@@ -187,6 +221,8 @@ impl Outbox {
     ///
     /// After each page, `should_continue` is called with that page's missing events (at most 1,000) and the counts so
     /// far. If it returns false, the audit ends.
+    ///
+    /// That no event is listed does not mean that none is lost, so check [`Audited::is_clean`].
     ///
     /// # Errors
     /// Fails if a database cannot be reached, rejects a query, or lacks its table. The error is `Kind::Configuration`
@@ -233,7 +269,7 @@ fn run(
     let span = Span { began, after: audit.after, last: *range.end() };
     let mut cursor = published::walk(outbox, &audit.filter, span)?;
     while let Some(ids) = cursor.next(outbox)? {
-        let mut rows = publications(outbox, &ids, &mut audited.not_known)?;
+        let mut rows = publications(outbox, &ids, |row| audited.count_unreadable(row))?;
         rows.retain(|row| evidence.is_selected(&row.publication));
         let handled = inbox.handled(rows.iter().map(|row| row.event.event_id.clone()).collect())?;
         if handled.len() < rows.len() {
@@ -280,7 +316,7 @@ fn survey(outbox: &mut Outbox, inbox: &mut InboxReader, audit: &Audit, now: f64)
 
         let references: Vec<_> = page.keys().cloned().map(Reference::Event).collect();
         let ids = rows_of(outbox, &references)?.concat();
-        for PublishedRow { event, publication } in publications(outbox, &ids, &mut 0)? {
+        for PublishedRow { event, publication } in publications(outbox, &ids, drop)? {
             let Some(received) = page.get(&event.event_id) else { continue };
             if !evidence.add(&publication, *received) {
                 let many = format!(
@@ -298,12 +334,16 @@ struct PublishedRow {
     publication: Publication,
 }
 
-/// Reads the outbox rows with these ids. A row with a damaged value is left out, and counted in `unreadable`.
-fn publications(outbox: &mut Outbox, ids: &[i64], unreadable: &mut u64) -> Result<Vec<PublishedRow>> {
+/// Reads the outbox rows with these ids. A row with a damaged value is left out, and its id is given to `unreadable`.
+fn publications(
+    outbox: &mut Outbox,
+    ids: &[i64],
+    mut unreadable: impl FnMut(i64),
+) -> Result<Vec<PublishedRow>> {
     let config = outbox.config.clone();
     let query = |ids| Query::new(WHAT, sql::audit::ROWS, values![ids]);
-    let count = |_: &mut Outbox, _, _| {
-        *unreadable += 1;
+    let count = |_: &mut Outbox, row, _| {
+        unreadable(row);
         Ok(None)
     };
     read_rows(outbox, ids, query, |row| read(row, &config.routing), count)
@@ -331,7 +371,9 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<PublishedRow> {
     let event = Event { exchange, routing_key, ordering_key, ..Event::new(id, "0".repeat(26), &event_type) };
     let route = routing.route(&event_type);
     let destination = route.address(&event).unwrap_or_default();
-    let is_routed_by_type = route.overrides(&event) == Overrides::NONE
+    let overrides = route.overrides(&event);
+    let has_own_exchange = overrides.exchange.is_some();
+    let is_routed_by_type = overrides == Overrides::NONE
         && (event.ordering_key.is_none() || !route.routing_key.uses("ordering_key"));
 
     let published = match published {
@@ -339,7 +381,8 @@ fn read(row: &Fields, routing: &RouteTable) -> Result<PublishedRow> {
         _ => f64::INFINITY,
     };
     let created = row.get::<Option<f64>>("created")?.unwrap_or(published);
-    let publication = Publication { id, event_type, destination, is_routed_by_type, created, published };
+    let publication =
+        Publication { id, event_type, destination, is_routed_by_type, has_own_exchange, created, published };
     Ok(PublishedRow { event: missing, publication })
 }
 

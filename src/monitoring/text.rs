@@ -110,7 +110,7 @@ pub(super) fn of_once(run: &LastRun, last_success: Option<f64>) -> String {
 pub(crate) fn of_audit(consumer: &str, audited: Option<&Audited>) -> String {
     let mut out = Text::default();
     let mut gauge = |metric, value: u64| out.labelled(metric, "consumer", [(consumer, value)]);
-    gauge("outboxd_audit_success", audited.is_some_and(|audited| audited.new_keys == 0).into());
+    gauge("outboxd_audit_success", audited.is_some_and(|audited| audited.undecided() == 0).into());
     gauge("outboxd_audit_timestamp_seconds", unix(SystemTime::now()) as u64);
     if let Some(audited) = audited {
         gauge("outboxd_audit_missing_events", audited.missing);

@@ -48,6 +48,7 @@ impl Inbox {
             inbox_began: began as Millis,
             missing: missing.map(|event| event["event_id"].as_str().unwrap_or_default().into()).collect(),
             not_known: count("not_known"),
+            undecided: count("undecided"),
             handled: count("handled"),
             code: output.code,
         }

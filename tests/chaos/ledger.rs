@@ -47,6 +47,7 @@ pub struct Audit {
     /// The event ids that the audit reported as missing.
     pub missing: Vec<String>,
     pub not_known: usize,
+    pub undecided: usize,
     pub handled: usize,
     pub code: Option<i32>,
 }

@@ -94,8 +94,7 @@ pub(super) fn audit(matches: &ArgMatches, environment: &Environment) -> std::res
             done = Exit::Lost;
         }
     }
-    let exit =
-        result?.map(|audited| if audited.missing + audited.new_keys == 0 { done } else { Exit::Incomplete });
+    let exit = result?.map(|audited| if audited.is_clean() { done } else { Exit::Incomplete });
     Ok(super::ended(exit))
 }
 
@@ -147,6 +146,7 @@ fn list_missing(outbox: &mut Outbox, audit: &Audit, as_json: bool) -> Result<Aud
     {
         print::warning(format_args!("no event matches all flags; {}", no_match::EXACT_KEY));
     }
+    explain_undecided(&audited);
     Ok(audited)
 }
 
@@ -170,11 +170,7 @@ fn warn(audit: &Audit, audited: &Audited) {
         ));
     }
     if other > 0 {
-        let examples = audited.other_examples.iter().cloned().collect::<Vec<_>>().join(", ");
-        left_out.push(format!(
-            "{other} of a type or destination that the consumer has never handled, such as {examples} \
-             (see --type and --routing-key)"
-        ));
+        left_out.push(format!("{other} of a type or destination that the consumer has never handled"));
     }
     if !left_out.is_empty() {
         let total = events(on_their_way + not_known + other);
@@ -191,14 +187,6 @@ fn warn(audit: &Audit, audited: &Audited) {
 }
 
 fn warn_of_uncertain_counts(audited: &Audited) {
-    if audited.new_keys > 0 {
-        let count = events(audited.new_keys);
-        print::warning(format_args!(
-            "counted {count} as not meant for this consumer, which has never handled their routing \
-             keys; they may be missing all the same, because the consumer's queue seems to be bound with a \
-             wildcard: audit again with the queue's binding key, such as --routing-key '#'"
-        ));
-    }
     if audited.unproven > 0 {
         let count = events(audited.unproven);
         print::warning(format_args!(
@@ -213,12 +201,32 @@ fn warn_of_uncertain_counts(audited: &Audited) {
              may have been handled, if their inbox rows were deleted without a record in event_inbox_purged"
         ));
     }
+}
+
+/// Prints why some events may be missing although they are not listed, and how to get a decision about them.
+fn explain_undecided(audited: &Audited) {
+    if audited.maybe_expected > 0 {
+        let count = events(audited.maybe_expected);
+        let examples = audited.maybe_expected_examples.iter().cloned().collect::<Vec<_>>().join(", ");
+        print::error(format_args!(
+            "{count} may be missing, such as {examples}: the consumer had handled no event of their type and \
+             routing key before, so only its queue's bindings can tell; name its types with --type, and if \
+             the routing key varies within a type, its binding keys with --routing-key"
+        ));
+    }
     if audited.maybe_missing > 0 {
         let count = events(audited.maybe_missing);
-        print::warning(format_args!(
-            "counted {count} as neither handled nor missing, because they are older than the inbox's \
-             oldest row and their inbox rows may have been deleted; if no inbox rows were deleted, these \
-             events are missing: add --since to list them"
+        print::error(format_args!(
+            "{count} may be missing, but the inbox's oldest row is newer; if no inbox rows were deleted, add \
+             --since to list these events; otherwise record the time up to which rows were deleted in \
+             event_inbox_purged"
+        ));
+    }
+    if let Some(row) = audited.first_unreadable {
+        let count = events(audited.unreadable);
+        print::error(format_args!(
+            "{count} may be missing, but the event id or the time cannot be read, first in row {row}; \
+             correct or delete such rows, or begin after them with --after"
         ));
     }
 }
@@ -268,6 +276,7 @@ fn counts_json(audit: &Audit, audited: &Audited) -> Value {
         "consumer": audit.consumer,
         "selection": audit.selection(),
         "checked": audited.checked(),
+        "undecided": audited.undecided(),
         "known_since": audited.known_since.map(time),
     });
     merged(merged(about, counts), fields!(audited: types, first_row, next_after))
@@ -277,9 +286,13 @@ fn summary(audit: &Audit, audited: &Audited) -> Vec<Line> {
     let Audited { handled, missing, expired, not_known, .. } = *audited;
     let whose = if audit.filter.event_types.is_empty() { " that it has handled" } else { "" };
     let tone = if missing > 0 { Tone::Bad } else { Tone::Plain };
-    let counts = Line::new(format_args!("{}: ", audit.consumer))
+    let mut counts = Line::new(format_args!("{}: ", audit.consumer))
         .toned(tone, format_args!("{missing} missing"))
         .text(format_args!(", {handled} handled, of {}", events(audited.checked())));
+    if audited.undecided() > 0 {
+        let undecided = events(audited.undecided());
+        counts = counts.text("; ").toned(Tone::Bad, format_args!("{undecided} undecided"));
+    }
 
     let mut lines = vec![format!("types{whose}: {}", audited.types.join(", "))];
     if expired > 0 {

@@ -58,7 +58,9 @@ fn compare(audit: &Audit, facts: &Facts, wrong: &mut impl FnMut(String)) {
         wrong(format!("named, and not missing: {}", facts.events.get(id).map_or(id.clone(), told)));
     }
     let said = (audit.handled, audit.missing.len() + audit.not_known, audit.code);
-    let expected = (handled.len(), unhandled.len(), Some(if audit.missing.is_empty() { 0 } else { 75 }));
+    // An audit without `--type` leaves the other consumers' events undecided.
+    let is_clean = audit.missing.is_empty() && audit.undecided == 0;
+    let expected = (handled.len(), unhandled.len(), Some(if is_clean { 0 } else { 75 }));
     if said != expected {
         wrong(format!("handled, unhandled and exit code are {said:?}, expected {expected:?}"));
     }
@@ -92,8 +94,15 @@ mod tests {
         let waiting = event("waiting", Fate::Kept);
         let events = [early("handled").arrived(1), early("early"), late("lost"), dropped, purged, waiting];
         let missing = missing.iter().map(|id| id.to_string()).collect();
-        let audit =
-            Audit { consumer: "t".into(), inbox_began: 1100, missing, not_known, handled, code: Some(code) };
+        let audit = Audit {
+            consumer: "t".into(),
+            inbox_began: 1100,
+            missing,
+            not_known,
+            undecided: 0,
+            handled,
+            code: Some(code),
+        };
         let events = events.map(|event| (event.attempt.event_id.clone(), event)).into();
         verdict(judge, &Facts { events, audits: vec![audit], ..Facts::default() })
     }
@@ -102,7 +111,8 @@ mod tests {
     fn a_clean_audit_is_a_violation_if_the_table_deletes_published_events() {
         for (code, expected) in [(Some(78), ""), (Some(0), "I14")] {
             let (consumer, inbox_began, missing, not_known, handled) = Default::default();
-            let audits = vec![Audit { consumer, inbox_began, missing, not_known, handled, code }];
+            let audits =
+                vec![Audit { consumer, inbox_began, missing, not_known, undecided: 0, handled, code }];
             assert_eq!(
                 verdict(judge, &Facts { table: Table::Deleting, audits, ..Facts::default() }),
                 expected

@@ -1,5 +1,6 @@
 //! How an audit decides which events are meant for a consumer, and how it reports the other events.
 
+use outboxd::outbox::{Audit, Outbox};
 use serde_json::json;
 
 use super::shop::{AUDIT, Shop, missing, named, pipe};
@@ -7,7 +8,14 @@ use crate::harness::unique;
 
 #[track_caller]
 fn finds(shop: &Shop, flags: &str, rows: &[i64]) {
-    let audit = shop.json(if rows.is_empty() { 0 } else { 75 }, &format!("{AUDIT} {flags}"), json!({}));
+    finds_beside(shop, flags, rows, 0);
+}
+
+/// Expects these missing rows, and this number of undecided events.
+#[track_caller]
+fn finds_beside(shop: &Shop, flags: &str, rows: &[i64], undecided: u64) {
+    let code = if rows.is_empty() && undecided == 0 { 0 } else { 75 };
+    let audit = shop.json(code, &format!("{AUDIT} {flags}"), json!({ "undecided": undecided }));
     assert_eq!(missing(audit), named(rows.to_vec()), "{flags}");
 }
 
@@ -22,18 +30,54 @@ fn hourly(count: i64, handled: &str) -> Shop {
 }
 
 #[test]
+fn audit_exits_with_75_if_the_first_events_of_a_new_type_are_lost() {
+    let mut shop = hourly(4, "id = 1");
+    shop.set("event_type = 'order.refunded' where id > 1");
+    shop.says(75, AUDIT, &["0 missing", "3 events undecided", "\"order.refunded\"", "--type"]);
+    shop.json(75, &pipe(), json!({ "sent": 0, "undecided": 3 }));
+    let audited = Outbox::with(&shop.world.settings()).audit(&Audit::new("billing"), |_, _| true).unwrap();
+    assert_eq!((audited.missing, audited.undecided(), audited.is_clean()), (0, 3, false));
+    // The consumer may not have had the time to handle these events.
+    shop.run(0, "outboxd audit --consumer billing --grace 1d");
+
+    // A later event of the type says nothing about the earlier ones.
+    shop.handled("id = 4");
+    finds_beside(&shop, "", &[], 2);
+    finds(&shop, "--type 'order.*'", &[2, 3]);
+    finds(&shop, "--type order.paid", &[]);
+    shop.handled("id in (2, 3)");
+    shop.sql("update event_inbox set received_at = now() where event_id <> 'e1'");
+    finds(&shop, "", &[]);
+}
+
+#[test]
+fn audit_passes_beside_other_types_that_are_older_than_the_consumer() {
+    let mut shop = hourly(3, "id = 3");
+    shop.set("event_type = 'user.made' where id = 1");
+    shop.json(0, AUDIT, json!({ "other": 1, "not_known": 1, "undecided": 0 }));
+}
+
+#[test]
+fn audit_exits_with_75_if_an_unhandled_event_cannot_be_read() {
+    let mut shop = hourly(3, "id <> 2");
+    shop.set("published_at = 'infinity' where id = 2");
+    shop.says(75, &format!("{AUDIT} --type '*' --routing-key '#'"), &["1 event undecided", "in row 2"]);
+    finds(&shop, "--after 2", &[]);
+}
+
+#[test]
 fn audit_exits_with_75_if_unhandled_events_have_new_routing_keys() {
-    let mut shop = Shop::with(22);
+    let mut shop = Shop::with(4);
     shop.set("ordering_key = 'order-' || id");
-    shop.handled("id <= 20");
+    shop.handled("id <= 2");
     shop.world.configure("routing_key = '{event_type}.{ordering_key}'");
     let folder = tempfile::tempdir().unwrap();
     let metrics = folder.path().join("audit.prom");
-    let audit = format!("{AUDIT} --metrics-file {}", metrics.display());
-    shop.says(75, &audit, &["0 missing", "2 events as not meant for this consumer", "--routing-key '#'"]);
+    let audit = format!("{AUDIT} --type 'order.*' --metrics-file {}", metrics.display());
+    shop.says(75, &audit, &["0 missing", "2 events may be missing", "--routing-key"]);
     assert!(std::fs::read_to_string(metrics).unwrap().contains("success{consumer=\"billing\"} 0"));
-    finds(&shop, "--routing-key '#'", &[21, 22]);
-    shop.handled("id > 20");
+    finds(&shop, "--routing-key '#'", &[3, 4]);
+    shop.handled("id > 2");
     finds(&shop, "", &[]);
 }
 
@@ -45,6 +89,7 @@ fn audit_uses_the_route_of_a_row_whose_destination_is_blank() {
     shop.handled("id = 1");
     shop.world.configure("[[route]]\nevent_type = 'order.refunded'\nexchange = 'refunds'");
     finds(&shop, "--routing-key order.paid", &[2]);
+    finds_beside(&shop, "--routing-key '#'", &[2], 1);
     finds(&shop, "--type 'order.*'", &[2, 3]);
 }
 
@@ -53,11 +98,12 @@ fn audit_finds_an_event_whose_ordering_key_occurs_in_a_fixed_routing_key() {
     let mut shop = Shop::with(3);
     shop.set("event_type = 'order.refunded', ordering_key = id where id > 1");
     shop.handled("id = 1");
-    for (routing_key, lost) in [("refunds.v2", &[2, 3][..]), ("refunds.{ordering_key}", &[])] {
+    for (routing_key, lost, undecided) in [("refunds.v2", &[2, 3][..], 0), ("refunds.{ordering_key}", &[], 2)]
+    {
         shop.world.configure(&format!(
             "[[route]]\nevent_type = 'order.refunded'\nexchange = ''\nrouting_key = '{routing_key}'"
         ));
-        finds(&shop, "--type 'order.*'", lost);
+        finds_beside(&shop, "--type 'order.*'", lost, undecided);
     }
 }
 
@@ -67,7 +113,7 @@ fn audit_finds_an_event_whose_type_occurs_in_a_shared_routing_key() {
     shop.set("routing_key = case id when 3 then 'mails' else 'orders' end");
     shop.set("event_type = 'order' where id > 1");
     shop.handled("id = 1");
-    finds(&shop, "--type 'order*'", &[2]);
+    finds_beside(&shop, "--type 'order*'", &[2], 1);
 }
 
 /// These tests take several seconds each.
@@ -75,12 +121,12 @@ mod slow {
     use super::*;
 
     #[test]
-    fn audit_ignores_events_older_than_the_binding_of_their_type_even_after_a_replay() {
+    fn audit_does_not_list_events_older_than_the_binding_of_their_type_even_after_a_replay() {
         let mut shop = hourly(5, "id in (1, 4)");
         shop.set("event_type = 'order.refunded' where id > 1");
-        finds(&shop, "", &[5]);
+        finds_beside(&shop, "", &[5], 2);
         shop.handled("id = 2");
-        finds(&shop, "", &[5]);
+        finds_beside(&shop, "", &[5], 1);
         finds(&shop, "--since 2d", &[3, 5]);
         finds(&shop, "--type order.refunded", &[3, 5]);
     }
@@ -89,13 +135,13 @@ mod slow {
     fn audit_sums_up_the_events_it_left_out_in_one_line_on_stderr() {
         let mut shop = hourly(4, "id = 2");
         shop.set("event_type = 'user.made' where id = 3");
-        shop.set("published_at = now() where id = 4");
+        shop.set("published_at = now() where id >= 3");
         let audit = "outboxd audit --consumer billing --json";
         let said = shop.run(0, audit).stderr;
         let parts =
             ["1 possibly still on their way", "1 that cannot be judged", "1 of a type or destination"];
         assert!(said.lines().count() == 1 && parts.iter().all(|it| said.contains(it)), "{said}");
-        finds(&shop, "--since 2d", &[1, 4]);
+        finds_beside(&shop, "--since 2d", &[1, 4], 1);
         shop.handled("id <> 2");
         assert_eq!(shop.run(0, audit).stderr, "");
     }
@@ -112,9 +158,10 @@ mod slow {
             } else {
                 shop.set("routing_key = ordering_key || '.' || event_type");
             }
-            shop.says(0, &pipe(), &["sent 1 event", "left out 4 events", "us.order.paid"]);
-            finds(&shop, "--type 'order.*'", &[2, 4]);
-            finds(&shop, "--since 2d", &[2]);
+            shop.says(75, &pipe(), &["sent 1 event", "left out 4 events", "us.order.paid"]);
+            finds_beside(&shop, "--type 'order.*'", &[2, 4], 3);
+            finds_beside(&shop, "--since 2d", &[2], 4);
+            finds(&shop, "--routing-key 'eu.#'", &[2, 4]);
             finds(&shop, "--routing-key 'us.#'", &[3, 5]);
             finds(&shop, "--type order.paid --routing-key '#'", &[2, 3, 6]);
             shop.says(0, &format!("{AUDIT} --routing-key uk.#"), &["matches no event"]);

@@ -107,11 +107,14 @@ fn audit_reports_manually_deleted_inbox_rows_as_missing_only_with_the_since_flag
     shop.sql("insert into event_inbox select 'billing', event_id, published_at from event_outbox");
     shop.sql("update event_inbox set received_at = now() - interval '29 days' where event_id = 'e5'");
     shop.sql("delete from event_inbox where received_at < now() - interval '30 days'");
-    shop.json(0, AUDIT, json!({ "missing": 0, "not_known": 999, "maybe_missing": 995 }));
-    shop.says(0, &pipe(), &["sent 0", "warning: counted 995 events", "add --since to list them"]);
+    shop.json(75, AUDIT, json!({ "missing": 0, "not_known": 999, "maybe_missing": 995, "undecided": 995 }));
+    shop.says(75, &pipe(), &["sent 0", "995 events may be missing", "add --since to list"]);
     shop.says(75, &format!("{AUDIT} --since 41d"), &["999 missing", "may have been handled"]);
     shop.set("published_at = now() - interval '28 days' where id = 9");
     assert_eq!(missing(shop.json(75, AUDIT, json!({ "maybe_purged": 0 }))), named([9]));
+    shop.handled("id = 9");
+    shop.sql("insert into event_inbox_purged (received_before) values (now() - interval '30 days')");
+    shop.json(0, AUDIT, json!({ "undecided": 0 }));
 }
 
 #[test]
@@ -177,7 +180,7 @@ fn audit_and_replay_work_on_old_outbox_and_inbox_schemas_after_init() {
     shop.run(0, "outboxd init");
     shop.json(75, &format!("{AUDIT} --since 2h"), json!({ "handled": 1, "missing": 2 }));
     shop.json(75, AUDIT, json!({ "missing": 2, "not_known": 2 }));
-    shop.run(0, &format!("{} --since 2h", pipe()));
+    shop.json(75, &format!("{} --since 2h", pipe()), json!({ "sent": 2, "undecided": 2 }));
     assert_eq!(shop.arrivals(), named([2, 3]));
 }
 
