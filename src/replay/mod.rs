@@ -16,25 +16,23 @@
 //!     rows.extend(missing.iter().map(|event| event.id));
 //!     true
 //! })?;
-//! // The replay does not send these events, although some of them may be missing.
-//! println!("not checked, because the consumer has handled none like them: {}", audited.other);
-//! println!("not judged, because the inbox does not reach back to them: {}", audited.not_known);
-//! println!("not judged, because they may still be on their way: {}", audited.on_their_way);
+//! // The replay does not send these events, so a program must not report success while there are any.
+//! println!("not listed, although they may be missing: {}", audited.undecided());
 //!
 //! let mut replay = Replay::to("billing");
 //! replay.rows = Some(rows.named(audit.selection()));
 //! let replayed = replay.run_with(&settings, |_| true)?;
 //! println!("sent {} of the {} that are known to be missing", replayed.sent, audited.missing);
 //! println!("the replay of those is complete: {}", replayed.is_complete());
-//! println!("left out, because their deadline has passed: {}", replayed.expired);
 //! # Ok(())
 //! # }
 //! ```
-//! This audit checks only the types that the consumer has handled, and only from its first event of each type. If the
-//! queue was missing at first, set `event_types` and `published_since` in the [`filter`](crate::outbox::Audit::filter).
-//! The audit also checks only the routing keys that the consumer has handled. So if each order has its own routing key,
-//! set [`routing_keys`](crate::outbox::Audit::routing_keys) to the queue's bindings. An event counts as missing only
-//! once it was published longer ago than [`grace`](crate::outbox::Audit::grace), which is a minute by default.
+//! Without a filter, the audit infers from the inbox which events the consumer should get. An event of a new type or
+//! routing key is then [undecided](crate::outbox::Audited::undecided), so set `event_types` in the
+//! [`filter`](crate::outbox::Audit::filter), or [`routing_keys`](crate::outbox::Audit::routing_keys), to the queue's
+//! bindings. The audit begins at the consumer's first event. If the queue was missing at first, also set
+//! `published_since`. An event counts as missing only once it was published longer ago than
+//! [`grace`](crate::outbox::Audit::grace), which is a minute by default.
 
 mod rows;
 mod run;
@@ -46,7 +44,7 @@ use std::time::Duration;
 use crate::config::Settings;
 use crate::config::{Config, TableName};
 use crate::error::Result;
-use crate::outbox::{Filter, checkpoint, published};
+use crate::outbox::{Filter, Outbox, checkpoint, published};
 
 pub use rows::Rows;
 
@@ -90,7 +88,7 @@ pub struct Replayed {
     /// The row ids and reasons of this run's first ten refusals.
     pub refusals: Vec<(i64, String)>,
     /// The number of events that had been purged, or were no longer PUBLISHED, when the replay reached them. This is
-    /// set only at the end of the replay, and counts all such events only for [`Replay::rows`] without a filter.
+    /// set only at the end of the replay. It includes the events that [`Replay::rows`] or the filter's `events` name.
     pub gone: u64,
     /// How long ago the interrupted run began, if this run resumes one.
     pub resumed: Option<Duration>,
@@ -99,8 +97,7 @@ pub struct Replayed {
     /// The number of events that this run did not send, because the interrupted run had already processed them.
     pub skipped: u64,
     /// The number of `skipped` events that may be lost, because the queue holds fewer messages than were skipped, or
-    /// hides its length. This is counted only for [named](Rows::named) rows, or if the interrupted run began over a day
-    /// ago.
+    /// hides its length. The broker does not say whether a consumer has taken them.
     pub unaccounted: u64,
     /// The number of messages that left the queue during this run while it had no consumer, because the queue
     /// overflowed, or was purged or replaced. Messages that expired or were fetched with `basic.get` count too.
@@ -164,22 +161,47 @@ impl Replay {
     ///
     /// # Errors
     /// Fails if a server cannot be reached or denies access, if the queue does not exist, if its name or the rate is
-    /// invalid, or if `retention` is zero. The checkpoint survives an error, except that a missing queue's checkpoints
-    /// are deleted.
+    /// invalid, if `retention` is zero, or if row security allows the role no row. The checkpoint survives an error,
+    /// except that a missing queue's checkpoints are deleted.
+    ///
+    /// `Ok` alone does not mean that every event was sent, so check [`Replayed::is_complete`].
     pub fn run_with(
         &self,
         settings: &Settings,
+        should_continue: impl FnMut(&Replayed) -> bool,
+    ) -> Result<Replayed> {
+        self.run_on(open_outbox(settings)?, should_continue)
+    }
+
+    /// Works like [`Replay::run_with`], on an outbox from [`open_outbox`].
+    pub(crate) fn run_on(
+        &self,
+        outbox: Outbox,
         mut should_continue: impl FnMut(&Replayed) -> bool,
     ) -> Result<Replayed> {
-        published::require_history(settings)?;
-        run::run(self, settings, &mut should_continue)
+        run::run(self, outbox, &mut should_continue)
     }
 }
 
+/// Returns the outbox for a replay. Fails if its history would only look empty, because that would look like success.
+pub(crate) fn open_outbox(settings: &Settings) -> Result<Outbox> {
+    published::require_history(settings)?;
+    let mut outbox = Outbox::with(settings);
+    outbox.report_hidden_rows(&["select"])?;
+    Ok(outbox)
+}
+
 impl Replayed {
-    /// Returns whether the replay reached its end with no event refused, dropped, postponed or unaccounted for.
+    /// Returns whether the replay reached its end with no event gone, expired, refused, dropped, postponed or
+    /// unaccounted for.
     pub fn is_complete(&self) -> bool {
-        self.stopped.is_none() && self.refused + self.dropped + self.postponed + self.unaccounted == 0
+        self.gone == 0 && !self.leaves_work()
+    }
+
+    /// Returns whether the queue may lack events that the outbox still has.
+    pub(crate) fn leaves_work(&self) -> bool {
+        self.stopped.is_some()
+            || self.expired + self.refused + self.dropped + self.postponed + self.unaccounted > 0
     }
 }
 

@@ -1,6 +1,7 @@
 //! Runs a replay. It first takes the lock that keeps other replays from the queue. Then, for each window of events, it
 //! fetches the rows, sends them, waits for the confirms, and saves the checkpoint.
 
+use std::collections::HashSet;
 use std::iter::repeat_with;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -15,8 +16,9 @@ use crate::event::Outcome;
 use crate::event::Reason;
 use crate::message::SHORT_STRING_MAX;
 use crate::outbox::checkpoint::{Checkpoint, CheckpointStore, RENEWAL};
+use crate::outbox::operate::named::rows_of;
 use crate::outbox::published::{self, Span};
-use crate::outbox::{Filter, Outbox, Reference};
+use crate::outbox::{Filter, Outbox, Reference, Status, listed};
 use crate::publisher::{self, CLOSE_MAX, Job, JobId, JobResult, NodeOrder, QueueCounts, Session, State};
 
 /// If the replay has a list of row ids, it looks them up in batches of this size.
@@ -62,12 +64,13 @@ struct ReplayRun<'a> {
 
 pub(super) fn run(
     replay: &Replay,
-    config: &Settings,
+    outbox: Outbox,
     should_continue: &mut dyn FnMut(&Replayed) -> bool,
 ) -> Result<Replayed> {
+    let config = &*outbox.config.clone();
     let vhost = publisher::vhost(config.amqp_url.expose());
     let selection = selection(replay)?;
-    let mut store = CheckpointStore::new(Outbox::with(config), vhost, replay.queue.clone(), selection);
+    let mut store = CheckpointStore::new(outbox, vhost, replay.queue.clone(), selection);
     let mut session = open(config, NodeOrder::Random)?;
     if !replay.dry_run && !store.lock()? {
         session.close(CLOSE_MAX);
@@ -81,7 +84,7 @@ pub(super) fn run(
     let resumed =
         stored.as_ref().map(|checkpoint| Duration::from_secs((fresh.began - checkpoint.span.began) as u64));
     let depth = counts.map(|counts| counts.ready);
-    let Start { checkpoint, objection, skipped_max } = Start::new(replay, stored, fresh, depth);
+    let Start { checkpoint, objection } = Start::new(replay, stored, fresh, depth);
 
     let Checkpoint { span, refused, held_back, .. } = checkpoint;
     let postponed = replay.rows.iter().flat_map(Rows::iter).filter(|row| *row > span.last).count() as u64;
@@ -103,7 +106,8 @@ pub(super) fn run(
     };
 
     let reached_end = run.all(objection);
-    run.replayed.unaccounted = run.replayed.skipped.saturating_sub(skipped_max);
+    // The queue may have been purged or replaced since the interruption, so only its messages account for events.
+    run.replayed.unaccounted = run.replayed.skipped.saturating_sub(depth.unwrap_or(0).into());
     let is_spent = reached_end == Ok(true) || run.were_all_rejected(&reached_end);
     run.session.close(CLOSE_MAX);
     if is_spent {
@@ -168,6 +172,15 @@ fn filters(replay: &Replay) -> impl Iterator<Item = Filter> {
     batches.map(|events| Filter { events, ..replay.filter.clone() }).chain(own_filter)
 }
 
+/// Counts the `events` that have no PUBLISHED row.
+fn count_gone(outbox: &mut Outbox, events: &[Reference]) -> Result<u64> {
+    let rows = rows_of(outbox, events)?;
+    let mut published = listed(outbox, &rows.concat())?;
+    published.retain(|event| event.status == Status::Published.name());
+    let published: HashSet<_> = published.iter().map(|event| event.id).collect();
+    Ok(rows.iter().filter(|rows| !rows.iter().any(|row| published.contains(row))).count() as u64)
+}
+
 impl ReplayRun<'_> {
     fn is_stopped(&self) -> bool {
         self.replayed.stopped.is_some_and(|why| why == Stopped::Asked || !self.replay.dry_run)
@@ -179,7 +192,12 @@ impl ReplayRun<'_> {
         let span = self.checkpoint.span;
         let mut expected = 0;
         let at_start = self.seen_counts;
+        // The search for a list of rows finds all that are not gone, unless a filter leaves out more.
+        let is_plain_list = self.replay.rows.is_some() && self.replay.filter.is_empty();
         for filter in filters(self.replay) {
+            if !is_plain_list {
+                expected += count_gone(&mut self.store.outbox, &filter.events)?;
+            }
             let mut cursor = published::walk(&mut self.store.outbox, &filter, Span { after: None, ..span })?;
             while let Some(rows) = cursor.next(&mut self.store.outbox)? {
                 expected += rows.len() as u64;
@@ -195,12 +213,8 @@ impl ReplayRun<'_> {
             }
         }
 
-        // Listed rows that were not found count as gone only if there is no filter. With a filter, they may just not
-        // match it.
-        if self.replay.filter.is_empty() {
-            if let Some(rows) = &self.replay.rows {
-                expected = rows.iter().count() as u64 - self.replayed.postponed;
-            }
+        if is_plain_list {
+            expected = self.replay.rows.iter().flat_map(Rows::iter).count() as u64 - self.replayed.postponed;
         }
         self.replayed.gone = expected.saturating_sub(self.replayed.skipped + self.fetched);
 

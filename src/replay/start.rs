@@ -13,9 +13,6 @@ pub(super) struct Start {
     pub(super) checkpoint: Checkpoint,
     /// The reason why the replay may not send anything, if there is one.
     pub(super) objection: Option<Stopped>,
-    /// The number of already sent events that a resumed run can account for. Skipped events beyond this number are
-    /// reported as possibly lost.
-    pub(super) skipped_max: u64,
 }
 
 impl Start {
@@ -29,11 +26,7 @@ impl Start {
             None => Some(Stopped::QueueHidden),
         };
         let Some(mut checkpoint) = stored else {
-            return Self {
-                checkpoint: Checkpoint { span: fresh, ..Checkpoint::default() },
-                objection,
-                skipped_max: 0,
-            };
+            return Self { checkpoint: Checkpoint { span: fresh, ..Checkpoint::default() }, objection };
         };
 
         let is_audit = replay.rows.as_ref().is_some_and(Rows::is_named);
@@ -44,12 +37,7 @@ impl Start {
             checkpoint.span.last = fresh.last;
         }
 
-        // A resumed run skips the events before the checkpoint, and `skipped_max` is how many of them it may assume to
-        // be safe. An audit lists only events that the consumer has not handled, so a skipped event from an audit is
-        // either still in the queue or lost. At most as many as the queue holds can therefore be safe. The same limit
-        // applies if the checkpoint is too old to be trusted.
-        let skipped_max = if is_audit || is_old { depth.unwrap_or(0).into() } else { u64::MAX };
         let objection = if is_old { objection } else { None };
-        Self { checkpoint, objection, skipped_max }
+        Self { checkpoint, objection }
     }
 }

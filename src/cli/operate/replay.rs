@@ -23,7 +23,7 @@ use crate::config::Settings;
 use crate::config::read::Input;
 use crate::config::{Problems, TableName};
 use crate::error::{Error, Kind};
-use crate::outbox::{Outbox, published};
+use crate::outbox::Outbox;
 use crate::replay::{self, Replay, Replayed, Stopped};
 
 /// The table does not record how an event was sent, so a replay cannot tell whether the relay has routes.
@@ -83,7 +83,6 @@ pub(super) fn replay(matches: &ArgMatches, environment: &Environment) -> Result<
 
 fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Result<Exit, Error> {
     filter::refuse_times(&replay.filter)?;
-    published::require_history(config)?;
     // Data on standard input suggests a forgotten `--ids -`. That check is skipped with `--id` or `--key`, because the
     // data then usually belongs to a shell's `while read` loop around this command.
     if !["ids", "filter_id", "filter_key"].iter().any(|flag| matches.contains_id(flag)) {
@@ -97,22 +96,26 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
         print::warning(warning);
     }
 
-    let mut outbox = Outbox::with(config);
-    outbox.report_hidden_rows(&["select"])?;
+    let mut outbox = replay::open_outbox(config)?;
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let names = std::mem::take(&mut replay.filter.events);
     let path = filter::one::<PathBuf>(matches, "ids");
-    let found = ids::find(outbox, &names, path.as_deref())?;
-    replay.rows = (path.is_some() || !names.is_empty()).then_some(found.rows);
-    let replayed = send(config, &replay)?;
+    let ids::FoundRows { rows, not_found, undecided, .. } = ids::find(&mut outbox, &names, path.as_deref())?;
+    replay.rows = (path.is_some() || !names.is_empty()).then_some(rows);
+    let replayed = send(outbox, &replay)?;
 
-    let not_found = found.not_found + replayed.gone;
+    let not_found = not_found + replayed.gone;
     let (stop_reason, stop_message) = replayed.stopped.map(|why| explain(why, &replay.queue)).unzip();
     if matches.get_flag("json") {
-        let more = json!({ "not_found": not_found, "stopped": stop_reason, "warnings": warnings });
+        let more = json!({
+            "not_found": not_found,
+            "undecided": undecided,
+            "stopped": stop_reason,
+            "warnings": warnings,
+        });
         print::line(report::merged(as_json(&replay, &replayed), more));
     } else {
-        print::lines(summary(&replay, &replayed, not_found));
+        print::lines(summary(&replay, &replayed, not_found, undecided));
     }
 
     let Replayed { sent, expired, refused, .. } = replayed;
@@ -125,17 +128,18 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
     if let Some(message) = stop_message {
         print::error(message);
     }
-    Ok(match (replayed.is_complete(), not_found) {
-        (false, _) => Exit::Incomplete,
-        (true, 0) => Exit::Done,
-        (true, _) => Exit::Missing,
+    // A pipeline has the exit code of its last command, so the replay passes the audit's doubt on.
+    Ok(match (replayed.leaves_work() || undecided > 0, not_found) {
+        (true, _) => Exit::Incomplete,
+        (false, 0) => Exit::Done,
+        (false, _) => Exit::Missing,
     })
 }
 
-fn send(config: &Settings, replay: &Replay) -> Result<Replayed, Error> {
+fn send(outbox: Outbox, replay: &Replay) -> Result<Replayed, Error> {
     let progress = Progress::start(if replay.dry_run { "counted" } else { "sent" });
     let mut sent = None;
-    let result = replay.run_with(config, |so_far| {
+    let result = replay.run_on(outbox, |so_far| {
         let is_first_report = sent.is_none();
         if is_first_report {
             if let (Some(progress), Some(rows)) = (&progress, &replay.rows) {
@@ -243,7 +247,7 @@ fn as_json(replay: &Replay, replayed: &Replayed) -> Value {
     report::merged(about, counts)
 }
 
-fn summary(replay: &Replay, replayed: &Replayed, not_found: u64) -> Vec<Line> {
+fn summary(replay: &Replay, replayed: &Replayed, not_found: u64, undecided: u64) -> Vec<Line> {
     let would = if replay.dry_run { "would have " } else { "" };
     let mut lines =
         vec![Line::new(format_args!("{would}sent {} to queue {}", events(replayed.sent), replay.queue))];
@@ -251,12 +255,14 @@ fn summary(replay: &Replay, replayed: &Replayed, not_found: u64) -> Vec<Line> {
     let left = [
         (not_found, "not in the outbox, or not PUBLISHED"),
         (
-            skipped - unaccounted,
-            "already covered by the interrupted replay; if the queue lost them, replay with --restart",
+            undecided,
+            "the audit could not decide whether they are missing; run it with the flags that it asks for",
         ),
+        (skipped - unaccounted, "already covered by the interrupted replay"),
         (
             unaccounted,
-            "already covered by the interrupted replay, but they may be lost; audit and replay again",
+            "covered by the interrupted replay, but not found in the queue, so consumed or lost; an audit \
+             tells which, and another replay sends them again",
         ),
         (replayed.postponed, "not part of the interrupted run; the next replay sends them"),
         (replayed.expired, "past the deadline; --no-deadline sends them"),

@@ -3,6 +3,8 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use outboxd::outbox::Reference;
+use outboxd::replay::Replay;
 use serde_json::json;
 
 use super::shop::{AUDIT, REPLAY, Shop, missing, named, pipe};
@@ -93,7 +95,7 @@ fn a_replay_warns_if_it_has_no_routes() {
 fn replay_skips_expired_events_unless_no_deadline_is_given() {
     let mut shop = Shop::with(2);
     shop.set("expired_at = now() + (id - 1) * interval '1 hour'");
-    shop.json(0, REPLAY, json!({ "sent": 1, "expired": 1 }));
+    shop.json(75, REPLAY, json!({ "sent": 1, "expired": 1 }));
     shop.json(75, &format!("{REPLAY} --dry-run"), json!({ "sent": 1, "stopped": "queue_not_empty" }));
     shop.json(0, &format!("{REPLAY} --key none"), json!({ "sent": 0 }));
     shop.run(0, &format!("{REPLAY} --no-deadline --allow-nonempty"));
@@ -112,14 +114,16 @@ fn replay_with_ids_sends_exactly_the_listed_events_and_nothing_from_broken_input
     shop.set("event_type = 'for.others' where id = 4");
     shop.set("status = 'WAITING', published_at = null where id = 5");
     for (input, code, words, rows) in [
-        (format!("{AUDIT} --json"), 0, "sent 2", &["2", "3"][..]),
+        (format!("{AUDIT} --type 'order.*' --json"), 0, "sent 2", &["2", "3"][..]),
         (format!("{AUDIT} --json | head -n 3"), 64, "cut off", &[]),
         ("outboxd list --json --newest".into(), 66, "no PUBLISHED event \"e5\"", &["1", "2", "3", "4"]),
         (r#"echo '{"events": [{"id": 1, "event_id": "elsewhere"}]}'"#.into(), 66, "left 1 event", &[]),
         (r"printf 'twin\r\n\nevent:1\n3\n'".into(), 0, "sent 3", &["2", "3", "4"]),
         (AUDIT.into(), 64, "add --json", &[]),
         ("outboxd list".into(), 64, "add --json", &[]),
-        ("outboxd list --json --limit 1".into(), 0, "with --after 1", &["1"]),
+        ("outboxd list --json --limit 1".into(), 64, "only one page", &[]),
+        (format!("{AUDIT} --json --limit 1"), 64, "only one page", &[]),
+        ("outboxd list --json --status published --limit 5".into(), 0, "sent 4", &["1", "2", "3", "4"]),
         ("echo 1".into(), 64, "matches more than one event", &[]),
         ("echo none".into(), 66, "sent 0", &[]),
     ] {
@@ -128,6 +132,42 @@ fn replay_with_ids_sends_exactly_the_listed_events_and_nothing_from_broken_input
     }
     shop.json(0, &format!("{REPLAY} --id twin --type 'order.*'"), json!({ "sent": 1 }));
     shop.says(64, "outboxd replay --to ''", &["1 to 255 bytes"]);
+}
+
+#[test]
+fn the_library_counts_a_named_event_that_is_gone_also_beside_a_filter() {
+    let shop = Shop::with(2);
+    let mut replay = Replay::to(&shop.queue);
+    replay.allow_nonempty = true;
+    let counts = |replay: &Replay| {
+        let replayed = replay.run_with(&shop.world.settings(), |_| true).unwrap();
+        (replayed.sent, replayed.gone, replayed.is_complete())
+    };
+    replay.filter.events = vec![Reference::Event("e1".into())];
+    assert_eq!(counts(&replay), (1, 0, true));
+    replay.filter.events.push(Reference::Event("purged".into()));
+    assert_eq!(counts(&replay), (1, 1, false));
+
+    // The rows 1 and 2 do not match the filter, and only row 3 is gone.
+    replay.filter.ordering_key = Some("other".into());
+    replay.rows.get_or_insert_default().extend([1, 2, 3]);
+    assert_eq!(counts(&replay), (0, 1, false));
+}
+
+#[test]
+fn the_library_replays_nothing_for_a_role_without_a_policy() {
+    let mut shop = Shop::with(1);
+    let role = shop.world.create_role("select");
+    shop.sql(&shop.run(0, "outboxd replay --print-schema").stdout);
+    shop.sql(
+        "grant all on event_outbox_replays to public; alter table event_outbox enable row level security",
+    );
+    let settings = shop.world.builder().set("database_url", &role.url).build().unwrap();
+    let replay = Replay::to(&shop.queue);
+    let error = replay.run_with(&settings, |_| true).unwrap_err();
+    assert!(error.to_string().contains("row security hides"), "{error}");
+    shop.sql("create policy every on event_outbox using (true)");
+    assert_eq!(replay.run_with(&settings, |_| true).map(|it| it.sent), Ok(1));
 }
 
 #[test]
@@ -267,7 +307,7 @@ mod slow {
 
         replace(&[]);
         let settings = shop.world.builder().set("window", 5).build().unwrap();
-        let replayed = outboxd::replay::Replay::to(&shop.queue).run_with(&settings, |_| {
+        let replayed = Replay::to(&shop.queue).run_with(&settings, |_| {
             replace(&[]);
             true
         });

@@ -119,6 +119,20 @@ fn a_resumed_replay_continues_after_the_checkpoint_and_includes_newer_events() {
 }
 
 #[test]
+fn a_resumed_replay_is_complete_only_if_the_queue_holds_as_many_messages_as_it_skips() {
+    let shop = Shop::with(10);
+    interrupt(&shop, None);
+    shop.json(0, &format!("{REPLAY} --dry-run"), json!({ "skipped": 4, "unaccounted": 0 }));
+    shop.take();
+    // A message that arrives after the purge accounts for one event at most.
+    shop.run(0, &format!("{REPLAY} --id e10"));
+    shop.says(75, REPLAY, &["sent 6", "left 3 events", "consumed or lost"]);
+    shop.take();
+    shop.run(0, REPLAY);
+    assert_eq!(shop.arrivals(), named(1..=10));
+}
+
+#[test]
 fn a_resumed_replay_reports_lost_messages_as_unaccounted_and_the_next_replay_sends_them() {
     let mut shop = Shop::with(10);
     shop.handled("id = 1");
@@ -142,7 +156,7 @@ fn a_replay_reports_events_that_are_purged_or_retried_while_it_runs_as_gone() {
         shop.set("status = 'FAILED', published_at = null where id = 5");
         true
     });
-    assert_eq!(replayed.map(|it| (it.sent, it.gone)), Ok((4, 3)));
+    assert_eq!(replayed.map(|it| (it.sent, it.gone, it.is_complete())), Ok((4, 3, false)));
 }
 
 #[test]
@@ -187,12 +201,16 @@ mod slow {
         let mut connection = amiquip::Connection::insecure_open(&shop.world.amqp_url).unwrap();
         let channel = connection.open_channel(None).unwrap();
         channel.qos(0, 1, false).unwrap();
-        let (consumer, replay) =
-            (channel.basic_consume(&shop.queue, Default::default()).unwrap(), shop.start(REPLAY));
-        wait_until("the queue to be full again", DEADLINE, || {
-            let ready = channel.queue_declare_passive(&shop.queue).unwrap().declared_message_count();
-            (ready == Some(5)).then_some(())
-        });
+        let wait_for_ready = |count| {
+            wait_until("the queue has this length", DEADLINE, || {
+                let ready = channel.queue_declare_passive(&shop.queue).unwrap().declared_message_count();
+                (ready == Some(count)).then_some(())
+            })
+        };
+        let consumer = channel.basic_consume(&shop.queue, Default::default()).unwrap();
+        wait_for_ready(4);
+        let replay = shop.start(REPLAY);
+        wait_for_ready(5);
         for id in named(1..=20) {
             let Ok(amiquip::ConsumerMessage::Delivery(it)) = consumer.receiver().recv_timeout(DEADLINE)
             else {
@@ -201,7 +219,9 @@ mod slow {
             assert_eq!(it.properties.message_id(), &Some(id));
             consumer.ack(it).unwrap();
         }
-        assert_eq!(replay.wait(DEADLINE).code, Some(0));
+        // The replay cannot account for the message that the consumer took before it resumed.
+        let output = replay.wait(DEADLINE);
+        assert!(output.code == Some(75) && output.stdout.contains("left 1 event: covered"), "{output:?}");
     }
 
     #[test]

@@ -6,6 +6,7 @@ use serde_json::Value;
 
 use super::command_line::fields;
 use super::releases::{frozen, world};
+use crate::audit::shop::named;
 use crate::world::{World, run_in_shell};
 
 fn restored() -> World {
@@ -44,20 +45,22 @@ fn audit_replay_and_config_keep_their_fields_and_exit_codes() {
 #[test]
 fn a_replay_that_was_interrupted_before_the_upgrade_resumes() {
     let mut world = restored();
+    // The audit would leave this event undecided, because the consumer has handled none of its type.
+    world.sql("delete from event_outbox where event_type = 'unsendable'");
     let vhost = world.amqp_url.rsplit('/').next().unwrap().to_owned();
-    for (queue, line) in [
-        ("by-filter", "outboxd replay --type 'order.*' --since 7d"),
-        ("by-ids", "seq 101 106 | outboxd replay --ids -"),
-        ("by-audit", "outboxd audit --consumer shipping --json | outboxd replay --ids -"),
+    for (queue, first, line) in [
+        ("by-filter", 100, "outboxd replay --type 'order.*' --since 7d"),
+        ("by-ids", 101, "seq 101 106 | outboxd replay --ids -"),
+        ("by-audit", 101, "outboxd audit --consumer shipping --json | outboxd replay --ids -"),
     ] {
         // This sends the messages that the interrupted run had already sent.
         world.broker.declare_queue(queue, &[]);
-        json(&world, &format!("outboxd replay --to {queue} --id e101 --id e102 --json"), 0);
+        json(&world, &format!("seq {first} 102 | outboxd replay --to {queue} --ids - --json"), 0);
         let here_and_now = "update event_outbox_replays set vhost = $1, began_at = now() where queue = $2";
         assert_eq!(world.client.execute(here_and_now, &[&vhost, &queue]).unwrap(), 1);
 
         let replayed = json(&world, &format!("{line} --to {queue} --json"), 0);
         assert_eq!(replayed["resumed_after"], 102, "{line}");
-        assert_eq!(world.arrivals(queue), ["e101", "e102", "e103", "e104", "e105", "e106"], "{line}");
+        assert_eq!(world.arrivals(queue), named(first..=106), "{line}");
     }
 }

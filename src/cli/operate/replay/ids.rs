@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io::stdin;
 use std::path::Path;
 
-use super::input::{self, InputEvent, refusal};
+use super::input::{self, AuditFacts, InputEvent, refusal};
 use super::lines::SEPARATORS;
 use crate::cli::print;
 use crate::cli::secrets::why;
@@ -27,20 +27,26 @@ const FORMS: &str = "give one id per line, or columns under a header with event_
 pub(super) struct FoundRows {
     pub(super) rows: Rows,
     pub(super) not_found: u64,
+    /// The number of events that may be missing, and that the audit has left out of the input.
+    pub(super) undecided: u64,
     is_from_file: bool,
 }
 
-pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>) -> Result<FoundRows, Error> {
+pub(super) fn find(
+    outbox: &mut Outbox,
+    names: &[Reference],
+    path: Option<&Path>,
+) -> Result<FoundRows, Error> {
     let mut batch: Vec<_> =
         names.iter().map(|name| InputEvent { name: name.to_string(), row: None }).collect();
     let mut found = FoundRows { is_from_file: path.is_some(), ..FoundRows::default() };
     let each = &mut |entry| {
         batch.push(entry);
-        if batch.len() < BATCH { Ok(()) } else { found.add(&mut outbox, std::mem::take(&mut batch)) }
+        if batch.len() < BATCH { Ok(()) } else { found.add(outbox, std::mem::take(&mut batch)) }
     };
 
-    let selection = match path {
-        None => None,
+    let AuditFacts { selection, undecided } = match path {
+        None => AuditFacts::default(),
         Some(path) if path == Path::new("-") => input::read(stdin().lock(), each)?,
         Some(path) => {
             // The path is hidden in the error if it looks like a misplaced URL or connection string, which may hold a
@@ -51,7 +57,8 @@ pub(super) fn find(mut outbox: Outbox, names: &[Reference], path: Option<&Path>)
             input::read(File::open(path).map_err(unread)?, each)?
         }
     };
-    found.add(&mut outbox, batch)?;
+    found.add(outbox, batch)?;
+    found.undecided = undecided;
     if let Some(selection) = selection {
         found.rows = found.rows.named(selection);
     }

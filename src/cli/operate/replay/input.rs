@@ -8,7 +8,6 @@ use serde::de::{self, DeserializeSeed, Deserializer, IgnoredAny, MapAccess, SeqA
 use serde_json::Value;
 
 use super::lines::{Header, is_frame};
-use crate::cli::print;
 use crate::cli::secrets::why;
 use crate::error::{Error, Kind};
 
@@ -27,15 +26,22 @@ pub(super) struct InputEvent {
     pub(super) row: Option<i64>,
 }
 
+/// What the JSON of an audit says about its list. Any other input has the default.
+#[derive(Debug, Default, PartialEq)]
+pub(super) struct AuditFacts {
+    pub(super) selection: Option<String>,
+    /// The number of events that may be missing, and are not in the list.
+    pub(super) undecided: u64,
+}
+
 pub(super) fn refusal(why: impl fmt::Display) -> Error {
     Error::new(Kind::Invalid, format!("--ids: {why}; nothing was sent"))
 }
 
 type Each<'a> = &'a mut dyn FnMut(InputEvent) -> Result<(), Error>;
 
-/// Calls `each` for every event of the input. Returns the `selection` field if the input is a JSON document that has
-/// one.
-pub(super) fn read(input: impl Read, each: Each<'_>) -> Result<Option<String>, Error> {
+/// Calls `each` for every event of the input. Fails if the input is only a part of a list.
+pub(super) fn read(input: impl Read, each: Each<'_>) -> Result<AuditFacts, Error> {
     let mut input = BufReader::new(input);
     let unread = |error| refusal(why(&error));
     match input.fill_buf().map_err(unread)? {
@@ -45,7 +51,7 @@ pub(super) fn read(input: impl Read, each: Each<'_>) -> Result<Option<String>, E
     }
     match input.fill_buf().map_err(unread)?.trim_ascii_start().first() {
         Some(b'{' | b'[') => read_document(input, each),
-        _ => read_lines(input, each).map(|()| None),
+        _ => read_lines(input, each).map(|()| AuditFacts::default()),
     }
 }
 
@@ -92,11 +98,11 @@ fn read_lines(mut input: impl BufRead, each: Each<'_>) -> Result<(), Error> {
     Ok(())
 }
 
-fn read_document(input: impl Read, each: Each<'_>) -> Result<Option<String>, Error> {
+fn read_document(input: impl Read, each: Each<'_>) -> Result<AuditFacts, Error> {
     let gap = Cell::new(0);
     let mut json = serde_json::Deserializer::from_reader(BufReader::new(Limited { input, gap: &gap }));
     let mut document = Document { each, gap: &gap, failed: None };
-    let read = json.deserialize_map(&mut document).and_then(|selection| json.end().map(|()| selection));
+    let read = json.deserialize_map(&mut document).and_then(|facts| json.end().map(|()| facts));
     read.map_err(|error| match document.failed {
         Some(error) => error,
         None if error.is_eof() => {
@@ -129,8 +135,8 @@ impl<R: Read> Read for Limited<'_, R> {
 struct Document<'a> {
     each: Each<'a>,
     gap: &'a Cell<usize>,
-    /// The error that `each` returned, or that the document's `error` field reports. It is kept here because a serde
-    /// error can carry only text.
+    /// The error that `each` returned, or that the document's fields call for. It is kept here because a serde error
+    /// can carry only text.
     failed: Option<Error>,
 }
 
@@ -143,7 +149,7 @@ impl<'de> DeserializeSeed<'de> for &mut Document<'_> {
 }
 
 impl<'de> Visitor<'de> for &mut Document<'_> {
-    type Value = Option<String>;
+    type Value = AuditFacts;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object with a list of events")
@@ -151,14 +157,15 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
 
     fn visit_map<A: MapAccess<'de>>(self, mut fields: A) -> Result<Self::Value, A::Error> {
         let mut has_events = false;
-        let mut selection = None;
+        let mut facts = AuditFacts::default();
         while let Some(name) = fields.next_key::<String>()? {
             match name.as_str() {
                 "events" => {
                     fields.next_value_seed(&mut *self)?;
                     has_events = true;
                 }
-                "selection" => selection = fields.next_value()?,
+                "selection" => facts.selection = fields.next_value()?,
+                "undecided" => facts.undecided = fields.next_value()?,
                 "error" => {
                     if let Some(error) = fields.next_value::<Option<String>>()? {
                         let why = format!("the input comes from a command that failed: {error:.200}");
@@ -166,11 +173,10 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
                     }
                 }
                 "next_after" => {
-                    if let Some(after) = fields.next_value::<Option<i64>>()? {
-                        print::warning(format_args!(
-                            "the input is only one page of events, and there may be more: list \
-                             them with --after {after}"
-                        ));
+                    if fields.next_value::<Option<i64>>()?.is_some() {
+                        let why = "the input is only one page of events, and there may be more: give list a \
+                            --limit above the number of events, or run audit without --limit";
+                        return Err(de::Error::custom(self.failed.insert(refusal(why))));
                     }
                 }
                 _ => {
@@ -181,7 +187,7 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
         if !has_events {
             return Err(de::Error::missing_field("events"));
         }
-        Ok(selection)
+        Ok(facts)
     }
 
     fn visit_seq<A: SeqAccess<'de>>(self, mut events: A) -> Result<Self::Value, A::Error> {
@@ -195,7 +201,7 @@ impl<'de> Visitor<'de> for &mut Document<'_> {
             (self.each)(InputEvent { name: name.into(), row: Some(row) })
                 .map_err(|error| de::Error::custom(self.failed.insert(error)))?;
         }
-        Ok(None)
+        Ok(AuditFacts::default())
     }
 }
 
@@ -205,11 +211,11 @@ mod tests {
 
     fn entries(input: impl Read) -> Result<(Vec<InputEvent>, Option<String>), String> {
         let mut all = Vec::new();
-        let selection = read(input, &mut |entry| {
+        let facts = read(input, &mut |entry| {
             all.push(entry);
             Ok(())
         });
-        selection.map(|it| (all, it)).map_err(|it| format!("{it:?}"))
+        facts.map(|it| (all, it.selection)).map_err(|it| format!("{it:?}"))
     }
 
     #[test]
@@ -234,6 +240,7 @@ mod tests {
             ("{}", "missing field `events`"),
             (r#"{"error":"no inbox"}"#, "a command that failed: no inbox"),
             (r#"{"events":[{"id":1,"event_id":"a"}],"error":"lost"}"#, "a command that failed: lost"),
+            (r#"{"events":[{"id":1,"event_id":"a"}],"next_after":1}"#, "only one page"),
             ("[1]", "expected an object"),
             (r#"{"events":[7]}"#, "needs id and event_id"),
             (r#"{"events":[]}{"events":[]}"#, "trailing characters"),
