@@ -139,9 +139,17 @@ pub struct Tick {
     pub stopped: bool,
     /// True if the tick reached its limit on time or events, while more events may be due.
     pub more: bool,
-    /// The error that ended the tick early, if any. No event is lost by it: every event that was not settled is due
-    /// again.
+    /// The error that ended the tick early, or that has kept events from a drain. No event is lost by it: every event
+    /// that was not settled is due again.
     pub trouble: Option<Trouble>,
+}
+
+impl Tick {
+    /// Returns whether no error, limit or stop has ended the work, and the tally [leaves no work](Tally::leaves_work).
+    /// After [`Relay::drain`], this means that nothing is left to do for the events that were due.
+    pub fn is_complete(&self) -> bool {
+        self.trouble.is_none() && !self.stopped && !self.more && !self.tally.leaves_work()
+    }
 }
 
 /// The relay for one table and one broker. It keeps its connections to both from tick to tick.
@@ -155,19 +163,18 @@ pub struct Tick {
 /// |---|---|---|---|
 /// | [`spawn`](Self::spawn) | at once, with a handle | yes | yes |
 /// | [`run`](Self::run) | after a request to stop | yes | yes |
-/// | [`drain`](Self::drain) | when nothing is due, at its limit, or at a lasting error | no | no |
+/// | [`drain`](Self::drain) | when nothing is due, at its limit, or at a lasting error | no | for row security |
 /// | [`tick`](Self::tick) | when nothing is due, or at any error | no | no |
 ///
 /// The check of the table logs problems that cause no error, such as a missing index, or row security that hides all
-/// events. A host of `tick` or `drain` learns of them only from [`outbox().advice()`](Outbox::advice). It deletes old
-/// events with [`Outbox::purge`]; only a `retention` of zero works in all four ways.
+/// events. A host of `tick` or `drain` gets them from [`outbox().advice()`](Outbox::advice). It deletes old events with
+/// [`Outbox::purge`]; only a `retention` of zero works in all four ways.
 ///
 /// If every exchange of the routes is missing, a new `spawn` or `run` holds their events back, while repeated calls of
 /// `drain` or `tick` make them DEAD. `docs/monitoring.md` has the conditions.
 ///
-/// `drain` and `tick` do not return the error of a [source](crate::config::Source), such as a missing privilege. A host
-/// learns of it from the log, [`Monitor::readiness`](crate::Monitor::readiness) or [`Happening::Findings`], and not
-/// from `advice`.
+/// `tick` does not return the error of a [source](crate::config::Source), such as a missing privilege. Its host learns
+/// of that error from the log, [`Monitor::readiness`](crate::Monitor::readiness) or [`Happening::Findings`].
 pub struct Relay {
     engine: Engine,
     walk: Walk,
@@ -452,16 +459,36 @@ impl Relay {
     /// broker. Claims nothing after `limit` or a request to stop, and then finishes the events in flight. This is for a
     /// program that publishes the due events and exits.
     ///
-    /// Returns the tally of all ticks, and the error of the last tick.
+    /// Returns the tally of all ticks, and the error of the last tick. There is also an error if a
+    /// [source](crate::config::Source) cannot be read or has a row that cannot be moved, or if row security has no
+    /// policy for the role. A policy that shows no event is no error, because the role may be that of an idle tenant.
+    ///
+    /// An event that the broker refuses is only counted in the tally. So let the program succeed only if the result
+    /// [is complete](Tick::is_complete).
     pub fn drain(&mut self, stop: &Stop, limit: Duration) -> Tick {
         let until = clock::after(limit);
         self.engine.report.logs = LogScope::Outages;
         self.engine.limits = RunLimits::new(Some(until), None);
-        self.tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| {
+        let mut tick = self.tick_while(stop, &AWAITED_BEFORE_EXIT, |tick, engine| {
             let left = until.saturating_duration_since(Instant::now());
             let pause = if tick.more { Some(Duration::ZERO) } else { engine.report.health.retry_after(left) };
             pause.is_some_and(|pause| pause < left && !stop.wait_until(clock::after(pause)))
-        })
+        });
+        if tick.trouble.is_none() {
+            tick.trouble = self.sources.error().map(Trouble::new);
+        }
+        // A claimed event shows that the role has its policies.
+        if !tick.is_complete() || tick.tally.claimed > 0 {
+            return tick;
+        }
+
+        let look = |outbox: &mut Outbox| outbox.may_hide_rows(&["select", "update"]);
+        match self.outbox().lend_pool_and_wait(look, || stop.requested() || Instant::now() >= until) {
+            Some(result) => tick.trouble = result.err().map(Trouble::new),
+            None if stop.requested() => tick.stopped = true,
+            None => tick.more = true,
+        }
+        tick
     }
 
     /// Runs ticks until `again` returns false, and no probe of a destination in one of the states `awaited` is answered

@@ -17,7 +17,8 @@ use super::phase::DrainEnd;
 use super::report::line::LogLine;
 use super::walk::Walk;
 use super::{Happening, Stop, Tick, subject};
-use crate::error::Result;
+use crate::error::finding::{Finding, State};
+use crate::error::{Error, Kind, Result, item};
 use crate::source::{Flow, Moved, Mover, UnsettledCount, grouped};
 
 /// While rows are still being moved, a drain starts as soon as this many moved events are waiting, or after
@@ -48,6 +49,16 @@ impl Sources {
             engine.limits.outbox_is_drained();
         }
         tick
+    }
+
+    /// Returns why the last tick has left rows in a source: a table cannot be used, or else a row cannot be moved.
+    pub(super) fn error(&self) -> Option<Error> {
+        let findings = grouped(self.mover.findings());
+        if let Some(error) = findings.iter().find_map(Finding::to_error) {
+            return Some(error);
+        }
+        let stuck_row = findings.into_iter().find(|finding| finding.item == item::SOURCE)?;
+        Finding { state: State::Error(Kind::Unpublished), ..stuck_row }.to_error()
     }
 
     fn move_and_drain(

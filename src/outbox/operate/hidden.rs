@@ -12,12 +12,20 @@ impl Outbox {
     /// Fails if the role has no policy for one of the SQL `commands`. If its policies may hide rows, this only logs a
     /// warning, even if they hide all, because the role may belong to a tenant that has no events.
     pub(crate) fn report_hidden_rows(&mut self, commands: &'static [&'static str]) -> Result<()> {
+        if self.may_hide_rows(commands)? {
+            log::warn!("row security may hide rows of table {} from this command", self.table());
+        }
+        Ok(())
+    }
+
+    /// Returns whether the role's policies may hide rows. Fails if it has no policy for one of the SQL `commands`.
+    pub(crate) fn may_hide_rows(&mut self, commands: &'static [&'static str]) -> Result<bool> {
         let table = self.table().clone();
         let parameters = values![table = quoted_table(&table)];
         let is_active: bool =
             read_fact(self, WHAT, sql::row_security::IS_ACTIVE, parameters)?.get("is_active")?;
         if !is_active {
-            return Ok(());
+            return Ok(false);
         }
 
         let (denial, sees_all) = self.in_transaction(WHAT, move |client| {
@@ -30,9 +38,6 @@ impl Outbox {
         if let Some(error) = denial.and_then(|finding| finding.to_error()) {
             return Err(error);
         }
-        if !sees_all {
-            log::warn!("row security may hide rows of table {} from this command", self.table());
-        }
-        Ok(())
+        Ok(!sees_all)
     }
 }

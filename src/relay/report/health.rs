@@ -23,6 +23,13 @@ pub struct Trouble {
     began: Instant,
 }
 
+impl Trouble {
+    /// Returns an error that was noticed just now.
+    pub(crate) fn new(error: Error) -> Self {
+        Self { error, since: SystemTime::now(), began: clock::now() }
+    }
+}
+
 /// The pause before the first retry after a transient error. The pause doubles with each further failure.
 const RETRY_FIRST: Duration = Duration::from_millis(200);
 /// The longest pause between two retries after a transient error.

@@ -1,5 +1,6 @@
 //! A relay on its own thread inside an application, which observes, nudges and stops it.
 
+mod drain;
 mod flush;
 mod hosts;
 mod stops;
