@@ -220,14 +220,18 @@ where status in ('WAITING', 'FAILED', 'DEAD')
     -- The 46 bytes are for the headers and the id. That leaves 2,684 bytes for the key on a page of 8 kB.
     and pg_column_size(ordering_key) > (select current_setting('block_size')::integer / 3 - 46)
 
--- name: in_other_schemas
--- Lists the schemas outside the search path that have an outbox of the given name. A table counts as an outbox if it has
--- the column fail_count, which an application's own table of that name is unlikely to have.
--- Reads the catalog only.
+-- part: is_other_outbox
+-- True for a row of pg_class that is an outbox of the given name outside the search path. A table counts as an outbox if it
+-- has the column fail_count, which an application's own table of that name is unlikely to have.
 -- $name text: the table's name without a schema
+relname = $name::name and relkind in ('r', 'p') and relpersistence <> 't' and not pg_table_is_visible(pg_class.oid)
+    and exists (select from pg_attribute where attrelid = pg_class.oid and attname = 'fail_count')
+
+-- name: in_other_schemas
+-- Lists the schemas outside the search path that have an outbox of the given name.
+-- Reads the catalog only.
 select nspname::text as schema, has_schema_privilege(pg_namespace.oid, 'usage') as is_usable, relispartition as is_partition
 from pg_class
 join pg_namespace on pg_namespace.oid = relnamespace
-where relname = $name::name and relkind in ('r', 'p') and relpersistence <> 't' and not pg_table_is_visible(pg_class.oid)
-    and exists (select from pg_attribute where attrelid = pg_class.oid and attname = 'fail_count')
+where {is_other_outbox}
 order by nspname

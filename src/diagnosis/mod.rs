@@ -6,6 +6,7 @@
 
 pub(crate) mod alerts;
 pub(crate) mod broker;
+mod copies;
 mod database;
 pub(crate) mod durability;
 pub(crate) mod events;

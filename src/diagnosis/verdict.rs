@@ -1,9 +1,9 @@
 //! Checks both servers, the table, its relays, the sources and the named queues once, for `outboxd alerts`.
-//! `alerts.rs`, `split.rs` and `queues.rs` judge what it finds.
+//! `alerts.rs`, `copies.rs`, `split.rs` and `queues.rs` judge what it finds.
 
 use std::time::Duration;
 
-use super::{ServerState, alerts, queues, sources, split};
+use super::{ServerState, alerts, copies, queues, sources, split};
 use crate::config::Settings;
 use crate::error::finding::Finding;
 use crate::error::{Error, Result, Server};
@@ -79,7 +79,8 @@ fn check_database(
     findings: &mut Vec<Finding>,
 ) -> Result<()> {
     let table = &settings.database.table;
-    if outbox.server()?.read_only {
+    let surroundings = outbox.surroundings()?;
+    if surroundings.is_standby {
         let text = "the database is a standby, so no event can be marked as published";
         let finding = Finding::warning("database", text, "connect to the primary");
         findings.push(alerts::pointing_to_check("database", finding, table));
@@ -97,6 +98,9 @@ fn check_database(
     for survey in sources::survey(outbox, Counting::Late(late_after))? {
         findings.extend(alerts::of_source(&grouped(&survey.findings), table));
         findings.extend(alerts::of_late_rows(&survey, late_after, table));
+    }
+    if surroundings.has_copies {
+        findings.extend(copies::alert(outbox, settings, late_after));
     }
     Ok(())
 }

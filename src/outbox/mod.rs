@@ -23,6 +23,7 @@ pub(crate) mod append;
 mod bisect;
 pub(crate) mod claim;
 pub(crate) mod connect;
+mod copies;
 pub mod inbox;
 mod inspect;
 mod lend;
@@ -74,6 +75,7 @@ pub(crate) use claim::batch::{
 };
 pub(crate) use claim::destination::DestinationText;
 pub(crate) use claim::lease::Lease;
+pub(crate) use copies::SuspectCopy;
 pub(crate) use inspect::{Announcement, Conditions, Durability, Likeness, Peer, Peers, RelayFacts, StandBy};
 pub(crate) use operate::alert_facts::{AlertFacts, Strays};
 pub(crate) use operate::backlog::{

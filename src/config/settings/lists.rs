@@ -9,7 +9,7 @@ use crate::message::SHORT_STRING_MAX;
 pub(super) const LIST: &str = "NAMES";
 
 /// The items of the alerts that can be switched off. The others say that a server or a named queue cannot be looked at.
-const IGNORABLE_ALERTS: [&str; 16] = [
+const IGNORABLE_ALERTS: [&str; 17] = [
     "due",
     "refused",
     "dead",
@@ -21,6 +21,7 @@ const IGNORABLE_ALERTS: [&str; 16] = [
     "read_only",
     "source",
     "source_late",
+    "other_outbox",
     "other_broker",
     "stand_by",
     "other_routes",

@@ -127,7 +127,7 @@ impl Inspector {
         let name = self.database.table.name.clone();
         self.in_transaction("looking for the table in other schemas", move |client| {
             let mut outboxes = Vec::new();
-            for row in client.rows(sql::table::IN_OTHER_SCHEMAS, values![name = &name])? {
+            for row in client.rows(&sql::with_parts(sql::table::IN_OTHER_SCHEMAS), values![name = &name])? {
                 let is_usable: bool = row.try_get("is_usable")?;
                 let is_partition: bool = row.try_get("is_partition")?;
                 if is_usable && !is_partition {

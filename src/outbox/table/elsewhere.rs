@@ -35,7 +35,7 @@ fn advice(client: &mut Client, begin: &str, table: &TableName) -> Option<String>
         return None;
     }
     let rows = within_limits(client, begin, "looking for the table in other schemas", |client| {
-        client.rows(sql::table::IN_OTHER_SCHEMAS, values![name = &table.name])
+        client.rows(&sql::with_parts(sql::table::IN_OTHER_SCHEMAS), values![name = &table.name])
     })
     .ok()?;
     let (first, others) = rows.split_first()?;

@@ -1,6 +1,7 @@
 //! `outboxd alerts`. Each test has a healthy state, in which the command must print nothing, beside the mishap.
 
 mod clearing;
+mod copies;
 mod events;
 mod history;
 mod odd;

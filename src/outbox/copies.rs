@@ -1,0 +1,83 @@
+//! Looks for forgotten events in copies of the outbox, which `sql/copies.sql` describes. This file only reads.
+
+use std::time::Duration;
+
+use postgres::SimpleQueryMessage;
+
+use super::Outbox;
+use super::connect::failure::failure;
+use super::sql::{self, ClientExt, quoted_table, render, values};
+use crate::config::TableName;
+use crate::error::Result;
+
+const WHAT: &str = "looking at the outboxes of other schemas";
+
+/// The facts that decide what else `outboxd alerts` has to look at.
+pub(crate) struct Surroundings {
+    pub(crate) is_standby: bool,
+    pub(crate) has_copies: bool,
+}
+
+/// A copy that may hold forgotten events.
+pub(crate) struct SuspectCopy {
+    pub(crate) table: TableName,
+    /// If this is false, the server's statistics show rows that no relay has touched.
+    pub(crate) is_readable: bool,
+}
+
+impl Outbox {
+    pub(crate) fn surroundings(&mut self) -> Result<Surroundings> {
+        let what = "looking at the server";
+        let parameters = values![name = self.table().name.clone()];
+        self.with_session(|pooled| {
+            let parameters = parameters.clone();
+            pooled.session.call(what, move |client| {
+                let read = |row: postgres::Row| {
+                    Ok(Surroundings {
+                        is_standby: row.try_get("is_standby")?,
+                        has_copies: row.try_get("has_copies")?,
+                    })
+                };
+                let row = client.row(&sql::with_parts(sql::copies::SURROUNDINGS), parameters);
+                row.and_then(read).map_err(|error| failure(what, &error))
+            })
+        })
+    }
+
+    pub(crate) fn suspect_copies(&mut self) -> Result<Vec<SuspectCopy>> {
+        let name = self.table().name.clone();
+        self.in_transaction(WHAT, move |client| {
+            let mut copies = Vec::new();
+            for row in client.rows(&sql::with_parts(sql::copies::SUSPECTS), values![name = &name])? {
+                let table = TableName { schema: row.try_get("schema")?, name: name.clone() };
+                copies.push(SuspectCopy { table, is_readable: row.try_get("is_readable")? });
+            }
+            Ok(copies)
+        })
+    }
+
+    /// Returns for each of these readable copies whether it has an event that has been due for over `late_after`.
+    pub(crate) fn have_late_events(
+        &mut self,
+        copies: &[TableName],
+        late_after: Duration,
+    ) -> Result<Vec<bool>> {
+        let milliseconds = (sql::seconds(late_after) * 1e3).to_string();
+        let mut statements = vec![sql::session::BY_INDEX.to_owned()];
+        for copy in copies {
+            let question = render(
+                sql::copies::HAS_LATE,
+                &[("table", &quoted_table(copy)), ("milliseconds", &milliseconds)],
+            );
+            statements.push(render(sql::source::RELEASING_LOCKS, &[("statement", &question)]));
+        }
+
+        let messages =
+            self.in_transaction(WHAT, move |client| client.simple_query(&statements.join(";\n")))?;
+        let answer = |message: &SimpleQueryMessage| match message {
+            SimpleQueryMessage::Row(row) => Some(matches!(row.try_get(0), Ok(Some("t")))),
+            _ => None,
+        };
+        Ok(messages.iter().filter_map(answer).collect())
+    }
+}
