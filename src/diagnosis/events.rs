@@ -106,19 +106,10 @@ pub(crate) fn outlived_retention(outbox: &mut Outbox, settings: &Settings) -> Op
         text::in_words(age),
         text::in_words(retention)
     );
-    let purge =
-        shell::outboxd("purge", &settings.database.table).flag("--older-than", in_one_unit(retention));
+    let purge = shell::outboxd("purge", &settings.database.table);
     let remedy =
         Remedy::step("only outboxd run deletes old events; with outboxd once, run this each night:", purge);
     Some(Finding::warning("retention", text, remedy))
-}
-
-/// Formats a duration as one word for a command line, such as `30d`.
-fn in_one_unit(time: Duration) -> String {
-    let seconds = time.as_secs();
-    let units = [(DAY.as_secs(), "d"), (60 * 60, "h"), (60, "m")];
-    let (length, unit) = units.into_iter().find(|(length, _)| seconds % length == 0).unwrap_or((1, "s"));
-    format!("{}{unit}", seconds / length)
 }
 
 /// Returns a finding that spells out a retention of less than a day, because the user may have meant `6m` as six

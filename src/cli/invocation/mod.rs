@@ -18,7 +18,7 @@ use crate::shell::Invocation;
 
 /// These settings are repeated in addition to the table and the servers, because they change which events a command
 /// finds or how it updates them.
-const REPEATED: [&str; 4] = ["time_zone", "on_dead", "max_failures", "max_age"];
+const REPEATED: [&str; 5] = ["time_zone", "on_dead", "max_failures", "max_age", "retention"];
 
 /// The value of `--config` with which a command goes without a file.
 const NO_FILE: &str = "/dev/null";
@@ -147,6 +147,7 @@ mod tests {
         let program = crate::cli::command();
         for (line, command, expected) in [
             ("--on-dead skip --workers 3", "skip", " --on-dead skip"),
+            ("--retention 30d", "purge", " --retention 30d"),
             ("--on-dead skip --amqp-url amqp://mq", "list", ""),
             ("--database-url postgres://u@db/app", "list", " --database-url postgres://u@db/app"),
             ("--database-url postgres://u:secret@db/app", "list", " --database-url URL"),

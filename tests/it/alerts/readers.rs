@@ -60,7 +60,7 @@ fn status_and_check_warn_of_events_that_have_long_outlived_the_retention() {
 
     world.sql(&format!("update event_outbox set published_at = {old} where id = 2"));
     assert_eq!(says(&world), [true, true]);
-    assert!(printed(&world, "status").contains("each night: outboxd purge --older-than 1h "));
+    assert!(printed(&world, "status").contains("each night: outboxd purge --config "));
     world.configure("exchange = 'amq.topic'");
     assert_eq!(says(&world), [false, false]);
 }
@@ -99,6 +99,6 @@ fn an_old_expired_event_causes_no_warning_if_published_events_are_deleted_at_onc
     write(&mut world, 1, "status, created_at, available_at", "'EXPIRED', '2020-01-01', '2020-01-01'");
     for (retention, warns) in [("0s", false), ("1d", true)] {
         world.configure(&format!("retention = '{retention}'"));
-        assert_eq!(printed(&world, "status").contains("purge --older-than"), warns, "{retention}");
+        assert_eq!(printed(&world, "status").contains("outboxd purge"), warns, "{retention}");
     }
 }
