@@ -170,12 +170,6 @@ pub(super) fn refuse_times(filter: &Filter) -> crate::error::Result<()> {
     refuse_if(is_reversed, "--since is later than --until, so no event can match: swap them")
 }
 
-/// Returns an error if `--error` is blank, as after an empty variable, because it would match nearly every last error.
-pub(super) fn refuse_blank_error(filter: &Filter) -> crate::error::Result<()> {
-    let is_blank = filter.error.as_ref().is_some_and(|text| text.trim().is_empty());
-    refuse_if(is_blank, "--error is empty: give a text to find in the last error, or leave the flag out")
-}
-
 /// Warns about each `--type` pattern that matches no event in the table, because a mistyped pattern would look like a
 /// clean result. The search ignores the other flags, because a time range without events is normal.
 pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> crate::error::Result<()> {
