@@ -166,6 +166,19 @@ fn purge_leaves_a_locked_row_and_reports_it() {
 }
 
 #[test]
+fn purge_fails_if_it_leaves_a_named_event() {
+    let mut world = World::new();
+    for kind in [PUBLISHED, DEAD, WAITING] {
+        write(&mut world, kind);
+    }
+    for (id, age) in [("1", "1d"), ("2", "0s"), ("3", "0s")] {
+        let text = leaves(&world, &["purge", "--id", id, "--older-than", age]);
+        assert!(text.contains(&format!("left event {id}")), "{text}");
+    }
+    assert_eq!(purges(&world, &["purge", "--id", "1", "--older-than", "0s"]), "purged 1 event\n");
+}
+
+#[test]
 fn rows_that_a_foreign_key_or_a_trigger_protects_stop_neither_purge_nor_retention() {
     let mut world = World::new();
     world.insert_many("old", 1500);
@@ -181,6 +194,7 @@ fn rows_that_a_foreign_key_or_a_trigger_protects_stop_neither_purge_nor_retentio
         said.stdout.starts_with("purged 1 event\nleft 1 event") && said.stderr.contains("receipt_event"),
         "{said:?}"
     );
+    assert_eq!(said.code, Some(75), "{said:?}");
 
     let mut relay = world.start(&["--retention", "1d", "--interval", "20ms"]);
     relay.wait_for_line("msg=\"retention: purged\" events=1495", DEADLINE);
@@ -223,8 +237,11 @@ mod slow {
             // This short age also purges the writer's events soon after they are published.
             let line = ["purge", "--older-than", "100ms", "--json"];
             let output = outboxd_on(&database.url, &line);
-            assert_eq!((output.code, output.stderr.as_str()), (Some(0), ""), "{output:?}");
-            serde_json::from_str::<Value>(&output.stdout).unwrap()["changed"].as_u64().unwrap()
+            let document: Value = serde_json::from_str(&output.stdout).unwrap();
+            // A purge cannot know whether another purge will finish the rows that it has locked.
+            let code = if document["being_sent"] == 0 { 0 } else { 75 };
+            assert_eq!((output.code, output.stderr.as_str()), (Some(code), ""), "{output:?}");
+            document["changed"].as_u64().unwrap()
         };
         let (written, purged) = thread::scope(|scope| {
             let writer = scope.spawn(|| {
