@@ -125,11 +125,25 @@ pub(super) fn retry(outbox: &mut Outbox, matches: &ArgMatches) -> Result<Exit, E
         Status::Expired => Some("add --status expired, with --expires-in TIME or --no-deadline"),
         _ => None,
     };
-    Ok(retried.report(
-        why_left,
-        sentences,
-        json!({ "last_due_in_seconds": last_due, "scheduled": scheduled }),
-    ))
+    let fields = json!({ "last_due_in_seconds": last_due, "scheduled": scheduled });
+    let exit = retried.report(why_left, sentences, fields);
+
+    let Some(retention) = outbox.config.retention else { return Ok(exit) };
+    if !reaches_back(&filter, retried.scope.began, retention) {
+        return Ok(exit);
+    }
+    print::error(format_args!(
+        "--since reaches back further than the retention of {}, so events of that period may have been deleted",
+        text::in_words(retention)
+    ));
+    Ok(Exit::Incomplete)
+}
+
+/// Returns true if the filter asks for all events that were published in a period which began over `age` before `now`.
+fn reaches_back(filter: &Filter, now: f64, age: Duration) -> bool {
+    filter.statuses.contains(&Status::Published)
+        && filter.events.is_empty()
+        && filter.published_since.is_some_and(|since| since.epoch(now) < When::Ago(age).epoch(now))
 }
 
 /// Warns of events that will expire while they wait for their turn. The warning goes to standard error, so that it also

@@ -153,3 +153,20 @@ fn a_printed_time_of_publication_selects_its_own_event() {
         assert_eq!(json(&world, &retry)["matched"], 1);
     }
 }
+
+#[test]
+fn a_retry_of_a_period_exits_with_75_only_if_the_period_reaches_beyond_the_retention() {
+    let mut world = World::new();
+    world.configure("retention = '1d'");
+    let until = moment(&mut world);
+    for (since, code) in [("3h", 0), ("2d", 75)] {
+        let id = write(&mut world, PUBLISHED);
+        let period = ["--since", since, "--until", &until];
+        ends(
+            &world,
+            code,
+            &[&["retry", "--status", "published", "--config", world.config_path()], &period[..]].concat(),
+        );
+        assert_eq!(world.row(id).status, "FAILED");
+    }
+}
