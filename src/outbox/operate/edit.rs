@@ -129,8 +129,9 @@ impl Edit<'_> {
         })
     }
 
-    /// Only the statement shows which rows are locked or kept. So if it leaves a row unexpectedly, it is rolled back, and
-    /// runs again without that row's predecessors. Each repetition expects at least one more row of `part` to be left.
+    /// Only the statement shows which rows are locked or kept. So if it leaves a row unexpectedly, it is rolled back,
+    /// and runs again without that row's predecessors. The loop ends, because each repetition allows at least one more
+    /// row of `part` to be left.
     fn attempt_without_gaps(&mut self, part: &[i64], unskipped: &mut Unskipped) -> Result<Option<Error>> {
         let mut may_be_left = Vec::new();
         loop {

@@ -2,7 +2,8 @@
 //!
 //! The first pass takes the events without an ordering key, the oldest first, because a relay sends those next. The
 //! second takes the others, the newest first. So at any moment, the selected events that remain of a key are its first
-//! ones. Neither a running relay nor the death of this process can then leave a gap in a key, and no relay has to pause.
+//! ones. Neither a running relay nor the death of this process can then leave a gap in a key, and no relay has to
+//! pause.
 
 use super::change::{ChangeReport, ChangeScope, SKIPPABLE, Skip};
 use super::edit::{Action, Edit, ShouldContinue, Unskipped};

@@ -21,8 +21,8 @@ pub(crate) struct NamedLeft {
 }
 
 impl ChangeReport {
-    /// Reads the `named` rows that the command has not changed. They are read afterwards, so that an event which was sent
-    /// while the command ran is reported as such.
+    /// Reads the `named` rows that the command has not changed. They are read afterwards, so that an event which was
+    /// sent while the command ran is reported as such.
     pub(crate) fn named_left(
         &self,
         outbox: &mut Outbox,
