@@ -92,6 +92,8 @@ fn terminal_line(finding: &Finding) -> Line {
     };
     let line = match state {
         State::Ok => Line::default().label(Tone::Good, name, 3).label(Tone::Plain, item, 17),
+        // A lost queue must be seen before the events are retried, as the warnings about them suggest.
+        State::Warning if *item == "queue" => problem(Tone::Warning, Severity::Alert),
         State::Warning => problem(Tone::Warning, Severity::Warning),
         State::Error(_) => problem(Tone::Bad, Severity::Error),
     };

@@ -118,6 +118,13 @@ fn problems_stand_beside_the_prompt_with_errors_after_warnings() {
     assert!(list.starts_with("ID ") && list.contains("\noutboxd: there is no event 99 "), "{list}");
 }
 
+#[test]
+fn check_shows_a_lost_queue_below_the_warnings_that_suggest_a_retry() {
+    let check = without_styles(&screen(&incident(), "check --alert-queues lost"));
+    let last = check.lines().rfind(|row| row.starts_with("warning")).unwrap();
+    assert!(last.starts_with("warning  queue: queue \"lost\" is missing"), "{check}");
+}
+
 /// Returns what remains of `status` above the prompt in a terminal of 80 by 24, as one row.
 fn last_screen_of_status(world: &World) -> String {
     let text = without_styles(&screen(world, "status"));
