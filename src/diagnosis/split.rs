@@ -205,7 +205,9 @@ impl OtherRoutes {
         let warning = Finding { item: "routes", ..other_routes(peers)? };
         let is_default = routes_fact(routing) == routes_fact(&Settings::defaults().routing);
         if !is_default || peers.working.iter().any(|peer| peer.same_routes == Some(true)) {
-            return Some(Self { warning, are_unknown: false });
+            let of_relay = "to look into an incident, name that relay's configuration with --config";
+            let remedy = Remedy::from(of_relay).then(ONE_CONFIGURATION);
+            return Some(Self { warning: warning.with_remedy(remedy), are_unknown: false });
         }
 
         let text = "a running relay has different routes than this command, which was given none, so the events' \

@@ -12,7 +12,9 @@ use crate::cli::flags::{examples, switch};
 use crate::cli::layout::{Line, Tone};
 use crate::cli::preview::{Printable, text_or_base64};
 use crate::cli::print;
+use crate::diagnosis::events;
 use crate::error::Error;
+use crate::error::finding::Finding;
 use crate::error::remedy::Remedy;
 use crate::event::Headers;
 use crate::message::{Message, parse_exactly};
@@ -66,6 +68,7 @@ pub(super) fn command() -> Command {
 
 pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatches) -> Result<Exit, Error> {
     outbox.report_hidden_rows(&["select"])?;
+    let other_routes = events::compare_with_relays(outbox)?;
     let name: String = filter::one(matches, "show_id").unwrap_or_default();
     let payload = matches.get_flag("payload");
     let rows = outbox.named(std::slice::from_ref(&name))?.concat();
@@ -79,6 +82,7 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatch
     };
 
     let unreadable = outbox.unreadable(shown.listed.id)?;
+    let is_route_known = other_routes.as_ref().is_none_or(|other| !other.are_unknown);
     let route = routing.route(&shown.listed.event_type);
     // If the route has `headers` or a `body`, the output describes the message, which depends on the payload. So the
     // payload is fetched even without `--payload`.
@@ -89,11 +93,12 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatch
         None
     };
     let message = match unreadable.iter().find(|(column, _)| *column != "last_error") {
-        Some((column, _)) => Err(format!("its {column} cannot be read")),
-        None => with_payload.as_ref().unwrap_or(&shown).message(routing),
+        Some((column, _)) => Some(Err(format!("its {column} cannot be read"))),
+        None if is_route_known => Some(with_payload.as_ref().unwrap_or(&shown).message(routing)),
+        None => None,
     };
     let envelope = match &message {
-        Ok(message) if route.has_envelope() => Some(envelope_json(message, payload)),
+        Some(Ok(message)) if route.has_envelope() => Some(envelope_json(message, payload)),
         _ => None,
     };
 
@@ -103,7 +108,8 @@ pub(super) fn show(outbox: &mut Outbox, routing: &RouteTable, matches: &ArgMatch
         why = why.then_step("to retry now, run", retry);
     }
 
-    let details = Details { shown, rows, unreadable, message, envelope, why };
+    let warning = other_routes.map(|other| other.warning);
+    let details = Details { shown, rows, unreadable, message, envelope, why, warning };
     if matches.get_flag("json") {
         print::line(for_output(&document(details, payload).to_string(), text::json_escape));
     } else {
@@ -128,11 +134,14 @@ struct Details {
     rows: Vec<i64>,
     /// The columns whose values cannot be read, each with the reason.
     unreadable: Vec<(&'static str, &'static str)>,
-    message: Result<Message, String>,
+    /// The message, or the reason why the event cannot be sent. This is `None` if only a running relay has the routes.
+    message: Option<Result<Message, String>>,
     /// The message's headers and body as JSON. This is `None` unless the route sets `headers` or `body`.
     envelope: Option<Value>,
     /// A sentence that explains why the event is or is not due.
     why: Remedy,
+    /// The warning that a running relay has other routes.
+    warning: Option<Finding>,
 }
 
 fn envelope_json(message: &Message, with_body: bool) -> Value {
@@ -151,10 +160,11 @@ fn columns(shown: &Shown) -> Value {
 }
 
 fn document(details: Details, payload: bool) -> Value {
-    let Details { shown, rows, unreadable, message, envelope, why } = details;
+    let Details { shown, rows, unreadable, message, envelope, why, warning } = details;
     let route = match message {
-        Ok(message) => fields!(message: exchange, routing_key, mandatory),
-        Err(reason) => json!({ "error": reason }),
+        Some(Ok(message)) => fields!(message: exchange, routing_key, mandatory),
+        Some(Err(reason)) => json!({ "error": reason }),
+        None => Value::Null,
     };
     let headers = match &shown.headers {
         Headers::None => Value::Null,
@@ -169,6 +179,7 @@ fn document(details: Details, payload: bool) -> Value {
         "message": envelope,
         "due": { "state": shown.standing.name(), "why": why.to_string() },
         "rows": rows,
+        "warnings": Vec::from_iter(warning.as_ref().map(Finding::to_string)),
         "unreadable": unreadable.into_iter().collect::<Value>(),
     });
     let Printable { text, base64 } = text_or_base64(shown.payload.as_deref());
@@ -177,7 +188,7 @@ fn document(details: Details, payload: bool) -> Value {
 }
 
 fn print(details: Details, with_payload: bool) {
-    let Details { shown, rows, unreadable, message, envelope, why } = details;
+    let Details { shown, rows, unreadable, message, envelope, why, warning } = details;
     let listed = &shown.listed;
     let headers = match &shown.headers {
         Headers::None => "-".into(),
@@ -192,13 +203,14 @@ fn print(details: Details, with_payload: bool) {
         _ => String::new(),
     };
     let route = match message {
-        Ok(to) => format!(
+        Some(Ok(to)) => format!(
             "exchange {:?}, routing key {:?}{}",
             to.exchange,
             to.routing_key,
             if to.mandatory { "" } else { "; the event counts as published even if no queue receives it" }
         ),
-        Err(reason) => format!("cannot be sent: {reason}"),
+        Some(Err(reason)) => format!("cannot be sent: {reason}"),
+        None => "not known".into(),
     };
     let extra = json!({
         "created_at": format!("{}{age}", listed.created_at.as_deref().unwrap_or("-")),
@@ -235,6 +247,13 @@ fn print(details: Details, with_payload: bool) {
         print::lines([Line::new(shared).after_gap()]);
     }
     print::lines([Line::default().advice(&why).after_gap()]);
+    if let Some(warning) = &warning {
+        print::lines([Line::default()
+            .toned(Tone::Warning, "warning:")
+            .text(" ")
+            .finding(warning)
+            .after_gap()]);
+    }
     let Printable { text, base64 } = text_or_base64(shown.payload.as_deref());
     if let Some(text) = text {
         let payload = for_output(text, |c| c.escape_default().to_string());
