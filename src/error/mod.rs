@@ -31,7 +31,8 @@ pub enum Kind {
     Invalid,
     /// A thread could not be started or has panicked, a transaction had already failed, or outboxd has a bug.
     Internal,
-    /// A [flush](crate::relay::RelayHandle::flush) has left events in the outbox, without an outage to explain that.
+    /// A [flush](crate::relay::RelayHandle::flush) has left events in the outbox, or a
+    /// [drain](crate::relay::Relay::drain) has left rows in a source, without an outage to explain that.
     Unpublished,
     /// PostgreSQL has aborted the application's transaction because of another transaction, with a deadlock (SQLSTATE
     /// 40P01) or a serialization failure (40001). Roll the transaction back, and run it again from its start.
