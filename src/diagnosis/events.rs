@@ -77,8 +77,8 @@ fn of_backlog(outbox: &mut Outbox, settings: &Settings, could_send: bool) -> Res
 
 /// Compares a command's routes with those of the running relays. Call it before the command judges any event.
 ///
-/// If the command lacks the relay's configuration, `outbox` stops applying `max_failures`. The relay makes an event DEAD
-/// at its own limit, so a FAILED event above the default limit is only waiting for its next attempt.
+/// If the command lacks the relay's configuration, `outbox` stops applying `max_failures`. The relay makes an event
+/// DEAD at its own limit, so a FAILED event above the default limit is only waiting for its next attempt.
 pub(crate) fn compare_with_relays(outbox: &mut Outbox) -> Result<Option<OtherRoutes>> {
     let peers = outbox.peers(OtherRoutes::facts(&outbox.config.routing))?;
     let other_routes = OtherRoutes::of(&outbox.config.routing, &peers);

@@ -225,7 +225,8 @@ proptest! {
         [event_type, key, id, error] in prop::array::uniform4(hostile_text()),
     ) {
         let command = format!("outboxd show {}", shell_word(&id));
-        let remedy = Remedy::step(format!("declare the queue {event_type}; see:"), ShellCommand::new("outboxd show").value(&id));
+        let show = ShellCommand::new("outboxd show").value(&id);
+        let remedy = Remedy::step(format!("declare the queue {event_type}; see:"), show);
         let line = Line::new(format!("{key}: {error}")).remedy(&remedy);
 
         let shown = shown([line]);
