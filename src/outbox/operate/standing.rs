@@ -72,7 +72,7 @@ impl Standing {
             Some(Status::Waiting | Status::Failed) => match state {
                 "expired" => ending(Status::Expired, "its expired_at has passed"),
                 "over_max_age" => ending(Status::Expired, "it is older than max_age"),
-                "at_limit" => ending(Status::Dead, "it was refused max_failures times"),
+                "at_limit" => ending(Status::Dead, "it has reached this command's max_failures"),
                 "backing_off" | "tried" => Self::BackingOff(due),
                 "scheduled" => Self::Scheduled(due),
                 "young" => Self::Young(due),
