@@ -15,8 +15,8 @@ use crate::publisher::{
 use crate::route::{ExchangeType, RouteTable};
 use crate::text;
 
+use super::queues;
 use super::routing::{self, Routed, Seen, There};
-use super::{Subject, queues};
 use crate::error::finding::{Finding, State};
 
 /// The RabbitMQ versions on which outboxd is tested.
@@ -45,8 +45,10 @@ pub(crate) fn short_claim(settings: &Settings) -> Option<Finding> {
 }
 
 /// Returns the findings about the broker, and records in each route's `there` whether its destination exists.
-pub(super) fn check(subject: &Subject, routes: &mut [Routed], has_table: bool) -> Vec<Finding> {
-    let settings = &subject.settings;
+/// `routes` is `None` if the routes are not known.
+pub(super) fn check(settings: &Settings, routes: Option<&mut Vec<Routed>>, has_table: bool) -> Vec<Finding> {
+    let knows_routes = routes.is_some();
+    let routes = routes.map_or(&mut [][..], Vec::as_mut_slice);
     let url = settings.amqp_url.expose();
     let began = Instant::now();
     // The survey opens a channel for every worker, so that it fails if the broker's channel limit is too low.
@@ -57,7 +59,7 @@ pub(super) fn check(subject: &Subject, routes: &mut [Routed], has_table: bool) -
     let mut findings = vec![reached(url, began.elapsed())];
     findings.extend(nodes(&survey));
     if has_table {
-        findings.extend(relays(subject, &survey.session.connected_to));
+        findings.push(relays(settings, &survey.session.connected_to));
     }
 
     let mut session = survey.session;
@@ -71,9 +73,9 @@ pub(super) fn check(subject: &Subject, routes: &mut [Routed], has_table: bool) -
             let seen = if refusal.is_ok() { with_write_denials(&mut session, seen) } else { seen };
             findings.push(match refusal {
                 Ok(None) => Finding::ok("alarms", "none: the broker takes messages"),
-                Ok(Some(refusal)) if refusal.reason == Some(Reason::Denied) => default_exchange_denied(
-                    subject.has_routing && routing::uses_default_exchange(settings, routes),
-                ),
+                Ok(Some(refusal)) if refusal.reason == Some(Reason::Denied) => {
+                    default_exchange_denied(knows_routes && routing::uses_default_exchange(settings, routes))
+                }
                 Ok(Some(refusal)) => Finding::warning(
                     "alarms",
                     format!("not known: the broker refused the test message: {}", refusal.into_text()),
@@ -119,30 +121,26 @@ fn nodes(NodeSurvey { usable, failed, .. }: &NodeSurvey) -> Vec<Finding> {
     findings
 }
 
-/// Returns the findings that say whether a relay on this table stands by, or has another broker or other routes.
-fn relays(subject: &Subject, connected_to: &ConnectedNode) -> Vec<Finding> {
-    let routes = subject.has_routing.then(|| split::routes_fact(&subject.settings.routing));
-    let facts = split::facts(connected_to, "check", routes.as_deref());
-    let peers = match Inspector::with(&subject.settings).peers(facts) {
+/// Returns the finding that says whether a relay on this table stands by, or has another broker.
+fn relays(settings: &Settings, connected_to: &ConnectedNode) -> Finding {
+    let peers = match Inspector::with(settings).peers(split::facts(connected_to, "check", None)) {
         Ok(peers) => peers,
         Err(error) => {
             let text = format!("not checked: {}", error.what());
-            return vec![Finding::warning(
+            return Finding::warning(
                 "relays",
                 text,
                 "make sure that all relays of this table have one broker",
-            )];
+            );
         }
     };
     let none = "found no relay on this table that uses another broker; relays behind a connection pooler \
         cannot be detected";
-    let of_brokers = match (split::obstacle(connected_to, &peers), split::stand_by(&peers)) {
+    match (split::obstacle(connected_to, &peers), split::stand_by(&peers)) {
         (Some(obstacle), _) => Finding::of("relays", &obstacle.error()),
         (None, Some(stand_by)) => Finding { item: "relays", ..stand_by },
         (None, None) => Finding::ok("relays", none),
-    };
-    let of_routes = split::other_routes(&peers).map(|finding| Finding { item: "routes", ..finding });
-    [of_brokers].into_iter().chain(of_routes).collect()
+    }
 }
 
 /// Returns the finding that the broker's alarms are unknown, because the user may not publish the probe to the default

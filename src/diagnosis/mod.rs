@@ -19,12 +19,15 @@ pub(crate) mod split;
 mod table;
 mod verdict;
 
+use std::iter::once;
+
 use crate::config::read::Input;
 use crate::config::settings::{Settings, part};
 use crate::error::finding::{Finding, State};
 use crate::error::item;
 use crate::outbox::Inspector;
 use crate::route;
+use split::OtherRoutes;
 
 pub use routing::{Routed, Seen};
 pub use server_state::ServerState;
@@ -85,12 +88,18 @@ pub(crate) fn check(subject: &Subject) -> Report {
     findings.extend(queues::needless_max(settings));
 
     let mut kinds = None;
+    let mut other_routes = None;
     if *has_database {
         let mut inspector = Inspector::with(settings);
         match database::check(&settings.database, &mut inspector, &mut findings) {
             Some(_) if !subject.has_table => findings.push(table::unknown(&settings.database.table)),
             Some(role) => {
                 kinds = table::check(settings, &mut inspector, &role, &mut findings);
+                if kinds.is_some() && subject.has_routing {
+                    // The check of the broker asks for the relays too, and reports it if that fails.
+                    let peers = inspector.peers(OtherRoutes::facts(&settings.routing)).unwrap_or_default();
+                    other_routes = OtherRoutes::of(&settings.routing, &peers);
+                }
                 if settings.listen {
                     findings.extend(listen::check(settings));
                 }
@@ -102,16 +111,23 @@ pub(crate) fn check(subject: &Subject) -> Report {
         findings.extend(table::or_failure(item::SOURCE, sources::check(settings, kinds)));
     }
 
+    let knows_routes = subject.has_routing && other_routes.as_ref().is_none_or(|other| !other.are_unknown);
     let mut routes = Vec::new();
-    if subject.has_routing {
+    if knows_routes {
         let kinds = kinds.as_deref().unwrap_or_default();
         findings.extend(routing::dropping(settings, kinds));
         routes = routing::destinations(settings, kinds);
     }
     if *has_broker {
-        findings.extend(broker::check(subject, &mut routes, kinds.is_some()));
+        findings.extend(broker::check(settings, knows_routes.then_some(&mut routes), kinds.is_some()));
     }
-    findings.extend(routes.iter().filter_map(Routed::finding));
+    let of_routes = routes.iter().filter_map(Routed::finding);
+    match other_routes {
+        Some(other) => {
+            findings.extend(once(other.warning).chain(of_routes.map(routing::beside_other_routes)))
+        }
+        None => findings.extend(of_routes),
+    }
 
     if kinds.is_some() {
         // The warning that no relay seems to run is left out if an error already explains why events wait.

@@ -3,6 +3,7 @@
 
 use crate::config::Settings;
 use crate::error::Kind;
+use crate::error::remedy::Remedy;
 use crate::event::Attempt;
 use crate::event::{Event, Payload};
 use crate::message::Message;
@@ -223,6 +224,17 @@ impl Routed {
             _ => None,
         }
     }
+}
+
+/// Rewords the finding of a [`Routed`] for a configuration whose routes are not those of a running relay. The usual
+/// remedy could make somebody declare a queue to which that relay sends nothing.
+pub(super) fn beside_other_routes(finding: Finding) -> Finding {
+    let text = format!("with this configuration, {}; a running relay has other routes", finding.text);
+    let mut remedy = Remedy::from("to see where events go now, give check that relay's configuration");
+    if !finding.steps.is_empty() {
+        remedy = remedy.then(finding.steps.clone().after("before you start a relay with this one, "));
+    }
+    Finding { text, ..finding }.with_remedy(remedy)
 }
 
 /// Warns about routes that accept unroutable events on the default exchange. That exchange has no subscribers that

@@ -22,6 +22,7 @@ use crate::cli::{print, settings};
 use crate::config::Settings;
 use crate::config::read::Input;
 use crate::config::{Problems, TableName};
+use crate::diagnosis::events::compare_with_relays;
 use crate::error::{Error, Kind};
 use crate::outbox::Outbox;
 use crate::replay::{self, Replay, Replayed, Stopped};
@@ -29,6 +30,9 @@ use crate::replay::{self, Replay, Replayed, Stopped};
 /// The table does not record how an event was sent, so a replay cannot tell whether the relay has routes.
 const NO_ROUTES: &str = "this replay has no routes, so it sends each payload as it is stored; if the \
     relay's routes set body, headers or content_type, name the file that has those routes with --config";
+
+const OTHER_ROUTES: &str = "a running relay has different routes than this replay, so the consumer may get \
+    other bodies from the two; name the relay's configuration with --config";
 
 pub(super) fn command() -> Command {
     let own =
@@ -91,12 +95,14 @@ fn perform(config: &Settings, mut replay: Replay, matches: &ArgMatches) -> Resul
     if !replay.dry_run {
         guards::explain_signals();
     }
-    let warnings = if config.routing.routes.is_empty() { vec![NO_ROUTES] } else { Vec::new() };
+
+    let mut outbox = replay::open_outbox(config)?;
+    let mut warnings = Vec::from_iter(config.routing.routes.is_empty().then_some(NO_ROUTES));
+    warnings.extend(compare_with_relays(&mut outbox)?.map(|_| OTHER_ROUTES));
     for warning in &warnings {
         print::warning(warning);
     }
 
-    let mut outbox = replay::open_outbox(config)?;
     filter::warn_of_unknown_types(&mut outbox, &replay.filter)?;
     let names = std::mem::take(&mut replay.filter.events);
     let path = filter::one::<PathBuf>(matches, "ids");

@@ -1,9 +1,12 @@
 //! `check` shows where each event type would go, and whether that exchange or queue exists.
 
+use outboxd::Relay;
+use outboxd::config::NewRoute;
+use outboxd::relay::Stop;
 use serde_json::json;
 
 use super::Told;
-use crate::harness::{ExchangeType, unique};
+use crate::harness::{ExchangeType, free_port, unique, wait_until};
 use crate::world::{DEADLINE, World};
 
 #[test]
@@ -176,4 +179,139 @@ fn accept_without_an_exchange_gets_no_warning_where_rows_may_name_the_exchange()
     Told::of(&world, &[]).is("routes", "warning", &["is dropped"]);
     world.insert_with("t", "{}", "exchange", "'amq.topic'");
     Told::of(&world, &[]).ends(0).lacks("routes");
+}
+
+/// Returns an idle relay that sends `password.*` to the queue `mailer`. Commands see it until it is dropped.
+fn relay_with_route(world: &World, mailer: &str) -> Relay {
+    let route = NewRoute::to_queue("password.*", mailer);
+    let mut relay = Relay::with(world.builder().route(route).build().unwrap());
+    assert!(relay.tick(&Stop::new()).trouble.is_none());
+    relay
+}
+
+fn route_to(queue: &str) -> String {
+    format!("[[route]]\nevent_type = 'password.*'\nexchange = ''\nrouting_key = '{queue}'")
+}
+
+/// Returns the route of the first event as `show` prints it, and as its JSON gives it.
+fn shown_route(world: &World) -> (String, serde_json::Value) {
+    let arguments = ["show", "1", "--config", world.config_path()];
+    let text = world.outboxd(&arguments).stdout;
+    (text, crate::operating::json(world, &arguments)["route"].clone())
+}
+
+#[test]
+fn without_routes_check_and_show_do_not_guess_those_of_a_running_relay() {
+    let mut world = World::new();
+    let relay = relay_with_route(&world, &world.queue());
+    world.insert("password.reset", "{}");
+
+    let no_broker = format!("amqp://127.0.0.1:{}", free_port());
+    for (amqp_url, code) in [(&world.amqp_url, 0), (&no_broker, 69)] {
+        let told = Told::of(&world, &["--amqp-url", amqp_url]);
+        told.ends(code).is("routes", "warning", &["has different routes", "are not known"]).lacks("route");
+        assert_eq!(told.document["routes"], json!([]));
+    }
+    let (text, route) = shown_route(&world);
+    assert!(text.contains("has different routes") && !text.contains("routing key"), "{text}");
+    assert_eq!(route, json!(null));
+
+    drop(relay);
+    wait_until("the relay's sessions have ended", DEADLINE, || {
+        Told::of(&world, &[]).about("routes").is_empty().then_some(())
+    });
+    Told::of(&world, &[]).ends(78).is("route", "error", &["declare the queue \"password.reset\""]);
+    assert_eq!(shown_route(&world).1["routing_key"], "password.reset");
+}
+
+#[test]
+fn with_the_relays_routes_check_and_show_name_its_queue() {
+    let mut world = World::new();
+    let mailer = world.queue();
+    let _relay = relay_with_route(&world, &mailer);
+    world.broker.delete_queue(&mailer);
+    world.insert("password.reset", "{}");
+    world.configure(&route_to(&mailer));
+
+    let told = Told::of(&world, &[]);
+    told.ends(78).lacks("routes");
+    assert!(
+        told.about("route")
+            .iter()
+            .all(|(.., remedy)| remedy.contains(&format!("declare the queue {mailer:?}")))
+    );
+    let (text, route) = shown_route(&world);
+    assert!(text.contains(&mailer) && !text.contains("different routes"), "{text}");
+    assert_eq!(route["routing_key"], mailer);
+}
+
+/// The default of `max_failures` is 3, and the relay would have made the event DEAD if that were its limit.
+#[test]
+fn without_the_relays_configuration_an_event_that_has_failed_often_still_backs_off() {
+    let mut world = World::new();
+    let mailer = world.queue();
+    let _relay = relay_with_route(&world, &mailer);
+    let failed = "'FAILED', 6, 'k', now() + interval '1 hour'";
+    world.insert_with("password.reset", "{}", "status, fail_count, ordering_key, available_at", failed);
+    let run = |command: &[&str]| {
+        crate::operating::json(&world, &[command, &["--config", world.config_path()]].concat())
+    };
+
+    let status = run(&["status"]);
+    assert_eq!(
+        (&status["backing_off"], &status["blocked_keys"]["count"]),
+        (&json!(1), &json!(1)),
+        "{status}"
+    );
+    assert!(status["warnings"].to_string().contains("has different routes"), "{status}");
+    assert_eq!(run(&["show", "1"])["due"]["state"], "backing_off");
+    assert!(Told::of(&world, &[]).output.stdout.contains("1 key is blocked"));
+
+    world.configure(&route_to(&mailer));
+    assert_eq!(run(&["status"])["warnings"], json!([]));
+    assert_eq!(run(&["show", "1"])["due"]["state"], "ending");
+}
+
+/// Somebody who changes a route checks the new configuration while the old one runs.
+#[test]
+fn new_routes_are_still_checked_and_shown_but_not_as_those_of_the_running_relay() {
+    let mut world = World::new();
+    let _relay = relay_with_route(&world, &world.queue());
+    world.insert("password.reset", "{}");
+    let mistyped = unique("mistyped");
+    world.configure(&route_to(&mistyped));
+
+    let told = Told::of(&world, &[]);
+    told.ends(78).is("routes", "warning", &["has different routes"]);
+    let errors = told.about("route");
+    assert!(!errors.is_empty());
+    for (_, text, remedy) in errors {
+        assert!(text.contains(&mistyped) && text.contains("a running relay has other routes"), "{text}");
+        assert!(!remedy.starts_with("declare"), "{remedy}");
+    }
+    let (text, route) = shown_route(&world);
+    assert!(text.contains(&mistyped) && text.contains("has different routes"), "{text}");
+    assert_eq!(route["routing_key"], mistyped);
+}
+
+#[test]
+fn replay_and_an_audit_by_routing_key_warn_only_if_a_running_relay_has_other_routes() {
+    let world = World::new();
+    let mailer = world.queue();
+    world.outboxd(&["init", "--inbox"]);
+    let _relay = relay_with_route(&world, &mailer);
+    let commands: [&[&str]; 3] = [
+        &["replay", "--to", &mailer, "--since", "1d", "--dry-run"],
+        &["audit", "--consumer", "mailer", "--routing-key", "password.*"],
+        &["audit", "--consumer", "mailer", "--type", "password.*"],
+    ];
+    let warn = || {
+        commands.map(|command| {
+            let output = world.outboxd(&[command, &["--config", world.config_path()]].concat());
+            output.stderr.contains("has different routes")
+        })
+    };
+    assert_eq!(warn(), [true, true, false]);
+    world.configure(&route_to(&mailer));
+    assert_eq!(warn(), [false; 3]);
 }
