@@ -275,8 +275,8 @@ proptest::proptest! {
     #[test]
     fn no_event_id_or_error_changes_the_commands_of_a_banner(id in hostile_text(), error in hostile_text()) {
         let purge = format!("outboxd purge --id {}", shell::word(&format!("event:{id}")));
-        let purge = ShellCommand::new("outboxd purge").flag("--id", format!("event:{id}"));
-        let remedy = Remedy::step(format!("give {id} another id; or run:"), purge);
+        let command = ShellCommand::new("outboxd purge").flag("--id", format!("event:{id}"));
+        let remedy = Remedy::step(format!("give {id} another id; or run:"), command);
         let finding = Finding::warning("source", error, remedy);
         proptest::prop_assert_eq!(command_boxes(&banner(&finding).into_string()), [purge]);
     }
