@@ -3,7 +3,7 @@
 use outboxd::outbox::{Filter, List, Outbox, Reference, Show};
 use serde_json::json;
 
-use super::{contents, ends, json, listed, says};
+use super::{contents, ends, json, leaves, listed, says};
 use crate::harness::wait_until;
 use crate::world::{DEADLINE, World};
 
@@ -100,8 +100,8 @@ mod slow {
             assert_eq!(json(&world, &["show", name])["rows"], json!(rows), "{name}");
         }
         assert!(says(&world, &["show", "row:1"]).contains("outboxd retry --id row:1;"));
+        assert!(leaves(&world, &["retry", "row:1", "--type", "other"]).contains("outboxd show row:1\n"));
         says(&world, &["retry", "--id", "row:1"]);
-        assert!(says(&world, &["retry", "--id", "row:1"]).contains("outboxd show row:1\n"));
         assert_eq!(listed(&world, &["--status", "failed"]), [1]);
 
         // In the library, a `Reference` is explicitly a row id or an event id. Only `show` tries a missing row id as an

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{DEAD, FAILED, WAITING, holds, json, listed, says, write_keyed};
+use super::{DEAD, FAILED, WAITING, holds, json, leaves_json, listed, says, write_keyed};
 use crate::harness::Servers;
 use crate::world::{World, init};
 
@@ -42,7 +42,8 @@ fn all_commands_cope(world: &mut World, columns: &[&str], why: &str, retried: u6
     {
         assert!(listed(world, filter).contains(&good), "{filter:?}");
     }
-    assert_eq!(changed(world, "retry --all"), retried);
+    let retry = if retried < ids.len() as u64 { leaves_json } else { json };
+    assert_eq!(retry(world, &["retry", "--all"])["changed"], retried);
     assert_eq!(json(world, &["status"])["due"], retried);
     assert_eq!(changed(world, "skip --all"), ids.len() as u64);
     assert_eq!(changed(world, "purge --older-than 0s"), ids.len() as u64);

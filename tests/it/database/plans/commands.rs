@@ -33,7 +33,7 @@ fn a_purge_uses_a_primary_key_that_begins_with_the_status() {
     world.insert_many("t", 20_000);
     world.sql("update event_outbox set status = 'PUBLISHED', published_at = '2020-01-01'");
     world.sql("vacuum analyze event_outbox");
-    let pages = index_pages_of(&mut world, &["purge", "--older-than", "1d", "--limit", "200"]);
+    let pages = index_pages_of(&mut world, 0, &["purge", "--older-than", "1d", "--limit", "200"]);
     assert_eq!(world.published(), 19_800);
     assert!(pages < 10_000, "{pages} pages");
 }
@@ -164,13 +164,13 @@ fn pages_of_recent_days(world: &mut World) -> i64 {
     world.client.query_one(sql, &[]).unwrap().get(0)
 }
 
-/// Resets the statistics, runs a command, and returns the number of index pages that it has read.
-fn index_pages_of(world: &mut World, arguments: &[&str]) -> i64 {
+/// Resets the statistics, runs a command that exits with `code`, and returns how many index pages it has read.
+fn index_pages_of(world: &mut World, code: i32, arguments: &[&str]) -> i64 {
     world.wait_for_statistics();
     world.sql("select pg_stat_force_next_flush()");
     world.sql("select pg_stat_reset()");
     let output = world.outboxd(arguments);
-    assert_eq!(output.code, Some(0), "{output:?}");
+    assert_eq!(output.code, Some(code), "{output:?}");
     world.wait_for_statistics();
     let sql = "select sum(idx_blks_read + idx_blks_hit)::bigint from pg_statio_user_indexes";
     world.client.query_one(sql, &[]).unwrap().get(0)
@@ -178,7 +178,7 @@ fn index_pages_of(world: &mut World, arguments: &[&str]) -> i64 {
 
 /// Resets the statistics, runs a command, and returns the number of the outbox's rows that it has read.
 fn rows_read_by(world: &mut World, arguments: &[&str]) -> i64 {
-    index_pages_of(world, arguments);
+    index_pages_of(world, 0, arguments);
     let sql = "select seq_tup_read + idx_tup_fetch from pg_stat_user_tables where relname = 'event_outbox'";
     world.client.query_one(sql, &[]).unwrap().get(0)
 }
@@ -212,12 +212,15 @@ mod slow {
         ] {
             let case = Case { table, statistics, other_indexes };
             let mut world = backlog(case);
-            for arguments in
-                [&["list", "--status", "waiting"][..], &["retry", "--status", "dead"], &["skip", "6001"]]
-            {
+            // The retry leaves the events that are past their deadline.
+            for (arguments, code) in [
+                (&["list", "--status", "waiting"][..], 0),
+                (&["retry", "--status", "dead"], 75),
+                (&["skip", "6001"], 0),
+            ] {
                 assert_eq!(
                     world.outboxd(&[arguments, &[IN_UTC]].concat()).code,
-                    Some(0),
+                    Some(code),
                     "{case:?}: {arguments:?}"
                 );
             }
@@ -278,7 +281,7 @@ mod slow {
             let mut world = World::on(case.before_the_backlog(), Servers::shared().amqp_url());
             world.sql(change);
             case.add_the_backlog(&world.database);
-            let pages = index_pages_of(&mut world, &["skip", "--type", "mail", "--limit", "10"]);
+            let pages = index_pages_of(&mut world, 75, &["skip", "--type", "mail", "--limit", "10"]);
             let scanned: Vec<String> = world.client.query_one(SCANNED, &[]).unwrap().get(0);
             assert_eq!(scanned, [""; 0], "{other_indexes:?}: {pages} pages");
         }
