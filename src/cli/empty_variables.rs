@@ -30,8 +30,11 @@ pub(super) fn find(
         if let Some(package) = &package {
             problems.push(problem(FILE_VARIABLE, package));
         } else if ["retry", "skip", "purge"].contains(&command.get_name()) {
-            // The file that was meant may name another table than the default one.
-            problems.push(problem(FILE_VARIABLE, "no configuration file"));
+            // The file that was meant may name another table than the default one. The remedy is a value, because a
+            // container's variable cannot be unset for one command.
+            let why = "is empty, which can mean that its value is missing, or that the command is to use no \
+                configuration file; give it the file's path, or /dev/null for no file";
+            problems.push(Problem::new(FILE_VARIABLE, why));
         }
     }
     for url in SETTINGS.iter().filter(|setting| setting.is_url() && setting.default.is_none()) {

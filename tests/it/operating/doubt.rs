@@ -96,7 +96,7 @@ fn an_empty_variable_is_refused_if_something_else_would_take_its_place() {
         ("DATABASE_URL_FILE= outboxd check --config $FILE", "to use database_url in"),
         ("AMQP_URL_FILE= outboxd alerts --config $FILE", "to use amqp_url in"),
         ("DATABASE_URL_FILE= PGHOST=/nonexistent outboxd skip --all", "to use PGHOST"),
-        ("OUTBOXD_CONFIG= DATABASE_URL=$URL outboxd skip --all", "to use no configuration file"),
+        ("OUTBOXD_CONFIG= DATABASE_URL=$URL outboxd skip --all", "or /dev/null for no file"),
     ] {
         let output = run_in_shell(line, &variables);
         assert_eq!((output.code, world.count("WAITING")), (Some(78), 1), "{line}: {output:?}");
@@ -107,6 +107,7 @@ fn an_empty_variable_is_refused_if_something_else_would_take_its_place() {
         "DATABASE_URL_FILE= outboxd skip --all --dry-run --database-url $URL",
         "AMQP_URL_FILE= PGHOST= outboxd skip --all --dry-run --config $FILE",
         "OUTBOXD_CONFIG= outboxd skip --all --dry-run --config $FILE",
+        "OUTBOXD_CONFIG=/dev/null DATABASE_URL=$URL outboxd skip --all --dry-run",
     ] {
         let output = run_in_shell(line, &variables);
         assert!(output.stdout.starts_with("would have skipped 1 event"), "{line}: {output:?}");
