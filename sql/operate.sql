@@ -72,14 +72,19 @@ case
     else created_at::timestamptz
 end
 
+-- part: error_is_over
+-- True if last_error is the note of a retry, so that the error which it quotes must not select the row.
+-- $finds_retried bool: whether that error selects the row all the same
+(not $finds_retried and status = 'FAILED' and {just_retried})
+
 -- part: has_error
 -- True if last_error matches an operator's search text. `last_error::matches` applies the same rule in Rust.
--- The note of a retry quotes the earlier error after a colon. That error is over, so it is not searched.
+-- The note of a retry quotes the earlier error after a colon.
 -- $error text
 -- $error_reason text: the reason that $error names, or null
 case
     when last_error is null then false
-    when status = 'FAILED' and {just_retried} then
+    when {error_is_over} then
         strpos(lower(split_part(last_error collate "C", ': ', 1)), lower($error collate "C")) > 0
     when $error_reason is null then strpos(lower(last_error collate "C"), lower($error collate "C")) > 0
     else strpos(last_error collate "C", $error) > 0 or strpos(last_error collate "C", $error_reason) > 0 or $error_reason = {marked_reason}
@@ -87,11 +92,11 @@ end
 
 -- part: has_cause
 -- True if the reason of last_error is $cause. As in `Reason::of`, an attempt without a confirm has one of two reasons,
--- even if its text quotes an alarm or another error. An event that was just retried has no reason.
+-- even if its text quotes an alarm or another error.
 -- $cause text: the name of a reason
 -- $unconfirmed text: the mark of an attempt without a confirm
 case
-    when last_error is null or (status = 'FAILED' and {just_retried}) then false
+    when last_error is null or {error_is_over} then false
     when strpos(last_error collate "C", $unconfirmed) = 0 then $cause = {marked_reason}
     when {marked_reason} = 'connection' then $cause = 'connection'
     else $cause = 'no_confirm'

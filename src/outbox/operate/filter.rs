@@ -151,7 +151,7 @@ pub struct Filter {
     /// The event's `last_error` must contain this text, ignoring the case of ASCII letters. If the text is the name of
     /// a [`Reason`], such as `unroutable`, the events that failed for that reason match too. A name is also searched as
     /// a text, but with its case, so `route` matches an unroutable event whose error says "route the type to an
-    /// exchange". The earlier error that the note of a retry quotes is not searched.
+    /// exchange". Only a retry searches the earlier error that the note of a previous retry quotes.
     pub error: Option<String>,
 }
 

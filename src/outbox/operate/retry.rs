@@ -105,6 +105,8 @@ fn selection(retry: &Retry, scope: ChangeScope) -> Option<Selection> {
         what: WHAT,
         filter: retry.filter.within(&RETRY_STATUSES, usual)?,
         cause: scope.cause,
+        // A repeated retry must report the events that an earlier rate still delays.
+        finds_retried: true,
         last: Some(scope.last),
         limit: retry.limit,
         applies: Some("{retryable_or_scheduled}"),

@@ -23,6 +23,8 @@ pub(super) struct Selection {
     /// The event's last attempt must have failed for this reason. The condition is not part of [`Filter`], because that
     /// struct must not gain a field.
     pub(super) cause: Option<Reason>,
+    /// If this is true, an event that was just retried still matches by its earlier error.
+    pub(super) finds_retried: bool,
     pub(super) after: Option<i64>,
     /// The search ends at the row with this id, even if the table keeps growing.
     pub(super) last: Option<i64>,
@@ -166,6 +168,7 @@ impl FilterCursor {
         let parameters = values![
             after = self.after,
             last_id = self.selection.last,
+            finds_retried = self.selection.finds_retried,
             page_rows = bigint(self.page_rows),
             matches_max = bigint(batch),
             index = index.name()

@@ -270,9 +270,13 @@ fn only_a_retry_by_id_and_without_a_rate_overrides_an_earlier_rate() {
     let [_, last] = [DEAD; 2].map(|kind| write(&mut world, kind));
     says(&world, &["retry", "--all", "--rate", "0.001"]);
     let before = contents(&mut world);
-    for (line, code) in
-        [("retry --all", 75), ("retry --status failed --rate 200", 0), ("retry 1 2 --rate 0.001", 0)]
-    {
+    for (line, code) in [
+        ("retry --all", 75),
+        ("retry --cause unroutable", 75),
+        ("retry --error NO_ROUTE --no-deadline", 75),
+        ("retry --status failed --rate 200", 0),
+        ("retry 1 2 --rate 0.001", 0),
+    ] {
         let output = world.outboxd(&Vec::from_iter(line.split(' ')));
         assert_eq!(output.code, Some(code), "{line}: {output:?}");
         let text = output.stdout;
