@@ -9,8 +9,9 @@ select pg_is_in_recovery() as is_standby, exists (select from pg_class where {is
 
 -- name: suspects
 -- Lists the copies that may hold forgotten events. A copy that the role can read is listed unless it has no page.
--- Of any other copy only the statistics are visible. It is listed if it has rows, but nobody has changed one, or has
--- scanned a partial index as each poll does. So the outbox of another service, which has its own relay, is left out.
+-- Of any other copy only the statistics are visible. It is listed if it has rows, but nobody has changed one, or polls
+-- it. So the outbox of another service, which has its own relay, is left out. Each poll scans a partial index. So does
+-- a person who looks at the table, about seven times for one `outboxd status`, which must not end the alert.
 -- Locks: each readable copy in turn, in ACCESS SHARE mode and only while its size is read.
 select nspname::text as schema, is_readable
 from pg_class
@@ -31,7 +32,7 @@ where {is_other_outbox}
             and not exists (
                 select
                 from pg_index
-                where indrelid = pg_class.oid and indpred is not null and pg_stat_get_numscans(indexrelid) > 0
+                where indrelid = pg_class.oid and indpred is not null and pg_stat_get_numscans(indexrelid) >= 100
             )
     end
 order by nspname

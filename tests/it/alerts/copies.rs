@@ -1,5 +1,7 @@
 //! The alert about events in another schema's outbox of the same name.
 
+use outboxd::relay::{Relay, Stop};
+
 use super::{assert_alerts, assert_quiet};
 use crate::world::World;
 
@@ -56,7 +58,7 @@ fn a_copy_that_is_a_source_is_judged_as_a_source() {
 
 /// A relay's role usually has no privilege in a tenant's schema, just as it has none in another service's.
 #[test]
-fn a_copy_that_cannot_be_read_raises_an_alert_if_no_relay_has_looked_at_its_rows() {
+fn a_copy_that_cannot_be_read_raises_an_alert_until_a_relay_polls_it() {
     let mut world = World::new();
     add_tenant(&mut world, "acme");
     let role = world.create_role("select, update");
@@ -73,8 +75,19 @@ fn a_copy_that_cannot_be_read_raises_an_alert_if_no_relay_has_looked_at_its_rows
     let line = assert_alerts(&world, &[], 75, &["other_outbox"]);
     assert!(line.contains("acme.event_outbox") && line.contains("cannot read"), "{line}");
 
+    // The command that the alert suggests reads the table too, but sends nothing.
+    world.database.url = owner_url.clone();
+    assert!(world.outboxd(&["status", "--table", "acme.event_outbox"]).stdout.contains("WAITING"));
+    world.wait_for_statistics();
+    world.database.url = role.url.clone();
+    assert_alerts(&world, &[], 75, &["other_outbox"]);
+
     world.database.url = owner_url;
-    world.once(&["--table", "acme.event_outbox"], 0);
+    let mut relay = Relay::with(world.builder().set("table", "acme.event_outbox").build().unwrap());
+    for _ in 0..100 {
+        assert!(relay.tick(&Stop::new()).is_complete());
+    }
+    drop(relay);
     world.wait_for_statistics();
     world.database.url = role.url;
     assert_quiet(&world, &[]);
