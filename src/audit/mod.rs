@@ -185,8 +185,12 @@ impl Audited {
         }
         self.maybe_expected += 1;
         if self.maybe_expected_examples.len() < EXAMPLES {
-            let routing_key = &event.destination.routing_key;
-            self.maybe_expected_examples.insert(format!("{:?} to {routing_key:?}", event.event_type));
+            let Publication { event_type, destination, .. } = event;
+            let mut example = format!("{event_type:?} to {:?}", destination.routing_key);
+            if event.has_own_exchange {
+                example += &format!(" on exchange {:?}", destination.exchange);
+            }
+            self.maybe_expected_examples.insert(example);
         }
     }
 

@@ -82,6 +82,15 @@ fn audit_exits_with_75_if_unhandled_events_have_new_routing_keys() {
 }
 
 #[test]
+fn audit_names_the_exchange_of_undecided_events_if_their_rows_choose_it() {
+    let mut shop = Shop::with(3);
+    shop.set("exchange = case id when 3 then 'globex' else 'acme' end");
+    shop.handled("id <= 2");
+    shop.says(75, &format!("{AUDIT} --type 'order.*'"), &["0 missing", "on exchange \"globex\""]);
+    finds(&shop, "--routing-key 'order.*'", &[]);
+}
+
+#[test]
 fn audit_uses_the_route_of_a_row_whose_destination_is_blank() {
     let mut shop = Shop::with(3);
     shop.set("exchange = '', routing_key = ''");
