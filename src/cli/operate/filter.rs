@@ -172,19 +172,21 @@ pub(super) fn refuse_times(filter: &Filter) -> crate::error::Result<()> {
 
 /// Warns about each `--type` pattern that matches no event in the table, because a mistyped pattern would look like a
 /// clean result. The search ignores the other flags, because a time range without events is normal.
+///
+/// A quiet type looks the same as a mistyped one. But a pattern with the word `#` was copied from a binding, and would
+/// never match, so it is refused.
 pub(super) fn warn_of_unknown_types(outbox: &mut Outbox, filter: &Filter) -> crate::error::Result<()> {
     for pattern in &filter.event_types {
         let filter = Filter { event_types: vec![pattern.clone()], ..Filter::default() };
         let listing = outbox.list(&List { filter, limit: 1, newest: true, after: None })?;
         if listing.events.is_empty() {
             let text = pattern.to_string();
-            let table = outbox.table();
-            let hint = if text.contains('#') {
-                "; # is not a wildcard in --type: use *, which also matches dots"
-            } else {
-                ""
-            };
-            print::warning(format_args!("--type {text:?} matches no event in {table}{hint}"));
+            let no_match = format!("--type {text:?} matches no event in {}", outbox.table());
+            refuse_if(
+                text.split('.').any(|word| word == "#"),
+                &format!("{no_match}; # is not a wildcard in --type: use *, which also matches dots"),
+            )?;
+            print::warning(no_match);
         }
     }
     Ok(())
