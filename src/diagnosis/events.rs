@@ -112,14 +112,6 @@ pub(crate) fn outlived_retention(outbox: &mut Outbox, settings: &Settings) -> Op
     Some(Finding::warning("retention", text, remedy))
 }
 
-/// Returns a finding that spells out a retention of less than a day, because the user may have meant `6m` as six
-/// months.
-pub(super) fn short_retention(settings: &Settings) -> Option<Finding> {
-    let retention = settings.retention.filter(|retention| *retention < DAY)?;
-    let age = text::in_words(retention);
-    Some(Finding::ok("retention", format!("finished events are deleted after {age}")))
-}
-
 /// Returns a warning whose remedy is the command `outboxd {arguments}`, which shows the details.
 pub(crate) fn see(text: String, arguments: &'static str, table: &TableName) -> Finding {
     Finding::warning(ITEM, text, Remedy::step("see:", shell::outboxd(arguments, table)))

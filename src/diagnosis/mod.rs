@@ -83,7 +83,6 @@ pub(crate) fn check(subject: &Subject) -> Report {
     if *has_database && *has_broker {
         findings.extend(broker::short_claim(settings));
     }
-    findings.extend(events::short_retention(settings));
     findings.extend(alerts::switched_off(settings));
     findings.extend(queues::needless_max(settings));
 
