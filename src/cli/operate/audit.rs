@@ -66,7 +66,7 @@ pub(super) fn command() -> Command {
             .mut_arg("filter_limit", |arg| arg.help("stop after N missing events"));
     filter::with_settings(command, &["retention"]).after_help(examples(
         "outboxd audit --consumer billing --type 'order.*' --since 1d",
-        "outboxd audit --consumer billing --json | outboxd replay --to billing --ids -",
+        "outboxd audit --consumer billing --type 'order.*' --json | outboxd replay --to billing --ids -",
     ))
 }
 
@@ -217,8 +217,9 @@ fn explain_undecided(audited: &Audited) {
         let examples = audited.maybe_expected_examples.iter().cloned().collect::<Vec<_>>().join(", ");
         print::error(format_args!(
             "{count} may be missing, such as {examples}: the consumer had handled no event of their type and \
-             routing key before, so only its queue's bindings can tell; name its types with --type, and if \
-             the routing key varies within a type, its binding keys with --routing-key"
+             destination before, so only its queue's bindings can tell; name its types with --type, and if \
+             the routing key varies within a type, its binding keys with --routing-key; if the exchange \
+             varies within a type, give only --routing-key"
         ));
     }
     if audited.maybe_missing > 0 {

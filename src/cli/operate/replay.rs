@@ -62,7 +62,7 @@ pub(super) fn command() -> Command {
                     .help("only the events in FILE (audit --json, one id per line, or CSV); - is stdin"),
             );
     filter::with_settings(command, &own).after_help(examples(
-        "outboxd audit --consumer billing --json | outboxd replay --to billing --ids -",
+        "outboxd audit --consumer billing --type 'order.*' --json | outboxd replay --to billing --ids -",
         "outboxd replay --to search.history --type 'order.*' --rate 500",
     ))
 }
