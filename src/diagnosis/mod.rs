@@ -123,7 +123,7 @@ pub(crate) fn check(subject: &Subject) -> Report {
     let of_routes = routes.iter().filter_map(Routed::finding);
     match other_routes {
         Some(other) => {
-            findings.extend(once(other.warning).chain(of_routes.map(routing::beside_other_routes)))
+            findings.extend(once(other.for_check()).chain(of_routes.map(routing::beside_other_routes)))
         }
         None => findings.extend(of_routes),
     }

@@ -216,6 +216,16 @@ impl OtherRoutes {
             write them into such a file";
         Some(Self { warning: Finding::warning("routes", text, remedy), are_unknown: true })
     }
+
+    /// Returns the finding of `check`. Unknown routes are an error there, because a deployment that has lost its
+    /// configuration looks the same, and its relay would send each event to the wrong place.
+    pub(super) fn for_check(self) -> Finding {
+        if !self.are_unknown {
+            return self.warning;
+        }
+        let remedy = self.warning.steps.clone().then("if you have removed all routes, stop that relay first");
+        self.warning.with_remedy(remedy).fatal_if(true)
+    }
 }
 
 /// Returns the urgent problems of a table's relays. `connected_to` is `None` if the broker cannot be reached. A

@@ -206,10 +206,11 @@ fn without_routes_check_and_show_do_not_guess_those_of_a_running_relay() {
     let relay = relay_with_route(&world, &world.queue());
     world.insert("password.reset", "{}");
 
+    // A deployment that has lost its configuration looks the same, so `check` must not pass.
     let no_broker = format!("amqp://127.0.0.1:{}", free_port());
-    for (amqp_url, code) in [(&world.amqp_url, 0), (&no_broker, 69)] {
+    for amqp_url in [&world.amqp_url, &no_broker] {
         let told = Told::of(&world, &["--amqp-url", amqp_url]);
-        told.ends(code).is("routes", "warning", &["has different routes", "are not known"]).lacks("route");
+        told.ends(78).is("routes", "error", &["has different routes", "are not known"]).lacks("route");
         assert_eq!(told.document["routes"], json!([]));
     }
     let (text, route) = shown_route(&world);
