@@ -215,7 +215,7 @@ pub(super) fn many<T: Clone + Send + Sync + 'static>(matches: &ArgMatches, id: &
 const TIME_MAX: Duration = Duration::from_secs(36_500 * 24 * 60 * 60);
 
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
-    duration_in(text, ..=TIME_MAX, "expected a duration, such as 30s, 5m or 7d")
+    duration_in(text, ..=TIME_MAX, "expected a duration, such as 30s, 5min or 7d")
 }
 
 /// Parses the value of `--since` or `--until`: either a duration before now, or an RFC 3339 timestamp.
