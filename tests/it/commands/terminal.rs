@@ -10,6 +10,9 @@ const BOLD: &str = "\x1b[1m";
 const RED: &str = "\x1b[31m";
 const RESET: &str = "\x1b[0m";
 
+/// A progress line ends by switching the wrapping of lines on again.
+const PROGRESS_END: &str = "\x1b[?7h";
+
 const UUID: &str = "6269bf92-1dee-47fa-96d3-d6659424ea99";
 
 /// Returns a world in which ten keys are blocked by an event that reaches no queue.
@@ -29,8 +32,13 @@ fn on_terminal(world: &World, columns: u16, line: &str, variables: &[(&str, &str
     Proc::spawn_on_terminal(columns, OUTBOXD, &arguments, &environment).wait(DEADLINE)
 }
 
+/// Returns what remains on the screen. On a busy machine, a command first draws and erases a progress line.
 fn screen(world: &World, line: &str) -> String {
-    on_terminal(world, 80, line, &[]).stdout
+    let written = on_terminal(world, 80, line, &[]).stdout;
+    written
+        .split_inclusive('\n')
+        .map(|row| row.rsplit_once(PROGRESS_END).map_or(row, |(_, rest)| rest.trim_start_matches('\r')))
+        .collect()
 }
 
 /// Returns the commands on a screen, which are its indented rows that are bold as a whole.

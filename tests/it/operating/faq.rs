@@ -84,7 +84,7 @@ fn both_ways_to_cancel_an_event_say_whether_they_came_in_time() {
         );
         let ids = texts(&mut world, &append);
         world.once(&["--min-age", "0s"], 0);
-        let skip = code("outboxd skip ID").replace("ID", &ids[0]);
+        let skip = code("outboxd skip event:ID").replace("ID", &ids[0]);
         assert_eq!(run_in_shell(&skip, &[("DATABASE_URL", &world.database.url)]).code, Some(exit_code));
         let update = code("update event_outbox").replace("ID", &ids[1]);
         assert_eq!(world.client.execute(&update, &[]).unwrap(), changed);
