@@ -19,8 +19,6 @@ pub(crate) mod split;
 mod table;
 mod verdict;
 
-use std::iter::once;
-
 use crate::config::read::Input;
 use crate::config::settings::{Settings, part};
 use crate::error::finding::{Finding, State};
@@ -123,7 +121,8 @@ pub(crate) fn check(subject: &Subject) -> Report {
     let of_routes = routes.iter().filter_map(Routed::finding);
     match other_routes {
         Some(other) => {
-            findings.extend(once(other.for_check()).chain(of_routes.map(routing::beside_other_routes)))
+            findings.push(other.for_check(kinds.as_ref().is_some_and(|kinds| !kinds.is_empty())));
+            findings.extend(of_routes.map(routing::beside_other_routes));
         }
         None => findings.extend(of_routes),
     }

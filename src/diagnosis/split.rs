@@ -217,10 +217,10 @@ impl OtherRoutes {
         Some(Self { warning: Finding::warning("routes", text, remedy), are_unknown: true })
     }
 
-    /// Returns the finding of `check`. Unknown routes are an error there, because a deployment that has lost its
-    /// configuration looks the same, and its relay would send each event to the wrong place.
-    pub(super) fn for_check(self) -> Finding {
-        if !self.are_unknown {
+    /// Returns the finding of `check`. Unknown routes are an error if events wait, because their destinations stay
+    /// unchecked. A deployment that has lost its configuration looks the same, and would send them to the wrong place.
+    pub(super) fn for_check(self, has_events: bool) -> Finding {
+        if !self.are_unknown || !has_events {
             return self.warning;
         }
         let remedy = self.warning.steps.clone().then("if you have removed all routes, stop that relay first");

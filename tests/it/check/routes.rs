@@ -204,6 +204,7 @@ fn shown_route(world: &World) -> (String, serde_json::Value) {
 fn without_routes_check_and_show_do_not_guess_those_of_a_running_relay() {
     let mut world = World::new();
     let relay = relay_with_route(&world, &world.queue());
+    Told::of(&world, &[]).ends(0).is("routes", "warning", &["are not known"]);
     world.insert("password.reset", "{}");
 
     // A deployment that has lost its configuration looks the same, so `check` must not pass.
