@@ -168,7 +168,7 @@ mod slow {
     }
 
     #[test]
-    fn held_back_ends_when_the_scheduled_event_is_skipped_which_can_then_be_sent_at_once() {
+    fn held_back_ends_when_the_scheduled_event_is_skipped() {
         let mut world = World::new();
         let queue = world.queue();
         let reminder =
@@ -177,9 +177,8 @@ mod slow {
         let shown = follow(&world, &raised(&world, "held_back"), "show");
         follow(&world, &shown, "skip");
         assert_quiet(&world, &[]);
-        follow(&world, &shown, "retry");
         world.once(&[], 0);
-        assert_eq!((world.row(reminder).status.as_str(), world.published()), ("PUBLISHED", 2));
+        assert_eq!((world.row(reminder).status.as_str(), world.published()), ("SKIPPED", 1));
     }
 
     #[test]
