@@ -162,26 +162,30 @@ select
     coalesce((select count(*) from outboxd_newest) >= $rows_max, false) as more
 from outboxd_counted
 
+-- part: released_at
+-- Yields the time at which a finished row stopped blocking its key. available_at has the end of a back-off, a scheduled
+-- time, or the time of a `retry` or `skip`. A row that was skipped before its time has that of the skip in last_retried_at.
+case when available_at <= statement_timestamp() then available_at when status::text = 'SKIPPED' then last_retried_at end
+
 -- name: heads_due_for
 -- Returns the longest time for which the first unfinished event of an ordering key has been due, and that event's id.
 -- Only rows with an id of at least $head are considered.
--- The time during which the key was blocked does not count. The last block ended at the latest available_at of the
--- key's finished events, because that column has the end of a back-off, a scheduled time, or the time of a `retry` or
--- `skip`. So a key that was never blocked, and is only sent too slowly, still shows its lag.
+-- The time during which the key was blocked does not count. The last block ended at the latest `released_at` of the
+-- key's finished events. So a key that was never blocked, and is only sent too slowly, still shows its lag.
 -- Index: the primary key (no index finds a key's finished events), and the partial index on key and id. Locks: none.
 -- $head int8: a row id
 -- $before_max int8: how many rows to read before $head
 -- $after_max int8: how many rows to read from $head on
 with outboxd_nearby as (
     (
-        select id, ordering_key, status, available_at, null::timestamptz as due_at
+        select id, ordering_key, status, {released_at} as released_at, null::timestamptz as due_at
         from {table}
         where id < $head
         order by id desc
         limit $before_max
     )
     union all (
-        select id, ordering_key, status, available_at, case when status in ('WAITING', 'FAILED') and {due} then {due_since} end
+        select id, ordering_key, status, {released_at}, case when status in ('WAITING', 'FAILED') and {due} then {due_since} end
         from {table}
         where id >= $head
         order by id
@@ -195,11 +199,11 @@ outboxd_released as (
         due_at is not null as is_due,
         greatest(
             due_at,
-            max(available_at) filter (where due_at is null) over (partition by (ordering_key collate "C") order by id)
+            max(released_at) filter (where due_at is null) over (partition by (ordering_key collate "C") order by id)
         ) as due_at
     from outboxd_nearby
     where ordering_key is not null
-        and (due_at is not null or status not in ({holding}) and available_at <= statement_timestamp())
+        and (due_at is not null or status not in ({holding}) and released_at is not null)
 )
 select greatest({age due_at}, 0) as due_for, id::bigint
 from (
