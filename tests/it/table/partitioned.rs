@@ -289,12 +289,13 @@ mod slow {
 
     #[test]
     fn a_claim_and_a_command_try_again_when_a_row_changes_partition() {
-        for (arguments, status, count) in
-            [(&["once"][..], "PUBLISHED", 5), (&["skip", "--all"], "SKIPPED", 2)]
+        // The skip comes too late for the three events that are published meanwhile.
+        for (arguments, code, status, count) in
+            [(&["once"][..], 0, "PUBLISHED", 5), (&["skip", "--all"], 75, "SKIPPED", 2)]
         {
             let mut world = beside_moving_rows(|database, broker, _| {
                 let output = Proc::run(OUTBOXD, arguments, &servers_env(database, broker), DEADLINE);
-                assert!(output.code == Some(0) && !output.stderr.contains("40001"), "{output:?}");
+                assert!(output.code == Some(code) && !output.stderr.contains("40001"), "{output:?}");
             });
             assert_eq!(world.count(status), count);
         }
