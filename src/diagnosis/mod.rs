@@ -108,21 +108,24 @@ pub(crate) fn check(subject: &Subject) -> Report {
         findings.extend(table::or_failure(item::SOURCE, sources::check(settings, kinds)));
     }
 
-    let knows_routes = subject.has_routing && other_routes.as_ref().is_none_or(|other| !other.are_unknown);
     let mut routes = Vec::new();
-    if knows_routes {
+    if subject.has_routing {
         let kinds = kinds.as_deref().unwrap_or_default();
         findings.extend(routing::dropping(settings, kinds));
         routes = routing::destinations(settings, kinds);
     }
     if *has_broker {
-        findings.extend(broker::check(settings, knows_routes.then_some(&mut routes), kinds.is_some()));
+        findings.extend(broker::check(settings, subject.has_routing.then_some(&mut routes), kinds.is_some()));
     }
-    let of_routes = routes.iter().filter_map(Routed::finding);
+    let of_routes: Vec<_> = routes.iter().filter_map(Routed::finding).collect();
     match other_routes {
+        Some(other) if other.are_unknown => {
+            findings.push(other.for_check(of_routes.iter().any(Finding::is_error)));
+            routes.clear();
+        }
         Some(other) => {
-            findings.push(other.for_check(kinds.as_ref().is_some_and(|kinds| !kinds.is_empty())));
-            findings.extend(of_routes.map(routing::beside_other_routes));
+            findings.push(other.warning);
+            findings.extend(of_routes.into_iter().map(routing::beside_other_routes));
         }
         None => findings.extend(of_routes),
     }

@@ -217,14 +217,17 @@ impl OtherRoutes {
         Some(Self { warning: Finding::warning("routes", text, remedy), are_unknown: true })
     }
 
-    /// Returns the finding of `check`. Unknown routes are an error if events wait, because their destinations stay
-    /// unchecked. A deployment that has lost its configuration looks the same, and would send them to the wrong place.
-    pub(super) fn for_check(self, has_events: bool) -> Finding {
-        if !self.are_unknown || !has_events {
-            return self.warning;
+    /// Returns the finding of `check` for unknown routes. It is an error if the default route leads nowhere for a
+    /// waiting event, because a deployment that has lost its configuration looks the same.
+    pub(super) fn for_check(self, is_default_unusable: bool) -> Finding {
+        let Self { warning, .. } = self;
+        if !is_default_unusable {
+            return warning;
         }
-        let remedy = self.warning.steps.clone().then("if you have removed all routes, stop that relay first");
-        self.warning.with_remedy(remedy).fatal_if(true)
+        let text =
+            format!("{}; a relay without those routes could not send the events that wait", warning.text);
+        let remedy = warning.steps.clone().then("if you have removed all routes, stop that relay first");
+        Finding { text, ..warning }.with_remedy(remedy).fatal_if(true)
     }
 }
 

@@ -201,19 +201,26 @@ fn shown_route(world: &World) -> (String, serde_json::Value) {
 }
 
 #[test]
+fn without_routes_check_only_warns_while_the_default_route_suits_the_waiting_events() {
+    let mut world = World::new();
+    let _relay = relay_with_route(&world, &world.queue());
+    world.insert_with(&world.queue(), "{}", "available_at", "now() + interval '30 days'");
+    Told::of(&world, &[]).ends(0).is("routes", "warning", &["are not known"]);
+}
+
+#[test]
 fn without_routes_check_and_show_do_not_guess_those_of_a_running_relay() {
     let mut world = World::new();
     let relay = relay_with_route(&world, &world.queue());
-    Told::of(&world, &[]).ends(0).is("routes", "warning", &["are not known"]);
     world.insert("password.reset", "{}");
 
     // A deployment that has lost its configuration looks the same, so `check` must not pass.
+    let told = Told::of(&world, &[]);
+    told.ends(78).is("routes", "error", &["has different routes", "are not known"]).lacks("route");
+    assert_eq!(told.document["routes"], json!([]));
     let no_broker = format!("amqp://127.0.0.1:{}", free_port());
-    for amqp_url in [&world.amqp_url, &no_broker] {
-        let told = Told::of(&world, &["--amqp-url", amqp_url]);
-        told.ends(78).is("routes", "error", &["has different routes", "are not known"]).lacks("route");
-        assert_eq!(told.document["routes"], json!([]));
-    }
+    Told::of(&world, &["--amqp-url", &no_broker]).ends(69).is("routes", "warning", &["are not known"]);
+
     let (text, route) = shown_route(&world);
     assert!(text.contains("has different routes") && !text.contains("routing key"), "{text}");
     assert_eq!(route, json!(null));
