@@ -59,7 +59,7 @@ fn look(outbox: &mut Outbox, settings: &Settings, late_after: Duration) -> Resul
             ));
         }
     }
-    Ok(finding(&untouched, "rows that this role cannot read, and that no relay has touched"))
+    Ok(finding(&untouched, "rows that this role cannot read, and that no relay seems to poll"))
 }
 
 /// Returns the schemas in which a table with the outbox's name is a source, so that this relay sends its events.

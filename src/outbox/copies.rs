@@ -21,7 +21,7 @@ pub(crate) struct Surroundings {
 /// A copy that may hold forgotten events.
 pub(crate) struct SuspectCopy {
     pub(crate) table: TableName,
-    /// If this is false, the server's statistics show rows that no relay has touched.
+    /// If this is false, the server's statistics show rows that no relay seems to poll.
     pub(crate) is_readable: bool,
 }
 

@@ -218,8 +218,8 @@ fn explain_undecided(audited: &Audited) {
         print::error(format_args!(
             "{count} may be missing, such as {examples}: the consumer had handled no event of their type and \
              destination before, so only its queue's bindings can tell; name its types with --type, and if \
-             the routing key varies within a type, its binding keys with --routing-key; if the exchange \
-             varies within a type, give only --routing-key"
+             the routing key varies within a type, its binding keys with --routing-key; if the queue \
+             is bound to only some of a type's exchanges, give --routing-key without --type"
         ));
     }
     if audited.maybe_missing > 0 {
