@@ -22,6 +22,7 @@ use crate::event::Row;
 use crate::event::{Attempt, Reason};
 use crate::route::placeholders::{expand, sample};
 
+use super::secret::{SECRET, has_mark};
 use super::{FRAME_MAX, Message, SHORT_STRING_MAX, check_frame, headers};
 
 const PLACEHOLDERS: [&str; 5] = ["event_id", "event_uuid", "event_type", "ordering_key", "created_at"];
@@ -29,7 +30,13 @@ const PAYLOAD: &str = "payload";
 
 /// Parses and validates a route's `headers` from JSON text.
 pub(crate) fn parse_headers(json: &str) -> Result<Map<String, Value>, String> {
-    let headers = headers::parse(&Headers::Json(json.into()))?;
+    let stored = Headers::Json(json.into());
+    if has_mark(&stored, SECRET) {
+        return Err(format!(
+            "a route cannot make events secret: the writer must give each event the header {SECRET}"
+        ));
+    }
+    let headers = headers::parse(&stored)?;
     map_strings(&headers.clone().into(), &|text| sample(text, &PLACEHOLDERS, |_| ""))?;
     let message = Message { headers, ..Message::probe() };
     check_frame(&message, FRAME_MAX).map_err(Attempt::into_text)?;
@@ -167,6 +174,11 @@ mod tests {
         for bad in ["{eventId}", "{event-id}", "{ event_id }", "{event_id", "{payload}", "{payload.id}"] {
             assert!(parse_headers(&format!(r#"{{"a": [{{"b": "{bad}"}}]}}"#)).is_err(), "{bad}");
         }
+    }
+
+    #[test]
+    fn a_route_cannot_have_the_mark_of_a_secret_event() {
+        assert!(parse_headers(r#"{"X-Outboxd-Secret": true}"#).unwrap_err().contains("the writer must"));
     }
 
     #[test]

@@ -8,6 +8,7 @@ use serde_json::{Map, Value};
 use crate::event::Attempt;
 use crate::event::{Headers, Outcome};
 
+use super::secret::{SECRET, is_mark};
 use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX, parse_exactly, properties};
 
 /// The largest frame that we negotiate, in bytes; RabbitMQ's default.
@@ -24,7 +25,7 @@ pub const HEADERS_TEXT_MAX: usize = 8 * FRAME_MAX as usize;
 /// quadratically with this number (measured: 0.1 s for 2,000, 6 s for 14,000).
 pub(super) const VALUES_MAX: usize = 2_000;
 
-/// Parses the stored headers. The error says why no message can carry them.
+/// Parses the stored headers, and drops the mark of a secret event. The error says why no message can carry them.
 pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
     let json = match stored {
         Headers::None => return Ok(Map::new()),
@@ -34,7 +35,10 @@ pub(super) fn parse(stored: &Headers) -> Result<Map<String, Value>, String> {
         Headers::Json(text) => parse_exactly(text).map_err(|_| "headers are not readable as JSON")?,
     };
     match json {
-        Value::Object(headers) => check(&headers).map(|()| headers),
+        Value::Object(mut headers) => {
+            headers.retain(|name, _| !is_mark(name, SECRET));
+            check(&headers).map(|()| headers)
+        }
         Value::Null => Ok(Map::new()),
         _ => Err("headers are not a JSON object".into()),
     }

@@ -6,6 +6,7 @@ mod headers;
 mod limits;
 mod numbers;
 pub mod properties;
+pub(crate) mod secret;
 
 use serde_json::{Map, Value};
 
@@ -22,6 +23,7 @@ pub(crate) use headers::{check_frame, headers_size};
 pub(crate) use limits::expiration_ms;
 pub use limits::{EXCHANGE_MAX, SHORT_STRING_MAX};
 pub(crate) use numbers::parse_exactly;
+pub use secret::{ERASED, SECRET};
 
 /// The `app_id` of every message.
 pub const APP_ID: &str = "outboxd";
@@ -60,6 +62,9 @@ impl Message {
     pub(crate) fn of(event: &Row, payload: Payload, routing: &RouteTable) -> Result<Self, Attempt> {
         if let Some(why) = &event.unreadable {
             return Err(Attempt::invalid(why.clone()));
+        }
+        if secret::has_mark(&event.headers, ERASED) {
+            return Err(Attempt::invalid("its secret payload has been erased; append a new event instead"));
         }
 
         let route = routing.route(&event.event_type);

@@ -10,7 +10,7 @@
 use serde::de::IgnoredAny;
 use serde_json::{Map, Value};
 
-use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SHORT_STRING_MAX};
+use super::{APP_ID, Message, POSSIBLE_DUPLICATE, SECRET, SHORT_STRING_MAX};
 use crate::error::finding::Finding;
 use crate::route;
 
@@ -106,7 +106,7 @@ impl Message {
                 "event {} has the header {name:?}, which sets no property and is sent as it is",
                 self.message_id
             ),
-            format!("the reserved headers are {}", RESERVED.join(", ")),
+            format!("the reserved headers are {}, {SECRET}", RESERVED.join(", ")),
         ))
     }
 }

@@ -271,3 +271,23 @@ fn the_reason_and_the_cause_of_a_refusal_can_be_read_back_from_its_text() {
         assert_eq!(Some(last_error::reason(&text)), reason, "{text}");
     }
 }
+
+#[test]
+fn the_mark_of_a_secret_event_is_not_sent_in_any_spelling_or_with_any_value() {
+    let too_many = format!("[{}0]", "0,".repeat(VALUES_MAX));
+    for name in ["x-outboxd-secret", "X-Outboxd-Secret", "X_OUTBOXD_SECRET"] {
+        for value in ["true", "false", "null", &too_many] {
+            let message = encoded(&with_headers(&format!(r#"{{"{name}": {value}, "a": 1}}"#))).unwrap();
+            assert_eq!(Vec::from_iter(message.headers.keys()), ["a"], "{name}");
+        }
+    }
+    let warning = encoded(&with_headers(r#"{"x-outboxd-secrets": 1}"#)).unwrap().misspelt_header().unwrap();
+    assert!(warning.to_string().ends_with(SECRET), "{warning}");
+}
+
+#[test]
+fn an_erased_event_is_invalid() {
+    let outcome = encoded(&with_headers(r#"{"x-outboxd-erased": null}"#));
+    assert!(matches!(&outcome, Err(Outcome::Invalid(why)) if why.contains("erased")), "{outcome:?}");
+    assert!(encoded(&with_headers(r#"{"a": {"x-outboxd-erased": "x-outboxd-erased"}}"#)).is_ok());
+}
