@@ -8,7 +8,7 @@ use chrono::{DateTime, Utc};
 use serde_json::{Map, Value};
 
 use crate::event::Outcome;
-use crate::message::{EXCHANGE_MAX, FRAME_MAX, SHORT_STRING_MAX, headers_size, properties};
+use crate::message::{EXCHANGE_MAX, FRAME_MAX, SECRET, SHORT_STRING_MAX, headers_size, properties};
 
 /// The maximum length of an ordering key, in bytes. The table has the same limit, so that the key fits into its index.
 const ORDERING_KEY_MAX: usize = 1024;
@@ -57,6 +57,8 @@ pub struct NewEvent {
     pub(crate) ordering_key: Option<String>,
     pub(crate) is_ordered: bool,
     pub(crate) headers: Option<Value>,
+    /// If this is true, [`NewEvent::headers`] restores the header that marks the event as secret.
+    is_secret: bool,
     pub(crate) exchange: Option<String>,
     pub(crate) routing_key: Option<String>,
     pub(crate) expires_in: Option<Duration>,
@@ -90,6 +92,7 @@ impl NewEvent {
             ordering_key: None,
             is_ordered: false,
             headers: None,
+            is_secret: false,
             exchange: None,
             routing_key: None,
             expires_in: None,
@@ -148,9 +151,23 @@ impl NewEvent {
     }
 
     /// Sets all headers at once, from a JSON object. This replaces all earlier headers, including the ones in which
-    /// [`NewEvent::priority`] and the other message properties are stored.
+    /// [`NewEvent::priority`] and the other message properties are stored. A [secret](NewEvent::secret) event
+    /// stays secret.
     pub fn headers(self, headers: impl Into<Value>) -> Self {
-        Self { headers: Some(headers.into()), ..self }
+        let event = Self { headers: Some(headers.into()), ..self };
+        if event.is_secret { event.secret() } else { event }
+    }
+
+    /// Marks the payload as a secret, such as the token of a password reset. The mark is stored as the header
+    /// `x-outboxd-secret`, and is not sent. Default: the event is not secret.
+    ///
+    /// No command shows a secret payload. A relay erases it from the table once the event is PUBLISHED, EXPIRED or
+    /// SKIPPED, or is DEAD and past its deadline. The event can then be neither retried nor replayed. Its other values,
+    /// such as its headers, are neither hidden nor erased.
+    ///
+    /// Set a deadline with [`NewEvent::expires_in`] too, or the payload stays for as long as the event cannot be sent.
+    pub fn secret(self) -> Self {
+        Self { is_secret: true, ..self.header(SECRET, true) }
     }
 
     /// Sets the message's priority, which is stored as the header `x-outboxd-priority`. The priority affects the order

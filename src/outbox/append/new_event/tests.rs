@@ -27,6 +27,20 @@ fn the_header_method_sets_one_header_while_the_headers_method_replaces_all() {
 }
 
 #[test]
+fn an_event_stays_secret_in_any_order_of_the_setters() {
+    let new = || NewEvent::new("t");
+    for event in [
+        new().secret().headers(json!({"a": 1})),
+        new().headers(json!({"a": 1})).secret(),
+        new().secret().header("a", 1).payload("x"),
+        new().headers(json!([])).secret().headers(Value::Null).headers(json!({"a": 1})),
+    ] {
+        assert_eq!(event.headers, Some(json!({"a": 1, "x-outboxd-secret": true})));
+    }
+    assert!(new().secret().headers(json!([])).check().is_err());
+}
+
+#[test]
 fn an_unsendable_event_is_rejected_with_an_error_that_names_the_field() {
     let new = || NewEvent::new("t");
     let long = |length: usize| "x".repeat(length);
