@@ -11,6 +11,8 @@ SECONDS_MAX ?= 60
 # Where rustup puts cargo, for a shell that was not told.
 export PATH := $(PATH):$(if $(CARGO_HOME),$(CARGO_HOME)/bin:)$(HOME)/.cargo/bin
 CARGO ?= cargo
+# The tests and the demo start their own servers, to which a developer's PGSSLMODE and the like must not apply.
+unexport $(filter PG%,$(.VARIABLES))
 
 # These targets start servers or make sockets, which cannot work in every TMPDIR.
 WITH_SOCKETS = check test test-slow test-release coverage poll-sql compat chaos chaos-cluster chaos-mutants interop demo servers page pictures matrix bench dist-check
