@@ -29,7 +29,7 @@ fn each_client_library_is_used_only_in_its_own_modules() {
         ("env_logger::", &["cli/"]),
         ("signal_hook::", &["cli/"]),
         ("httparse::", &["monitoring/"]),
-        ("std::env::", &["cli/", "main.rs"]),
+        ("std::env::", &["cli/", "main.rs", "config/environment.rs"]),
     ];
     let mut crossings = Vec::new();
     for source in sources() {
@@ -58,8 +58,8 @@ fn pure_modules_use_no_io_and_no_clock() {
         "relay/report/summary.rs",
         "cli/logging/format.rs",
     ];
-    // Secrets and certificates are read anew for each login.
-    let exceptions = ["config/secret/", "config/tls.rs"];
+    // Secrets and certificates are read anew for each login. The builder obeys libpq's demands for TLS.
+    let exceptions = ["config/secret/", "config/tls.rs", "config/environment.rs"];
     let effects = [
         "std::env::",
         "std::fs::",

@@ -15,6 +15,7 @@ use super::invocation::{self, Process};
 use super::logging;
 use super::mangled;
 use super::secrets::{self, why};
+use crate::config::environment::home_files;
 use crate::config::read::Input;
 use crate::config::{
     Given, LogFormat, Origin, Problem, Problems, SETTINGS, Setting, exposed_flags, is_ignored_variable,
@@ -76,7 +77,8 @@ pub(super) struct Gathered {
 
 /// Collects the values of all settings. From then on, suggested commands are written so that they find the same values.
 pub(super) fn gather(command: &str, matches: &ArgMatches, environment: &Environment) -> Gathered {
-    let gathered = collect(Path::new(ETC), command, matches, environment);
+    let mut gathered = collect(Path::new(ETC), command, matches, environment);
+    gathered.input.given.extend(home_files());
     INVOCATION.get_or_init(|| gathered.invocation(matches, environment));
     gathered
 }
@@ -466,8 +468,7 @@ mod tests {
         let used = |database: &Database| -> Vec<(&str, String)> {
             database.fallbacks.iter().map(|it| (it.variable(), it.value().expose().into())).collect()
         };
-        let config =
-            read(&[("PGHOST", "h"), ("PGUSER", ""), ("HOME", "/home/app"), ("PGSERVICE", "x")]).unwrap();
+        let config = read(&[("PGHOST", "h"), ("PGUSER", ""), ("HOME", "/home/app"), ("PGTZ", "x")]).unwrap();
         assert_eq!(config.url.expose(), "");
         assert_eq!(used(&config), [("PGHOST", "h".into()), ("PGPASSFILE", "/home/app/.pgpass".into())]);
         let config = read(&[("DATABASE_URL", "postgres://h"), ("HOME", "/x"), ("PGPASSFILE", "/y")]).unwrap();
@@ -578,6 +579,18 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn a_suggested_command_keeps_the_demands_for_tls_and_shows_no_certificate() {
+        let etc = Etc::with_production_in("staging.toml");
+        let config = ("OUTBOXD_CONFIG", &*etc.path("staging.toml"));
+        for (name, value) in [("PGSSLMODE", "require"), ("PGREQUIRESSL", "1"), ("PGSSLROOTCERT", "/ca.pem")] {
+            let command = etc.suggested(&[config, (name, value)]);
+            assert!(command.starts_with(&format!("{name}={value} outboxd list")), "{command}");
+        }
+        let command = etc.suggested(&[config, ("PGSSLROOTCERT", "-----BEGIN CERTIFICATE-----")]);
+        assert!(command.starts_with("PGSSLROOTCERT=") && !command.contains("BEGIN"), "{command}");
     }
 
     #[test]

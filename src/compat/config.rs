@@ -54,7 +54,9 @@ impl Config {
     pub fn new(database_url: &str, amqp_url: &str) -> Result<Self, Problems> {
         let given =
             |name: &str, value: &str| Given { name: name.into(), value: value.into(), origin: Origin::Code };
-        Self::from_given(&[given("database_url", database_url), given("amqp_url", amqp_url)], &[])
+        let mut all = vec![given("database_url", database_url), given("amqp_url", amqp_url)];
+        all.extend(crate::config::environment::demands());
+        Self::from_given(&all, &[])
     }
 
     /// Parses every setting. Code overrides flags, flags override the environment, the environment overrides the file,

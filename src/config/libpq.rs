@@ -1,9 +1,17 @@
 //! Lists libpq's `PG*` variables, which supply the connection parameters that the database's URL omits. This file
-//! neither reads the environment nor interprets the values; `url/database` interprets them.
+//! neither reads the environment nor interprets the values; `url/database` interprets them, and refuses a demand that
+//! outboxd cannot meet.
 
 use super::Secret;
 
-/// The supported variables, each with libpq's keyword for the same parameter (PostgreSQL's manual, 34.15).
+/// libpq trusts only the CAs in this file, unless `sslrootcert` names others. If the file exists, its path is passed on
+/// like a variable of this name.
+pub(super) const HOME_ROOT: &str = "~/.postgresql/root.crt";
+
+/// libpq refuses the certificates that this file lists as revoked. It is passed on like [`HOME_ROOT`].
+pub(super) const HOME_CRL: &str = "~/.postgresql/root.crl";
+
+/// The variables that outboxd reads, each with libpq's keyword for the same parameter (PostgreSQL's manual, 34.15).
 const VARIABLES: &[(&str, &str)] = &[
     ("PGHOST", "host"),
     ("PGPORT", "port"),
@@ -21,35 +29,57 @@ const VARIABLES: &[(&str, &str)] = &[
     ("PGSSLSNI", "sslsni"),
     ("PGCHANNELBINDING", "channel_binding"),
     ("PGTARGETSESSIONATTRS", "target_session_attrs"),
+    ("PGHOSTADDR", "hostaddr"),
+    ("PGSERVICE", "service"),
+    ("PGREQUIRESSL", "requiressl"),
+    ("PGSSLNEGOTIATION", "sslnegotiation"),
+    ("PGSSLMINPROTOCOLVERSION", "ssl_min_protocol_version"),
+    ("PGSSLCERTMODE", "sslcertmode"),
+    ("PGSSLCRL", "sslcrl"),
+    ("PGSSLCRLDIR", "sslcrldir"),
+    ("PGGSSENCMODE", "gssencmode"),
+    ("PGREQUIREAUTH", "require_auth"),
+    ("PGREQUIREPEER", "requirepeer"),
+    // These two keywords are outboxd's own, and no URL can name them.
+    (HOME_ROOT, "default_sslrootcert"),
+    (HOME_CRL, "default_sslcrl"),
 ];
 
-/// The variables that affect a libpq connection but that outboxd does not support.
-const IGNORED: &[&str] = &[
-    "PGHOSTADDR",
-    "PGSERVICE",
-    "PGSERVICEFILE",
+/// These variables affect a libpq connection, but make it no safer. outboxd does not support them.
+const IGNORED: &[&str] = &["PGSERVICEFILE", "PGSSLMAXPROTOCOLVERSION", "PGTZ"];
+
+/// These variables only make libpq insist on TLS, and a machine may set them for all users.
+const MACHINE_WIDE: &[&str] = &["PGREQUIRESSL", "PGSSLCERTMODE", "PGSSLNEGOTIATION"];
+
+/// libpq refuses these variables if they are empty, and so does outboxd, because a template may have lost a demand.
+pub(super) const NEVER_EMPTY: &[&str] = &["PGSSLMODE", "PGCHANNELBINDING"];
+
+/// With these variables, libpq encrypts or verifies more than the URL asks for. A service may set any parameter.
+pub(crate) const DEMANDING_VARIABLES: &[&str] = &[
+    "PGSSLMODE",
+    "PGREQUIRESSL",
+    "PGSSLROOTCERT",
+    "PGCHANNELBINDING",
+    "PGSSLNEGOTIATION",
+    "PGSSLMINPROTOCOLVERSION",
+    "PGSSLCERTMODE",
     "PGSSLCRL",
     "PGSSLCRLDIR",
+    "PGGSSENCMODE",
     "PGREQUIREAUTH",
     "PGREQUIREPEER",
-    "PGSSLMINPROTOCOLVERSION",
-    "PGSSLMAXPROTOCOLVERSION",
-    "PGGSSENCMODE",
-    "PGTZ",
+    "PGSERVICE",
 ];
-
-/// outboxd ignores these variables too. They only make libpq insist on TLS, and a machine may set them for all users.
-const IGNORED_TLS_DEMANDS: &[&str] = &["PGREQUIRESSL", "PGSSLCERTMODE", "PGSSLNEGOTIATION"];
 
 /// Returns whether libpq uses this environment variable while outboxd ignores it. The program warns about such
 /// variables.
 pub fn is_ignored_variable(name: &str) -> bool {
-    IGNORED.contains(&name) || IGNORED_TLS_DEMANDS.contains(&name)
+    IGNORED.contains(&name)
 }
 
 /// Returns whether this variable suggests that the user means a database other than that of the packaged service.
 pub(crate) fn suggests_own_database(name: &str) -> bool {
-    is_libpq_variable(name) || IGNORED.contains(&name)
+    (is_libpq_variable(name) || IGNORED.contains(&name)) && !MACHINE_WIDE.contains(&name)
 }
 
 /// A `PG*` variable with its value, which is used if the database's URL omits that parameter.
@@ -61,7 +91,7 @@ pub struct Fallback {
 }
 
 impl Fallback {
-    /// Creates the fallback, or returns `None` if `variable` is not a supported `PG*` variable.
+    /// Creates the fallback, or returns `None` if `variable` is not a `PG*` variable that outboxd reads.
     pub fn new(variable: &str, value: Secret) -> Option<Self> {
         let (variable, keyword) = VARIABLES.iter().find(|(name, _)| *name == variable)?;
         Some(Self { variable, keyword, value })
@@ -83,7 +113,7 @@ impl Fallback {
     }
 }
 
-/// Returns whether `name` is a `PG*` variable that outboxd supports.
+/// Returns whether `name` is a `PG*` variable that outboxd reads.
 pub fn is_libpq_variable(name: &str) -> bool {
     VARIABLES.iter().any(|(variable, _)| *variable == name)
 }

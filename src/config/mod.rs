@@ -9,6 +9,7 @@
 //
 // `Config` and its parts are hidden, and stay for existing programs.
 
+pub(crate) mod environment;
 mod libpq;
 pub(crate) mod read;
 pub(crate) mod secret;
@@ -28,7 +29,7 @@ use crate::route::{Destination, Route};
 pub use crate::route::Unroutable;
 #[doc(hidden)]
 pub use libpq::Fallback;
-pub(crate) use libpq::suggests_own_database;
+pub(crate) use libpq::{DEMANDING_VARIABLES, suggests_own_database};
 #[doc(hidden)]
 pub use libpq::{is_ignored_variable, is_libpq_variable};
 pub use read::Builder;

@@ -6,8 +6,8 @@ use std::path::{Path, PathBuf};
 use super::Process;
 use crate::cli::installed::{STORE, Service, may_exist};
 use crate::config::settings::given::effective;
-use crate::config::url::may_be_secret;
-use crate::config::{Origin, Setting};
+use crate::config::url::{is_file_content, may_be_secret};
+use crate::config::{DEMANDING_VARIABLES, Origin, Setting};
 use crate::error::remedy::Variable;
 
 /// These variables decide which server, database or schema a URL leads to, if the URL leaves that open.
@@ -36,9 +36,14 @@ pub(super) fn assignments(process: &Process<'_>, urls: &[&Setting]) -> Vec<Varia
             .extend(locations.iter().filter_map(|(url, location)| url_assignment(process, url, location)));
     }
     if finds_other_url || has_lasting_database_url(process) {
-        assignments.extend(LIBPQ_VARIABLES.iter().filter_map(|name| libpq_assignment(process, name)));
+        assignments.extend(libpq_variables().filter_map(|name| libpq_assignment(process, name)));
     }
     assignments
+}
+
+/// Returns the variables without which a command could reach another outbox, or reach this one less safely.
+fn libpq_variables() -> impl Iterator<Item = &'static str> {
+    LIBPQ_VARIABLES.into_iter().chain(DEMANDING_VARIABLES.iter().copied())
 }
 
 fn location_of(process: &Process<'_>, url: &Setting) -> Option<UrlLocation> {
@@ -77,7 +82,7 @@ fn finds_other_url(process: &Process<'_>, url: &Setting, location: &UrlLocation)
         service.url_files(process.etc, url.name).into_iter().find(|path| may_exist(path))
     });
     // Even the same URL may lead elsewhere without the variables that complete it.
-    let has_libpq = LIBPQ_VARIABLES.iter().any(|name| process.variable(name).is_some());
+    let has_libpq = libpq_variables().any(|name| process.variable(name).is_some());
     is_in_file || stored.is_some_and(|path| has_libpq || *location != UrlLocation::File(path))
 }
 
@@ -106,7 +111,8 @@ fn url_assignment(process: &Process<'_>, url: &Setting, location: &UrlLocation) 
 
 fn libpq_assignment(process: &Process<'_>, name: &str) -> Option<Variable> {
     let value = process.variable(name)?;
-    Some(if name == "PGOPTIONS" || may_be_secret(value) { required(name) } else { assigned(name, value) })
+    let is_hidden = name == "PGOPTIONS" || may_be_secret(value) || is_file_content(value);
+    Some(if is_hidden { required(name) } else { assigned(name, value) })
 }
 
 fn assigned(name: &str, value: &str) -> Variable {

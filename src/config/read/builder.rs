@@ -6,9 +6,9 @@ use std::time::Duration;
 use humantime::format_duration;
 
 use super::Input;
-use crate::config::OnDead;
 use crate::config::settings::form::with_unit;
 use crate::config::settings::{Given, NewRoute, Origin, Problems, Settings, Source};
+use crate::config::{OnDead, environment};
 
 /// Builds [`Settings`]. Get one from [`Settings::builder`].
 ///
@@ -172,9 +172,13 @@ impl Builder {
     /// Validates the values that were given to this builder, and returns the settings. This asks no server, and does
     /// not notice a route that an earlier one hides. A missing exchange, queue or binding shows when an event is sent.
     ///
+    /// Where the database's URL is silent, this reads libpq's demands for TLS, such as `PGSSLMODE=verify-full` and
+    /// `~/.postgresql/root.crt`. They can only make a session safer: `PGSSLMODE=disable` and `PGHOST` have no effect.
+    ///
     /// # Errors
-    /// The error lists the invalid values, up to 50.
-    pub fn build(self) -> Result<Settings, Problems> {
+    /// The error lists the invalid values, up to 50, and a demand of libpq that outboxd cannot meet.
+    pub fn build(mut self) -> Result<Settings, Problems> {
+        self.input.given.extend(environment::demands());
         self.input.read_over(self.base).all()
     }
 }

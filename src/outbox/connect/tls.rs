@@ -3,6 +3,7 @@
 use std::future::Future;
 use std::pin::Pin;
 
+use native_tls::Protocol;
 use postgres::Socket;
 use postgres::tls::{MakeTlsConnect, TlsConnect};
 use postgres_native_tls::{MakeTlsConnector, TlsConnector, TlsStream};
@@ -37,6 +38,7 @@ fn connector(tls: &TlsOptions) -> error::Result<native_tls::TlsConnector> {
     builder
         .danger_accept_invalid_certs(tls.mode < TlsMode::VerifyCa)
         .danger_accept_invalid_hostnames(tls.mode < TlsMode::VerifyFull)
+        .min_protocol_version(Some(if tls.needs_tls_1_3 { Protocol::Tlsv13 } else { Protocol::Tlsv12 }))
         .use_sni(tls.sni);
     postgres_native_tls::set_postgresql_alpn(&mut builder);
     if let RootCertificates::File(path) = &tls.root {

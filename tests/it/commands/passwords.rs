@@ -50,7 +50,8 @@ fn child_runs(folder: &Folder) -> bool {
 fn a_background_process_of_a_password_command_is_neither_awaited_nor_killed() {
     let (folder, world) = (Folder::new(), World::new());
     let command = with_child(&folder, "true");
-    ends(0, &["list", "--database-password-command", &command], &database_env(&world.database.url));
+    let url = format!("{}?sslmode=disable", world.database.url);
+    ends(0, &["list", "--database-password-command", &command], &database_env(&url));
     assert!(child_runs(&folder));
 }
 

@@ -21,7 +21,7 @@ impl Guarded {
         let server = Postgres::start(&PostgresOptions { hba, ..PostgresOptions::default() });
         let mut world = World::on(server.database_from("outbox", init), Servers::shared().amqp_url());
         world.sql("create role app login; grant all on event_outbox to app");
-        let url = world.database.url_as("app");
+        let url = format!("{}?sslmode=disable", world.database.url_as("app"));
         Guarded { queue: world.queue(), world, url, _server: server }
     }
 
@@ -76,7 +76,8 @@ fn files_are_read_again(guarded: &mut Guarded) {
 
 fn the_listener_follows(guarded: &mut Guarded) {
     assert_eq!(guarded.world.outboxd(&["init", "--notify"]).code, Some(0));
-    let (folder, url, trusted) = (Folder::new(), guarded.url.clone(), guarded.world.database.url.clone());
+    let (folder, url) = (Folder::new(), guarded.url.clone());
+    let trusted = format!("{}?sslmode=disable", guarded.world.database.url);
     let (file, command) = (folder.path("url"), format!("cat {}", folder.path("token")));
     let sources: [&[(&str, &str)]; 3] = [
         &[("OUTBOXD_LISTEN_URL_FILE", &file), ("DATABASE_PASSWORD_COMMAND", "echo other")],

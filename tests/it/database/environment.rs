@@ -150,24 +150,17 @@ fn a_failed_database_login_says_where_the_password_came_from() {
 }
 
 #[test]
-fn an_unsupported_pg_variable_is_named_in_the_error() {
-    let output = enqueue(&[("PGSERVICE", "app"), ("PGSSLCRL", "")], 78);
-    assert_eq!(output.stderr.matches("PGSERVICE is set, and outboxd ignores it").count(), 1, "{output:?}");
-    assert!(!output.stderr.contains("PGSSLCRL") && output.stderr.contains("PGHOST"), "{output:?}");
-}
-
-/// Each of these values makes `psql` refuse a server without TLS.
-#[test]
-fn an_ignored_variable_that_demands_tls_gets_a_warning_and_does_not_stop_the_command() {
+fn a_variable_that_may_name_another_server_is_refused_unless_the_url_overrides_it() {
     let world = World::new();
     let url = ("DATABASE_URL", world.database.url.as_str());
-    for (name, value) in [("PGREQUIRESSL", "1"), ("PGSSLCERTMODE", "require"), ("PGSSLNEGOTIATION", "direct")]
-    {
-        let output = enqueue(&[url, (name, value)], 0);
-        assert!(output.stderr.contains(&format!("{name} is set, and outboxd ignores it")), "{output:?}");
+    for (name, value) in [("PGSERVICE", "app"), ("PGHOSTADDR", "127.0.0.2")] {
+        for variables in [&[(name, value)][..], &[url, (name, value)]] {
+            let output = enqueue(variables, 78);
+            assert!(output.stderr.contains(&format!("into the URL, and unset {name}")), "{output:?}");
+        }
     }
-    let output = enqueue(&[url, ("PGSSLMODE", "prefer")], 0);
-    assert!(!output.stderr.contains("ignores"), "{output:?}");
+    let with_address = format!("{}?hostaddr=127.0.0.1", url.1);
+    enqueue(&[("DATABASE_URL", &with_address), ("PGHOSTADDR", "127.0.0.2")], 0);
 }
 
 /// These tests take several seconds each, or need a user namespace.

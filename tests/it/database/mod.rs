@@ -17,6 +17,7 @@ mod poll_file;
 mod pooler;
 mod prepared;
 mod probe;
+mod psql;
 mod races;
 mod refusing;
 mod refusing_bounds;

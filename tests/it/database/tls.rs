@@ -216,20 +216,6 @@ fn the_systems_authorities_are_not_trusted_if_the_url_names_a_ca() {
 }
 
 #[test]
-fn the_root_certificate_in_the_home_folder_counts_only_if_the_url_names_it() {
-    let home = tempfile::tempdir().unwrap();
-    let root = home.path().join(".postgresql/root.crt");
-    std::fs::create_dir(root.parent().unwrap()).unwrap();
-    std::fs::copy(Certificates::make().other_ca(), &root).unwrap();
-    let url = format!("{}?sslmode=require", right().server.url(&right().database));
-    for (url, code) in [(url.clone(), 0), (format!("{url}&{}", trusting(&root)), 78)] {
-        let environment = [("DATABASE_URL", url.as_str()), ("HOME", home.path().to_str().unwrap())];
-        let output = Proc::run(OUTBOXD, &["enqueue", "x"], &environment, DEADLINE);
-        assert_eq!(output.code, Some(code), "{url}: {output:?}");
-    }
-}
-
-#[test]
 fn a_missing_client_certificate_is_reported_even_if_the_server_offers_no_tls() {
     let plain = Servers::shared().database_from("outbox", init);
     let output = enqueue(&format!("{}?sslcert=/nowhere/c&sslkey=/nowhere/k", plain.url), 78);
@@ -276,17 +262,10 @@ fn hostaddr_beside_a_socket_directory_uses_tls_if_the_url_requires_it() {
 }
 
 #[test]
-fn a_socket_directory_uses_no_tls_unless_the_url_both_has_hostaddr_and_requires_tls() {
+fn a_socket_directory_without_hostaddr_uses_no_tls() {
     // A session that tries TLS fails on these files.
     let missing = [("PGSSLCERT", "/nowhere/c"), ("PGSSLKEY", "/nowhere/k")];
-    for parameters in [
-        "hostaddr=127.0.0.1",
-        "hostaddr=127.0.0.1 sslmode=disable",
-        "hostaddr=127.0.0.1 sslmode=allow",
-        "hostaddr=127.0.0.1 sslmode=prefer",
-        "sslmode=require",
-        "sslmode=verify-full",
-    ] {
+    for parameters in ["hostaddr=127.0.0.1 sslmode=disable", "sslmode=require", "sslmode=verify-full"] {
         right().enqueue_beside_pghost(&format!("user=postgres {parameters}"), &missing, 0);
     }
 }

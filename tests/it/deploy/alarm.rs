@@ -152,9 +152,9 @@ fn the_alarm_fails_without_a_usable_url_and_never_shows_it() {
 fn the_alarm_warns_of_its_configuration_at_the_start_and_reads_a_changed_secret() {
     let (world, (url, calls), file) = (World::new(), uptime_service(), crate::world::temp_path());
     fs::write(&file, format!("{url}/old\r\n")).unwrap();
-    let variables = [("UPTIME_URL_FILE", file.to_str().unwrap()), ("PGSERVICE", "shop")];
+    let variables = [("UPTIME_URL_FILE", file.to_str().unwrap()), ("PGTZ", "UTC")];
     let mut alarm = Alarm::start(&[], &[&world.env()[..], &variables].concat());
-    alarm.process.wait_for_line("PGSERVICE is set, and outboxd ignores it", DEADLINE);
+    alarm.process.wait_for_line("PGTZ is set, and outboxd ignores it", DEADLINE);
     assert_eq!(calls.recv_timeout(DEADLINE).unwrap(), "GET /old HTTP/1.1");
     fs::write(&file, format!("{url}/new\n")).unwrap();
     alarm.end_minute();

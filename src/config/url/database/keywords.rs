@@ -32,6 +32,13 @@ const KEYWORDS: &[Spellings] = &[
     ("sslkey", &[]),
     ("sslsni", &[]),
     ("sslnegotiation", &[]),
+    ("ssl_min_protocol_version", &[]),
+    ("sslcertmode", &[]),
+    ("sslcrl", &[]),
+    ("sslcrldir", &[]),
+    ("gssencmode", &[]),
+    ("require_auth", &[]),
+    ("requirepeer", &[]),
     ("channel_binding", &[]),
     ("load_balance_hosts", &[]),
     ("tcp_user_timeout", &[]),
@@ -45,8 +52,23 @@ const KEYWORDS: &[Spellings] = &[
 ];
 
 /// The values of these keywords are words, which other drivers spell in other ways.
-const ENUM_KEYWORDS: &[&str] =
-    &["ssl", "sslmode", "sslnegotiation", "channel_binding", "target_session_attrs", "load_balance_hosts"];
+const ENUM_KEYWORDS: &[&str] = &[
+    "ssl",
+    "sslmode",
+    "sslnegotiation",
+    "channel_binding",
+    "target_session_attrs",
+    "load_balance_hosts",
+    "sslcertmode",
+    "gssencmode",
+];
+
+/// An empty value of these keywords is an error, as in libpq, because a template may have lost a demand for TLS.
+pub(super) const NEVER_EMPTY: &[&str] =
+    &["sslmode", "channel_binding", "sslnegotiation", "sslcertmode", "gssencmode"];
+
+/// An empty value of these keywords overrides their variable, as in libpq. For the others, it counts as no value.
+const EMPTY_OVERRIDES: &[&str] = &["sslcrldir", "require_auth", "requirepeer"];
 
 /// The values of [`ENUM_KEYWORDS`] that differ between drivers in more than their letter case.
 const ENUM_VALUES: &[Spellings] = &[
@@ -98,14 +120,8 @@ const IGNORED: &[&str] = &[
 ];
 
 /// These parameters are accepted only with the listed values, which describe how outboxd behaves anyway.
-const ACCEPTED_DEFAULTS: &[&str] = &[
-    "gssencmode=disable",
-    "gssencmode=prefer",
-    "sslcompression=0",
-    "sslcertmode=allow",
-    "trust_server_certificate=true",
-    "integrated_security=false",
-];
+const ACCEPTED_DEFAULTS: &[&str] =
+    &["sslcompression=0", "trust_server_certificate=true", "integrated_security=false"];
 
 /// These TLS parameters are not supported. Their error explains how to configure TLS instead.
 const UNSUPPORTED_TLS: &[&str] = &[
@@ -114,30 +130,18 @@ const UNSUPPORTED_TLS: &[&str] = &[
     "sslfactory",
     "sslfactoryarg",
     "sslhostnameverifier",
-    "sslcrl",
-    "sslcrldir",
     "sslpassword",
     "sslcompression",
-    "sslcertmode",
-    "ssl_min_protocol_version",
     "ssl_max_protocol_version",
     "requiressl",
     "trust_server_certificate",
     "check_certificate_revocation",
-    "gssencmode",
 ];
 
 /// These parameters are not supported. They are well-known names and not pieces of a password, so an error may always
 /// quote them.
-const UNSUPPORTED_OTHER: &[&str] = &[
-    "service",
-    "require_auth",
-    "requirepeer",
-    "krbsrvname",
-    "replication",
-    "integrated_security",
-    "timezone",
-];
+const UNSUPPORTED_OTHER: &[&str] =
+    &["service", "krbsrvname", "replication", "integrated_security", "timezone"];
 
 /// Returns the keyword for a parameter name in any driver's spelling, or `None` if the name is not supported.
 pub(super) fn keyword(name: &str) -> Option<&'static str> {
@@ -168,7 +172,7 @@ pub(super) fn add(
             None if is_among(&format!("{name}={value}"), ACCEPTED_DEFAULTS) => continue,
             None => return Err(unsupported(name, index, may_be_password)),
         };
-        if !value.is_empty() {
+        if !value.is_empty() || NEVER_EMPTY.contains(&keyword) || EMPTY_OVERRIDES.contains(&keyword) {
             found.insert(keyword, value);
         }
     }

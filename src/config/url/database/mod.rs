@@ -1,6 +1,7 @@
 //! Parses the database's URL and the `PG*` variables into a [`DatabaseAddress`]. Connecting is the job of
 //! `outbox/connect`. Errors from this module must never quote a value from the URL.
 
+mod demands;
 mod keywords;
 mod parameters;
 mod socket;
@@ -117,6 +118,13 @@ impl DatabaseAddress {
         let mut address = Self::parse(&login.url, fallbacks).map_err(|reason| login.invalid(reason))?;
         address.names = login.names();
         if let Some(password) = &login.password {
+            // A server that takes tokens asks for the token itself, so an impostor could log in with it.
+            if !address.tls.is_mode_chosen && address.servers.iter().any(DatabaseServer::is_tcp) {
+                return Err(login.invalid(
+                    "has no sslmode, so the password command's output could go to a server that nobody has \
+                    verified; add sslmode=verify-full, or sslmode=disable for a proxy on this machine",
+                ));
+            }
             address.password = Some(password.clone());
             address.password_variable = None;
         }
@@ -145,6 +153,7 @@ impl DatabaseAddress {
         let mut used = Vec::new();
         for fallback in fallbacks {
             if !parameters.contains_key(fallback.keyword()) {
+                demands::reject_other_server(fallback)?;
                 let value = keywords::as_libpq(fallback.keyword(), fallback.value().expose().into());
                 parameters.insert(fallback.keyword(), value);
                 used.push((fallback.keyword(), fallback.variable()));
@@ -153,11 +162,12 @@ impl DatabaseAddress {
 
         let mut address = Self::read(parameters).map_err(|reason| {
             // Name the variables that may have caused the error. PGPASSWORD and PGPASSFILE never make an address
-            // invalid, so they are left out.
+            // invalid, so they are left out, as are the home folder's files.
             let suspects: Vec<_> = used
                 .iter()
                 .filter(|(keyword, _)| !matches!(*keyword, "password" | "passfile"))
                 .map(|(_, variable)| *variable)
+                .filter(|variable| variable.starts_with("PG"))
                 .collect();
             if suspects.is_empty() {
                 return reason;
@@ -174,8 +184,8 @@ impl DatabaseAddress {
         let servers = take_servers(&mut parameters)?;
         let search_path = parameters.remove("search_path");
 
-        let least_mode = if tls::is_required(&parameters) { TlsMode::Require } else { TlsMode::Prefer };
-        let may_use_tls = servers.iter().any(|server| server.tls_name(least_mode).is_some());
+        demands::reject_empty(&parameters)?;
+        let may_use_tls = servers.iter().any(DatabaseServer::is_tcp);
         if may_use_tls {
             tls::reject_file_content(&parameters)?;
         }
@@ -183,6 +193,7 @@ impl DatabaseAddress {
         if !may_use_tls {
             tls.mode = TlsMode::Disable;
         }
+        demands::reject_unmet(&mut parameters, &servers, &tls)?;
 
         let password = parameters.remove("password");
         let password_file = parameters.remove("passfile").map(PathBuf::from);
@@ -248,14 +259,16 @@ impl DatabaseServer {
         self.host.starts_with('/')
     }
 
-    /// Returns the server's name for TLS, or `None` if a session with this `mode` does not try TLS.
-    ///
-    /// PostgreSQL does not support TLS on Unix sockets. But with `hostaddr`, the client connects by TCP even if the
-    /// host is a socket directory, as it may be from `PGHOST`. A mode that requires TLS then takes the address as the
-    /// name. A weaker mode does not try TLS there, because unusable TLS settings would fail a session that needs none.
+    /// With `hostaddr`, the client connects by TCP even if the host is a socket directory, as it may be from `PGHOST`.
+    fn is_tcp(&self) -> bool {
+        !self.is_socket() || self.address.is_some()
+    }
+
+    /// Returns the server's name for TLS, or `None` if a session with this `mode` does not try TLS. PostgreSQL does not
+    /// support TLS on Unix sockets. Beside a socket directory, the address in `hostaddr` is the name.
     pub(crate) fn tls_name(&self, mode: TlsMode) -> Option<String> {
         match (mode, self.is_socket()) {
-            (TlsMode::Disable, _) | (TlsMode::Prefer, true) => None,
+            (TlsMode::Disable, _) => None,
             (_, true) => self.address.map(|address| address.to_string()),
             (_, false) => Some(self.host.clone()),
         }

@@ -380,7 +380,6 @@ mod tests {
             ("jdbc:postgresql://h/d?password=secret&sslfactory=x", "sslfactory"),
             ("postgres://h/d?ssl=true", "write sslmode=verify-full"),
             ("postgres://h/d?ssl=true&sslmode=disable", "write sslmode=verify-full"),
-            ("postgres://h/d?gssencmode=require", "gssencmode"),
             ("postgres://h/d?pool_max_conns=9&rejectUnauthorized=true", "rejectUnauthorized"),
             ("postgres://h/d?pool_sslmode=verify-full", "pool_sslmode"),
             ("postgres+ssl://h/d", "expected postgres://"),

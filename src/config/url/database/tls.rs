@@ -1,7 +1,7 @@
 //! Parses and validates the TLS parameters of a database URL, such as `sslmode`. This file reads no certificates;
 //! `outbox/connect/tls.rs` builds the connector.
 
-use super::keywords::Parameters;
+use super::keywords::{Parameters, as_libpq};
 use crate::config::url::{PATH_EXPECTED, is_file_content};
 
 /// The value of `sslmode`. The variants are ordered from the weakest protection to the strongest.
@@ -32,18 +32,18 @@ pub(crate) enum RootCertificates {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct TlsOptions {
     pub(crate) mode: TlsMode,
+    /// This is false if nobody has chosen the mode, so that it is `prefer` by default.
+    pub(crate) is_mode_chosen: bool,
+    pub(crate) needs_tls_1_3: bool,
     pub(crate) root: RootCertificates,
     /// The paths of the client certificate (`sslcert`) and of its private key (`sslkey`).
     pub(crate) identity: Option<(String, String)>,
     pub(crate) sni: bool,
 }
 
-/// Returns whether the parameters forbid a TCP connection without TLS. `sslrootcert=system` implies `verify-full`.
-pub(super) fn is_required(parameters: &Parameters) -> bool {
-    match parameters.get("sslmode") {
-        Some(mode) => matches!(mode.as_str(), "require" | "verify-ca" | "verify-full"),
-        None => parameters.get("sslrootcert").is_some_and(|root| root == "system"),
-    }
+/// Translates any driver's spelling of an `sslmode` into libpq's.
+pub(crate) fn as_libpq_mode(value: &str) -> String {
+    as_libpq("sslmode", value.into())
 }
 
 /// Rejects a key or a certificate that was given in place of its path, because errors quote the paths. Without TLS no
@@ -63,7 +63,10 @@ impl TlsOptions {
     /// # Errors
     /// A value is invalid, or two parameters contradict each other. The error names parameters, and never their values.
     pub(crate) fn take(parameters: &mut Parameters) -> Result<Self, String> {
+        let requires_ssl = parameters.remove("requiressl");
         let requested = match parameters.remove("sslmode").as_deref() {
+            // libpq reads only the first character of PGREQUIRESSL.
+            None if requires_ssl.is_some_and(|value| value.starts_with('1')) => Some(TlsMode::Require),
             None => None,
             Some("disable") => Some(TlsMode::Disable),
             // With `allow`, libpq tries an unencrypted connection first. Trying TLS first also satisfies `allow`, which
@@ -79,7 +82,12 @@ impl TlsOptions {
             }
         };
 
-        let root = parameters.remove("sslrootcert");
+        // A weaker mode goes without the home folder's CAs. libpq would try them, but then fall back to plain text.
+        let default_root = parameters.remove("default_sslrootcert");
+        let mut root = parameters.remove("sslrootcert");
+        if root.is_none() && requested >= Some(TlsMode::Require) {
+            root = default_root;
+        }
         let mode = match (requested, root.as_deref()) {
             (None | Some(TlsMode::VerifyFull), Some("system")) => TlsMode::VerifyFull,
             (Some(_), Some("system")) => {
@@ -105,6 +113,7 @@ impl TlsOptions {
         };
 
         let identity = match (parameters.remove("sslcert"), parameters.remove("sslkey")) {
+            _ if parameters.get("sslcertmode").is_some_and(|mode| mode == "disable") => None,
             (Some(certificate), Some(key)) => Some((certificate, key)),
             (None, None) => None,
             _ => {
@@ -121,12 +130,23 @@ impl TlsOptions {
             Some(_) => return Err("sslsni: expected 0 or 1".into()),
         };
 
+        let oldest = parameters.remove("ssl_min_protocol_version").map(|name| name.to_ascii_lowercase());
+        let needs_tls_1_3 = match oldest.as_deref() {
+            None | Some("tlsv1" | "tlsv1.1" | "tlsv1.2") => false,
+            Some("tlsv1.3") => true,
+            Some(_) => return Err("ssl_min_protocol_version: expected TLSv1.2 or TLSv1.3".into()),
+        };
+        if mode < TlsMode::Require && parameters.get("sslnegotiation").is_some_and(|way| way == "direct") {
+            return Err("sslnegotiation=direct needs TLS: add sslmode=verify-full or require".into());
+        }
+
         if cfg!(not(feature = "tls")) && mode > TlsMode::Prefer {
             return Err(
                 "asks for TLS, but outboxd was built without TLS: build it with the feature tls".into()
             );
         }
-        Ok(Self { mode, root, identity, sni })
+        let is_mode_chosen = requested.is_some() || mode != TlsMode::Prefer;
+        Ok(Self { mode, is_mode_chosen, needs_tls_1_3, root, identity, sni })
     }
 
     /// Returns whether the client presents a certificate to the server.

@@ -112,13 +112,13 @@ fn json_logging_can_be_set_by_flag_variable_or_file() {
     for (arguments, variables) in ways {
         world.sql("update event_outbox set available_at = null, fail_count = 0");
         // A warning that is logged before the command starts is JSON too.
-        let lines = once(&world, &arguments, &[&variables[..], &[("PGSERVICE", "x")]].concat());
+        let lines = once(&world, &arguments, &[&variables[..], &[("PGTZ", "UTC")]].concat());
         let lines: Vec<Value> = lines
             .iter()
             .map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}")))
             .collect();
         let messages: Vec<_> = lines.iter().map(|line| line["msg"].as_str().unwrap()).collect();
-        assert!(messages[0].starts_with("PGSERVICE is set"), "{messages:?}");
+        assert!(messages[0].starts_with("PGTZ is set"), "{messages:?}");
         assert_eq!(messages[1..], ["event refused", "events refused"], "{lines:#?}");
         assert!(lines[1]["id"].is_i64() && lines[1]["reason"].as_str().unwrap().contains("NO_ROUTE"));
         assert_eq!((&lines[2]["count"], &lines[2]["level"]), (&Value::from(2), &Value::from("warn")));
