@@ -22,7 +22,7 @@
 -- ==== If the last poll found no unfinished event, a poll asks whether there is one now. If not, it ends.
 -- The server runs the statements of one message as one transaction.
 
-set transaction isolation level read committed read write;
+set transaction isolation level read committed;
 set local statement_timeout = '2s';
 set local enable_sort = off;
 select true as found from "event_outbox" where status in ('WAITING', 'FAILED') order by id limit 1;
@@ -31,7 +31,7 @@ select true as found from "event_outbox" where status in ('WAITING', 'FAILED') o
 -- ==== The first such poll of each session also tests that the relay could write.
 -- Each such poll sets jit and the time zone if the table allows duplicate or null ids, or if time_zone is set.
 
-set transaction isolation level read committed read write;
+set transaction isolation level read committed;
 set local statement_timeout = '2s';
 set local enable_sort = off;
 set local jit = off;
@@ -43,7 +43,7 @@ select true as found from "event_outbox" where status in ('WAITING', 'FAILED') o
 -- ==== A poll that expects or has found an event begins a claim. If it already knows that it has to search,
 -- it leaves out the list of ids, and may ask in its place whether many events are scheduled.
 
-begin isolation level read committed read write;
+begin isolation level read committed;
 set local statement_timeout = '15s';
 set local lock_timeout = '2s';
 set local idle_in_transaction_session_timeout = 60000;
@@ -154,7 +154,7 @@ limit $rows_max
 for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null;
--- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '2', $last_id = '68', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.004686334', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
+-- For example: $headers_max = '1048576', $payload_max = '16777216', $first_id = '3', $last_id = '69', $skipped = '{}', $max_age = NULL, $max_failures = '3', $drain_age = '0.044978716', $min_age = '0', $life_min = '0.02', $rows_max = '64', $share = '131072'
 
 
 -- ==== The claim searches instead after a long or slow list, or if the last poll has left an event in the table.
@@ -356,7 +356,7 @@ for no key update skip locked
 ) as outbox, lateral (select bytes <= $share as fits) as share
 where (select set_config('statement_timeout', '5s', true)) is not null
 ) as claimed on true;
--- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.009135159', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '64', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '64', $share = '131072'
+-- For example: $max_age = NULL, $max_failures = '3', $drain_age = '0.040720785', $min_age = '0', $life_min = '0.02', $first_id = '-9223372036854775808', $skipped = '{}', $span = '80', $confirmed = '{}', $headers_max = '1048576', $payload_max = '16777216', $rows_max = '80', $share = '104857'
 
 select
     claimed.number,
@@ -393,6 +393,6 @@ where outbox.id = any($ids) and (status in ('WAITING', 'FAILED')) is true
     )
 )
 returning coalesce(status = 'PUBLISHED', false);
--- For example: $ids = '{2,3,4}'
+-- For example: $ids = '{3,4,5}'
 
 commit;

@@ -17,7 +17,7 @@ select set_config('transaction_timeout', '0', true) where current_setting('trans
 -- explicit, because a role's default may be stricter, and a claim would then fail with 40001 when another relay is
 -- running.
 -- The other plan types are disabled, so that each query scans the index that returns its order (see indexes.sql).
-begin isolation level read committed read write;
+begin isolation level read committed;
 set local statement_timeout = '15s';
 set local lock_timeout = '2s';
 set local idle_in_transaction_session_timeout = {claim_max_idle_ms};

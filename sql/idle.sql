@@ -5,11 +5,10 @@
 
 -- name: settings
 -- Sets the isolation level in every poll, because a pooler may hand over a session that the application has made
--- SERIALIZABLE. The read would then take predicate locks, which can fail the application's transactions. READ WRITE makes
--- the poll fail on a standby.
+-- SERIALIZABLE. The read would then take predicate locks, which can fail the application's transactions.
 -- The timeout also limits the wait for a lock. It can be short, because after a timeout the poll goes on with a claim.
 -- Disabling sorts keeps `has_unfinished` on its index (see indexes.sql), because any other scan would need a sort.
-set transaction isolation level read committed read write;
+set transaction isolation level read committed;
 set local statement_timeout = '2s';
 set local enable_sort = off
 

@@ -5,7 +5,6 @@
 -- statement that waits for a lock. The role's other timeouts are disabled, so that they cannot end an index build. Only
 -- PostgreSQL 17 and later have transaction_timeout.
 set lock_timeout = '1s';
-set default_transaction_read_only = off;
 set default_transaction_isolation = 'read committed';
 set statement_timeout = 0;
 set jit = off;

@@ -24,8 +24,8 @@ set local time zone {time_zone}
 set local transaction_timeout = 0
 
 -- name: read_write
--- Lets the transaction write even if the role is read-only by default. It must run before the transaction's first
--- query.
+-- Lets a dry run lock rows in a session that is read-only by default. No transaction that changes anything may use this
+-- statement. It must run before the transaction's first query.
 set transaction read write
 
 -- name: by_index
@@ -73,6 +73,13 @@ select source in ('configuration file', 'command line', 'global') from pg_settin
 -- Returns whether this session's transactions are read-only unless they ask otherwise.
 -- Locks: none.
 select current_setting('default_transaction_read_only')::boolean
+
+-- name: read_only_source
+-- Returns the place that has set default_transaction_read_only, and the quoted names of the login's role and database.
+-- Locks: none.
+select source, quote_ident(session_user) as role, quote_ident(current_database()) as database
+from pg_settings
+where name = 'default_transaction_read_only'
 
 -- name: read_only_scope
 -- Returns `server` or `database` if default_transaction_read_only is set for all roles there, and null if it is set only

@@ -170,7 +170,7 @@ created_at, available_at, expired_at
 pg_try_advisory_xact_lock(hashtext('outboxd source'), {source_oid}::oid::int4)
 
 -- name: begin
--- Opens a transaction on a source, whose {access_mode} is READ ONLY or READ WRITE. The lock timeout is short, because the
+-- Opens a transaction on a source, whose {access_mode} is READ ONLY or empty. The lock timeout is short, because the
 -- application may be waiting for the locks that this transaction already holds. With the larger work_mem, the rows within
 -- the LIMIT of the statement `list` fit into memory, so the server need not sort all pending rows.
 begin isolation level read committed {access_mode};

@@ -436,7 +436,6 @@ limit 20
 
 -- name: server
 -- Returns the server's version, and whether the server is a standby.
--- default_transaction_read_only is not reported, because the relay opens its transactions READ WRITE.
 -- Locks: none.
 select
     current_setting('server_version') as version,

@@ -7,7 +7,7 @@ use crate::outbox::connect::failure::GRANT_PRIVILEGE;
 use crate::outbox::{self, Inspector, SNAPSHOT_AGE, SNAPSHOT_TRANSACTIONS, ServerFacts, SnapshotHolder};
 use crate::text;
 
-use super::{alerts, durability};
+use super::durability;
 use crate::error::finding::{Finding, State};
 
 /// The PostgreSQL versions on which outboxd is tested.
@@ -36,9 +36,8 @@ pub(super) fn check(
     findings.extend([reached(&outbox::describe(database), &server), version(&server)]);
 
     let writable = inspector.try_writing().and_then(|()| inspector.ensure_standbys());
-    findings.push(match writable.and_then(|()| inspector.read_only_scope()) {
-        Ok(None) => Finding::ok(item::WRITABLE, "the database takes writes"),
-        Ok(Some(scope)) => Finding { item: item::WRITABLE, ..alerts::read_only(&scope) },
+    findings.push(match writable {
+        Ok(()) => Finding::ok(item::WRITABLE, "the database takes writes"),
         Err(error) => unchecked(item::WRITABLE, &error),
     });
     findings.push(clock(&server));

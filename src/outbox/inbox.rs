@@ -82,7 +82,7 @@ pub fn init_with(settings: &Settings) -> Result<()> {
 #[doc(hidden)]
 pub fn init(database: &Database) -> Result<()> {
     let mut session = SessionOpener::default().open(database)?;
-    session.write_within_limits("creating the inbox", |client| {
+    session.within_limits("creating the inbox", |client| {
         client.rows(sql::inbox::LOCK, values![])?;
         client.batch_execute(schema_sql())
     })

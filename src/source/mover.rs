@@ -80,7 +80,7 @@ impl Mover {
         loop {
             let looked_up_at = Instant::now();
             let TakenSession { mut pooled, result: tables } = outbox.take_session(|pooled| {
-                pooled.session.ensure_commits_finish()?;
+                pooled.session.ensure_writable()?;
                 self.find_tables(pooled, &config)
             })?;
             if self.queue.is_empty() {

@@ -55,7 +55,7 @@ fn begin(pooled: &PooledSession, access: Access) -> String {
     let (access_mode, planning) = match access {
         Access::Scan => ("read only", None),
         Access::Read => ("read only", Some(source::BY_CTID)),
-        Access::Write => ("read write", Some(source::BY_CTID)),
+        Access::Write => ("", Some(source::BY_CTID)),
     };
     let begin = pooled.statements.with(source::BEGIN, &[("access_mode", access_mode)]);
     let mut statements = vec![begin.as_str()];

@@ -12,7 +12,7 @@ use crossbeam_channel::bounded;
 
 use crate::outbox::pool::{Pool, PooledSession};
 
-use super::batch::ClaimScope;
+use super::batch::{ClaimScope, Purpose};
 use super::queries;
 
 /// A transaction that was opened in advance is rolled back if no claim uses it within this time. A claim also waits at
@@ -61,7 +61,7 @@ fn begin(pooled: &mut PooledSession) {
     let statements = Arc::clone(&pooled.statements);
     pooled.ahead = Some(ahead);
     pooled.session.start("opening a claim", move |client, prepared| {
-        let begun = queries::begin(client, prepared, &statements, true);
+        let begun = queries::begin(client, prepared, &statements, Purpose::Send, true);
         let is_taken_over = begun.is_ok_and(|begun| offer.send_timeout(begun, WAIT_MAX).is_ok());
         if !is_taken_over {
             let _ = client.batch_execute("rollback");

@@ -16,6 +16,16 @@ pub(crate) struct ClaimRequest {
     pub(crate) excluded: ExcludedRows,
     pub(crate) paused: PausedDestinations,
     pub(crate) write_probe: WriteProbe,
+    pub(super) purpose: Purpose,
+}
+
+/// Says what becomes of the claimed events.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    /// The events are sent, and their outcomes are written.
+    Send,
+    /// The claim is rolled back, so it may also run in a session that is read-only by default.
+    Preview,
 }
 
 /// Says whether a claim runs the write probe before its events are sent. The probe marks a row as published and rolls
@@ -41,7 +51,13 @@ impl ClaimRequest {
             excluded: ExcludedRows::default(),
             paused: PausedDestinations::default(),
             write_probe: WriteProbe::None,
+            purpose: Purpose::Send,
         }
+    }
+
+    /// Marks the request as that of a dry run, which must give the claim back.
+    pub(crate) fn for_preview(self) -> Self {
+        Self { purpose: Purpose::Preview, ..self }
     }
 }
 

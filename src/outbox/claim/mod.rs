@@ -27,7 +27,7 @@ use crate::event::Identity;
 use super::pool::{PooledSession, TakenSession};
 use super::sql::{self, ClientExt, values};
 use super::{ClaimResult, Outbox};
-use batch::{Batch, ClaimRequest, WriteProbe};
+use batch::{Batch, ClaimRequest, Purpose, WriteProbe};
 use idle::IdlePolls;
 use lease::Claim;
 use queries::PostgresQueries;
@@ -62,7 +62,9 @@ impl Outbox {
         let unfinished = identities(self, request.excluded.identities.keys().copied().collect())?;
         let stale = request.excluded.drop_stale(&unfinished);
 
-        ahead::prepare(&mut self.pool, &request.scope);
+        if request.purpose == Purpose::Send {
+            ahead::prepare(&mut self.pool, &request.scope);
+        }
         let mut terms = ClaimTerms {
             request: &request,
             config: Arc::clone(&self.config),
@@ -101,7 +103,9 @@ impl Outbox {
 /// Runs the steps of a claim on the session's thread. A timeout lowers the limit in `terms` at once, because the pool
 /// may repeat the claim on a new session.
 fn claim_on_session(pooled: &mut PooledSession, terms: &mut ClaimTerms<'_>) -> Result<ClaimAttempt> {
-    pooled.session.ensure_commits_finish()?;
+    if terms.request.purpose == Purpose::Send {
+        pooled.session.ensure_writable()?;
+    }
     let rows_max = terms.rows_fitting.min(terms.timeout_limit.rows_max).min(terms.request.rows_max);
     let mut search = Search::new(terms.request, &terms.config, terms.rows_fitting);
     search.rows_max = rows_max;

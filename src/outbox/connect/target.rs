@@ -1,7 +1,7 @@
 //! Decides which of several servers gets the session, according to libpq's `target_session_attrs`.
 //!
 //! The `postgres` client's own check is not used, because it mistakes a primary with `default_transaction_read_only`
-//! for a standby. Our transactions ask for READ WRITE, so such a primary is still usable if there is no better server.
+//! for a standby. Such a primary is used if there is no better server, so that commands which only read still work.
 
 use std::time::{Duration, Instant};
 
@@ -87,9 +87,12 @@ pub(super) fn skip_reason(wanted: SessionAttrs, access: Access) -> Option<&'stat
         }
         (SessionAttrs::Any | SessionAttrs::ReadOnly, _) | (_, Access::Writable) => None,
         (_, Access::Standby) => Some("database does not allow writes: it is a standby"),
-        (_, Access::Fenced | Access::ReadOnlyByDefault) => Some(
+        (_, Access::ReadOnlyByDefault) => Some(
+            "default_transaction_read_only is on, but target_session_attrs asks for a session that can write",
+        ),
+        (_, Access::Fenced) => Some(
             "default_transaction_read_only is on for the whole server, and another host may now be the \
-             primary; to use this server anyway, set target_session_attrs=primary",
+             primary; to read from this server anyway, set target_session_attrs=primary",
         ),
     }
 }

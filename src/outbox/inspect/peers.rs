@@ -173,7 +173,7 @@ impl Outbox {
     pub(crate) fn rehearse_claim(&mut self) -> Result<()> {
         let what = "checking that events could be claimed";
         self.with_session(|pooled| {
-            pooled.session.ensure_commits_finish()?;
+            pooled.session.ensure_writable()?;
             let rehearsal = format!("{};\nrollback", pooled.statements.of(sql::claim::BEGIN));
             pooled.session.call(what, move |client| {
                 client.batch_execute(&rehearsal).map_err(|error| failure(what, &error))

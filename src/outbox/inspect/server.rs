@@ -54,19 +54,17 @@ impl Inspector {
         })
     }
 
-    /// Tests whether the server accepts writes, by beginning and ending a read-write transaction. Nothing is written.
+    /// Tests whether the session may write. Nothing is written.
     ///
     /// # Errors
-    /// Fails if the server cannot be reached or accepts no writes. The error gives the reason.
+    /// Fails if the server cannot be reached or the session is read-only. The error gives the reason.
     pub fn try_writing(&mut self) -> Result<()> {
-        self.in_transaction("beginning a read-write transaction", |client| {
-            client.batch_execute(sql::session::READ_WRITE)
-        })
-    }
-
-    /// Returns `database` or `server` if that is read-only by default for every role.
-    pub(crate) fn read_only_scope(&mut self) -> Result<Option<String>> {
-        self.in_transaction(read_only::WHAT, read_only::scope)
+        let Err(error) = self.session()?.ensure_not_read_only() else { return Ok(()) };
+        match self.in_transaction(read_only::WHAT, read_only::remedy) {
+            Ok(Some(remedy)) => Err(error.with_remedy(remedy)),
+            // The session is read-only even if its role may not read where that is set.
+            Ok(None) | Err(_) => Err(error),
+        }
     }
 
     /// Fails if a commit would wait for a synchronous standby that is gone or does not answer. Commits nothing itself.
@@ -85,7 +83,7 @@ impl Inspector {
                  are connected"
             )));
         }
-        self.session()?.ensure_commits_finish()
+        self.session()?.ensure_writable()
     }
 
     /// Returns the name of the time zone in which timestamps without a zone are read, and its current offset from UTC,

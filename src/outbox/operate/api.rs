@@ -227,13 +227,14 @@ impl Outbox {
         read_fact(self, "reading the database's clock", sql::session::NOW, values![])?.get("now")
     }
 
-    /// Returns the server's version, and whether the server is a standby.
+    /// Returns the server's version, and whether the database takes writes.
     ///
     /// # Errors
     /// Fails if the database cannot be reached, returns an error, or does not have the table.
     pub fn server(&mut self) -> Result<ServerInfo> {
         let row = read_fact(self, "reading the server's version", sql::status::SERVER, values![])?;
-        Ok(ServerInfo { version: row.get("version")?, read_only: row.get("is_standby")? })
+        let read_only = row.get("is_standby")? || self.read_only_scope()?.is_some();
+        Ok(ServerInfo { version: row.get("version")?, read_only })
     }
 
     /// Returns the ordering keys whose first event is DEAD, is backing off, or is scheduled and holds back an event

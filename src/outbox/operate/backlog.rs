@@ -99,8 +99,8 @@ pub(crate) struct Wait {
 pub struct ServerInfo {
     /// The server's version, such as `15.18`.
     pub version: String,
-    /// This is true if the server is a standby. `default_transaction_read_only` does not count, because it does not
-    /// stop the relay.
+    /// This is true if the server is a standby, or if the whole database or server has
+    /// `default_transaction_read_only`. A read-only role or URL does not count, because the relay may have another.
     pub read_only: bool,
 }
 

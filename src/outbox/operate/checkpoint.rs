@@ -135,7 +135,6 @@ impl CheckpointStore {
             Remedy::step("have the outbox's owner run, in the outbox's database, the SQL from:", print);
         if self.lock.is_some() {
             Query::new(what, schema!("0011_replays"), values![])
-                .writing()
                 .after(sql::replay::TABLE_LOCK)
                 .rows(&mut self.outbox)
                 .map_err(|error| if_denied(error, Some(remedy)))?;
@@ -167,7 +166,7 @@ impl CheckpointStore {
         if self.lock.is_some() && self.has_table {
             // The lock is checked before every write. If it was lost, the checkpoint may now belong to another replay.
             self.keep_lock(Duration::ZERO)?;
-            Query::new(WHAT, statement, parameters.or(&self.key)).writing().rows(&mut self.outbox)?;
+            Query::new(WHAT, statement, parameters.or(&self.key)).rows(&mut self.outbox)?;
         }
         Ok(())
     }

@@ -66,11 +66,6 @@ impl Query {
         Self { keeps_to_index: false, ..self }
     }
 
-    /// Lets the query write, even if the role's transactions are read-only by default.
-    pub(super) fn writing(self) -> Self {
-        self.after(sql::session::READ_WRITE)
-    }
-
     /// Marks the query as a delete, so that a row which a constraint or a trigger protects is reported as a
     /// [`BadValue`].
     pub(super) fn deleting(self) -> Self {

@@ -46,7 +46,7 @@ pub struct Late {
 /// rows that other transactions have locked.
 pub(crate) fn write_confirms(outbox: &mut Outbox, confirms: &[LateConfirm]) -> Result<Late> {
     outbox.with_session(|pooled| {
-        pooled.session.ensure_commits_finish()?;
+        pooled.session.ensure_writable()?;
         let confirms = confirms.to_vec();
         let statements = Arc::clone(&pooled.statements);
         pooled.session.call("marking confirmed events as PUBLISHED", move |client| {

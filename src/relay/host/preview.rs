@@ -155,7 +155,7 @@ pub(crate) fn preview_each(
             is_first: claim_number == 0,
             expected: Expected::Unknown,
         };
-        let request = ClaimRequest::new(scope, limit, std::time::Instant::now());
+        let request = ClaimRequest::new(scope, limit, std::time::Instant::now()).for_preview();
         let ClaimResult { claim, batch } = outbox.claim_batch(request)?;
         if let Some(claim) = claim {
             claim.give_back()?;

@@ -134,16 +134,13 @@ mod slow {
     fn read_only_is_about_the_whole_database_and_ends_when_the_parameter_is_reset() {
         let mut world = World::new();
         let (name, role) = (world.database.name.clone(), world.create_role("select, update"));
-        let check = |world: &World| world.outboxd(&["check"]).stdout;
         let owner = std::mem::replace(&mut world.database.url, role.url);
         world.sql(&format!("alter role {} set default_transaction_read_only = on", role.name));
         assert_quiet(&world, &[]);
-        assert!(!check(&world).contains("read-only"));
 
         world.database.url = owner;
         world.sql(&format!("alter database {name} set default_transaction_read_only = on"));
         assert!(raised(&world, "read_only").starts_with("the database is read-only by default"));
-        assert!(check(&world).contains("warning  writable          the database is read-only by default"));
 
         // A site may make its database read-only for people, and writable for the roles of its programs.
         let program = world.create_role("select, update");

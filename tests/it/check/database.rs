@@ -9,14 +9,6 @@ fn port(url: &str) -> u16 {
 }
 
 #[test]
-fn check_finds_the_database_writable_despite_default_transaction_read_only() {
-    let world = World::new();
-    let url = format!("{}?options=-c%20default_transaction_read_only%3Don", world.database.url);
-    let told = Told::by(&[], &servers_env(&url, &world.amqp_url));
-    told.ends(0).is("writable", "ok", &[]);
-}
-
-#[test]
 fn check_reports_an_unknown_time_zone_as_a_separate_error() {
     let world = World::new();
     let told = Told::of(&world, &["--time-zone", "Mars/Olympus"]);

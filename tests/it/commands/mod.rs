@@ -17,6 +17,7 @@ mod passwords;
 mod pasted;
 mod paths;
 mod progress;
+mod read_only;
 mod recipes;
 pub mod rotation;
 mod sessions;

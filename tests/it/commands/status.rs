@@ -88,11 +88,15 @@ fn status_with_json_prints_the_counts_the_backlog_and_the_state_of_both_servers(
 }
 
 #[test]
-fn status_reports_the_database_as_ok_despite_default_transaction_read_only() {
+fn status_reports_a_read_only_database_but_not_a_read_only_url() {
     let mut world = World::new();
+    let url = format!("{}?options=-c%20default_transaction_read_only%3Don", world.database.url);
+    let status = parsed(&ends(0, &["status", "--json", "--database-url", &url], &world.env()));
+    assert_eq!(status["database"]["state"], "ok");
+
     let sql = format!("alter database {} set default_transaction_read_only = on", world.database.name);
     world.sql(&sql);
-    assert_eq!(parsed(&ends(0, &["status", "--json"], &world.env()))["database"]["state"], "ok");
+    assert_eq!(parsed(&world.outboxd(&["status", "--json"]))["database"]["state"], "read_only");
 }
 
 #[test]

@@ -23,7 +23,7 @@ fn the_error_for_a_url_with_only_a_standby_says_that_it_is_a_standby() {
         let output = Proc::run(OUTBOXD, arguments, &environment, DEADLINE);
         assert_eq!(output.code, Some(69), "{output:?}");
         assert!(
-            output.stderr.contains("the server takes no writes; check that the URL names the primary server"),
+            output.stderr.contains("check that the URL names the primary server, not a standby"),
             "{output:?}"
         );
     }
@@ -35,9 +35,10 @@ fn the_error_for_a_url_with_only_a_standby_says_that_it_is_a_standby() {
 }
 
 #[test]
-fn a_primary_that_is_read_only_by_default_is_used_when_there_is_no_better_server() {
+fn a_primary_that_is_read_only_by_default_is_read_from_when_there_is_no_better_server() {
     let mut world = World::new();
     let (queue, name, open) = (world.queue(), world.database.name.clone(), port(&world.database.url));
+    world.insert(&queue, "{}");
     world.sql(&format!("alter database {name} set default_transaction_read_only = on"));
     for (ports, query) in [
         (&[free_port(), open][..], ""),
@@ -46,9 +47,8 @@ fn a_primary_that_is_read_only_by_default_is_used_when_there_is_no_better_server
         (&[open], "?target_session_attrs=primary"),
     ] {
         world.database.url = list(ports, &name) + query;
-        assert_eq!(world.outboxd(&["enqueue", &queue]).code, Some(0), "{ports:?} {query}");
-        world.once(&["--min-age", "0s"], 0);
-        assert_eq!(world.arrivals(&queue).len(), 1);
+        assert!(world.outboxd(&["list"]).stdout.contains(&queue), "{ports:?} {query}");
+        assert!(world.once(&["--min-age", "0s"], 69).stderr.contains("read-only by default"));
     }
 }
 
@@ -63,7 +63,7 @@ fn a_read_only_primary_is_not_used_while_another_host_is_unreachable() {
         [(free_port(), "", 69), (free_port(), "?target_session_attrs=primary", 0), (server.port(), "", 0)]
     {
         let url = list(&[server.port(), other], &database.name) + query;
-        let output = outboxd_on(&url, &["enqueue", "x"]);
+        let output = outboxd_on(&url, &["list"]);
         assert_eq!(output.code, Some(code), "{url}: {output:?}");
         assert_eq!(output.stderr.contains("default_transaction_read_only"), code != 0, "{output:?}");
     }
@@ -73,8 +73,6 @@ fn a_read_only_primary_is_not_used_while_another_host_is_unreachable() {
 mod slow {
     use super::*;
 
-    /// The first server answers, and a session could override its read-only default, but an operator has set that on
-    /// purpose.
     #[test]
     fn the_relay_moves_to_the_next_host_if_its_server_becomes_read_only() {
         let server = Postgres::start(&PostgresOptions::default());

@@ -8,7 +8,7 @@ use super::ordinary_day::{Day, IDLE, LIST, LOCK};
 use crate::harness::{Pooler, wait_until};
 use crate::world::{DEADLINE, temp_path};
 
-const SETTINGS: &str = "set transaction isolation level read committed read write;\n\
+const SETTINGS: &str = "set transaction isolation level read committed;\n\
     set local statement_timeout = '2s';\nset local enable_sort = off;\n";
 const GUARDS: &str = "set local jit = off;\nset local time zone default;\n";
 const SOURCE: &str =

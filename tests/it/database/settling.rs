@@ -66,7 +66,7 @@ fn a_settle_does_not_overwrite_rows_that_another_session_finished_after_the_clai
 
 /// A claim and a settle set the options that they need, whatever the defaults of the database or the role are.
 #[test]
-fn the_relay_overrides_the_databases_default_isolation_read_only_mode_and_timeouts() {
+fn the_relay_overrides_the_databases_default_isolation_and_timeouts() {
     const MANY: i64 = 1_000;
     let mut world = World::new();
     let queue = world.queue();
@@ -76,7 +76,6 @@ fn the_relay_overrides_the_databases_default_isolation_read_only_mode_and_timeou
     let has_old_strings: bool = world.client.query_one(version, &[]).unwrap().get(0);
     for (setting, value) in [
         ("default_transaction_isolation", "serializable"),
-        ("default_transaction_read_only", "on"),
         ("statement_timeout", "17s"),
         ("lock_timeout", "17s"),
         ("idle_in_transaction_session_timeout", "17s"),

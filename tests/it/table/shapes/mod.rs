@@ -228,7 +228,7 @@ mod slow {
     }
 
     #[test]
-    fn init_succeeds_despite_default_timeouts_and_read_only_transactions() {
+    fn init_succeeds_despite_default_timeouts() {
         let mut world = World::new();
         table(&mut world, "add x int");
         let sql = "create function slow() returns event_trigger language plpgsql as $$
@@ -238,7 +238,6 @@ mod slow {
                 for it in select name from pg_settings where name in ('statement_timeout', 'transaction_timeout') loop
                     execute format('alter database %I set %s = 3000', current_database(), it);
                 end loop;
-                execute format('alter database %I set default_transaction_read_only = on', current_database());
             end $$";
         world.sql(sql);
         init(&world, 0);
